@@ -154,12 +154,13 @@ impl Raft {
     }
 
     /// Whether this member leads and a quorum has said so lately: it has answered heartbeats that
-    /// began at most two intervals ago. A leader that is cut off notices it by this long before it
-    /// steps down. Reads do not need this; they ask the quorum each time.
+    /// began at most half an election timeout ago. A leader that is cut off notices it by this long
+    /// before it steps down. Where each answer takes longer, this is never so. Reads do not need
+    /// this; they ask the quorum each time.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         let is_recent =
-            || self.lead.now - self.lead.confirmed <= 2 * u64::from(self.config.heartbeat_ticks);
+            || self.lead.now - self.lead.confirmed <= u64::from(self.config.election_ticks / 2);
         self.role == Role::Leader && (is_recent() || self.is_quorum_alone())
     }
 

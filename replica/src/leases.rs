@@ -30,16 +30,19 @@ pub type Renewed = Result<Option<i64>, NotLeader>;
 /// answered. The driver bounds the number of waiting calls.
 #[derive(Debug)]
 pub struct Leases<C> {
+    options: Options,
     lessor: Lessor,
     /// Renewals, by lease, that wait until the lease is revoked or its checkpoint is reset.
     waiting: BTreeMap<i64, Vec<C>>,
     /// Renewals that wait until the leadership is confirmed.
     unconfirmed: Vec<(i64, C)>,
-    /// The requested read index that will confirm the leadership.
-    confirmation: Option<ReadId>,
+    /// The requested read index that will confirm the leadership, and the time of the request.
+    confirmation: Option<(ReadId, Now)>,
     confirmations: u64,
     /// Whether the leadership was confirmed since the last look at the quorum.
     is_confirmed: bool,
+    /// Whether the last confirmation took so long that a gap may lie between request and answer.
+    was_slow: bool,
     answers: Vec<(C, Renewed)>,
 }
 
@@ -47,12 +50,14 @@ impl<C> Leases<C> {
     /// Takes the leases of a member that was just opened.
     pub fn new(options: Options, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
         Self {
+            options,
             lessor: Lessor::new(options, leases),
             waiting: BTreeMap::new(),
             unconfirmed: Vec::new(),
             confirmation: None,
             confirmations: 0,
             is_confirmed: false,
+            was_slow: false,
             answers: Vec::new(),
         }
     }
@@ -86,7 +91,7 @@ impl<C> Leases<C> {
             }
             Renewal::Unconfirmed => {
                 self.unconfirmed.push((id, call));
-                self.confirm(consensus);
+                self.confirm(consensus, now);
             }
             Renewal::Following => self.answers.push((call, Err(NotLeader))),
         }
@@ -132,6 +137,8 @@ impl<C> Leases<C> {
             && begun.term == role.term
         {
             self.lessor.lead(begun.term.0, now);
+            // The answers that have committed the entry may be from before a gap.
+            self.lessor.doubt();
         }
     }
 
@@ -145,27 +152,27 @@ impl<C> Leases<C> {
     pub fn expire(&mut self, consensus: &mut Consensus, now: Now) {
         self.look_at_quorum(consensus);
         let due = self.lessor.due(now);
-        self.carry_out(consensus, due);
+        self.carry_out(consensus, due, now);
     }
 
     /// As [`Leases::expire`], but in smaller batches if the leases have many keys in `store`.
     pub fn expire_by_keys(&mut self, consensus: &mut Consensus, store: &Store, now: Now) {
         self.look_at_quorum(consensus);
         let due = self.lessor.due_by_keys(now, |id| store.lease_key_count(LeaseId(id)));
-        self.carry_out(consensus, due);
+        self.carry_out(consensus, due, now);
     }
 
     /// A new leader may be elected as soon as this one is cut off, and would not know of renewals
-    /// here. What the quorum has just confirmed counts once, however long its answer took: else
+    /// here. What the quorum has just confirmed counts once, even if its answer was slow: else
     /// nothing would ever expire in a cluster whose members are far apart.
     fn look_at_quorum(&mut self, consensus: &Consensus) {
         let is_confirmed = std::mem::take(&mut self.is_confirmed) && !planted(Bug::DoubtAgain);
-        if !is_confirmed && !consensus.has_quorum() {
+        if !is_confirmed && (self.was_slow || !consensus.has_quorum()) {
             self.lessor.doubt();
         }
     }
 
-    fn carry_out(&mut self, consensus: &mut Consensus, due: Due) {
+    fn carry_out(&mut self, consensus: &mut Consensus, due: Due, now: Now) {
         match due {
             Due::Nothing => {}
             Due::Propose { expired, checkpoints: remaining, term } => {
@@ -181,7 +188,7 @@ impl<C> Leases<C> {
                     }
                 }
             }
-            Due::Confirm => self.confirm(consensus),
+            Due::Confirm => self.confirm(consensus, now),
         }
     }
 
@@ -191,32 +198,38 @@ impl<C> Leases<C> {
     }
 
     /// Asks for a read index. Only a leader gets one, so it confirms the leadership.
-    fn confirm(&mut self, consensus: &mut Consensus) {
+    fn confirm(&mut self, consensus: &mut Consensus, now: Now) {
         if self.confirmation.is_some() {
             return;
         }
         self.confirmations += 1;
         let id = ReadId(CONFIRMATIONS + self.confirmations);
         match consensus.step(Input::Read(id)) {
-            Ok(()) => self.confirmation = Some(id),
+            Ok(()) => self.confirmation = Some((id, now)),
             Err(_) => self.refuse_all(),
         }
     }
 
     /// Takes a read index. If it is the requested one, the leadership is confirmed.
     pub fn read_known(&mut self, consensus: &mut Consensus, id: ReadId, now: Now) {
-        if self.confirmation.take_if(|confirmation| *confirmation == id).is_some() {
-            self.lessor.confirm(now);
-            self.is_confirmed = true;
-            for (lease, call) in std::mem::take(&mut self.unconfirmed) {
-                self.renew(consensus, lease, call, now);
-            }
+        let Some((_, asked)) = self.confirmation.take_if(|(asked, _)| *asked == id) else { return };
+        let took = now.0.saturating_sub(asked.0);
+        // Another leader may have begun right after the request. It allows for renewals here for
+        // one election timeout, and no longer.
+        if took > self.options.election_timeout {
+            return self.confirm(consensus, now);
+        }
+        self.lessor.confirm(now);
+        self.is_confirmed = true;
+        self.was_slow = took > self.options.longest_gap;
+        for (lease, call) in std::mem::take(&mut self.unconfirmed) {
+            self.renew(consensus, lease, call, now);
         }
     }
 
     /// Reports that a requested read index will not come.
     pub fn read_failed(&mut self, id: ReadId) {
-        if self.confirmation.take_if(|confirmation| *confirmation == id).is_some() {
+        if self.confirmation.take_if(|(asked, _)| *asked == id).is_some() {
             self.refuse_all();
         }
     }

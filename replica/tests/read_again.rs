@@ -5,7 +5,9 @@
 //! request. The restarted member must not take it as the answer to its first new request, or the
 //! read would see an old state.
 //!
-//! In this test no message is repeated, delayed or reordered. Some are lost with broken
+//! A frozen leader finds old answers when it wakes. It must not renew leases on their word.
+//!
+//! In these tests no message is repeated, delayed or reordered. Some are lost with broken
 //! connections, and appends reach a member only after their stream has been connected again.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
@@ -14,15 +16,23 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_disk::Sim;
-use revd_mvcc::Put;
-use revd_raft::{Body, Config, Input, Message, NodeId};
+use revd_mvcc::{Lease, Put};
+use revd_raft::{Body, Config, Input, Message, NodeId, RoleChange};
 use revd_replica::reads::ASK_AGAIN;
 use revd_replica::{
-    Author, Command, Decoded, Identity, Member, Now, Reads, RequestId, Retention, Settings, entry,
-    recover,
+    Author, Command, Decoded, Identity, Leases, Member, Now, Reads, RequestId, Retention, Settings,
+    entry, lessor, recover,
 };
 
+const MS: u64 = 1_000_000;
+
+/// A lease that each member knows from its start.
+const LEASE: i64 = 5;
+
 struct Node {
+    now: Now,
+    role: RoleChange,
+    leases: Leases<&'static str>,
     member: recover::Opened,
     reads: Reads<&'static str>,
     out: Vec<Message>,
@@ -43,24 +53,52 @@ impl Node {
             seed: id,
         };
         let member = recover::open(Arc::new(disk.clone()), Path::new("data"), settings).unwrap();
-        Node { member, reads: Reads::default(), out: Vec::new(), served: Vec::new() }
+        let limits = lessor::Options {
+            election_timeout: 1000 * MS,
+            longest_gap: 300 * MS,
+            retry: 7000 * MS,
+            checkpoint_interval: None,
+        };
+        Node {
+            now: Now(0),
+            role: RoleChange::default(),
+            leases: Leases::new(limits, [(LEASE, Lease::new(60))]),
+            member,
+            reads: Reads::default(),
+            out: Vec::new(),
+            served: Vec::new(),
+        }
     }
 
     /// Runs the work of the member's driver.
     fn turn(&mut self) {
-        self.reads.ask(&mut self.member.consensus, Now(0)).unwrap();
+        self.reads.ask(&mut self.member.consensus, self.now).unwrap();
+        self.leases.expire(&mut self.member.consensus, self.now);
         loop {
             let output = self.member.consensus.take();
-            let idle = output.persist.is_none() && output.committed.is_empty();
+            let idle =
+                output.persist.is_none() && output.committed.is_empty() && output.reads.is_empty();
+            self.role = output.role.unwrap_or(self.role);
             if let Some(persist) = output.persist {
                 self.member.consensus.done(persist.run().unwrap()).unwrap();
             }
-            output.reads.into_iter().for_each(|read| self.reads.known(read));
+            for read in output.reads {
+                self.leases.read_known(&mut self.member.consensus, read.id, self.now);
+                self.reads.known(read);
+            }
             self.out.extend(output.messages);
             if !output.committed.is_empty() {
                 let application = self.member.machine.apply(output.committed).unwrap();
                 let applied = self.member.machine.applied().index;
                 self.member.consensus.applied(applied, application.reconfigured).unwrap();
+                let (changes, begun) = (application.leases, application.term_begun);
+                self.leases.applied(
+                    &mut self.member.consensus,
+                    changes,
+                    begun,
+                    self.role,
+                    self.now,
+                );
             }
             let revision = self.member.machine.view().revision().0;
             let ready = self.reads.ready(self.member.machine.applied().index);
@@ -77,6 +115,17 @@ impl Node {
         let bytes = entry::encode(&command, request, &author);
         self.member.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
         self.turn();
+    }
+
+    fn renew(&mut self, call: &'static str) {
+        self.leases.renew(&mut self.member.consensus, LEASE, call, self.now);
+        self.turn();
+    }
+
+    /// The calls that have renewed the lease since the last look.
+    fn renewed(&mut self) -> Vec<&'static str> {
+        let renewed = self.leases.answers().filter(|(_, answer)| *answer == Ok(Some(60)));
+        renewed.map(|(call, _)| call).collect()
     }
 
     fn revision(&self) -> i64 {
@@ -176,4 +225,53 @@ fn a_read_after_a_restart_sees_what_was_acknowledged_before_it() {
     for (read, revision) in &two.served {
         assert!(*revision >= acknowledged, "{read:?} sees {revision}, not {acknowledged}");
     }
+}
+
+/// A leader asks whether it still leads, and is frozen for this long before it takes the answer.
+fn frozen_before_the_answer(time: u64) -> (Node, Node) {
+    let [mut one, mut two, _] = cluster(&[Sim::new(1), Sim::new(2), Sim::new(3)]);
+    one.now.0 += 1000 * MS;
+    one.renew("before");
+    pass(&mut one, &mut two, true);
+    one.now.0 += time;
+    pass(&mut two, &mut one, true);
+    (one, two)
+}
+
+#[test]
+fn no_lease_is_renewed_on_an_answer_from_before_a_long_freeze() {
+    let (mut one, mut two) = frozen_before_the_answer(20_000 * MS);
+    one.renew("after");
+    assert!(one.renewed().is_empty(), "another member may have led for long");
+    exchange(&mut one, &mut two);
+    assert_eq!(one.renewed(), ["before", "after"]);
+}
+
+#[test]
+fn an_answer_from_before_a_short_freeze_counts_once() {
+    let (mut one, mut two) = frozen_before_the_answer(900 * MS);
+    for _ in 0..2 {
+        one.turn();
+        one.now.0 += 100 * MS;
+    }
+    one.renew("after");
+    assert_eq!(one.renewed(), ["before"]);
+    exchange(&mut one, &mut two);
+    assert_eq!(one.renewed(), ["after"]);
+}
+
+#[test]
+fn a_leader_that_was_frozen_before_its_first_commit_asks_before_it_renews() {
+    let [mut one, mut two] = [1, 2].map(|id| Node::open(&Sim::new(id), id));
+    one.member.consensus.step(Input::Campaign).unwrap();
+    one.turn();
+    while !one.leases.lessor().is_leading() {
+        assert!(pass(&mut one, &mut two, true) > 0, "the election goes on");
+        one.now.0 += 20_000 * MS;
+        pass(&mut two, &mut one, true);
+    }
+    one.renew("after");
+    assert!(one.renewed().is_empty(), "another member may have led for long");
+    exchange(&mut one, &mut two);
+    assert_eq!(one.renewed(), ["after"]);
 }
