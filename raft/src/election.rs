@@ -90,10 +90,12 @@ impl Raft {
 
     /// Campaigns if an earlier campaign was postponed.
     pub(crate) fn campaign_if_due(&mut self) {
-        if self.campaign_due && self.may_stand() {
+        if let Some(transfer) = self.campaign_due
+            && self.may_stand()
+        {
             // The caller has reported something else, which was accepted, so a refusal is not for
             // it.
-            let _ = self.stand(false);
+            let _ = self.stand(transfer);
         }
     }
 
@@ -121,14 +123,14 @@ impl Raft {
     /// until they are: the member would count votes by the wrong configuration.
     fn stand(&mut self, transfer: bool) -> Result<(), Refused> {
         if self.change_is_due() || self.install.is_some() {
-            self.campaign_due = true;
+            self.campaign_due = Some(transfer);
             return Ok(());
         }
         let term = self.hard_state.term;
         if term.0 >= NUMBER_MAX {
             return Err(Refused::TermsExhausted { term });
         }
-        self.campaign_due = false;
+        self.campaign_due = None;
         if self.config.pre_vote && !transfer {
             self.ask_for_pre_votes();
         } else {
@@ -306,7 +308,7 @@ impl Raft {
                 // The member has asked by an outdated configuration. It asks again when the change
                 // is applied.
                 self.follow(self.hard_state.term, None);
-                self.campaign_due = true;
+                self.campaign_due = Some(false);
             }
         }
     }

@@ -125,8 +125,8 @@ impl Raft {
     /// help to commit new ones yet.
     fn answers(&self, id: NodeId) -> bool {
         let is_able = |peer: &&Peer| peer.counts && peer.matched >= self.lead.settled;
-        let heard = self.lead.peer(id).filter(is_able).and_then(|peer| peer.heard);
-        heard.is_some_and(|at| self.lead.now - at < u64::from(self.config.election_ticks))
+        let able = self.lead.peer(id).filter(is_able);
+        able.is_some_and(|peer| peer.was_heard(self.lead.now, self.config.election_ticks))
     }
 
     /// Checks whether this leader would accept a proposal to promote a learner now.

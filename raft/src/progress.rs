@@ -93,13 +93,19 @@ impl Peer {
         }
     }
 
-    pub(crate) fn status(&self) -> PeerStatus {
+    /// Whether the leader has heard from the member within the last `ticks` before `now`.
+    pub(crate) fn was_heard(&self, now: u64, ticks: u32) -> bool {
+        self.heard.is_some_and(|at| now - at < u64::from(ticks))
+    }
+
+    pub(crate) fn status(&self, now: u64, election_ticks: u32) -> PeerStatus {
         PeerStatus {
             id: self.id,
             matched: self.matched,
             next: self.next,
             feed: self.feed,
-            active: self.active,
+            // Each check of the quorum clears `active` until the member's next answer.
+            active: self.active || self.was_heard(now, election_ticks),
         }
     }
 

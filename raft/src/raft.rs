@@ -60,8 +60,9 @@ pub struct Raft {
     /// Ticks since the election clock was reset. It rings when they reach `timeout`.
     pub(crate) elapsed: u32,
     pub(crate) timeout: u32,
-    /// This member will campaign as soon as nothing forbids it.
-    pub(crate) campaign_due: bool,
+    /// This member will campaign as soon as nothing forbids it. True if the leader has asked it to
+    /// take over: only then do others vote while they hear from that leader.
+    pub(crate) campaign_due: Option<bool>,
     /// The last change of voters is sealed: a later change is known to be committed, so the removed
     /// voters are no longer needed (see the module `membership`).
     pub(crate) sealed: bool,
@@ -117,7 +118,7 @@ impl Raft {
             lead: Lead::default(),
             elapsed: 0,
             timeout: 0,
-            campaign_due: false,
+            campaign_due: None,
             sealed,
             changed: Index(1),
             recovery: None,
@@ -181,7 +182,7 @@ impl Raft {
     /// What a leader knows about the other members, in ascending order of ids. Empty in other
     /// roles.
     pub fn peers(&self) -> impl Iterator<Item = PeerStatus> + '_ {
-        self.lead.peers.iter().map(|peer| peer.status())
+        self.lead.peers.iter().map(|peer| peer.status(self.lead.now, self.config.election_ticks))
     }
 
     /// The term of the entry at `index`, unless the log ends before it or has forgotten its term.
@@ -410,7 +411,7 @@ impl Raft {
         self.stats.proposals_refused += self.following.drop_proposals();
         self.role = Role::Follower;
         self.leader = leader;
-        self.campaign_due = false;
+        self.campaign_due = None;
         self.set_election_clock();
     }
 }

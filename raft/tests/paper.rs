@@ -453,6 +453,24 @@ fn section_6_a_leader_that_removes_itself_hands_over() {
     assert_eq!(cluster.leader(), Some(leader), "the removed member does not disturb");
 }
 
+/// The commit of the seal and the request to take over travel together. The successor applies the
+/// seal first. The others, who have just heard from the leader, must vote for it all the same.
+#[test]
+fn a_successor_takes_over_although_it_has_to_apply_a_change_first() {
+    let mut cluster = led();
+    cluster.change(1, &Change::Simple(ChangeStep::Remove(id(1)))).unwrap();
+    for _ in 0..30 {
+        while cluster.deliver() {}
+        for member in cluster.ups() {
+            cluster.take(member);
+            cluster.member(member.0).finish_persist();
+            cluster.apply(member);
+            cluster.take(member);
+        }
+    }
+    assert_eq!(cluster.leader(), Some(id(2)), "a successor leads without a tick");
+}
+
 #[test]
 fn a_remaining_voter_knows_of_a_removal_from_its_log() {
     // Of two voters, the leader removes itself and never comes back.
@@ -570,6 +588,21 @@ fn a_leader_that_is_cut_off_soon_knows() {
     cluster.tick(6);
     assert_eq!((cluster.leader(), cluster.raft(1).has_quorum()), (Some(id(1)), false));
     assert!(!cluster.raft(2).has_quorum(), "it does not lead");
+}
+
+/// Drivers keep their log for active members, and choose a successor among them.
+#[test]
+fn a_member_that_answers_is_active_at_every_moment() {
+    let mut cluster = led();
+    for tick in 0..30 {
+        cluster.raft(1).step(Input::Tick).unwrap();
+        assert!(cluster.raft(1).peers().all(|peer| peer.active), "tick {tick}");
+        cluster.settle();
+    }
+    cluster.crash(3);
+    cluster.tick(20);
+    let active: Vec<_> = cluster.raft(1).peers().map(|peer| peer.active).collect();
+    assert_eq!(active, [true, false]);
 }
 
 #[test]
