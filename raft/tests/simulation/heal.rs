@@ -136,6 +136,9 @@ impl World {
         self.stop_removed();
         self.answer_all()?;
         self.hand_over_once()?;
+        if self.chance.permille(500) {
+            self.crash_within_a_removal()?;
+        }
         self.come_back_as_majority()?;
         self.answer_all()?;
         self.remove_one()
@@ -231,6 +234,34 @@ impl World {
         self.serving().into_iter().all(|place| known(place) == (node, term))
     }
 
+    /// Removes a voter, and crashes all members once the leader has applied that. Faults at random
+    /// times hardly ever meet this moment. The next leader must seal the removal.
+    fn crash_within_a_removal(&mut self) -> Checked {
+        let voters = self.oracle.configuration().1.voters().to_vec();
+        let Some(leader) = self.leader().filter(|_| voters.len() > 2) else { return Ok(()) };
+        let node = self.chance.pick(&voters);
+        self.remove(leader, node)?;
+        self.wait_for("a removal", |world| !world.members[leader].configuration().contains(node))?;
+        self.checkpoint(leader)?;
+        for place in 0..self.members.len() {
+            self.crash(place)?;
+            self.queue.push(self.time + 1, Event::Start(place));
+        }
+        self.wait_long(TIMEOUTS, "a seal after a crash", |world| world.oracle.is_sealed())
+    }
+
+    /// Proposes a removal once the leader has applied its log, and all running members have it.
+    fn remove(&mut self, leader: usize, node: NodeId) -> Checked {
+        self.wait_for("the seal before a removal", |world| {
+            let Status { last, applied, .. } = world.members[leader].status();
+            let serving = world.serving();
+            let mut peers = world.members[leader].raft.iter().flat_map(Raft::peers);
+            let is_down = |node: NodeId| !serving.contains(&(node.0 as usize - 1));
+            applied == last.index && peers.all(|peer| peer.matched == applied || is_down(peer.id))
+        })?;
+        self.propose_change(leader, Change::Simple(ChangeStep::Remove(node)), false)
+    }
+
     /// Crashes all members and restarts only a majority. The others never come back, and the
     /// restarted members may have applied less than before.
     fn come_back_as_majority(&mut self) -> Checked {
@@ -263,12 +294,7 @@ impl World {
         let voters = self.oracle.configuration().1.voters().to_vec();
         let silent = voters.iter().find(|node| !serving.contains(&(node.0 as usize - 1)));
         let Some(&node) = silent else { return Ok(()) };
-        let change = Change::Simple(ChangeStep::Remove(node));
-        self.wait_for("the seal before a removal", |world| {
-            let status = world.members[leader].status();
-            status.applied == status.last.index
-        })?;
-        self.propose_change(leader, change, false)?;
+        self.remove(leader, node)?;
         self.wait_for("a removal", |world| {
             !world.oracle.configuration().1.contains(node) && world.oracle.is_sealed()
         })
