@@ -48,6 +48,8 @@ pub(crate) struct Call {
     /// The life of the member that received the call.
     pub(crate) life: Life,
     begun: Time,
+    /// True if nothing excuses a missing answer.
+    is_owed: bool,
     floor: Floor,
     pub(crate) caller: Caller,
     pub(crate) what: What,
@@ -134,7 +136,10 @@ impl World {
             What::Read { .. } | What::Renew { .. } => None,
         };
         let caller = self.caller(place, command);
-        let call = Call { client, member: place, life, begun: self.time, floor, caller, what };
+        // A member that has just joined must first catch up.
+        let serves = self.clients.served.get(&place).is_some_and(|&served| served > 0);
+        let (begun, is_owed) = (self.time, serves && self.clients.settled.is_some());
+        let call = Call { client, member: place, life, begun, is_owed, floor, caller, what };
         let id = self.clients.next_call;
         self.clients.next_call += 1;
         self.clients.calls.insert(id, call);
@@ -350,11 +355,8 @@ impl World {
         let Some(call) = self.clients.calls.remove(&id) else { return Ok(()) };
         self.totals.given_up += 1;
         let member = &self.members[call.member];
-        // A member that has just joined must first catch up.
-        let serves = self.clients.served.get(&call.member).is_some_and(|&served| served > 0);
-        let is_settled = serves && self.clients.settled.is_some_and(|since| call.begun >= since);
         ensure!(
-            !is_settled || !member.is_up() || member.life != call.life,
+            !call.is_owed || !member.is_up() || member.life != call.life,
             "member {} has not answered a call for {} ms: {:?}; members {:#?}",
             call.member + 1,
             (self.time - call.begun) / MS,
@@ -432,8 +434,10 @@ impl World {
     pub(crate) fn acknowledged(&mut self, place: usize, call: &Call) {
         self.totals.acknowledged += 1;
         self.totals.settled += u64::from(self.clients.settled.is_some());
-        let serializable = matches!(call.what, What::Read { linearizable: false, .. });
-        *self.clients.served.entry(place).or_default() += u64::from(!serializable);
+        // A member answers these before it has caught up, too.
+        let is_easy =
+            matches!(call.what, What::Read { linearizable: false, .. } | What::Renew { .. });
+        *self.clients.served.entry(place).or_default() += u64::from(!is_easy);
         self.client_later(call.client);
     }
 

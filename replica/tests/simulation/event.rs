@@ -49,3 +49,23 @@ pub(crate) enum Event {
     /// The operator changes members or the leader.
     Operate,
 }
+
+impl Event {
+    /// Whether a fault can delay this event: a slow link, a slow disk or a paused process.
+    pub(crate) fn may_be_held_up(&self) -> bool {
+        use Event::*;
+        matches!(
+            self,
+            Tick(_)
+                | Turn(_)
+                | Deliver(_)
+                | Call(..)
+                | Persist(_)
+                | Work(_)
+                | LeaderLost(..)
+                | Unreachable(..)
+                | Read(..)
+                | Chunk(_)
+        )
+    }
+}

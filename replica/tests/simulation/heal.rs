@@ -25,7 +25,8 @@ impl World {
         note!(self, "everything is healed");
         self.healing = true;
         self.network.heal();
-        self.clients.served.clear();
+        // A late message could still depose a leader, and a slow disk could still hold one up.
+        self.queue.hasten(self.time + 1, Event::may_be_held_up);
         for place in 0..self.members.len() {
             let member = &mut self.members[place];
             member.paused_until = 0;
@@ -34,10 +35,6 @@ impl World {
             member.will_crash = false;
             member.disk.crash_at(u64::MAX);
             member.disk.heal();
-            // What a slow disk is at work on ends now, too.
-            let life = member.life;
-            self.queue.push(self.time + 1, Event::Persist(life));
-            self.queue.push(self.time + 1, Event::Work(life));
             self.queue.push(self.time + 1, Event::Start(place));
             // A member that starts reads all its files again, and finds the damage.
             if self.members[place].is_rotten && self.members[place].is_up() {
@@ -45,6 +42,9 @@ impl World {
             }
         }
         let begun = self.time;
+        // A transfer that is under way may still begin an election.
+        self.pass(2 * self.plan.pace.lessor.election_timeout)?;
+        self.clients.served.clear();
         self.until("every member serves", SERVES, World::is_served)?;
         self.totals.heal_milliseconds += (self.time - begun) / MS;
         self.serve()?;
@@ -64,10 +64,7 @@ impl World {
     fn serve(&mut self) -> Checked {
         self.clients.settled = Some(self.time);
         self.queue.push(self.time + 1, Event::Operate);
-        let end = self.time + SETTLED;
-        while self.time < end {
-            self.next()?;
-        }
+        self.pass(SETTLED)?;
         let revision = self.oracle.model.revision;
         self.until("every watch has all events", TOLD, |world| world.is_told(revision))
             .map_err(|Violation(what)| Violation(format!("a watch is silent: {what}")))
@@ -86,10 +83,7 @@ impl World {
     fn until(&mut self, what: &str, most: Time, is_so: impl Fn(&World) -> bool) -> Checked {
         let begun = self.time;
         while self.time < begun + most {
-            let next = self.time + 50 * MS;
-            while self.time < next {
-                self.next()?;
-            }
+            self.pass(50 * MS)?;
             if is_so(self) {
                 return Ok(());
             }
@@ -125,13 +119,15 @@ impl World {
         self.oracle.model.configuration.contains(crate::member::id(place))
     }
 
-    /// Whether every member has answered calls since the faults ended, and no alarm stands.
+    /// Whether every member has answered calls since the faults ended, no alarm stands, and no
+    /// earlier change of members will take the leader away.
     fn is_served(&self) -> bool {
         let all = 0..self.members.len();
-        let is_whole = |member: &Member| !member.is_rotten && !member.is_refilled;
         self.oracle.model.alarms.is_empty()
             && self.oracle.model.source.is_none()
-            && self.members.iter().all(is_whole)
+            && self.members.iter().all(Member::is_whole)
+            && !self.operator.is_busy
+            && self.leader().is_some_and(|leader| self.is_member(leader))
             && all
                 .filter(|&place| self.is_member(place))
                 .all(|place| self.clients.served.get(&place).is_some_and(|&served| served >= 3))

@@ -94,6 +94,11 @@ impl Member {
         self.driver.is_some()
     }
 
+    /// Whether the member has all its data, as far as the simulation knows.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.is_rotten && !self.is_refilled
+    }
+
     /// The driver of a running member.
     pub(crate) fn driver(&self) -> &Driver {
         self.driver.as_ref().expect("asked of members that are up")

@@ -110,10 +110,12 @@ impl World {
     }
 
     /// A removed member stops at once, even if others still need its vote. A removed leader stays
-    /// until its removal is sealed.
+    /// until its removal is sealed. So does any member while another one has lost data: no cluster
+    /// of four survives the loss of two.
     pub(crate) fn leave_if_removed(&mut self, place: usize) {
         let is_removed = self.oracle.model.removed.contains(&id(place).0);
-        let is_needed = self.members[place].leads() && !self.oracle.is_sealed();
+        let stays = self.members[place].leads() || !self.members.iter().all(Member::is_whole);
+        let is_needed = stays && !self.oracle.is_sealed();
         if !is_removed || is_needed || self.members[place].retired {
             return;
         }

@@ -37,6 +37,8 @@ pub(crate) struct Plan {
     pub(crate) stragglers: u64,
     /// True if links deliver messages in order.
     pub(crate) in_order: bool,
+    /// True if members are on different continents: each answer takes over three heartbeats.
+    is_far: bool,
 
     /// The longest time for a write to the log, and for any other job.
     pub(crate) write: Time,
@@ -103,21 +105,29 @@ impl Plan {
             delay: self.delay,
             stragglers: (self.stragglers, self.outage),
             in_order: self.in_order,
-            healed: MS,
+            // Each append that overtakes another one costs round trips. Over a long way this is a
+            // fault, and ends with the others.
+            healed: if self.is_far { 1 } else { MS },
         }
     }
 
     pub(crate) fn new(chance: &mut Chance, length: Time) -> Plan {
-        let raft = raft(chance);
+        let is_far = chance.permille(80);
+        let raft = raft(chance, is_far);
         let election = u64::from(raft.election_ticks) * TICK;
         let lease_checkpoint = chance.pick(&[None, Some(2 * SECOND)]);
         let heartbeat = u64::from(raft.heartbeat_ticks) * TICK;
+        let delay = match is_far {
+            true => (election / 6, election / 6 + 5 * MS),
+            false => chance.pick(&[(MS / 10, MS), (MS / 10, MS), (MS, 5 * MS), (MS, 30 * MS)]),
+        };
         Plan {
             length,
             voters: chance.pick(&[3, 3, 3, 5, 5, 7]),
             retention: Retention {
                 entries: chance.pick(&[5, 50, 1_000, 1_000_000]),
-                bytes: chance.pick(&[64 << 10, 1 << 30]),
+                // The log must hold what is written while a snapshot travels.
+                bytes: if is_far { 1 << 30 } else { chance.pick(&[64 << 10, 1 << 30]) },
                 upkeep_bytes: chance.pick(&[8 << 10, 64 << 10]),
                 decode_again: chance.permille(300),
             },
@@ -135,9 +145,10 @@ impl Plan {
             },
             loss: chance.pick(&[0, 0, 2, 10, 50]),
             repeats: chance.pick(&[0, 5, 30]),
-            delay: delay(chance, election),
+            delay,
             stragglers: chance.pick(&[0, 2, 10]),
             in_order: chance.permille(500),
+            is_far,
             write: chance.pick(&[MS / 2, 5 * MS, 30 * MS]),
             work: chance.pick(&[MS, 20 * MS, 300 * MS]),
             puts_off: chance.pick(&[MS / 5, 2 * MS]),
@@ -153,7 +164,8 @@ impl Plan {
             clients: chance.pick(&[6, 10, 16]),
             watchers: chance.pick(&[3, 6]),
             think: chance.pick(&[50 * MS, 100 * MS, 200 * MS]),
-            patience: chance.pick(&[1, 3, 7]) * SECOND,
+            // A call at a follower takes four ways, one behind the other, and may wait as long.
+            patience: (chance.pick(&[1, 3, 7]) * SECOND).max(10 * delay.0),
             keys: chance.pick(&[8, 30, KEYS_MAX]),
             compactions: chance.pick(&[0, 2, 10]),
             has_users: false,
@@ -180,22 +192,14 @@ impl Weights {
     }
 }
 
-/// Some clusters have members on other continents: an answer takes several heartbeats, always.
-fn delay(chance: &mut Chance, election: Time) -> (Time, Time) {
-    let far = election / 6;
-    if chance.permille(80) {
-        return (far, far + 5 * MS);
-    }
-    chance.pick(&[(MS / 10, MS), (MS / 10, MS), (MS, 5 * MS), (MS, 30 * MS)])
-}
-
 /// Settings with low limits, so that runs reach them.
-fn raft(chance: &mut Chance) -> Config {
+fn raft(chance: &mut Chance, is_far: bool) -> Config {
     let mut config = Config::new(NodeId(1));
     config.election_ticks = chance.pick(&[20, 50, 100]);
     config.heartbeat_ticks = config.election_ticks / 10;
     config.max_append_bytes = chance.pick(&[500, 10_000, 1 << 20]);
-    config.max_inflight_appends = chance.pick(&[2, 16, 512]);
+    // Over a long way, a few appends at a time carry less than the clients write.
+    config.max_inflight_appends = if is_far { 512 } else { chance.pick(&[2, 16, 512]) };
     config.max_committed_bytes = chance.pick(&[2_000, 1 << 20]);
     config.tail_bytes = chance.pick(&[1_000, 20_000, 1 << 20]);
     config

@@ -26,10 +26,9 @@ impl World {
         if self.chance.permille(300) {
             return self.rot_newest_root(place);
         }
-        let lacks = |member: &Member| member.is_rotten || member.is_refilled;
         let is_spare = refill::is_spare(&self.oracle.model.configuration, id(place));
         // The vote of a removed member may still be needed until its removal is sealed.
-        if !is_spare || !self.oracle.is_sealed() || self.members.iter().any(lacks) {
+        if !is_spare || !self.oracle.is_sealed() || !self.members.iter().all(Member::is_whole) {
             return;
         }
         if self.chance.permille(300) {

@@ -91,9 +91,7 @@ impl runs::World for World {
 
     fn run(&mut self) -> Checked {
         let begun = self.time;
-        while self.time < begun + self.plan.length {
-            self.next()?;
-        }
+        self.pass(self.plan.length)?;
         self.heal()?;
         self.totals.milliseconds = (self.time - begun) / MS;
         self.totals.expired = self.oracle.expired;
@@ -171,6 +169,15 @@ impl World {
         let (ms, rest) = (self.time / MS, self.time % MS / 1_000);
         let short: String = line.chars().take(LINE).collect();
         self.trace.push(format!("{ms:>7}.{rest:03} {short}"));
+    }
+
+    /// Handles all events of so much time.
+    pub(crate) fn pass(&mut self, time: Time) -> Checked {
+        let end = self.time + time;
+        while self.time < end {
+            self.next()?;
+        }
+        Ok(())
     }
 
     /// Handles the next event.

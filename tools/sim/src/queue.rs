@@ -51,6 +51,17 @@ impl<E> Queue<E> {
         self.events[slot].take().map(|event| (time, event))
     }
 
+    /// Moves the chosen events forward to this time, if they would come later.
+    pub fn hasten(&mut self, to: Time, is_chosen: impl Fn(&E) -> bool) {
+        let mut order = std::mem::take(&mut self.order).into_vec();
+        for Reverse((time, _, slot)) in &mut order {
+            if self.events[*slot].as_ref().is_some_and(&is_chosen) {
+                *time = to.min(*time);
+            }
+        }
+        self.order = order.into();
+    }
+
     /// The time of the next event.
     pub fn next_time(&self) -> Option<Time> {
         self.order.peek().map(|Reverse((time, ..))| *time)
@@ -71,5 +82,16 @@ mod tests {
         queue.push(9, "e");
         let rest: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();
         assert_eq!(rest, [(5, "b"), (5, "c"), (9, "d"), (9, "e")]);
+    }
+
+    #[test]
+    fn only_chosen_events_are_hastened_and_none_is_delayed() {
+        let mut queue = Queue::default();
+        for (time, event) in [(1, "early"), (5, "other"), (9, "late")] {
+            queue.push(time, event);
+        }
+        queue.hasten(2, |event| *event != "other");
+        let all: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();
+        assert_eq!(all, [(1, "early"), (2, "late"), (5, "other")]);
     }
 }

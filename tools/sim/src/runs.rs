@@ -144,7 +144,8 @@ pub struct All<T> {
 /// If the run breaks a rule.
 pub fn run<W: World>(seed: u64) -> Result<W::Totals, Box<Failed>> {
     let only = std::env::var("ONLY").ok().map(|text| {
-        let choices = text.split(',').map(str::parse);
+        // A run may fail without any choice.
+        let choices = text.split_terminator(',').map(str::parse);
         choices.collect::<Result<Vec<_>, _>>().unwrap_or_else(|error| panic!("ONLY: {error}"))
     });
     attempt_with::<W>(seed, None, only.as_deref(), false).map_err(|failed| {
