@@ -22,7 +22,7 @@ const STEPS: [(&str, &[&str]); 13] = [
     ("rules of behaviour", &["run", "--quiet", "--package", "xtask", "--", "rules"]),
     ("packages", &["run", "--quiet", "--package", "xtask", "--", "package"]),
     ("tests", &["test", "--workspace"]),
-    (NEW_SEEDS, &["run", "--quiet", "--package", "xtask", "--", "soak", "--minutes", "1"]),
+    (NEW_SEEDS, &["run", "--quiet", "--package", "xtask", "--", "soak", "--minutes", "2"]),
     // The simulator must find bugs that are planted into the core. They exist only with this
     // feature.
     (
