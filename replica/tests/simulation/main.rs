@@ -52,8 +52,8 @@ use revd_sim::runs::{Seeds, World as _, run_all};
 use totals::Totals;
 use world::World;
 
-/// The number of runs in CI: five hours of simulated time.
-const RUNS: u64 = 300;
+/// The number of runs in CI: over seven hours of simulated time.
+const RUNS: u64 = 400;
 
 #[test]
 fn every_promise_holds_under_every_fault() {
