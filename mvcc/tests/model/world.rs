@@ -357,6 +357,13 @@ impl World {
             return "nothing to hash";
         };
         match self.store().view().hash_kv(revision) {
+            // Readers do not know of the compaction yet, so this is a hash like any other.
+            Ok(found) if self.published.floor < revision => {
+                assert_eq!(found.compact_revision, self.published.floor, "at {revision}");
+                let expected = verify::hash(&self.model, self.published.floor, revision);
+                assert_eq!(found.hash, expected, "at {revision}");
+                "hash"
+            }
             Ok(found) if found.compact_revision == floor => {
                 let expected = verify::hash_of_compaction(&self.model, floor, revision);
                 assert_eq!(found.hash, expected, "at {revision}, floor {floor} before");
