@@ -2,7 +2,6 @@
 //! value of its key is what it proclaims.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
@@ -16,20 +15,16 @@ use crate::keys::Keys;
 use crate::kv::Client;
 use crate::patience::{Underway, until_answered};
 use crate::queue::{LOOKING, Place, change, head};
-use crate::session::{Keeper, Session};
+use crate::session::Session;
 use crate::txn::{Txn, is_created_at};
 use crate::watch::{Changes, Watch};
 
 /// An election that was won. Dropping it gives leadership up in the background;
 /// [`Leadership::resign`] waits for that.
 ///
-/// It keeps the lease of its session alive, and is lost when that ends. The words on
-/// [`Lock`](crate::Lock) hold here, too.
+/// It is lost when the session ends. The words on [`Lock`](crate::Lock) hold here, too.
 #[derive(Debug)]
-pub struct Leadership<C: Channel> {
-    place: Place<C>,
-    _keeper: Arc<Keeper>,
-}
+pub struct Leadership<C: Channel>(Place<C>);
 
 impl<C: Channel> Session<C> {
     /// Waits until nobody else leads in the election with this name, and leads. Others see `value`.
@@ -46,7 +41,7 @@ impl<C: Channel> Session<C> {
         self.during(async {
             let mut place = queue.enter(Some(value)).await?;
             place.first().await?;
-            Ok(Leadership { place, _keeper: self.keeper() })
+            Ok(Leadership(place))
         })
         .await
     }
@@ -56,19 +51,19 @@ impl<C: Channel> Leadership<C> {
     /// The key that exists for as long as leadership lasts.
     #[must_use]
     pub const fn key(&self) -> &Bytes {
-        self.place.key()
+        self.0.key()
     }
 
     /// A number that rises from leader to leader.
     #[must_use]
     pub const fn revision(&self) -> i64 {
-        self.place.revision()
+        self.0.revision()
     }
 
     /// Holds in a transaction for as long as leadership lasts.
     #[must_use]
     pub fn is_held(&self) -> pb::Compare {
-        self.place.is_held()
+        self.0.is_held()
     }
 
     /// Shows others another value.
@@ -77,12 +72,12 @@ impl<C: Channel> Leadership<C> {
     /// [`Error::PlaceLost`] if somebody else may lead by now; [`Error::Call`].
     pub async fn proclaim(&mut self, value: impl Into<Bytes>) -> Result<(), Error> {
         // If the answer is lost, leadership can be given up all the same.
-        self.place.may_have_changed();
-        let (client, key, holds) = (self.place.client(), self.place.key(), self.place.is_held());
+        self.0.may_have_changed();
+        let (client, key, holds) = (self.0.client(), self.0.key(), self.0.is_held());
         let changed = change(client, key, holds, Some(value.into()), None).await?;
-        let lost = || Error::PlaceLost { key: self.place.key().clone() };
+        let lost = || Error::PlaceLost { key: self.0.key().clone() };
         let changed = changed.ok_or_else(lost)?;
-        self.place.has_changed(changed.revision);
+        self.0.has_changed(changed.revision);
         Ok(())
     }
 
@@ -92,8 +87,8 @@ impl<C: Channel> Leadership<C> {
     /// As [`Lock::release`](crate::Lock::release).
     pub async fn resign(mut self) -> Result<(), Error> {
         // Others may have proclaimed a value for this leader.
-        self.place.may_have_changed();
-        self.place.leave().await
+        self.0.may_have_changed();
+        self.0.leave().await
     }
 }
 

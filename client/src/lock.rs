@@ -1,29 +1,26 @@
-use std::sync::Arc;
-
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
 
 use crate::channel::Channel;
 use crate::error::Error;
 use crate::queue::Place;
-use crate::session::{Keeper, Session};
+use crate::session::Session;
 
 /// A lock that is held. Dropping it releases it in the background; [`Lock::release`] waits for
 /// that.
 ///
-/// A lock keeps the lease of its session alive, also when the [`Session`] is dropped. It is lost
-/// when the lease ends, and its owner may be the last to know. What must not be done by two owners
-/// is done in transactions that compare [`Lock::is_held`], or carries [`Lock::revision`], so that
-/// whoever receives it refuses a lower one than it has seen.
+/// A lock is lost when its session ends, and its owner may be the last to know. What must not be
+/// done by two owners is done in transactions that compare [`Lock::is_held`], or carries
+/// [`Lock::revision`], so that whoever receives it refuses a lower one than it has seen.
 #[derive(Debug)]
-pub struct Lock<C: Channel> {
-    place: Place<C>,
-    _keeper: Arc<Keeper>,
-}
+pub struct Lock<C: Channel>(Place<C>);
 
 impl<C: Channel> Session<C> {
     /// Waits until no other session holds the lock with this name, and takes it. Whoever came first
     /// gets it first.
+    ///
+    /// Keep the session in a variable for as long as the lock. A session that is dropped renews
+    /// nothing, so the lock is gone when its time is over.
     ///
     /// Tasks with the same session do not exclude each other: the lock then belongs to the one that
     /// has come last, and the others release nothing.
@@ -36,7 +33,7 @@ impl<C: Channel> Session<C> {
         self.during(async {
             let mut place = queue.enter(None).await?;
             place.first().await?;
-            Ok(Lock { place, _keeper: self.keeper() })
+            Ok(Lock(place))
         })
         .await
     }
@@ -46,19 +43,19 @@ impl<C: Channel> Lock<C> {
     /// The key that exists for as long as the lock is held.
     #[must_use]
     pub const fn key(&self) -> &Bytes {
-        self.place.key()
+        self.0.key()
     }
 
     /// A number that rises from owner to owner.
     #[must_use]
     pub const fn revision(&self) -> i64 {
-        self.place.revision()
+        self.0.revision()
     }
 
     /// Holds in a transaction for as long as the lock is held.
     #[must_use]
     pub fn is_held(&self) -> pb::Compare {
-        self.place.is_held()
+        self.0.is_held()
     }
 
     /// Releases the lock.
@@ -66,6 +63,6 @@ impl<C: Channel> Lock<C> {
     /// # Errors
     /// [`Error::Call`]. The lock is released all the same: when its session ends, if not before.
     pub async fn release(self) -> Result<(), Error> {
-        self.place.leave().await
+        self.0.leave().await
     }
 }

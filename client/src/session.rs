@@ -23,27 +23,17 @@ const RETRIES: u32 = 20;
 /// A lease that is kept alive, and that says when it is lost. Keys with this lease show that its
 /// owner is there.
 ///
-/// When a session is dropped, and with it all that it has locked or leads, nobody renews its lease
-/// any more, and its keys go when its time is over. [`Session::end`] deletes them at once.
+/// When a session is dropped, nobody renews its lease any more, and its keys go when its time is
+/// over. [`Session::end`] deletes them at once.
 #[derive(Debug)]
 pub struct Session<C> {
     client: Client<C>,
     lease: i64,
     /// Closed when the lease may have ended.
     alive: watch::Receiver<()>,
-    keeper: Arc<Keeper>,
+    keeper: JoinHandle<()>,
     /// Held by whoever enters or leaves a queue with this lease.
     turn: Arc<Mutex<()>>,
-}
-
-/// The task that renews a lease. It ends with its last owner.
-#[derive(Debug)]
-pub(crate) struct Keeper(JoinHandle<()>);
-
-impl Drop for Keeper {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 impl<C: Channel> Client<C> {
@@ -61,7 +51,6 @@ impl<C: Channel> Client<C> {
             keep(&client, lease, begun, ttl).await;
             drop(keeps);
         });
-        let keeper = Arc::new(Keeper(keeper));
         Ok(Session { client: self.clone(), lease, alive, keeper, turn: Arc::default() })
     }
 
@@ -197,17 +186,19 @@ impl<C: Channel> Session<C> {
         Queue::new(self.client.clone(), name, self.lease).in_turn(&self.turn)
     }
 
-    pub(crate) fn keeper(&self) -> Arc<Keeper> {
-        Arc::clone(&self.keeper)
-    }
-
     /// Ends the lease, and deletes its keys.
     ///
     /// # Errors
     /// [`Error::Call`]. The keys go all the same, when the time of the lease is over.
     pub async fn end(self) -> Result<(), Error> {
-        self.keeper.0.abort();
+        self.keeper.abort();
         self.client.revoke(self.lease).await
+    }
+}
+
+impl<C> Drop for Session<C> {
+    fn drop(&mut self) {
+        self.keeper.abort();
     }
 }
 

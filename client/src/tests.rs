@@ -56,23 +56,6 @@ async fn a_session_lives_longer_than_its_lease_and_says_when_it_is_lost() {
 }
 
 #[tokio::test]
-async fn a_lock_keeps_its_lease_alive_without_its_session() {
-    let (server, client) = start().await;
-    let ttl = Duration::from_secs(1);
-    let lock = client.session(ttl).await.unwrap().lock("lock").await.unwrap();
-    let leader = client.session(ttl).await.unwrap().campaign("office", "one").await.unwrap();
-    // Nobody renews this one, which is younger.
-    let lease = client.lease(ttl).await.unwrap();
-    let put = PutRequest { key: "other".into(), lease, ..Default::default() };
-    let revision = client.put_with(put).await.unwrap().header.unwrap().revision;
-    client.watch_from("other", revision + 1).next().await.unwrap();
-    for key in [lock.key(), leader.key()] {
-        assert!(client.get(key.clone()).await.unwrap().is_some(), "{key:?} is gone");
-    }
-    server.stop().await;
-}
-
-#[tokio::test]
 async fn a_lock_that_its_session_has_taken_anew_is_not_released_by_the_first_task() {
     let (server, client) = start().await;
     let session = client.session(Duration::from_secs(9)).await.unwrap();
