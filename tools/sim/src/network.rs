@@ -191,6 +191,6 @@ mod tests {
         let [Some(arrival), None] = network.arrivals(&mut chance, 7, (1, 0)) else {
             panic!("a healed network loses a message");
         };
-        assert!((8..=12).contains(&arrival));
+        assert!((18..=22).contains(&arrival), "the shortest delay, and up to 5 more");
     }
 }
