@@ -145,8 +145,9 @@ async function failures(kv) {
   const leases = connect("Lease");
   const future = ask(kv, "Range", { key: Buffer.from("greeting"), revision: 1_000_000 });
   const missing = ask(leases, "LeaseRevoke", { ID: 12345 });
-  for (const call of [future, missing]) {
-    const error = await call.then(() => assert.fail("the call has not failed"), (error) => error);
+  // Either call may fail first, and Node ends at a failure that nobody waits for yet.
+  for (const { reason: error } of await Promise.allSettled([future, missing])) {
+    assert(error, "the call has not failed");
     console.log(`error: ${error.code} ${error.details}`);
   }
   leases.close();
