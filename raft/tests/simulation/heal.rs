@@ -243,9 +243,11 @@ impl World {
         self.remove(leader, node)?;
         self.wait_for("a removal", |world| !world.members[leader].configuration().contains(node))?;
         self.checkpoint(leader)?;
+        // The seal is on its way already. A member that is back at once would still get it.
+        let back = self.time + self.plan.delay.1 + TICK;
         for place in 0..self.members.len() {
             self.crash(place)?;
-            self.queue.push(self.time + 1, Event::Start(place));
+            self.queue.push(back, Event::Start(place));
         }
         self.wait_long(TIMEOUTS, "a seal after a crash", |world| world.oracle.is_sealed())
     }

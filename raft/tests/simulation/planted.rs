@@ -37,7 +37,7 @@ mod table {
     /// To add a bug, add a variant to the core's `Bug`, an `if self.planted(…)` where it takes
     /// effect, and a line here. To choose the number, take the share of 150 seeds that find the
     /// bug: the chance that all seeds miss it must be one in ten thousand.
-    const PLANTED: [(Bug, u64, &str); 25] = [
+    const PLANTED: [(Bug, u64, &str); 26] = [
         (VoteTwice, 25, "two durable votes in one term, then two leaders of it"),
         (VoteForShorterLog, 20, "a leader without a committed entry"),
         (VoteBeforeDurable, 3, "a vote is sent before it is durable"),
@@ -55,6 +55,7 @@ mod table {
         (ReadBeforeOwnEntry, 20, "a new leader's read, older than an earlier commit"),
         (RepeatReadNames, 2_500, "a read gets the index of a read from before a restart"),
         (ForwardNothing, 10, "a forwarded write that is never answered"),
+        (ForgetSeal, 120, "a removal that is never sealed after a restart"),
         (LoseQuorum, 700, "a change after which too few would answer"),
         (StayWithoutQuorum, 50, "a leader that has heard of no quorum for too long"),
         (SkipJoint, 25, "a commit or election without a majority of the outgoing voters"),
