@@ -31,22 +31,26 @@ const fn simulation(
     Simulation { room, target, test, share }
 }
 
-const SIMULATIONS: [Simulation; 10] = [
-    simulation("replica", "simulation", "every_promise_holds_under_every_fault", 8),
-    simulation("raft", "simulation", "every_rule_holds_under_every_fault", 4),
-    simulation("replica", "power_loss", "power_loss_at_any_moment_loses_nothing_acknowledged", 2),
-    simulation("replica", "full_disk", "what_got_past_the_door_waits_and_is_not_refused", 1),
-    simulation("mvcc", "model", "the_store_answers_like_a_list_of_all_versions", 2),
-    simulation("mvcc", "storage", "crash::power_fails_at_every_change_of_a_workload", 1),
-    simulation("btree", "crash", "a_crash_at_any_moment_leaves_one_of_two_states", 1),
+const SIMULATIONS: [Simulation; 14] = [
+    simulation("replica", "simulation", "every_promise_holds_under_every_fault", 16),
+    simulation("raft", "simulation", "every_rule_holds_under_every_fault", 8),
+    simulation("replica", "power_loss", "power_loss_at_any_moment_loses_nothing_acknowledged", 4),
+    simulation("replica", "full_disk", "what_got_past_the_door_waits_and_is_not_refused", 2),
+    simulation("mvcc", "model", "the_store_answers_like_a_list_of_all_versions", 4),
+    simulation("mvcc", "storage", "crash::power_fails_at_every_change_of_a_workload", 2),
+    simulation("btree", "crash", "a_crash_at_any_moment_leaves_one_of_two_states", 2),
     simulation(
         "client",
         "revd_client",
         "simulation::whoever_is_told_to_hold_a_lock_holds_it_and_every_wait_ends",
-        1,
+        2,
     ),
-    simulation("wal", "crash", "power_cuts_lose_nothing_that_was_acknowledged", 1),
-    simulation("wal", "crash", "power_cuts_lose_nothing_where_each_batch_needs_a_sync", 1),
+    simulation("wal", "crash", "power_cuts_lose_nothing_that_was_acknowledged", 2),
+    simulation("wal", "crash", "power_cuts_lose_nothing_where_each_batch_needs_a_sync", 2),
+    simulation("http2", "flow", "the_windows_are_those_of_a_simple_model", 1),
+    simulation("http2", "hostile", "no_client_gets_more_than_its_share_of_memory_or_a_panic", 1),
+    simulation("bolt", "files", "what_is_written_is_read_again", 1),
+    simulation("bolt", "files", "no_damage_is_taken_for_data", 1),
 ];
 
 /// The time in which all simulations have one turn.
