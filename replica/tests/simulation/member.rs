@@ -37,6 +37,8 @@ pub(crate) struct Member {
     pub(crate) will_crash: bool,
     /// True if the disk is damaged, and the member has not read all of it again.
     pub(crate) is_rotten: bool,
+    /// Damage has missed the newest state of the tree. It may have hit the one before.
+    pub(crate) was_spared: bool,
     /// True while the member is being refilled.
     pub(crate) is_refilled: bool,
     /// The last committed entry when the member lost data. Until the member has this entry, it must
@@ -79,6 +81,7 @@ impl Member {
             is_faulty: false,
             will_crash: false,
             is_rotten: false,
+            was_spared: false,
             is_refilled: false,
             needs: None,
             retired: false,

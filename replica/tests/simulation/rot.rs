@@ -46,6 +46,10 @@ impl World {
 
     /// Damages only the newest root. The member recovers from the root before, without the others.
     fn rot_newest_root(&mut self, place: usize) {
+        // With both roots damaged it needs the others, who may have none to spare.
+        if self.members[place].was_spared {
+            return;
+        }
         let (disk, path, _) = self.tree_of(place);
         // If the tree comes from a snapshot, the state of the root before may be incomplete.
         let options = self.members[place].store_options(&self.plan);
@@ -145,6 +149,7 @@ impl World {
         match log.and_then(|()| scrub(&mut driver.machine)) {
             Ok(()) => {
                 self.members[place].is_rotten = false;
+                self.members[place].was_spared = true;
                 self.totals.harmless_rot += 1;
                 Ok(true)
             }
