@@ -47,7 +47,17 @@ impl World {
         let begun = self.time;
         let timeout = 2 * u64::from(self.plan.config.election_ticks);
         let mut asked = Asked::default();
-        for tick in 0..TIMEOUTS * timeout {
+        let longest = self.members.iter().map(|member| member.disk.last().index).max();
+        let (mut end, mut spread) = (TIMEOUTS * timeout, 0);
+        for tick in 0.. {
+            // With the smallest appends, a member gains one entry in each round trip. So the time
+            // in which members catch up does not count.
+            let now = self.spread(longest.unwrap_or_default());
+            end += u64::from(now > spread);
+            spread = spread.max(now);
+            if tick == end {
+                break;
+            }
             while self.queue.next_time().is_some_and(|time| time <= begun + tick * TICK) {
                 self.next()?;
             }
@@ -69,8 +79,15 @@ impl World {
         let standing: Vec<String> = up
             .map(|member| format!("{:?} {:?}", member.status(), member.configuration()))
             .collect();
-        ensure!(false, "no progress after {} ticks: {standing:#?}", TIMEOUTS * timeout);
+        ensure!(false, "no progress after {end} ticks: {standing:#?}");
         Ok(())
+    }
+
+    /// A sum that grows whenever an entry up to `last` is acknowledged or applied somewhere.
+    fn spread(&self, last: Index) -> u64 {
+        let peers = self.leader().into_iter().flat_map(|place| self.members[place].core().peers());
+        let applied = self.members.iter().map(|member| member.state.position.index);
+        peers.map(|peer| peer.matched).chain(applied).map(|index| index.min(last).0).sum()
     }
 
     /// The calls of operator and clients: leave a joint configuration, write, and read at each
