@@ -89,6 +89,11 @@ impl Disk {
         self.holds(position) || self.lost.contains(&position)
     }
 
+    /// Whether the log goes up to `index`, or did until damage cut it.
+    pub(crate) fn reached(&self, index: Index) -> bool {
+        self.last().index >= index || self.lost.iter().any(|lost| lost.index >= index)
+    }
+
     /// Damage removes the entries from `index` on. The checkpoint contains none of them.
     pub(crate) fn take_damage(&mut self, index: Index, damage: Damage) {
         let gone = self.entries.iter().filter(|entry| entry.index >= index);

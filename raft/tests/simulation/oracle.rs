@@ -400,7 +400,7 @@ impl Oracle {
     }
 
     /// Checks a promotion that a leader has accepted. The learner must hold everything that was
-    /// committed two election timeouts ago.
+    /// committed two election timeouts ago, unless it has lost that since it acknowledged it.
     pub(crate) fn promoting(&self, members: &[Member], place: usize, change: &Change) -> Checked {
         let steps = match change {
             Change::Simple(step) => std::slice::from_ref(step),
@@ -413,7 +413,7 @@ impl Oracle {
             let learner = &members[node.0 as usize - 1];
             ensure!(
                 !leader.state.configuration.is_learner(node)
-                    || learner.disk.last().index >= leader.settled.0,
+                    || learner.disk.reached(leader.settled.0),
                 "promotes {node}, which holds {}, long after {} was committed",
                 learner.disk.last(),
                 leader.settled.0
