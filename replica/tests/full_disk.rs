@@ -179,6 +179,11 @@ impl Member {
         panic!("upkeep does not end");
     }
 
+    /// Whether entries wait for room, in the log or in the tree.
+    fn is_stopped(&self) -> bool {
+        !self.unwritten.is_empty() || self.machine.is_stalled()
+    }
+
     /// Tries again, as the driver does every tenth of a second after something has found the disk
     /// full.
     fn try_again(&mut self) {
@@ -319,12 +324,11 @@ fn stall_and_go_on(seed: u64) {
     let mut member = Member::open(&disk, segment);
     let mut stalls = 0;
     for _ in 0..100_000 {
-        member.propose(put(&mut chance));
-        member.turn();
+        put_or_wait(&mut member, &mut chance);
         if chance.below(30) == 0 {
             member.upkeep();
         }
-        if !member.unwritten.is_empty() || member.machine.is_stalled() {
+        if member.is_stopped() {
             stalls += 1;
             if stalls > 3 {
                 break;
@@ -335,22 +339,27 @@ fn stall_and_go_on(seed: u64) {
     }
     assert!(stalls > 0, "SEED={seed}: the disk is never full");
     assert!(member.count() > 0, "reads go on");
-    let waiting = member.propose(put(&mut chance));
-    member.turn();
-    let is_stopped = !member.unwritten.is_empty() || member.machine.is_stalled();
-    assert_eq!(member.answered.contains_key(&waiting), !is_stopped);
+    put_or_wait(&mut member, &mut chance);
 
     disk.set_capacity(4 * capacity);
     for _ in 0..5 {
         member.try_again();
     }
-    assert!(member.unwritten.is_empty() && !member.machine.is_stalled(), "an entry still waits");
+    assert!(!member.is_stopped(), "an entry still waits");
     assert_eq!(member.answered.len() as u64, member.next - 1, "each proposal has its answer");
     assert!(member.answered.values().all(|is_done| *is_done), "and none was refused");
     member.check();
     let member = member.reopened(segment);
     member.check();
     member.machine.store().verify().unwrap();
+}
+
+const ANSWERED_OR_WAITS: &str = "a put is either answered or waits for room";
+
+fn put_or_wait(member: &mut Member, chance: &mut Chance) {
+    let id = member.propose(put(chance));
+    member.turn();
+    assert_ne!(member.answered.contains_key(&id), member.is_stopped(), "{ANSWERED_OR_WAITS}");
 }
 
 fn each_seed(run: fn(u64)) {
@@ -378,9 +387,11 @@ fn planted_entries_that_are_passed_over_are_found() {
     let bug = revd_replica::Bug::SkipStalled;
     // In runs with even numbers the log has room when the tree has none.
     let run = |seed| std::panic::catch_unwind(|| stall_and_go_on(seed));
-    assert!(
-        [0, 2, 4].map(|seed| revd_replica::with_bug(bug, || run(seed))).iter().all(Result::is_err)
-    );
+    for seed in [0, 2, 4] {
+        let panic = revd_replica::with_bug(bug, || run(seed)).expect_err("the bug is found");
+        let why = panic.downcast_ref::<String>().expect("an assert says why");
+        assert!(why.contains(ANSWERED_OR_WAITS), "SEED={seed}: found for another reason: {why}");
+    }
 }
 
 /// A full log returns an error, and later takes exactly the same entries.
