@@ -78,7 +78,7 @@ pub struct Connection<H> {
     pub(crate) limits: Limits,
     pub(crate) state: State,
     pub(crate) input: BytesMut,
-    /// The most bytes that the input has had since it was last empty.
+    /// The most bytes that the input has had since its memory was last given back.
     pub(crate) longest_input: usize,
     pub(crate) output: Output,
     pub(crate) events: VecDeque<Event<H>>,

@@ -49,9 +49,7 @@ impl<H: Head> Connection<H> {
             }
             let frame = Frame::take(&mut self.input, self.limits.frame_bytes);
             let Some(frame) = frame.map_err(|fatal| self.fail(fatal))? else {
-                if self.input.is_empty() && std::mem::take(&mut self.longest_input) > KEPT {
-                    self.input = BytesMut::new();
-                }
+                self.shrink_input();
                 return Ok(None);
             };
             match self.take(frame) {
@@ -65,6 +63,15 @@ impl<H: Head> Connection<H> {
                     }
                 }
             }
+        }
+    }
+
+    /// Gives back the memory of a long input. The beginning of a frame must not keep it, because
+    /// the rest may never come.
+    fn shrink_input(&mut self) {
+        if self.longest_input > KEPT.max(2 * self.input.len()) {
+            self.input = BytesMut::from(&self.input[..]);
+            self.longest_input = self.input.len();
         }
     }
 

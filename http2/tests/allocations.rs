@@ -80,7 +80,7 @@ fn an_idle_connection_keeps_little_whatever_its_client_has_done() {
         [support::frame(1, flags, call, first), more, support::frame(9, 4, call, &[])].concat()
     };
     type Client<'a> = &'a dyn Fn(&mut Connection<Path>);
-    let cases: [(&str, Client<'_>); 6] = [
+    let cases: [(&str, Client<'_>); 7] = [
         ("many calls at a time", &|connection| {
             connection.receive(&window(0));
             (0..10_000).for_each(|n| connection.receive(&support::call(2 * n + 1, true)));
@@ -94,6 +94,10 @@ fn an_idle_connection_keeps_little_whatever_its_client_has_done() {
         ("much data", &|connection| {
             let data = support::frame(0, 0, 1, &[7; 16_000]).repeat(30);
             connection.receive(&[support::call(1, false), data].concat());
+        }),
+        ("much data, and the first byte of another frame", &|connection| {
+            let data = support::frame(0, 0, 1, &[7; 16_000]).repeat(30);
+            connection.receive(&[support::call(1, false), data, vec![0]].concat());
         }),
         ("answers that are never read to the end", &|connection| {
             connection.receive(&[support::call(1, true), window(0), window(1)].concat());
