@@ -10,7 +10,7 @@ use crate::number::{Index, NodeId, Position};
 use crate::output::Role;
 use crate::planted::Bug;
 use crate::progress::Peer;
-use crate::raft::{NOTHING, Raft};
+use crate::raft::{NOTHING, Raft, committed_for_certain};
 use crate::transfer::Transfer;
 
 /// How many times [`Config::max_uncommitted_bytes`](crate::Config::max_uncommitted_bytes) may wait
@@ -63,6 +63,8 @@ impl Raft {
         self.leader = Some(self.config.id);
         self.stats.elections_won += 1;
         self.elapsed = 0;
+        // A removed member is not told that its removal is committed, even if it has the seal.
+        self.commit = committed_for_certain(&self.log, self.commit);
         let next = self.log.last().index.next();
         self.lead = Lead { term_begins: next, settled: next, ..Lead::default() };
         let members = self.configuration.members();

@@ -38,6 +38,10 @@
 //! removal is committed. A leader that has removed itself hands leadership over only after the
 //! seal.
 //!
+//! So a removed member may have the seal, count votes by the configuration before its removal, and
+//! win. That is safe, because the seal changes nothing. It applies its removal before it sends any
+//! entry, so that nobody who stays has the seal without knowing of the change.
+//!
 //! # Why the cluster keeps a quorum
 //!
 //! A leader refuses a change of voters if too few of the new voters answer it
@@ -91,6 +95,10 @@ impl Raft {
             }
             if self.commit < self.lead.term_begins {
                 return Err(Refused::ConfigurationPending { index: self.lead.term_begins });
+            }
+            if !self.sealed {
+                // The seal comes with the next output. No other change may take its place.
+                return Err(Refused::ConfigurationPending { index: self.log.last().index.next() });
             }
         }
         self.check_quorum_after(&self.configuration.changed(change)?)?;

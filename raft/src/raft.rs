@@ -423,7 +423,7 @@ impl Raft {
 /// Elections depend on this. A member that still used the configuration before the first of these
 /// changes could win an election with the votes of that configuration. Its majorities need not
 /// overlap with those of the newest configuration.
-fn committed_for_certain(log: &Log, applied: Index) -> Index {
+pub(crate) fn committed_for_certain(log: &Log, applied: Index) -> Index {
     log.configurations().iter().rev().nth(1).map_or(applied, |&index| index.max(applied))
 }
 

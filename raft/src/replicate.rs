@@ -31,7 +31,9 @@ struct Feeder<'a> {
 impl Raft {
     /// Sends every member the entries that it lacks, as far as its window allows.
     pub(crate) fn feed_peers(&mut self) {
-        if self.role != Role::Leader {
+        // Whoever gets a change must hear that the one before is committed. This leader can say so
+        // only when it has applied that one (`told_commit`).
+        if self.role != Role::Leader || self.log.configurations().len() > 1 {
             return;
         }
         let (mut feeder, peers) = self.feeder();

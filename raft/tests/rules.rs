@@ -619,3 +619,20 @@ fn an_append_that_contradicts_a_committed_entry_is_refused() {
     assert_eq!(refused, Err(Refused::Malformed { from: NodeId(2), what }));
     assert_eq!(raft.status().last, log[1].position());
 }
+
+/// A removed member may hold the next change without knowing of its removal, and be elected.
+#[test]
+fn no_change_takes_the_place_of_the_seal() {
+    let mut raft = leader();
+    let add = Change::Simple(ChangeStep::AddVoter(NodeId(2)));
+    let index = raft.propose_configuration(&add, Bytes::from_static(b"add")).unwrap().index;
+    let persist = raft.take().persist.unwrap();
+    raft.step(Input::Persisted(persist.number)).unwrap();
+    assert_eq!(raft.take().committed.len(), 1);
+    let configuration = raft.configuration().changed(&add).unwrap();
+    raft.step(Input::ConfigurationApplied { index, configuration }).unwrap();
+    let learn = Change::Simple(ChangeStep::AddLearner(NodeId(3)));
+    let refused = raft.propose_configuration(&learn, Bytes::from_static(b"learn"));
+    assert_eq!(refused, Err(Refused::ConfigurationPending { index: index.next() }));
+    assert!(raft.take().persist.unwrap().entries[0].is_leave());
+}
