@@ -30,6 +30,35 @@ struct Asked {
     reads: Vec<Vec<usize>>,
 }
 
+/// With the smallest settings, members copy and apply a long log one entry at a time. So the ticks
+/// in which they get on with it do not count for a limit.
+struct CatchUp {
+    /// The end of the longest log at the beginning. Later entries excuse nothing.
+    last: Index,
+    /// The highest sum so far of all acknowledged and applied indexes.
+    reached: u64,
+}
+
+impl CatchUp {
+    fn begin(world: &World) -> CatchUp {
+        let last = world.members.iter().map(|member| member.disk.last().index).max();
+        let mut catch_up = CatchUp { last: last.unwrap_or_default(), reached: 0 };
+        catch_up.goes_on(world);
+        catch_up
+    }
+
+    /// Whether an entry was acknowledged or applied somewhere since the last call.
+    fn goes_on(&mut self, world: &World) -> bool {
+        let leader = world.leader().map(|place| world.members[place].core());
+        let matched = leader.into_iter().flat_map(Raft::peers).map(|peer| peer.matched);
+        let applied = world.members.iter().map(|member| member.state.position.index);
+        let now: u64 = matched.chain(applied).map(|index| index.min(self.last).0).sum();
+        let has_grown = now > self.reached;
+        self.reached = self.reached.max(now);
+        has_grown
+    }
+}
+
 impl World {
     /// Ends all faults. Then waits until there is a leader, and every member of the newest
     /// configuration has applied a new write and served a read.
@@ -47,14 +76,9 @@ impl World {
         let begun = self.time;
         let timeout = 2 * u64::from(self.plan.config.election_ticks);
         let mut asked = Asked::default();
-        let longest = self.members.iter().map(|member| member.disk.last().index).max();
-        let (mut end, mut spread) = (TIMEOUTS * timeout, 0);
+        let (mut end, mut catch_up) = (TIMEOUTS * timeout, CatchUp::begin(self));
         for tick in 0.. {
-            // With the smallest appends, a member gains one entry in each round trip. So the time
-            // in which members catch up does not count.
-            let now = self.spread(longest.unwrap_or_default());
-            end += u64::from(now > spread);
-            spread = spread.max(now);
+            end += u64::from(catch_up.goes_on(self));
             if tick == end {
                 break;
             }
@@ -81,13 +105,6 @@ impl World {
             .collect();
         ensure!(false, "no progress after {end} ticks: {standing:#?}");
         Ok(())
-    }
-
-    /// A sum that grows whenever an entry up to `last` is acknowledged or applied somewhere.
-    fn spread(&self, last: Index) -> u64 {
-        let peers = self.leader().into_iter().flat_map(|place| self.members[place].core().peers());
-        let applied = self.members.iter().map(|member| member.state.position.index);
-        peers.map(|peer| peer.matched).chain(applied).map(|index| index.min(last).0).sum()
     }
 
     /// The calls of operator and clients: leave a joint configuration, write, and read at each
@@ -198,8 +215,13 @@ impl World {
 
     /// As [`World::wait_for`], but with a limit in units of the longest election timeout.
     fn wait_long(&mut self, timeouts: u64, what: &str, holds: impl Fn(&World) -> bool) -> Checked {
-        let end = self.time + timeouts * 2 * u64::from(self.plan.config.election_ticks) * TICK;
+        let mut end = self.time + timeouts * 2 * u64::from(self.plan.config.election_ticks) * TICK;
+        let (mut tick, mut catch_up) = (self.time / TICK, CatchUp::begin(self));
         while !holds(self) {
+            if self.time / TICK > tick {
+                tick = self.time / TICK;
+                end += TICK * u64::from(catch_up.goes_on(self));
+            }
             let standing: Vec<Status> =
                 self.members.iter().filter(|m| m.is_up()).map(Member::status).collect();
             ensure!(self.time < end, "silence: {what}: {standing:?}");
