@@ -78,8 +78,9 @@ pub struct Connection<H> {
     pub(crate) limits: Limits,
     pub(crate) state: State,
     pub(crate) input: BytesMut,
-    /// The most bytes that the input has had since its memory was last given back.
-    pub(crate) longest_input: usize,
+    /// The largest capacity of the input since its memory was last given back. Its present
+    /// capacity leaves out the frames that were taken.
+    pub(crate) input_memory: usize,
     pub(crate) output: Output,
     pub(crate) events: VecDeque<Event<H>>,
     pub(crate) calls: CallMap<Call>,
@@ -148,7 +149,7 @@ impl<H: Head> Connection<H> {
             limits,
             state: State::Begun,
             input: BytesMut::new(),
-            longest_input: 0,
+            input_memory: 0,
             output: Output::default(),
             events: VecDeque::new(),
             calls: CallMap::default(),
@@ -209,7 +210,7 @@ impl<H: Head> Connection<H> {
     pub fn receive(&mut self, bytes: &[u8]) {
         if self.state != State::Over {
             self.input.extend_from_slice(bytes);
-            self.longest_input = self.longest_input.max(self.input.len());
+            self.input_memory = self.input_memory.max(self.input.capacity());
         }
     }
 
@@ -343,7 +344,9 @@ impl<H: Head> Connection<H> {
         if self.queue.len() > 2 * self.calls.len() + QUEUED {
             // The client may never open the window at whose opening they would leave.
             self.queue.retain(|call| self.calls.contains_key(call));
-            self.queue.shrink_to(QUEUED);
+        }
+        if self.queue.capacity() > QUEUED.max(8 * self.calls.len()) {
+            self.queue.shrink_to(QUEUED.max(2 * self.calls.len()));
         }
         Some(call)
     }

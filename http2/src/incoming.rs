@@ -24,6 +24,9 @@ const CALLS_PER_ANSWER: usize = 8;
 /// So much memory is kept for what the client sends next.
 const KEPT: usize = 8 << 10;
 
+/// So many places for events are kept.
+const KEPT_EVENTS: usize = 16;
+
 /// The largest window.
 const WINDOW_MAX: i64 = (1 << 31) - 1;
 const TOO_LARGE: Fatal = Fatal::new(Code::FLOW_CONTROL_ERROR, "a window is too large");
@@ -37,6 +40,15 @@ impl<H: Head> Connection<H> {
     /// # Errors
     /// [`Fatal`], once: the connection is to be closed when its output is sent.
     pub fn next_event(&mut self) -> Result<Option<Event<H>>, Fatal> {
+        let event = self.read_on()?;
+        if event.is_none() {
+            self.shrink();
+        }
+        Ok(event)
+    }
+
+    /// Takes frames until one leads to an event.
+    fn read_on(&mut self) -> Result<Option<Event<H>>, Fatal> {
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Ok(Some(event));
@@ -48,10 +60,7 @@ impl<H: Head> Connection<H> {
                 return Ok(None);
             }
             let frame = Frame::take(&mut self.input, self.limits.frame_bytes);
-            let Some(frame) = frame.map_err(|fatal| self.fail(fatal))? else {
-                self.shrink_input();
-                return Ok(None);
-            };
+            let Some(frame) = frame.map_err(|fatal| self.fail(fatal))? else { return Ok(None) };
             match self.take(frame) {
                 Ok(None) => {}
                 Ok(event) => return Ok(event),
@@ -66,12 +75,13 @@ impl<H: Head> Connection<H> {
         }
     }
 
-    /// Gives back the memory of a long input. The beginning of a frame must not keep it, because
-    /// the rest may never come.
-    fn shrink_input(&mut self) {
-        if self.longest_input > KEPT.max(2 * self.input.len()) {
+    /// Gives back the memory of many events and of a long input. What is left of the input must not
+    /// keep that memory, because the client may never go on.
+    fn shrink(&mut self) {
+        self.events.shrink_to(KEPT_EVENTS);
+        if self.input_memory > KEPT.max(2 * self.input.len()) {
             self.input = BytesMut::from(&self.input[..]);
-            self.longest_input = self.input.len();
+            self.input_memory = self.input.capacity();
         }
     }
 

@@ -9,6 +9,9 @@ use crate::fields::Field;
 use crate::frame;
 use crate::request::Head;
 
+/// Up to this size, memory is kept for the fields of the next answer.
+const KEPT: usize = 1 << 10;
+
 /// What became of an attempt to send a frame of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
@@ -122,7 +125,9 @@ impl<H: Head> Connection<H> {
             self.output.frame(kind, flags, call, |payload| payload.extend_from_slice(part));
             (kind, flags) = (frame::CONTINUATION, 0);
         }
-        self.scratch = block;
+        if block.capacity() <= KEPT {
+            self.scratch = block;
+        }
     }
 
     /// Closes a call whose answer is complete.

@@ -29,6 +29,9 @@ pub(crate) struct Output {
 /// So much memory is kept for what is sent next.
 const KEPT: usize = 8 << 10;
 
+/// So many places for parts are kept.
+const KEPT_PARTS: usize = 64;
+
 impl Output {
     pub(crate) const fn len(&self) -> usize {
         self.length
@@ -64,6 +67,7 @@ impl Output {
         if self.length == 0 {
             self.tail.clear();
             self.tail.shrink_to(KEPT);
+            self.parts.shrink_to(KEPT_PARTS);
             (self.sent, self.owed_first) = (0, 0);
         } else if self.sent > KEPT.max(self.tail.len() / 2) {
             self.tail.drain(..std::mem::take(&mut self.sent));

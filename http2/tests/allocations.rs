@@ -68,11 +68,29 @@ fn answer(connection: &mut Connection<Path>) {
     }
 }
 
+/// Opens the window of a call, or of the connection, for a gibibyte.
+fn window(call: u32) -> Vec<u8> {
+    support::frame(8, 0, call, &(1_u32 << 30).to_be_bytes())
+}
+
+/// Asserts that little is left of `work` once call 1 has ended and all output is sent.
+fn assert_little_is_kept(what: &str, work: impl FnOnce(&mut Connection<Path>)) {
+    let limits = Limits { header_bytes: 1 << 20, owed_frames: 20, ..Limits::default() };
+    let mut connection = support::open(limits);
+    let found = measure(|| {
+        work(&mut connection);
+        answer(&mut connection);
+        connection.reset(1, Code::CANCEL);
+        connection.sent(connection.unsent());
+    });
+    assert_eq!(connection.calls(), 0, "{what}");
+    assert!(found.bytes_current < 64 << 10, "{what}: {} bytes", found.bytes_current);
+}
+
 /// Each of these would keep more with every round, or a mebibyte from then on.
 #[test]
 fn an_idle_connection_keeps_little_whatever_its_client_has_done() {
     const POST: &[u8] = support::POST;
-    let window = |call: u32| support::frame(8, 0, call, &(1_u32 << 30).to_be_bytes());
     // A field of 16,000 bytes, and 60 of them in one block.
     let field = [&b"\0\x01a\x7f\x81\x7c"[..], &[b'x'; 16_000]].concat();
     let fields = |call, first: &[u8], flags| {
@@ -121,15 +139,47 @@ fn an_idle_connection_keeps_little_whatever_its_client_has_done() {
         }),
     ];
     for (what, client) in cases {
-        let limits = Limits { header_bytes: 1 << 20, ..Limits::default() };
-        let mut connection = support::open(limits);
-        let found = measure(|| {
-            client(&mut connection);
-            answer(&mut connection);
-            connection.reset(1, Code::CANCEL);
-            connection.sent(connection.unsent());
-        });
-        assert_eq!(connection.calls(), 0, "{what}");
-        assert!(found.bytes_current < 64 << 10, "{what}: {} bytes", found.bytes_current);
+        assert_little_is_kept(what, client);
     }
+}
+
+#[test]
+fn a_client_that_is_held_back_does_not_keep_the_memory_of_a_long_input() {
+    assert_little_is_kept("much data, then pings whose answers are not read", |connection| {
+        let data = support::frame(0, 0, 1, &[7; 16_000]).repeat(30);
+        let pings = support::frame(6, 0, 0, &[1; 8]).repeat(30);
+        connection.receive(&[support::call(1, false), data, pings].concat());
+        answer(connection);
+        assert!(connection.is_held_back());
+    });
+}
+
+#[test]
+fn the_parts_of_a_long_answer_are_not_kept() {
+    assert_little_is_kept("an answer in 10,000 frames", |connection| {
+        connection.receive(&[support::call(1, true), window(0), window(1)].concat());
+        answer(connection);
+        (0..10_000).for_each(|_| assert!(connection.send(1, Bytes::from_static(&[7; 5_000]))));
+    });
+}
+
+#[test]
+fn the_long_fields_of_an_answer_are_not_kept() {
+    assert_little_is_kept("a message of 100,000 bytes", |connection| {
+        connection.receive(&support::call(1, true));
+        answer(connection);
+        connection.end(1, &[Field::new("grpc-message", &"~".repeat(100_000))]);
+    });
+}
+
+#[test]
+fn the_places_of_many_calls_that_have_waited_are_not_kept() {
+    assert_little_is_kept("10,000 calls get room at once", |connection| {
+        let calls = (1..20_000).step_by(2);
+        calls.clone().for_each(|call| connection.receive(&support::call(call, true)));
+        answer(connection);
+        connection.receive(&window(0));
+        answer(connection);
+        calls.for_each(|call| assert!(connection.end(call, &[])));
+    });
 }

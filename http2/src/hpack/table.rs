@@ -123,8 +123,11 @@ impl Table {
         if size > self.limit {
             return;
         }
-        let mut entry = self.spare.take().unwrap_or_default();
+        // No field takes more memory than it counts for.
+        let spare = self.spare.take().filter(|spare| spare.text.capacity() <= size);
+        let mut entry = spare.unwrap_or_default();
         entry.text.clear();
+        entry.text.reserve_exact(size - OVERHEAD);
         entry.text.extend_from_slice(name);
         entry.text.extend_from_slice(value);
         entry.name = name.len();
@@ -162,6 +165,15 @@ mod tests {
         assert_eq!((table.find(b"a", b"1"), table.get(64)), (None, None));
         table.add(&[7; 90], b"");
         assert_eq!((table.get(62), table.size), (None, 0));
+    }
+
+    #[test]
+    fn a_short_field_does_not_keep_the_memory_of_a_long_one() {
+        let mut table = Table::new(4096);
+        table.add(b"a", &[7; 4_050]);
+        table.add(b"b", b"2");
+        let memory: usize = table.added.iter().map(|entry| entry.text.capacity()).sum();
+        assert!(memory <= table.size, "{memory} bytes for a table of {}", table.size);
     }
 
     #[test]
