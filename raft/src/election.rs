@@ -269,7 +269,13 @@ impl Raft {
                 self.stats.messages_ignored += 1;
                 return;
             }
+            // Only a vote that is granted resets the clock (figure 2). Otherwise candidates with
+            // shorter logs could put off the campaign of the only member that can win.
+            let clock = (self.role != Role::Leader).then_some((self.elapsed, self.timeout));
             self.follow(term, None);
+            if let Some(clock) = clock {
+                (self.elapsed, self.timeout) = clock;
+            }
         }
         let vote = self.hard_state.vote;
         let free = vote.is_none() || vote == Some(from) || self.planted(Bug::VoteTwice);

@@ -423,8 +423,8 @@ impl Raft {
 /// Elections depend on this. A member that still used the configuration before the first of these
 /// changes could win an election with the votes of that configuration. Its majorities need not
 /// overlap with those of the newest configuration.
-pub(crate) fn committed_for_certain(log: &Log, applied: Index) -> Index {
-    log.configurations().iter().rev().nth(1).map_or(applied, |&index| index.max(applied))
+pub(crate) fn committed_for_certain(log: &Log, known: Index) -> Index {
+    log.configurations().iter().rev().nth(1).map_or(known, |&index| index.max(known))
 }
 
 /// Whether the configuration at `index`, with which a member starts, is certainly sealed. The disk

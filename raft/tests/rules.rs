@@ -636,3 +636,20 @@ fn no_change_takes_the_place_of_the_seal() {
     assert_eq!(refused, Err(Refused::ConfigurationPending { index: index.next() }));
     assert!(raft.take().persist.unwrap().entries[0].is_leave());
 }
+
+#[test]
+fn candidates_with_shorter_logs_do_not_put_off_the_only_one_that_can_win() {
+    let voters = Configuration::new([ME, NodeId(2)], []).unwrap();
+    let mut restart = Restart::new(&config(), voted(1), Position::default(), voters);
+    restart.push(entry(1, 1)).unwrap();
+    let mut raft = Raft::new(config(), restart, 1).unwrap();
+    let empty = Position::default();
+    let stands = (0..2 * u64::from(config().election_ticks)).any(|tick| {
+        let body = Body::Vote { last: empty, committed: empty, transfer: false };
+        let message = Message { from: NodeId(2), to: ME, term: Term(tick + 2), body };
+        raft.step(Input::Message(message)).unwrap();
+        raft.step(Input::Tick).unwrap();
+        raft.status().role != Role::Follower
+    });
+    assert!(stands, "two election timeouts have passed: {:?}", raft.status());
+}
