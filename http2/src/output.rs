@@ -71,6 +71,8 @@ impl Output {
             (self.sent, self.owed_first) = (0, 0);
         } else if self.sent > KEPT.max(self.tail.len() / 2) {
             self.tail.drain(..std::mem::take(&mut self.sent));
+            // The client may never read the rest.
+            self.tail.shrink_to(KEPT.max(2 * self.tail.len()));
         }
     }
 

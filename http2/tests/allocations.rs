@@ -155,6 +155,18 @@ fn a_client_that_is_held_back_does_not_keep_the_memory_of_a_long_input() {
 }
 
 #[test]
+fn the_memory_of_the_output_follows_what_is_left_of_it() {
+    let mut connection = support::open(Limits::default());
+    connection.receive(&[support::call(1, true), window(0), window(1)].concat());
+    answer(&mut connection);
+    let found = measure(|| {
+        (0..10_000).for_each(|_| assert!(connection.send(1, Bytes::from_static(&[7; 100]))));
+        connection.sent(connection.unsent() - 50);
+    });
+    assert!(found.bytes_current < 64 << 10, "{} bytes for the last 50", found.bytes_current);
+}
+
+#[test]
 fn the_parts_of_a_long_answer_are_not_kept() {
     assert_little_is_kept("an answer in 10,000 frames", |connection| {
         connection.receive(&[support::call(1, true), window(0), window(1)].concat());

@@ -26,7 +26,11 @@ const PIECE: usize = 8 << 10;
 /// What a connection keeps beside what it says to hold.
 const IDLE: usize = 64 << 10;
 
-/// What it may take for a while: header fields as they came, and as they are read.
+/// The memory for each byte that it holds. A buffer doubles when it is full, and shrinks when half
+/// of its bytes are gone.
+const SLACK: usize = 4;
+
+/// What it may take for a while beside that: header fields as they came, and as they are read.
 const WORK: usize = IDLE + 4 * LIMITS.header_bytes as usize;
 
 /// The method, the scheme and the path of a request.
@@ -268,17 +272,20 @@ pub(crate) fn weigh(bytes: &[u8], reads: usize) {
     let mut kept = measure(|| made = Some(Connection::new(LIMITS))).bytes_current;
     let mut http = made.expect("it was made");
     let mut turn = |http: &mut Connection<Kept>, piece: &[u8], reads: usize| {
+        let mut fullest = 0;
         let found = measure(|| {
             http.receive(piece);
             while let Ok(Some(event)) = http.next_event() {
                 serve(http, &event);
             }
+            fullest = http.held();
             http.sent(reads.min(http.unsent()));
         });
         kept += found.bytes_current;
-        let most = IDLE + 2 * http.held();
+        let most = IDLE + SLACK * http.held();
         assert!(kept <= most as i64, "{kept} bytes are kept, and not {most}");
-        assert!(found.bytes_max <= WORK as u64, "{} bytes for a while", found.bytes_max);
+        let most = (WORK + SLACK * fullest) as u64;
+        assert!(found.bytes_max <= most, "{} bytes for a while, and not {most}", found.bytes_max);
     };
     for piece in bytes.chunks(PIECE) {
         if http.wants_input() {
@@ -295,7 +302,7 @@ pub(crate) fn weigh(bytes: &[u8], reads: usize) {
         http.sent(http.unsent());
     });
     kept += ended.bytes_current;
-    let most = IDLE + 2 * http.held();
+    let most = IDLE + SLACK * http.held();
     assert!(kept <= most as i64, "{kept} bytes are kept without a call, and not {most}");
 }
 
