@@ -302,7 +302,8 @@ pub(crate) fn weigh(bytes: &[u8], reads: usize) {
         http.sent(http.unsent());
     });
     kept += ended.bytes_current;
-    let most = IDLE + SLACK * http.held();
+    // The output is all sent. Only input is left, whose buffer has doubled at most.
+    let most = IDLE + 2 * http.held();
     assert!(kept <= most as i64, "{kept} bytes are kept without a call, and not {most}");
 }
 
