@@ -38,6 +38,9 @@ pub enum Input {
     },
     /// Entries up to this index, all of them applied, may leave the log from now on. The core does
     /// not fetch them again; a member that needs them gets a snapshot.
+    ///
+    /// The index must not be above [`Status::persisted`](crate::Status::persisted), whatever the
+    /// disk holds: a persist may still cut the log there and write the same entries again.
     Checkpointed(Index),
     /// A read asks for its read index. The answer comes in [`Output::reads`](crate::Output::reads),
     /// or in [`Output::reads_failed`](crate::Output::reads_failed) if no leader has answered within

@@ -1,7 +1,7 @@
 //! Faults, and the regular upkeep: checkpoints, and the end of removed members.
 
 use revd_raft::*;
-use revd_sim::{Checked, Cut, Time};
+use revd_sim::{Checked, Cut, Time, ensure};
 
 use crate::disk::{Damage, Job};
 use crate::event::Event;
@@ -199,9 +199,11 @@ impl World {
         let member = &mut self.members[place];
         let position = member.state.position;
         let installing = member.disk.jobs.iter().any(|job| matches!(job, Job::Install(_)));
-        if !member.disk.holds(position) || installing {
+        // The disk is no guide: a persist under way may cut off entries that it holds.
+        if position.index > member.status().persisted || installing {
             return Ok(());
         }
+        ensure!(member.disk.holds(position), "member {} calls {position} durable", place + 1);
         if position.index > member.disk.checkpoint.position.index {
             member.disk.checkpoint = member.state.clone();
         }
