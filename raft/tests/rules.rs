@@ -456,10 +456,7 @@ fn released_entries_are_no_longer_in_the_log() {
 
 #[test]
 fn entries_that_are_cut_off_and_come_back_are_not_durable_until_they_are_written_again() {
-    let voters = Configuration::new([ME, NodeId(2), NodeId(3)], []).unwrap();
-    let mut restart = Restart::new(&config(), voted(2), Position::default(), voters);
-    restart.push(entry(1, 2)).unwrap();
-    let mut raft = Raft::new(config(), restart, 1).unwrap();
+    let mut raft = follower(config(), Position::default(), &[entry(1, 2)]);
     for (leader, term, entry, commit) in [(2, 3, entry(1, 1), 0), (3, 4, entry(1, 2), 1)] {
         let previous = Position::default();
         let body = Body::Append { previous, entries: vec![entry], commit: Index(commit) };
@@ -469,7 +466,7 @@ fn entries_that_are_cut_off_and_come_back_are_not_durable_until_they_are_written
     let output = raft.take();
     assert_eq!(output.committed, [entry(1, 2)], "the disk has held this entry all the time");
     raft.step(Input::Applied(Index(1))).unwrap();
-    let persist = output.persist.unwrap();
+    let persist = persist(output);
     assert_eq!(persist.truncate_from, Some(Index(1)));
     assert_eq!(raft.status().persisted, Index(0), "a crash after the cut would lose the entry");
     raft.step(Input::Persisted(persist.number)).unwrap();
