@@ -2,6 +2,7 @@
 //!
 //! The log writes a field that is a byte slice as JSON that is already encoded.
 
+use std::borrow::Cow;
 use std::error::Error;
 use std::fmt::Display;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,6 +13,17 @@ use serde_json::Value;
 pub fn list<T: Display>(items: impl IntoIterator<Item = T>) -> Vec<u8> {
     let items = items.into_iter().map(|item| Value::from(item.to_string()));
     Value::Array(items.collect()).to_string().into_bytes()
+}
+
+/// `text` if it has at most `bytes_max` bytes. Otherwise a prefix of at most that size, followed by
+/// the original length, as in `abc...(5000 bytes)`.
+#[must_use]
+pub fn truncated(text: &str, bytes_max: usize) -> Cow<'_, str> {
+    if text.len() <= bytes_max {
+        return Cow::Borrowed(text);
+    }
+    let end = (0..=bytes_max).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
+    Cow::Owned(format!("{}...({} bytes)", &text[..end], text.len()))
 }
 
 /// An error with all its causes, each after a colon. A cause that the text names already is not
@@ -121,6 +133,13 @@ mod tests {
         let member = Failure::Member(Box::new(log()));
         let expected = "the member has stopped: the log cannot be written: the disk is full";
         assert_eq!(causes(&member), expected);
+    }
+
+    #[test]
+    fn long_texts_are_cut_between_characters() {
+        assert_eq!(truncated("aéb", 4), "aéb");
+        assert_eq!(truncated("aéb", 3), "aé...(4 bytes)");
+        assert_eq!(truncated("aéb", 2), "a...(4 bytes)");
     }
 
     #[test]

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
+#[path = "monitoring/audit.rs"]
+mod audit;
 #[allow(dead_code, unreachable_pub, reason = "each test uses its own part")]
 mod etcds;
 #[path = "monitoring/metrics.rs"]

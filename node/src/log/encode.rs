@@ -1,12 +1,19 @@
 //! The bytes of a log line.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::time::SystemTime;
 
-use revd_server::fields::timestamp;
+use revd_server::fields::{timestamp, truncated};
 use tracing::field::{Field, Visit};
 
 use super::{Format, Level};
+
+/// The limit for the message and for each text field. Many fields quote what a client has sent.
+const TEXT_BYTES_MAX: usize = 4 * 1024;
+
+/// The limit for a field that is JSON already, such as the command line. A longer one is logged as
+/// truncated text.
+const JSON_BYTES_MAX: usize = 16 * 1024;
 
 /// Appends a JSON string.
 pub(crate) fn string(line: &mut Vec<u8>, text: &str) {
@@ -32,6 +39,8 @@ pub(crate) fn string(line: &mut Vec<u8>, text: &str) {
 pub(crate) struct Fields {
     pub(crate) message: String,
     pub(crate) json: Vec<u8>,
+    /// Whether the field `outcome` is `refused`.
+    pub(crate) is_denial: bool,
 }
 
 impl Fields {
@@ -51,31 +60,32 @@ impl Fields {
 
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        if field.name() == "message" {
-            // Writing to a string cannot fail. If the value's own `Debug` fails, its output so far
-            // stays.
-            let _ = write!(self.message, "{value:?}");
-            return;
-        }
-        self.name(field);
-        string(&mut self.json, &format!("{value:?}"));
+        let mut text = String::new();
+        // Writing to a string cannot fail. If the value's own `Debug` fails, its output so far
+        // stays.
+        let _ = fmt::write(&mut text, format_args!("{value:?}"));
+        self.record_str(field, &text);
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
+        let value = truncated(value, TEXT_BYTES_MAX);
         if field.name() == "message" {
-            self.message.push_str(value);
+            self.message.push_str(&value);
             return;
         }
+        self.is_denial |= field.name() == "outcome" && value == "refused";
         self.name(field);
-        string(&mut self.json, value);
+        string(&mut self.json, &value);
     }
 
     fn record_bytes(&mut self, field: &Field, value: &[u8]) {
-        self.name(field);
-        if serde_json::from_slice::<serde_json::Value>(value).is_ok() {
+        if value.len() <= JSON_BYTES_MAX
+            && serde_json::from_slice::<serde_json::Value>(value).is_ok()
+        {
+            self.name(field);
             self.json.extend_from_slice(value);
         } else {
-            string(&mut self.json, &String::from_utf8_lossy(value));
+            self.record_str(field, &String::from_utf8_lossy(value));
         }
     }
 

@@ -158,13 +158,34 @@ impl Write for Streams {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         for stream in &mut self.0 {
             // If the log cannot be written, there is nobody to tell.
-            drop(stream.write_all(bytes));
+            drop(Blocking(stream).write_all(bytes));
         }
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         self.0.iter_mut().try_for_each(|stream| stream.flush())
+    }
+}
+
+/// Waits while a stream is full. The parent process may have made stderr non-blocking, and a slow
+/// reader must not cause lost or torn lines.
+struct Blocking<W>(W);
+
+impl<W: Write> Write for Blocking<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        loop {
+            match self.0.write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    std::thread::sleep(std::time::Duration::from_millis(1));
+                }
+                written => return written,
+            }
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }
 
@@ -210,6 +231,15 @@ mod tests {
         sinks.streams.write_all(b"line\n").unwrap();
         assert_eq!(std::fs::read_to_string(&paths[0]).unwrap(), "earlier\nline\n");
         assert_eq!(std::fs::read_to_string(&paths[1]).unwrap(), "line\n");
+    }
+
+    #[test]
+    fn a_full_non_blocking_stream_loses_nothing() {
+        let (writer, mut reader) = std::os::unix::net::UnixStream::pair().unwrap();
+        writer.set_nonblocking(true).unwrap();
+        let reading = std::thread::spawn(move || io::copy(&mut reader, &mut io::sink()).unwrap());
+        Streams(vec![Box::new(writer)]).write_all(&vec![b'x'; 8 << 20]).unwrap();
+        assert_eq!(reading.join().unwrap(), 8 << 20);
     }
 
     #[test]

@@ -51,8 +51,20 @@ impl<W: Write + Send + 'static> Log<W> {
         let least = if ours { self.settings.level } else { self.settings.level.max(Level::Warn) };
         metadata.is_event()
             && *metadata.level() <= tracing::Level::DEBUG
-            && level(metadata) >= least
+            && (level(metadata) >= least || is_audit(metadata))
     }
+}
+
+/// Recognizes audit events by their fields: the message is not known yet when the level is checked.
+fn is_audit(metadata: &Metadata<'_>) -> bool {
+    let has = |name: &&str| metadata.fields().field(name).is_some();
+    is_ours(metadata.target()) && ["user", "method", "subject", "outcome"].iter().all(has)
+}
+
+/// Whether the sampler may drop an event. Among audit events, that is only a denial without a
+/// `count`: nothing else limits the rate of those.
+fn is_sampled(metadata: &Metadata<'_>, fields: &Fields) -> bool {
+    !is_audit(metadata) || (fields.is_denial && metadata.fields().field("count").is_none())
 }
 
 fn is_ours(target: &str) -> bool {
@@ -94,9 +106,8 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
     fn max_level_hint(&self) -> Option<LevelFilter> {
         Some(match self.settings.level {
             Level::Debug => LevelFilter::DEBUG,
-            Level::Info => LevelFilter::INFO,
-            Level::Warn => LevelFilter::WARN,
-            Level::Error | Level::Panic | Level::Fatal => LevelFilter::ERROR,
+            // Audit lines are written at every level.
+            _ => LevelFilter::INFO,
         })
     }
 
@@ -107,7 +118,9 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
         let (format, level, caller) = (self.settings.format, level(metadata), caller(metadata));
         let line = encode::line(format, level, SystemTime::now(), &caller, &fields);
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        if !inner.sampling.admits(metadata.callsite(), Instant::now()) {
+        if is_sampled(metadata, &fields)
+            && !inner.sampling.admits(metadata.callsite(), Instant::now())
+        {
             return;
         }
         // If the log cannot be written, there is nobody to tell.
@@ -209,6 +222,33 @@ mod tests {
             let text = logged(Settings { level, ..Settings::default() }, events);
             assert_eq!(text.lines().count(), lines, "{level:?}: {text}");
         }
+    }
+
+    #[test]
+    fn audit_lines_pass_the_level_and_the_sampler() {
+        let (user, method, subject) = ("ada", "RoleAdd", "r");
+        let text = logged(Settings { level: Level::Fatal, ..Settings::default() }, || {
+            for _ in 0..500 {
+                tracing::info!(user, method, subject, outcome = "done", "audit");
+                tracing::warn!(user, method, subject, outcome = "refused", count = 2, "audit");
+                tracing::info!(user, method, "other");
+            }
+        });
+        let count = |part: &str| text.matches(part).count();
+        assert_eq!((count("\"done\""), count("\"count\":2"), count("other")), (500, 500, 0));
+    }
+
+    #[test]
+    fn long_fields_and_messages_are_truncated() {
+        let long = "x".repeat(100_000);
+        let text = logged(Settings::default(), || {
+            tracing::warn!(a = long, b = %long, c = list([&long]).as_slice(), "{long}");
+        });
+        let line: serde_json::Value = serde_json::from_str(&text).unwrap();
+        for name in ["msg", "a", "b"] {
+            assert_eq!(line[name], format!("{}...(100000 bytes)", &long[..4096]), "{name}");
+        }
+        assert!(line["c"].as_str().unwrap().ends_with("x...(100004 bytes)"));
     }
 
     #[test]

@@ -136,7 +136,7 @@ impl Logins {
         let done = self.check(&auth, name, password.as_bytes()).await;
         let done = done.and_then(|()| self.issue(&auth, name));
         if let Err(status) = &done {
-            tracing::warn!(user = name, error = %status, "invalid authentication was requested");
+            crate::rpc::audit::login_failed(name, "Authenticate", status);
         }
         done
     }
@@ -147,10 +147,7 @@ impl Logins {
     /// etcd's refusals, in its order.
     pub(crate) async fn by_password(&self, name: &str, password: &str) -> Result<Caller, Status> {
         let auth = self.rights.auth();
-        if let Err(status) = self.check(&auth, name, password.as_bytes()).await {
-            tracing::warn!(user = name, error = %status, "invalid authentication was requested");
-            return Err(status);
-        }
+        self.check(&auth, name, password.as_bytes()).await?;
         Ok(Caller::User { name: name.to_owned(), auth_revision: auth.revision() })
     }
 

@@ -43,9 +43,7 @@ impl AuthService {
         caller: &Caller,
         change: Change,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
-        let done = self.propose(caller, change).await;
-        audit::change(caller, method, subject, done.as_ref().map(drop));
-        done
+        audit::recorded(caller, method, subject, self.propose(caller, change)).await
     }
 
     async fn propose(

@@ -57,14 +57,16 @@ impl ClusterService {
         change: Membership,
         caller: &Caller,
     ) -> Result<Vec<pb::Member>, Status> {
-        let members = membership::change(&self.door.member, &change, caller).await;
-        let members = members.map_err(errors::call_failed);
+        let proposal = async {
+            let members = membership::change(&self.door.member, &change, caller).await;
+            members.map_err(errors::call_failed)
+        };
         let id = match &change {
             Membership::Add(member) => member.id,
             Membership::Remove(id) | Membership::Promote(id) => *id,
             Membership::Found(_) | Membership::Survive(_) => 0,
         };
-        audit::change(caller, method, &format!("{id:x}"), members.as_ref().map(drop));
+        let members = audit::recorded(caller, method, &format!("{id:x}"), proposal).await;
         Ok(members?.iter().map(message).collect())
     }
 }
@@ -147,11 +149,9 @@ impl ClusterService {
         }
         // This does not change who votes, so any member can propose it.
         let update = Command::MemberUpdate { member: id, peer_urls };
-        let updated = self.door.member.propose_for(&caller, update).await;
-        let updated = updated.map_err(errors::call_failed);
-        let outcome = updated.as_ref().map(drop);
-        audit::change(&caller, "MemberUpdate", &format!("{id:x}"), outcome);
-        updated?;
+        let proposal = self.door.member.propose_for(&caller, update);
+        let proposal = async { proposal.await.map_err(errors::call_failed) };
+        audit::recorded(&caller, "MemberUpdate", &format!("{id:x}"), proposal).await?;
         let header = self.door.header.without_revision(&self.door.member);
         Ok(pb::MemberUpdateResponse { header, members: self.members() })
     }

@@ -94,13 +94,14 @@ impl MaintenanceService {
         if action != AlarmAction::Get {
             self.door.check_admin(&caller, ALARM)?;
         }
-        let applied = self.door.member.propose_for(&caller, command).await;
-        let applied = applied.map_err(errors::call_failed);
-        if action != AlarmAction::Get {
+        let proposal = self.door.member.propose_for(&caller, command);
+        let proposal = async { proposal.await.map_err(errors::call_failed) };
+        let applied = if action == AlarmAction::Get {
+            proposal.await?
+        } else {
             let subject = format!("{action:?} {} of {member_id:x}", name(alarm));
-            audit::change(&caller, ALARM, &subject, applied.as_ref().map(drop));
-        }
-        let applied = applied?;
+            audit::recorded(&caller, ALARM, &subject, proposal).await?
+        };
         let Answer::Alarms(found) = applied.answer else { return Err(errors::misanswered()) };
         let alarms = found.into_iter().map(|standing| pb::AlarmMember {
             member_id: standing.member,

@@ -9,7 +9,7 @@
 //! frame. Those of an answer were encoded by the key space when it read them from its pages.
 
 mod answers;
-mod audit;
+pub(crate) mod audit;
 mod auth;
 mod backup;
 pub mod checks;

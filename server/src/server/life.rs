@@ -158,6 +158,8 @@ pub(super) struct Life {
     _beside: JoinSet<()>,
     /// Locked for as long as the threads may use the files.
     directory: DataDir,
+    /// Dropped last, when no request can be denied any more.
+    _audit: rpc::audit::FlushOnDrop,
 }
 
 impl Life {
@@ -189,7 +191,8 @@ impl Life {
         ports.report_clients();
         beside.spawn(comparing::compare(member.clone()));
         beside.spawn(security.warn());
-        Ok(Life { config, member, driver, ports, _beside: beside, directory })
+        let audit = rpc::audit::FlushOnDrop;
+        Ok(Life { config, member, driver, ports, _beside: beside, directory, _audit: audit })
     }
 
     pub(super) fn member(&self) -> &Handle {

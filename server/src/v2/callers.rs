@@ -12,7 +12,12 @@ use revd_replica::{Auth, Caller};
 use super::{Answer, message, not_allowed, not_found};
 use crate::http::body::AnswerBody;
 use crate::http::door::PageRequest;
+use crate::rpc::audit;
 use crate::rpc::checks::Door;
+use crate::rpc::errors::{self, Refusal};
+
+/// The `method` of audit lines for denied requests. All v2 routes need the same permission.
+const AUDIT_METHOD: &str = "V2";
 
 /// The request comes from nobody who may make it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,9 +35,18 @@ pub(super) async fn judge(
     if !auth.is_enabled() {
         return Ok(Caller::Anonymous);
     }
-    let (name, password) = headers.get(AUTHORIZATION).and_then(credentials).ok_or(Unknown)?;
-    let caller = door.logins.by_password(&name, &password).await.map_err(|_| Unknown)?;
-    auth.check_admin(&caller).map(|()| caller).map_err(|_| Unknown)
+    let deny = |caller: &Caller, why| {
+        audit::refused(caller, AUDIT_METHOD, why);
+        Unknown
+    };
+    let credentials = headers.get(AUTHORIZATION).and_then(credentials);
+    let (name, password) =
+        credentials.ok_or_else(|| deny(&Caller::Anonymous, Refusal::UserEmpty))?;
+    let caller = door.logins.by_password(&name, &password).await;
+    let caller = caller.inspect_err(|status| audit::login_failed(&name, AUDIT_METHOD, status));
+    let caller = caller.map_err(|_| Unknown)?;
+    auth.check_admin(&caller).map_err(|why| deny(&caller, errors::refused(why)))?;
+    Ok(caller)
 }
 
 /// The same for what is not about keys.
