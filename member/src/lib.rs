@@ -16,6 +16,8 @@
 //!
 //! [`connection`], [`fields`], [`tls`] and [`url`] are those of `revd_net`.
 
+#[doc(hidden)]
+pub mod audit;
 pub mod auto_compaction;
 mod background;
 pub mod backup;

@@ -1,0 +1,135 @@
+//! The audit log: changes of users, roles, members and alarms, and denied requests.
+//!
+//! Every line has the message `audit` and the same fields. Each change gets its own line. Denials
+//! cost a client nothing, so repeated ones are aggregated (see `denials`), and their lines also
+//! have a `count`.
+//!
+//! The client port of `revd-server` and the peer port share this. It is not part of the stable API.
+
+mod denials;
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use revd_net::fields::truncated;
+use revd_replica::Caller;
+
+use denials::{Denial, Denials};
+
+/// Limits for the fields that clients control.
+pub const USER_BYTES_MAX: usize = 256;
+const TEXT_BYTES_MAX: usize = 1024;
+
+/// How long repeated denials are counted before their total is logged.
+const WINDOW: Duration = Duration::from_secs(1);
+
+/// Shared by all servers in the process, like the log output whose volume it bounds.
+static DENIALS: LazyLock<Mutex<Denials>> = LazyLock::new(Mutex::default);
+
+/// The name of a caller for the log.
+#[must_use]
+pub fn name(caller: &Caller) -> &str {
+    match caller {
+        Caller::Anonymous => "",
+        Caller::User { name, .. } => name,
+        Caller::Internal => "(server)",
+    }
+}
+
+/// Runs a change and logs its outcome. A client that cancels its request does not stop a change
+/// that was already proposed, so that case is logged too, with the outcome `unknown`.
+pub async fn recorded<T, E>(
+    caller: &Caller,
+    method: &'static str,
+    subject: &str,
+    proposal: impl Future<Output = Result<T, E>>,
+    describe: fn(&E) -> String,
+) -> Result<T, E> {
+    let mut pending = PendingChange(Some((caller, method, subject)));
+    let result = proposal.await;
+    pending.0 = None;
+    match &result {
+        Ok(_) => log_change(caller, method, subject, "done", ""),
+        Err(error) => log_change(caller, method, subject, "failed", &describe(error)),
+    }
+    result
+}
+
+/// The caller, method and subject of a change whose outcome has not been logged.
+struct PendingChange<'a>(Option<(&'a Caller, &'static str, &'a str)>);
+
+impl Drop for PendingChange<'_> {
+    fn drop(&mut self) {
+        if let Some((caller, method, subject)) = self.0 {
+            let error = "the request was cancelled; the change may still be applied";
+            log_change(caller, method, subject, "unknown", error);
+        }
+    }
+}
+
+fn log_change(caller: &Caller, method: &str, subject: &str, outcome: &str, error: &str) {
+    let user = &*truncated(name(caller), USER_BYTES_MAX);
+    let subject = &*truncated(subject, TEXT_BYTES_MAX);
+    let error = &*truncated(error, TEXT_BYTES_MAX);
+    if outcome == "done" {
+        tracing::info!(user, method, subject, outcome, error, "audit");
+    } else {
+        tracing::warn!(user, method, subject, outcome, error, "audit");
+    }
+}
+
+/// Counts a denial. Returns whether it was logged at once.
+pub fn deny(user: &str, method: &'static str, error: &str) -> bool {
+    let denial = Denial {
+        user: truncated(user, USER_BYTES_MAX).into_owned(),
+        method,
+        error: truncated(error, TEXT_BYTES_MAX).into_owned(),
+    };
+    let mut denials = DENIALS.lock();
+    let opens_window = denials.is_empty();
+    let is_first = denials.record(&denial);
+    drop(denials);
+    if is_first {
+        log_denials(&denial, 1);
+    }
+    if opens_window {
+        flush_after_window();
+    }
+    is_first
+}
+
+/// Uses a thread, because the runtime of the calling server may stop before the window ends.
+fn flush_after_window() {
+    let timer = std::thread::Builder::new().name("revd-audit".to_owned()).spawn(|| {
+        std::thread::sleep(WINDOW);
+        flush();
+    });
+    if timer.is_err() {
+        flush();
+    }
+}
+
+/// Logs the denials that were only counted so far, and starts a new window.
+fn flush() {
+    // The lock is held while writing, so that a stopping server waits for the timer's lines.
+    let mut denials = DENIALS.lock();
+    for (denial, count) in denials.drain() {
+        log_denials(&denial, count);
+    }
+}
+
+fn log_denials(denial: &Denial, count: u64) {
+    let Denial { user, method, error } = denial;
+    tracing::warn!(user, method, subject = "", outcome = "refused", error, count, "audit");
+}
+
+/// Logs the pending counts when it is dropped. A server holds one until it has stopped.
+#[derive(Debug)]
+pub struct FlushOnDrop;
+
+impl Drop for FlushOnDrop {
+    fn drop(&mut self) {
+        flush();
+    }
+}
