@@ -66,6 +66,10 @@ pub use session::Session;
 pub use txn::{Operation, Txn, is_created_at, is_value};
 pub use watch::{Changes, Watch};
 
+/// The header with which a proxy marks a request that it forwards for another caller. A revd server
+/// takes no identity from the client certificate of such a request.
+pub const FORWARDED: &str = "revd-forwarded";
+
 /// Compiles the examples of the README.
 #[cfg(all(doctest, feature = "connect"))]
 #[doc = include_str!("../README.md")]

@@ -8,25 +8,26 @@
 //!
 //! - `grpc/elsewhere.rs` passes calls on, so that clients can move first. Serializable reads are
 //!   answered here;
+//! - `callers`: authorizes callers while the source owns the users;
 //! - `pull`: has the leader repeat what the source does (`revd_etcd::follow`);
 //! - `change`: the moment at which the cluster takes the place of the source.
 //!
 //! That the cluster follows, and whom, is a fact in the log. The settings only say how to reach the
 //! source.
 
+mod callers;
 mod change;
 mod pull;
 
+pub(crate) use callers::{Privilege, forwarded_metadata, source_status};
 pub(crate) use pull::SNAPSHOT;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::HeaderMap;
-use revd_api::etcdserverpb::auth_client::AuthClient;
+use revd_api::etcdserverpb::RangeRequest;
 use revd_api::etcdserverpb::kv_client::KvClient;
-use revd_api::etcdserverpb::{AuthUserListRequest, RangeRequest};
 use revd_client::{Connection, Options};
 use revd_member::Handle;
 use revd_member::driver::CallError;
@@ -35,9 +36,7 @@ use revd_member::tls::Side;
 use tokio::sync::{Mutex, OnceCell, mpsc, oneshot, watch};
 
 use crate::config::Source;
-use crate::grpc::elsewhere;
 use crate::other_cluster;
-use crate::status::{Code, Status};
 use change::Changed;
 
 /// How often somebody looks whether this member leads, or whether the cluster still follows.
@@ -87,7 +86,11 @@ struct Shared {
     source: Source,
     side: Side,
     dir: PathBuf,
+    /// Logged in as `--follow-user`: for replication only.
     connection: OnceCell<Connection>,
+    callers_connection: OnceCell<Connection>,
+    /// Whether the source has authentication on; `None` until it has responded once.
+    source_auth: watch::Sender<Option<bool>>,
     /// Set by the task that pulls.
     is_over: watch::Sender<bool>,
     wishes: mpsc::Sender<Wish>,
@@ -100,10 +103,27 @@ impl Following {
     /// kept in `dir` while it is read.
     pub(crate) fn new(member: &Handle, source: &Source, side: Side, dir: &Path) -> Self {
         let (wishes, wished) = mpsc::channel(WISHES);
-        let (member, source, connection) = (member.clone(), source.clone(), OnceCell::new());
-        let (wished, is_over) = (Mutex::new(Some(wished)), watch::Sender::new(false));
-        let dir = dir.to_owned();
-        Self(Arc::new(Shared { member, source, side, dir, connection, is_over, wishes, wished }))
+        Self(Arc::new(Shared {
+            member: member.clone(),
+            source: source.clone(),
+            side,
+            dir: dir.to_owned(),
+            connection: OnceCell::new(),
+            callers_connection: OnceCell::new(),
+            source_auth: watch::Sender::new(None),
+            is_over: watch::Sender::new(false),
+            wishes,
+            wished: Mutex::new(Some(wished)),
+        }))
+    }
+
+    /// Does this member's part of the live migration. Returns after cutover.
+    pub(crate) async fn run(self) {
+        tokio::select! {
+            biased;
+            () = self.replicate() => {}
+            () = self.probe_source() => {}
+        }
     }
 
     /// Whether the cluster follows the source, or will as soon as it has a leader.
@@ -140,8 +160,8 @@ impl Following {
         let _ = self.0.is_over.subscribe().wait_for(|is_over| *is_over).await;
     }
 
-    /// The connection to the source.
-    pub(crate) async fn connection(&self) -> Result<&Connection, FollowError> {
+    /// The connection for replication. It has root's permissions, so no client's call may use it.
+    async fn connection(&self) -> Result<&Connection, FollowError> {
         let Shared { source, side, connection, .. } = &*self.0;
         let open = || async {
             let mut options = Options::new(source.endpoints.clone());
@@ -165,16 +185,6 @@ impl Following {
         let header = source.range(ask).await.map_err(failed)?.into_inner().header;
         let unknown = || failed(tonic::Status::internal("its answer has no revision"));
         header.map(|header| header.revision).ok_or_else(unknown)
-    }
-
-    /// Checks that a caller may do everything. It has logged in at the source, which can tell.
-    pub(crate) async fn admit(&self, metadata: &HeaderMap) -> Result<(), Status> {
-        let unavailable = |error: FollowError| Status::new(Code::Unavailable, error.to_string());
-        let source = self.connection().await.map_err(unavailable)?.clone();
-        let mut ask = tonic::Request::new(AuthUserListRequest {});
-        *ask.metadata_mut() = elsewhere::fields(metadata);
-        let listed = AuthClient::new(source).user_list(ask).await;
-        listed.map(drop).map_err(|refused| elsewhere::status(&refused))
     }
 
     /// Has the cluster take the place of the source. Only the leader can do that.

@@ -131,7 +131,7 @@ pub(super) fn refused(what: &'static str) -> impl Fn(tonic::Status) -> FollowErr
 
 impl Following {
     /// Follows the source while this member leads. Returns when the cluster goes on alone.
-    pub(crate) async fn run(self) {
+    pub(super) async fn replicate(&self) {
         let Some(mut wishes) = self.0.wished.lock().await.take() else { return };
         let mut attempt = 0;
         while self.is_on() {

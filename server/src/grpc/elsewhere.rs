@@ -11,20 +11,21 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes};
-use http::HeaderMap;
 use http::uri::PathAndQuery;
 use prost::Message;
-use revd_api::etcdserverpb::RangeRequest;
+use revd_api::etcdserverpb::alarm_request::AlarmAction;
+use revd_api::etcdserverpb::{AlarmRequest, RangeRequest};
+use revd_client::Connection;
 use tokio_stream::{Stream, StreamExt};
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::metadata::MetadataMap;
 
 use super::exchange::{Asked, Sent, Waiting, Work};
 use super::traffic::{Method, Shape};
 use super::wire;
-use crate::follow::Following;
-use crate::rpc::checks::Door;
+use crate::auth::Level;
+use crate::call::Call;
+use crate::follow::{Following, Privilege, forwarded_metadata, source_status};
 use crate::rpc::errors;
 use crate::status::{Code, Status};
 
@@ -38,10 +39,6 @@ const ABOUT_CONTENT: [&str; 6] = [
     "v3electionpb.Election",
 ];
 
-/// Fields that are about a connection, and not about the call.
-const OF_THE_CONNECTION: [&str; 7] =
-    ["te", "content-type", "user-agent", "grpc-encoding", "grpc-accept-encoding", "host", "origin"];
-
 /// What etcd says to whoever wants to change something while this cluster takes its place.
 const STOPPED: &str = "etcdserver: corrupt cluster";
 
@@ -53,29 +50,38 @@ const TURN: Duration = Duration::from_millis(250);
 /// next leader's way out of one that has failed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Whether a call goes on to the other cluster. Serializable reads are answered here, if nobody has
-/// to show who asks.
-pub(super) fn passes_on(method: &Method, asked: &Asked, door: &Door) -> bool {
-    let is_read_here = match asked {
-        Asked::One(message) if method.name == "Range" && !door.member.rights().is_enabled() => {
-            RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable)
-        }
-        _ => false,
+/// Starts a call during a live migration.
+pub(super) fn start(following: &Following, waiting: Waiting, asked: Asked) -> Work {
+    let method = &waiting.method;
+    if ABOUT_CONTENT.contains(&method.service) {
+        return match is_serializable_range(method, &asked) && following.is_open_to_all() {
+            true => waiting.start_here(asked),
+            false => pass_on(following.clone(), waiting, asked),
+        };
+    }
+    let needed = match method.called.level {
+        Level::Anybody => return waiting.start_here(asked),
+        Level::User if !changes_alarm(method, &asked) => Privilege::User,
+        Level::User | Level::Keys | Level::Admin => Privilege::Admin,
     };
-    ABOUT_CONTENT.contains(&method.service) && !is_read_here
+    let following = following.clone();
+    Work::later(method.shape, async move {
+        match following.authorize(waiting.door(), &waiting.call, needed).await {
+            Ok(caller) => waiting.serve_as(caller, asked),
+            Err(status) => Work::Failed(status.into()),
+        }
+    })
 }
 
-/// The fields of a call that the other cluster gets, too.
-pub(crate) fn fields(metadata: &HeaderMap) -> MetadataMap {
-    let mut fields = metadata.clone();
-    OF_THE_CONNECTION.iter().for_each(|name| drop(fields.remove(*name)));
-    MetadataMap::from_headers(fields)
+fn is_serializable_range(method: &Method, asked: &Asked) -> bool {
+    matches!(asked, Asked::One(message) if method.name == "Range"
+        && RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable))
 }
 
-/// A status of the other cluster.
-pub(crate) fn status(status: &tonic::Status) -> Status {
-    let code = Code::ALL.into_iter().find(|code| *code as i32 == status.code() as i32);
-    Status::new(code.unwrap_or(Code::Unknown), status.message().to_owned())
+fn changes_alarm(method: &Method, asked: &Asked) -> bool {
+    let lists = |alarm: AlarmRequest| alarm.action == AlarmAction::Get as i32;
+    matches!(asked, Asked::One(message) if method.name == "Alarm"
+        && !AlarmRequest::decode(message.clone()).is_ok_and(lists))
 }
 
 fn over() -> Status {
@@ -84,7 +90,7 @@ fn over() -> Status {
 }
 
 /// Passes a call on.
-pub(super) fn pass_on(following: Following, waiting: Waiting, asked: Asked) -> Work {
+fn pass_on(following: Following, waiting: Waiting, asked: Asked) -> Work {
     match (waiting.method.shape, asked) {
         (Shape::Unary, Asked::One(message)) => {
             Work::One(Box::pin(answer(following, waiting, message)))
@@ -102,7 +108,7 @@ pub(super) fn pass_on(following: Following, waiting: Waiting, asked: Asked) -> W
 
 fn request<T>(waiting: &Waiting, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    *request.metadata_mut() = fields(&waiting.call.metadata);
+    *request.metadata_mut() = forwarded_metadata(&waiting.call.metadata);
     if let Some(deadline) = waiting.call.deadline {
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
     }
@@ -114,10 +120,12 @@ fn path(method: &Method) -> PathAndQuery {
     path.parse().expect("names of methods make a path")
 }
 
-async fn client(following: &Following) -> Result<Grpc<revd_client::Connection>, Status> {
-    let connection = following.connection().await;
-    let connection =
-        connection.map_err(|error| Status::new(Code::Unavailable, error.to_string()))?.clone();
+/// A client of the source for this call, unless the source could not tell who its caller is.
+async fn client(following: &Following, call: &Call<()>) -> Result<Grpc<Connection>, Status> {
+    if call.method.level != Level::Anybody {
+        following.check_forwarded(call).await?;
+    }
+    let connection = following.callers_connection().await?;
     let mut client = Grpc::new(connection).max_decoding_message_size(usize::MAX);
     let ready = client.ready().await;
     ready.map_err(|error| Status::new(Code::Unavailable, format!("cannot ask: {error}")))?;
@@ -136,7 +144,7 @@ async fn answer(following: Following, waiting: Waiting, message: Bytes) -> Resul
     // These wait for others, and find their places again.
     let waits = ["Lock", "Campaign"].contains(&waiting.method.name);
     while is_for_source(&following).await? {
-        let mut client = client(&following).await?;
+        let mut client = client(&following, &waiting.call).await?;
         let request = request(&waiting, message.clone());
         let answered = tokio::select! {
             answered = client.unary(request, path(&waiting.method), Raw) => answered,
@@ -152,7 +160,7 @@ async fn answer(following: Following, waiting: Waiting, message: Bytes) -> Resul
             {
                 let _ = tokio::time::timeout(TURN, following.ended()).await;
             }
-            Err(refused) => return Err(status(&refused)),
+            Err(refused) => return Err(source_status(&refused)),
         }
     }
     match waiting.start(Asked::One(message)) {
@@ -170,10 +178,10 @@ async fn stream(
     if !is_for_source(&following).await? {
         return Err(over());
     }
-    let mut client = client(&following).await?;
+    let mut client = client(&following, &waiting.call).await?;
     let request = request(&waiting, requests);
     let answers = client.streaming(request, path(&waiting.method), Raw).await;
-    let answers = answers.map_err(|refused| status(&refused))?.into_inner();
+    let answers = answers.map_err(|refused| source_status(&refused))?.into_inner();
     let ended = Box::pin(async move { following.ended().await });
     Ok(Box::pin(Until { answers, ended: Some(ended) }))
 }
@@ -197,7 +205,7 @@ impl Stream for Until {
         let answer = ready!(Pin::new(&mut self.answers).poll_next(cx));
         Poll::Ready(answer.map(|answer| match answer {
             Ok(message) => Ok(wire::framed(&message)),
-            Err(refused) => Err(status(&refused)),
+            Err(refused) => Err(source_status(&refused)),
         }))
     }
 }

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
+use revd_client::FORWARDED;
 use revd_member::trail::Trail;
 use tokio_stream::Stream;
 
@@ -24,6 +25,7 @@ use super::wire::{self, Cutter, PREFIX};
 use crate::auth::{Behind, Visitor};
 use crate::call::{Call, Records, Voucher};
 use crate::limits::Account;
+use crate::rpc::checks::Door;
 use crate::rpc::errors::Refusal;
 use crate::spans::Span;
 use crate::status::{Code, Status};
@@ -94,6 +96,26 @@ pub(super) enum Work {
 }
 
 impl Work {
+    /// The work for a method of this shape, which starts once `work` resolves.
+    pub(super) fn later(shape: Shape, work: impl Future<Output = Self> + Send + 'static) -> Self {
+        match shape {
+            Shape::Unary => Self::One(Box::pin(async move {
+                match work.await {
+                    Self::One(later) => later.await,
+                    Self::Failed(failure) => Err(failure.status),
+                    _ => unreachable!("the shape of a method does not change"),
+                }
+            })),
+            Shape::ServerStream | Shape::BidiStream => Self::Begins(Box::pin(async move {
+                match work.await {
+                    Self::Begins(later) => later.await,
+                    Self::Failed(failure) => Err(failure.status),
+                    _ => unreachable!("the shape of a method does not change"),
+                }
+            })),
+        }
+    }
+
     /// Lets the service work with a trail.
     fn follow(self, trail: Trail) -> Self {
         match self {
@@ -132,56 +154,41 @@ pub(super) struct Waiting {
 
 impl Waiting {
     /// Has the call served: here, or by the cluster that this one follows.
-    pub(super) fn start(self, asked: Asked) -> Work {
-        match self.services.all().follow.source() {
-            Some(source) if elsewhere::passes_on(&self.method, &asked, self.services.door()) => {
-                elsewhere::pass_on(source.clone(), self, asked)
-            }
-            _ => self.start_here(asked),
+    pub(super) fn start(mut self, asked: Asked) -> Work {
+        // The certificate belongs to the proxy or member that forwards the call, not to its caller.
+        if matches!(self.call.voucher.as_deref(), Some(Voucher::Certificate(_)))
+            && self.call.metadata.contains_key(FORWARDED)
+        {
+            self.call.voucher = None;
+        }
+        match self.services.all().follow.source().cloned() {
+            Some(source) => elsewhere::start(&source, self, asked),
+            None => self.start_here(asked),
         }
     }
 
-    fn start_here(mut self, asked: Asked) -> Work {
-        match self.services.door().identify(&self.call) {
-            Ok(identity) => {
-                self.call.identity = identity;
-                self.serve(asked)
-            }
-            Err(Behind) => self.serve_later(asked),
+    pub(super) fn door(&self) -> &Door {
+        self.services.door()
+    }
+
+    pub(super) fn start_here(self, asked: Asked) -> Work {
+        match self.door().identify(&self.call) {
+            Ok(identity) => self.serve_as(identity, asked),
+            // This member first has to apply what the caller's token relies on.
+            Err(Behind) => Work::later(self.method.shape, async move {
+                let identity = self.door().identify_later(&self.call).await;
+                self.serve_as(identity, asked)
+            }),
         }
     }
 
-    fn serve(self, asked: Asked) -> Work {
+    pub(super) fn serve_as(mut self, identity: Visitor, asked: Asked) -> Work {
+        self.call.identity = identity;
         let Self { services, method, call, trail } = self;
         let work = (method.serve)(services.all(), call.with(asked));
         match trail {
             Some(trail) => work.follow(trail),
             None => work,
-        }
-    }
-
-    /// Serves the call once this member has applied what the caller's token relies on.
-    fn serve_later(mut self, asked: Asked) -> Work {
-        let shape = self.method.shape;
-        let work = async move {
-            self.call.identity = self.services.door().identify_later(&self.call).await;
-            self.serve(asked)
-        };
-        match shape {
-            Shape::Unary => Work::One(Box::pin(async move {
-                match work.await {
-                    Work::One(later) => later.await,
-                    Work::Failed(failure) => Err(failure.status),
-                    _ => unreachable!("the shape of a method does not change"),
-                }
-            })),
-            Shape::ServerStream | Shape::BidiStream => Work::Begins(Box::pin(async move {
-                match work.await {
-                    Work::Begins(later) => later.await,
-                    Work::Failed(failure) => Err(failure.status),
-                    _ => unreachable!("the shape of a method does not change"),
-                }
-            })),
         }
     }
 }

@@ -16,7 +16,7 @@
 //! - `inside`: calls from within the process, and of the JSON gateway;
 //! - [`traffic`]: counts calls, messages and bytes by method.
 
-pub(crate) mod elsewhere;
+mod elsewhere;
 pub mod exchange;
 mod inside;
 mod line;

@@ -4,7 +4,7 @@ use revd_api::revdpb as pb;
 
 use super::checks::Door;
 use crate::call::Call;
-use crate::follow::{FollowError, Following};
+use crate::follow::{FollowError, Following, Privilege};
 use crate::status::{Code, Status};
 
 /// The service.
@@ -40,7 +40,7 @@ impl FollowService {
         let Some(following) = self.source() else {
             return Ok(pb::ProgressResponse { revision, ..pb::ProgressResponse::default() });
         };
-        following.admit(&call.metadata).await?;
+        following.authorize(&self.door, &call, Privilege::Admin).await?;
         let source_revision = following.source_revision().await.map_err(|error| failed(&error))?;
         Ok(pb::ProgressResponse { source: following.endpoints(), source_revision, revision })
     }
@@ -51,7 +51,7 @@ impl FollowService {
     ) -> Result<pb::TakeOverResponse, Status> {
         let changed = match self.source() {
             Some(following) => {
-                following.admit(&call.metadata).await?;
+                following.authorize(&self.door, &call, Privilege::Admin).await?;
                 following.take_over().await
             }
             None => Err(FollowError::NotFollowing),
