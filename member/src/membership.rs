@@ -8,6 +8,7 @@
 
 use std::time::{Duration, Instant};
 
+use revd_net::url::Url;
 use revd_replica::{Caller, Command, Member, Membership, Rejected};
 
 use crate::driver::{CallError, Handle, Leader};
@@ -19,6 +20,22 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 
 /// The pause between two looks at such a learner.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// The maximum number of peer URLs of a member, and the maximum length of each. They keep the
+/// member list within the size that peer RPCs accept.
+const URLS_MAX: usize = 64;
+const URL_BYTES_MAX: usize = 1024;
+
+/// Whether a member could be dialled at these URLs: at least one, each with a scheme that peers
+/// speak, a host and a port. Only the URL of a socket may have a path.
+#[must_use]
+pub fn are_peer_urls(urls: &[String]) -> bool {
+    let is_valid = |text: &String| {
+        text.len() <= URL_BYTES_MAX
+            && Url::parse(text).is_ok_and(|url| url.socket().is_some() || !url.host().is_empty())
+    };
+    (1..=URLS_MAX).contains(&urls.len()) && urls.iter().all(is_valid)
+}
 
 /// How many of `voters` are a majority.
 const fn quorum(voters: usize) -> usize {
@@ -205,4 +222,35 @@ async fn check_promotion(handle: &Handle, id: u64) -> Result<(), CallError> {
         return Err(CallError::NotEnoughStarted);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn peer_urls_have_a_scheme_a_host_and_a_port() {
+        for good in
+            ["http://127.0.0.1:2380", "https://[::1]:1", "http://node.example:80", "unix://a:1"]
+        {
+            assert!(are_peer_urls(&[good.to_owned()]), "{good}");
+        }
+        for bad in [
+            "",
+            "127.0.0.1:2380",
+            "ftp://127.0.0.1:2380",
+            "http://127.0.0.1",
+            "http://:2380",
+            "http://ada:secret@host:2380",
+            "http://127.0.0.1:2380/path",
+            "http://127.0.0.1:2380/",
+            "http://127.0.0.1:port",
+        ] {
+            assert!(!are_peer_urls(&[bad.to_owned()]), "{bad}");
+        }
+        assert!(!are_peer_urls(&[]));
+        assert!(!are_peer_urls(&[format!("http://{}:1", "a".repeat(URL_BYTES_MAX))]));
+        assert!(are_peer_urls(&vec!["http://a:1".to_owned(); URLS_MAX]));
+        assert!(!are_peer_urls(&vec!["http://a:1".to_owned(); URLS_MAX + 1]));
+    }
 }

@@ -12,6 +12,12 @@ mod clients;
 #[path = "tls/members.rs"]
 mod members;
 
+#[path = "tls/migration.rs"]
+mod migration;
+
+#[path = "tls/peer_port.rs"]
+mod peer_port;
+
 #[path = "tls/ports.rs"]
 mod ports;
 

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::runtime::Handle as Runtime;
 
+use super::confirm::InFlight;
 use crate::connection::Connection;
 use crate::peer::{Attempts, Ways, write_host};
 use crate::tls::Dialler;
@@ -49,6 +50,7 @@ pub struct Calls {
     ways: Ways,
     /// Connections run on this runtime, not on the caller's, which may end before them.
     runtime: Runtime,
+    pub(super) forwarding: InFlight,
 }
 
 type Kept = SendRequest<Full<Bytes>>;
@@ -57,7 +59,12 @@ impl Calls {
     /// Runs the connections on `runtime`.
     #[must_use]
     pub fn new(runtime: Runtime) -> Self {
-        Self { idle: Arc::default(), ways: Ways::default(), runtime }
+        Self {
+            idle: Arc::default(),
+            ways: Ways::default(),
+            runtime,
+            forwarding: InFlight::default(),
+        }
     }
 
     /// Reaches members over the connections that they lend, too.

@@ -11,6 +11,9 @@
 //!
 //! The answer is the list of members after the change, or a refusal, with its number in the header
 //! `x-revd-refusal`. Status 409 means that the member does not lead; then nothing has happened.
+//!
+//! While authentication is on, the leader believes the caller named in the headers only if another
+//! member confirms the request (`confirm`).
 
 use bytes::Bytes;
 use http::header::HeaderValue;
@@ -20,11 +23,12 @@ use hyper::body::Body;
 use revd_replica::auth::Refused;
 use revd_replica::{Author, Caller, Member, Membership, Rejected};
 
+use super::confirm::{self, Confirmation, Forwarded};
 use super::members::{self, read_list, write_list};
 use super::reply::{self, Reply};
 use super::{AskError, Calls};
 use crate::driver::{CallError, Handle};
-use crate::membership;
+use crate::{audit, membership};
 
 const ADD: &str = "/members/add";
 const REMOVE: &str = "/members/remove/";
@@ -91,7 +95,9 @@ impl Calls {
         caller: &Caller,
     ) -> Result<Vec<Member>, CallError> {
         let (path, body) = write(change).expect("clients ask for no other changes");
-        match self.post(urls, &path, &write_caller(caller), body).await {
+        let request = Forwarded { path, body, caller: caller.clone() };
+        let _registration = self.forwarding.register(&request);
+        match self.post(urls, &request.path, &write_caller(caller), request.body.clone()).await {
             Ok(answer) if answer.status().is_success() => {
                 read_list(answer.body()).ok_or(CallError::Unanswered)
             }
@@ -118,7 +124,11 @@ fn write(change: &Membership) -> Option<(String, Bytes)> {
 /// The change that a request asks for; `None` if the request is malformed.
 fn read(path: &str, body: &[u8]) -> Option<Membership> {
     if path == ADD {
-        return Some(Membership::Add(members::read(&serde_json::from_slice(body).ok()?)?));
+        let member = members::read(&serde_json::from_slice(body).ok()?)?;
+        // A name would count the member as started, which the quorum checks rely on.
+        let is_new = member.id != 0 && member.name.is_empty() && member.client_urls.is_empty();
+        let is_valid = is_new && membership::are_peer_urls(&member.peer_urls);
+        return is_valid.then_some(Membership::Add(member));
     }
     match path.strip_prefix(REMOVE) {
         Some(id) => Some(Membership::Remove(id.parse().ok()?)),
@@ -126,7 +136,7 @@ fn read(path: &str, body: &[u8]) -> Option<Membership> {
     }
 }
 
-fn write_caller(caller: &Caller) -> HeaderMap {
+pub(super) fn write_caller(caller: &Caller) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let Author { user, auth_revision } = caller.into();
     // In this form, any text is valid in a header.
@@ -181,9 +191,10 @@ fn read_refusal(answer: &Response<Bytes>) -> CallError {
     found.map_or(CallError::Unanswered, |(_, refusal, _)| refusal.clone())
 }
 
-/// Whether a request asks for a change of members.
+/// Whether a request asks for a change of members, or for the confirmation of one.
 pub(super) fn is_meant<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
+    let path = path.strip_prefix(confirm::PREFIX).unwrap_or(path);
     let is_change = path == ADD || path.starts_with(REMOVE) || path.starts_with(PROMOTE);
     is_change && request.method() == Method::POST
 }
@@ -198,13 +209,64 @@ where
         Ok(body) => body.to_bytes(),
         Err(error) => return reply::failure(StatusCode::BAD_REQUEST, &error.to_string()),
     };
-    let Some(change) = read(head.uri.path(), &body) else {
-        return reply::failure(StatusCode::BAD_REQUEST, "this is no change of members");
+    let (path, caller) = (head.uri.path(), read_caller(&head.headers));
+    if let Some(path) = path.strip_prefix(confirm::PREFIX) {
+        let request = Forwarded { path: path.to_owned(), body, caller };
+        return handle.calls().forwarding.respond(&request);
+    }
+    let Some(change) = read(path, &body) else {
+        let text = "invalid membership change: it needs a decimal member id; a new member also \
+                    needs peer URLs such as https://host:2380, and no name or client URLs";
+        return reply::failure(StatusCode::BAD_REQUEST, text);
     };
-    match membership::change_here(handle, &change, &read_caller(&head.headers)).await {
+    match make(handle, &change, &Forwarded { path: path.to_owned(), body, caller }).await {
         Ok(()) => reply::json(write_list(&handle.members())),
         Err(why) => write_refusal(&why),
     }
+}
+
+/// Makes a forwarded change, if its origin can be verified, and audits it.
+async fn make(handle: &Handle, change: &Membership, request: &Forwarded) -> Result<(), CallError> {
+    let (method, id) = match change {
+        Membership::Add(member) => ("PeerMemberAdd", member.id),
+        Membership::Remove(id) => ("PeerMemberRemove", *id),
+        Membership::Promote(id) => ("PeerMemberPromote", *id),
+        Membership::Found(_) | Membership::Survive(_) => unreachable!("no request reads as these"),
+    };
+    verify(handle, request).await.inspect_err(|_| {
+        // The name in the headers is unproven, so it is not logged as the user.
+        audit::deny("", method, "no member confirms that it has forwarded this change");
+    })?;
+    let (caller, subject) = (&request.caller, format!("{id:x}"));
+    let proposal = membership::change_here(handle, change, caller);
+    audit::recorded(caller, method, &subject, proposal, refusal_text).await
+}
+
+/// Checks that a request comes from a member, unless anonymous callers may change the members.
+async fn verify(handle: &Handle, request: &Forwarded) -> Result<(), CallError> {
+    // During a live migration the source cluster's users count, which may not have been copied yet.
+    let is_protected = handle.rights().is_enabled() || handle.is_following();
+    if !is_protected && request.caller == Caller::Anonymous {
+        return Ok(());
+    }
+    match confirm::request(handle, request).await {
+        Confirmation::Confirmed => Ok(()),
+        Confirmation::Unsupported(id) => {
+            tracing::warn!(
+                "member-id" = format!("{id:x}"),
+                "accepted a membership change at the peer port without proof of its origin, \
+                 because this member runs an older release; upgrade it"
+            );
+            Ok(())
+        }
+        Confirmation::Denied => Err(CallError::Rejected(Rejected::Auth(Refused::Denied))),
+        Confirmation::Unknown => Err(CallError::Unhealthy),
+    }
+}
+
+fn refusal_text(why: &CallError) -> String {
+    let known = REFUSALS.iter().find(|(_, refusal, _)| refusal == why);
+    known.map_or_else(|| format!("{why:?}"), |(_, _, text)| (*text).to_owned())
 }
 
 #[cfg(test)]
@@ -232,6 +294,11 @@ mod tests {
             (ADD, ""),
             (ADD, "[]"),
             (ADD, "{\"peerURLs\":[\"http://a:1\"]}"),
+            (ADD, r#"{"id":0,"peerURLs":["http://a:1"]}"#),
+            (ADD, r#"{"id":1,"peerURLs":[]}"#),
+            (ADD, r#"{"id":1,"peerURLs":["file:///etc/passwd"]}"#),
+            (ADD, r#"{"id":1,"peerURLs":["http://a:1"],"name":"started"}"#),
+            (ADD, r#"{"id":1,"peerURLs":["http://a:1"],"clientURLs":["http://a:2"]}"#),
             ("/members/remove/", ""),
             ("/members/remove/x", ""),
             ("/members/promote/-1", ""),

@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | `POST /revd/lease/renew?id=7`, `/revd/lease/remaining?id=7` | the leader | [`lease`] |
 //! | `POST /members/add`, `/members/remove/7`, `/members/promote/7` | the leader | [`change`] |
+//! | `POST /revd/confirm/members/…` | each member | `confirm` |
 //! | `POST /revd/hashes` | each member | [`hashes`] |
 //! | `POST /revd/entries` | each member | [`entries`] |
 //! | `GET /members` | any member | [`members`] |
@@ -16,6 +17,7 @@
 
 mod asking;
 pub mod change;
+mod confirm;
 pub mod entries;
 pub mod hashes;
 pub mod lease;

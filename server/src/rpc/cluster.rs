@@ -5,9 +5,8 @@
 use std::time::SystemTime;
 
 use revd_api::etcdserverpb as pb;
-use revd_member::membership;
+use revd_member::membership::{self, are_peer_urls};
 use revd_replica::{Caller, Command, Member, Membership};
-use url::{Host, Url};
 
 use super::audit;
 use super::checks::Door;
@@ -78,30 +77,6 @@ fn message(member: &Member) -> pb::Member {
         peer_urls: member.peer_urls.clone(),
         client_urls: member.client_urls.clone(),
         is_learner: member.is_learner,
-    }
-}
-
-/// Whether these are valid peer URLs: at least one, each with a scheme that peers speak, a host and
-/// a port. Only the URL of a socket may have a path.
-fn are_peer_urls(urls: &[String]) -> bool {
-    !urls.is_empty() && urls.iter().all(|url| is_peer_url(url))
-}
-
-fn is_peer_url(text: &str) -> bool {
-    let Ok(url) = Url::parse(text) else { return false };
-    match url.scheme() {
-        "unix" | "unixs" => true,
-        "http" | "https" => {
-            // The parser drops a default port and adds the path `/`, so the text itself is checked.
-            let rest = text.split_once("://").map_or("", |(_, rest)| rest);
-            let has_port = match rest.rsplit_once(':') {
-                Some((_, port)) => !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()),
-                None => false,
-            };
-            let has_host = url.host().is_some_and(|host| host != Host::Domain(""));
-            has_host && has_port && !rest.contains('/')
-        }
-        _ => false,
     }
 }
 
@@ -178,32 +153,5 @@ impl ClusterService {
         self.door.member.meters().promotions.add(1);
         let header = self.door.header.without_revision(&self.door.member);
         Ok(pb::MemberPromoteResponse { header, members })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn peer_urls_have_a_scheme_a_host_and_a_port() {
-        for good in
-            ["http://127.0.0.1:2380", "https://[::1]:1", "http://node.example:80", "unix://a:1"]
-        {
-            assert!(is_peer_url(good), "{good}");
-        }
-        for bad in [
-            "",
-            "127.0.0.1:2380",
-            "ftp://127.0.0.1:2380",
-            "http://127.0.0.1",
-            "http://:2380",
-            "http://127.0.0.1:2380/path",
-            "http://127.0.0.1:2380/",
-            "http://127.0.0.1:port",
-        ] {
-            assert!(!is_peer_url(bad), "{bad}");
-        }
-        assert!(!are_peer_urls(&[]));
     }
 }
