@@ -7,10 +7,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::task::{Poll, Waker};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
-use super::Auth;
+use super::{Auth, User};
 use crate::planted::{Bug, planted};
 
 /// The published auth state. Cheap to clone: all clones show the same.
@@ -25,6 +26,8 @@ struct Shared {
     /// who sees a stamp sees this revision or a later one.
     since: AtomicI64,
     auth: RwLock<Arc<Auth>>,
+    /// The tasks that wait for the next change, each once.
+    waiting: Mutex<Vec<Waker>>,
 }
 
 /// The state with which a read was judged.
@@ -43,11 +46,19 @@ impl Pass {
     }
 }
 
+impl User {
+    /// Tells this user from an earlier or later one with the same name.
+    #[must_use]
+    pub const fn id(&self) -> u64 {
+        self.number
+    }
+}
+
 impl Rights {
     pub(crate) fn new(auth: Arc<Auth>) -> Self {
         let stamp = AtomicU64::new(u64::from(auth.is_enabled()));
         let since = AtomicI64::new(auth.since);
-        Self(Arc::new(Shared { stamp, since, auth: RwLock::new(auth) }))
+        Self(Arc::new(Shared { stamp, since, auth: RwLock::new(auth), waiting: Mutex::default() }))
     }
 
     /// Shows another state from now on. It must be called before the state of the key space is
@@ -58,6 +69,29 @@ impl Rights {
         let changes = (self.0.stamp.load(Ordering::Relaxed) >> 1) + 1;
         self.0.stamp.store(changes << 1 | u64::from(auth.is_enabled()), Ordering::Release);
         *published = auth;
+        drop(published);
+        let waiting = std::mem::take(&mut *self.0.waiting.lock());
+        waiting.into_iter().for_each(Waker::wake);
+    }
+
+    /// A number that differs after each published change.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.0.stamp.load(Ordering::Acquire)
+    }
+
+    /// The [version](Self::version), once it differs from `seen`. Until then `waker` is kept, so
+    /// this is meant for a few long-lived tasks.
+    pub fn poll_change(&self, seen: u64, waker: &Waker) -> Poll<u64> {
+        let mut waiting = self.0.waiting.lock();
+        let version = self.version();
+        if version != seen {
+            return Poll::Ready(version);
+        }
+        if !waiting.iter().any(|other| other.will_wake(waker)) {
+            waiting.push(waker.clone());
+        }
+        Poll::Pending
     }
 
     /// Whether callers are judged at all.

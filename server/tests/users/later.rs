@@ -3,11 +3,9 @@
 use std::time::{Duration, Instant};
 
 use revd_api::authpb::permission::Type;
-use revd_api::etcdserverpb::watch_client::WatchClient;
-use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{self as pb};
 
-use super::world::{BAD, World, shown};
+use super::world::{BAD, World};
 
 const PATH: &str = "/etcdserverpb.KV/Range";
 
@@ -28,35 +26,6 @@ async fn rule_2_23_fields_come_before_permissions_and_these_before_revisions() {
         let outcome = world.outcome(PATH, &request, Some(token)).await;
         assert_eq!(outcome, Err(refused.to_owned()), "{request:?}");
     }
-    world.server.stop().await;
-}
-
-#[tokio::test]
-async fn rule_5_46_and_5_47_a_watcher_outlives_its_permission_and_new_ones_are_refused() {
-    let world = World::closed(&[(Type::Read, "a", "")]).await;
-    let (ada, root) = (world.token("ada").await, world.token("root").await);
-    let (requests, stream) = tokio::sync::mpsc::channel(4);
-    let stream = tokio_stream::wrappers::ReceiverStream::new(stream);
-    let create = || {
-        let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
-        pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
-    };
-    let mut watch = WatchClient::new(world.server.channel());
-    let mut answers = watch.watch(shown(stream, Some(&ada))).await.unwrap().into_inner();
-    requests.send(create()).await.unwrap();
-    assert!(answers.message().await.unwrap().unwrap().created);
-
-    world.change("UserDelete", &pb::AuthUserDeleteRequest { name: "ada".into() }, &root).await;
-    let put = pb::PutRequest { key: "a".into(), ..Default::default() };
-    world.outcome("/etcdserverpb.KV/Put", &put, Some(&root)).await.unwrap();
-    let event = answers.message().await.unwrap().unwrap();
-    assert!(!event.canceled && !event.created);
-
-    requests.send(create()).await.unwrap();
-    let answer = answers.message().await.unwrap().unwrap();
-    let reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
-    assert!(answer.created && answer.canceled);
-    assert_eq!(answer.cancel_reason, reason);
     world.server.stop().await;
 }
 

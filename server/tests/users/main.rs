@@ -8,5 +8,6 @@ mod gateway;
 mod later;
 mod levels;
 mod queues;
+mod revocation;
 mod tokens;
 mod world;

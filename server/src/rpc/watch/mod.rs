@@ -9,8 +9,13 @@
 //! requests first, and after them the events that are due. A client that does not read is held back
 //! by the bounds of the key space. Its watchers are charged to its connection
 //! ([`limits`](crate::limits)).
+//!
+//! No event is sent unless the published users and roles allow it. They are published before the
+//! keys, so a watcher never sees a write that follows the loss of its permission.
 
-use std::collections::{HashMap, VecDeque};
+mod auth_changes;
+mod watchers;
+
 use std::future::{Future, poll_fn};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::pin::Pin;
@@ -22,7 +27,7 @@ use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_mvcc as mvcc;
-use revd_replica::auth::Need;
+use revd_replica::Caller;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_stream::Stream;
 
@@ -31,8 +36,9 @@ use super::errors::{self, Refusal};
 use super::receive_bytes_max;
 use crate::call::{Call, Messages};
 use crate::grpc::{self, PREFIX, Streamed, TOGETHER};
-use crate::limits::{Account, Charge, Exhausted};
 use crate::status::{Code, Status};
+use auth_changes::{AuthChanges, Subscription};
+use watchers::{Disposition, Watchers};
 
 /// The time between two progress notifications if none is set, without the jitter.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(600);
@@ -45,9 +51,6 @@ const PROGRESS_PERIOD_MAX: Duration = Duration::from_secs(365 * 86_400);
 /// send at the same moment.
 const PROGRESS_JITTER: f64 = 0.1;
 
-/// How many bytes a watcher takes beside its keys.
-const WATCHER_BYTES: usize = 512;
-
 /// The most bytes of a watcher's id in an answer.
 const ID_BYTES_MAX: usize = 11;
 
@@ -58,6 +61,7 @@ const NO_DELETE: i32 = pb::watch_create_request::FilterType::Nodelete as i32;
 pub(crate) struct WatchService {
     door: Door,
     options: mvcc::WatchOptions,
+    auth_changes: AuthChanges,
 }
 
 impl WatchService {
@@ -66,7 +70,7 @@ impl WatchService {
             fragment_bytes: receive_bytes_max(&door.member),
             ..mvcc::WatchOptions::default()
         };
-        Self { door, options }
+        Self { auth_changes: AuthChanges::start(door.member.rights()), door, options }
     }
 }
 
@@ -79,7 +83,9 @@ impl WatchService {
         let loss = self.door.admit_stream(&call)?;
         let (shown, requests) = call.take();
         let mut answers = Answers {
-            charges: watchers,
+            registered: watchers,
+            auth_changes: self.auth_changes.subscribe(),
+            auth_version: self.door.member.rights().version(),
             shown,
             door: self.door.clone(),
             requests: Some(requests),
@@ -104,7 +110,10 @@ pub(crate) struct Answers {
     /// watchers (5.19).
     requests: Option<Messages<pb::WatchRequest>>,
     watchers: mvcc::WatchStream,
-    charges: Watchers,
+    registered: Watchers,
+    auth_changes: Subscription,
+    /// The version of the users and roles against which all watchers were last authorized.
+    auth_version: u64,
     /// Runs as soon as one watcher wants progress notifications.
     progress: Option<Interval>,
     loss: LeaderLoss,
@@ -167,10 +176,47 @@ impl Answers {
                 self.watchers.notify_progress();
             }
         }
-        let mut others = Vec::new();
-        let answer = ready!(self.watchers.poll_alike(cx.waker(), TOGETHER, &mut others));
-        let answer = answer.map_err(|why| errors::broken(&self.door.member, why))?;
-        Poll::Ready(Ok(Alike { answer: self.message(answer), others }))
+        loop {
+            let mut others = Vec::new();
+            let polled = self.watchers.poll_alike(cx.waker(), TOGETHER, &mut others);
+            // A cancellation wakes the task again.
+            self.reauthorize();
+            let Poll::Ready(answer) = polled else {
+                self.auth_changes.wake_on_change(cx);
+                return Poll::Pending;
+            };
+            let answer = answer.map_err(|why| errors::broken(&self.door.member, why))?;
+            if let Some(alike) = self.authorized(answer, others) {
+                return Poll::Ready(Ok(alike));
+            }
+        }
+    }
+
+    /// Cancels the watchers that have lost their permission since the last call.
+    fn reauthorize(&mut self) {
+        let rights = self.door.member.rights();
+        let version = rights.version();
+        if std::mem::replace(&mut self.auth_version, version) != version
+            && let Some(auth) = rights.pass().auth()
+        {
+            self.registered.reauthorize(auth).into_iter().for_each(|id| self.watchers.cancel(id));
+        }
+    }
+
+    /// A response for those of its watchers that may get it; `None` if none may.
+    fn authorized(
+        &mut self,
+        mut answer: mvcc::WatchResponse,
+        mut others: Vec<i64>,
+    ) -> Option<Alike> {
+        others.retain(|id| !self.registered.is_revoked(*id));
+        match self.registered.track(&answer) {
+            Disposition::Send => {}
+            Disposition::SendAndCancel => self.watchers.cancel(answer.watch_id),
+            Disposition::SendRevoked(why) => answer.cancel_reason = reason(&why.into()).into(),
+            Disposition::Discard => answer.watch_id = others.pop()?,
+        }
+        Some(Alike { answer: self.message(answer), others })
     }
 
     /// Passes on the client's requests, as long as there is room for their answers.
@@ -189,17 +235,18 @@ impl Answers {
         Ok(())
     }
 
-    /// Checks that the client may read what a watcher would show. The range counts as the client
-    /// has written it.
-    fn check(&self, request: &pb::WatchCreateRequest) -> Result<(), Status> {
+    /// Checks that the client may read what a watcher would show. Returns the name and id of its
+    /// user, if authentication is on.
+    fn check(&self, request: &pb::WatchCreateRequest) -> Result<Option<(String, u64)>, Status> {
         // Such a request is refused for another reason.
         if request.start_revision < 0 || !self.door.member.rights().is_enabled() {
-            return Ok(());
+            return Ok(None);
         }
         let caller = self.door.caller_now(&self.shown);
-        let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
-        let need = Need::Read { key, range_end: &request.range_end };
-        self.door.judge(&caller, "Watch", &need).map(drop)
+        let need = watchers::need(&request.key, &request.range_end);
+        let pass = self.door.judge(&caller, "Watch", &need)?;
+        let Caller::User { name, .. } = &*caller else { return Ok(None) };
+        Ok(pass.auth().and_then(|auth| auth.user(name)).map(|user| (name.clone(), user.id())))
     }
 
     fn take(&mut self, request: pb::WatchRequest) {
@@ -208,11 +255,14 @@ impl Answers {
                 if request.progress_notify && self.progress.is_none() {
                     self.progress = Some(progress_timer(self.door.config.watch_progress_interval));
                 }
-                if let Err(status) = self.check(&request) {
-                    self.charges.refuse();
-                    return self.watchers.refuse(reason(&status));
-                }
-                match self.charges.create(&request) {
+                let user = match self.check(&request) {
+                    Ok(user) => user,
+                    Err(status) => {
+                        self.registered.reject();
+                        return self.watchers.refuse(reason(&status));
+                    }
+                };
+                match self.registered.create(&request, user) {
                     Ok(()) => self.watchers.create(watch(request)),
                     Err(exhausted) => self.watchers.refuse(exhausted.to_string()),
                 }
@@ -224,8 +274,7 @@ impl Answers {
         }
     }
 
-    fn message(&mut self, answer: mvcc::WatchResponse) -> pb::WatchResponse {
-        self.charges.follow(&answer);
+    fn message(&self, answer: mvcc::WatchResponse) -> pb::WatchResponse {
         pb::WatchResponse {
             header: self.door.header.at(answer.revision, self.door.member.status().term),
             watch_id: answer.watch_id,
@@ -235,46 +284,6 @@ impl Answers {
             cancel_reason: answer.cancel_reason.into_owned(),
             fragment: answer.fragment,
             events: answer.events,
-        }
-    }
-}
-
-/// What the watchers of a stream are charged for, from their request to their end.
-struct Watchers {
-    account: Account,
-    /// The charges for requests without an answer, in order; `None` for a refused request.
-    asked: VecDeque<Option<Charge>>,
-    by_id: HashMap<i64, Charge>,
-}
-
-impl Watchers {
-    fn of(account: Account) -> Self {
-        Self { account, asked: VecDeque::new(), by_id: HashMap::new() }
-    }
-
-    /// Charges for a watcher, before it is created.
-    fn create(&mut self, request: &pb::WatchCreateRequest) -> Result<(), Exhausted> {
-        let charge =
-            self.account.charge(WATCHER_BYTES + request.key.len() + request.range_end.len());
-        let refused = charge.as_ref().err().copied();
-        self.asked.push_back(charge.ok());
-        refused.map_or(Ok(()), Err)
-    }
-
-    /// Notes that a request is refused, which costs nothing.
-    fn refuse(&mut self) {
-        self.asked.push_back(None);
-    }
-
-    /// Learns from an answer which watcher has begun or ended.
-    fn follow(&mut self, answer: &mvcc::WatchResponse) {
-        if answer.created
-            && let Some(Some(charge)) = self.asked.pop_front()
-            && !answer.canceled
-        {
-            self.by_id.insert(answer.watch_id, charge);
-        } else if answer.canceled && !answer.created {
-            self.by_id.remove(&answer.watch_id);
         }
     }
 }
@@ -346,35 +355,6 @@ mod tests {
             (Code::Cancelled, "etcdserver: watch canceled")
         );
         assert_eq!(end_of(Status::internal("x")).message(), "x");
-    }
-
-    #[test]
-    fn watchers_are_charged_until_they_end() {
-        let budget = crate::limits::Budget::new(1 << 20);
-        let mut watchers = Watchers::of(budget.open().unwrap());
-        let before = budget.held();
-        let held = || budget.held() - before;
-        let request =
-            |bytes| pb::WatchCreateRequest { key: vec![7; bytes].into(), ..Default::default() };
-        let answer = |watch_id, created, canceled| mvcc::WatchResponse {
-            watch_id,
-            created,
-            canceled,
-            ..Default::default()
-        };
-        watchers.create(&request(88)).unwrap();
-        assert_eq!(watchers.create(&request(1 << 20)), Err(Exhausted));
-        watchers.create(&request(188)).unwrap();
-        assert_eq!(held(), 600 + 700);
-        // The third one is refused for another reason.
-        watchers.follow(&answer(5, true, false));
-        watchers.follow(&answer(-1, true, true));
-        watchers.follow(&answer(-1, true, true));
-        assert_eq!(held(), 600);
-        watchers.follow(&answer(5, false, false));
-        assert_eq!(held(), 600);
-        watchers.follow(&answer(5, false, true));
-        assert_eq!(held(), 0);
     }
 
     #[test]
