@@ -29,6 +29,12 @@ impl fmt::Debug for Identity {
     }
 }
 
+/// Tells revd servers that the proxy's certificate is not the caller's. Without this, even a
+/// certificate without a common name would make an anonymous caller a user.
+pub(super) fn mark_forwarded(headers: &mut HeaderMap) {
+    headers.insert(revd_client::FORWARDED, HeaderValue::from_static("true"));
+}
+
 impl Identity {
     pub(super) fn of(headers: &HeaderMap) -> Self {
         Self(FIELDS.map(|name| headers.get(name).cloned()))
@@ -43,8 +49,9 @@ impl Identity {
     pub(super) fn stream<M>(&self, message: M) -> Request<M> {
         let fields = FIELDS.into_iter().zip(&self.0);
         let headers = fields.filter_map(|(name, value)| Some((name, value.clone()?)));
-        let metadata = MetadataMap::from_headers(headers.collect());
-        Request::from_parts(metadata, Extensions::default(), message)
+        let mut headers = headers.collect();
+        mark_forwarded(&mut headers);
+        Request::from_parts(MetadataMap::from_headers(headers), Extensions::default(), message)
     }
 
     /// The message as a short call of this caller's.

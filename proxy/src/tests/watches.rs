@@ -244,3 +244,47 @@ async fn rule_27_8_each_client_is_asked_for_its_own_rights() {
     let refused = KvClient::new(through).range(range).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
 }
+
+#[tokio::test]
+async fn a_deleted_user_loses_the_watch_and_others_on_the_same_keys_keep_theirs() {
+    let cluster = Cluster::start().await;
+    let proxy = cluster.proxy().await;
+    let through = connect(proxy.address()).await;
+    let mut auth = AuthClient::new(through.clone());
+    let users = ["ada", "root", "bob"];
+    for name in users {
+        let (name, password) = (name.to_owned(), "secret".to_owned());
+        let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: "root".into() };
+        auth.user_add(pb::AuthUserAddRequest { name, password, ..Default::default() })
+            .await
+            .unwrap();
+        auth.user_grant_role(grant).await.unwrap();
+    }
+    auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+    let mut clients = Vec::new();
+    for name in users {
+        let login = pb::AuthenticateRequest { name: name.into(), password: "secret".into() };
+        let token = auth.authenticate(login).await.unwrap().into_inner().token.parse().unwrap();
+        let mut client =
+            Watching::open_as(&through, |metadata| drop(metadata.insert("token", token)));
+        client.create(on("k"));
+        assert!(!client.next().await.canceled);
+        clients.push(client);
+    }
+    until("the server has all watches", async || cluster.watchers().await == 3.0).await;
+    let mut options = revd_client::Options::new([format!("http://{}", cluster.address)]);
+    options.user = Some(("root".to_owned(), "secret".to_owned()));
+    let root = Connection::open(options).await.unwrap();
+    // The first of them to watch, and the last.
+    for name in ["ada", "bob"] {
+        let delete = pb::AuthUserDeleteRequest { name: name.into() };
+        AuthClient::new(root.clone()).user_delete(delete).await.unwrap();
+    }
+    let revision = put(&root, "k", "new").await;
+    assert_eq!(clients[1].events(1).await, [(revision, "new".to_owned())]);
+    for deleted in [0, 2] {
+        let end = clients[deleted].next().await;
+        assert!(end.canceled && end.events.is_empty(), "{end:?}");
+        assert!(end.cancel_reason.ends_with("permission denied"), "{end:?}");
+    }
+}

@@ -1,9 +1,9 @@
 //! The watches at the servers, and who gets the events of each.
 //!
-//! A [`Feed`] is one watch at the servers. All clients that watch the same keys have one together,
-//! as long as none of them needs events that the others have had already. Who does, because it
-//! begins in the past or was too slow, gets a feed that begins earlier, and moves to the common one
-//! as soon as both are at the same place.
+//! A [`Feed`] is one watch at the servers. All clients that watch the same keys with the same token
+//! share one, as long as none of them needs events that the others have had already. A client that
+//! does, because it begins in the past or was too slow, gets a feed that begins earlier, and moves
+//! to the shared one as soon as both are at the same revision.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -19,7 +19,6 @@ use tonic::Status;
 use super::batch::{Batch, Message, Wishes, split_last_revision};
 use super::outlet::Outlet;
 use super::{Topic, following};
-use crate::grpc::identity::Identity;
 use crate::grpc::meters::Meters;
 use crate::grpc::namespace::Namespace;
 
@@ -37,7 +36,6 @@ pub(super) struct Watcher {
     /// The first revision of which it wants to hear.
     pub(super) from: i64,
     pub(super) wishes: Wishes,
-    pub(super) identity: Identity,
 }
 
 /// One watch at the servers.
@@ -158,7 +156,6 @@ impl Feeds {
             following::Question {
                 servers: self.servers(),
                 topic: Arc::clone(&topic),
-                identity: first.identity.clone(),
                 ask: Arc::clone(&ask),
             },
         );
@@ -447,7 +444,6 @@ mod tests {
             topic: Arc::default(),
             from,
             wishes: Wishes::default(),
-            identity: Identity::default(),
         });
         outlet
     }

@@ -14,7 +14,6 @@ use tonic::{Code, Status};
 
 use super::Topic;
 use super::feeds::{Then, Weak};
-use crate::grpc::identity::Identity;
 
 /// How long to wait after a watch has broken off, first and at most.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -30,7 +29,6 @@ const NO_LEADER: &str = "etcdserver: no leader";
 pub(super) struct Question {
     pub(super) servers: Connection,
     pub(super) topic: Arc<Topic>,
-    pub(super) identity: Identity,
     /// Notified when somebody wants to know how far the feed is.
     pub(super) ask: Arc<Notify>,
 }
@@ -51,7 +49,7 @@ pub(super) async fn follow(feeds: Weak, number: u64, question: Question) {
         );
         // A client that needs a leader has to hear of it when there is none. A server that has gone
         // is no reason: there may be others, or it comes back.
-        let lacks_leader = question.topic.needs_leader && status.message() == NO_LEADER;
+        let lacks_leader = question.topic.identity.needs_leader() && status.message() == NO_LEADER;
         if is_final || lacks_leader {
             return feeds.get().into_iter().for_each(|feeds| feeds.fail(number, &status));
         }
@@ -84,7 +82,8 @@ async fn read(
     };
     // Dropped with this future. A call whose requests go on would go on, too.
     let (_open, closed) = oneshot::channel();
-    let requests = question.identity.stream(requests(create, Arc::clone(&question.ask), closed));
+    let requests =
+        question.topic.identity.stream(requests(create, Arc::clone(&question.ask), closed));
     let mut client =
         WatchClient::new(question.servers.clone()).max_decoding_message_size(usize::MAX);
     let opened = client.watch(requests).await;

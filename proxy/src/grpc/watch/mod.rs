@@ -50,8 +50,9 @@ pub use outlet::{BYTES, MESSAGES, WATCHES};
 struct Topic {
     key: Bytes,
     range_end: Bytes,
-    /// Whether the watch ends when the cluster has no leader.
-    needs_leader: bool,
+    /// Only clients with the same token share a watch, so that the servers can cancel it for
+    /// exactly those whose user loses the permission.
+    identity: Identity,
 }
 
 /// Answers a call of a client that watches.
@@ -155,7 +156,7 @@ impl Call {
             && create.key >= create.range_end;
         let (mut key, mut range_end) = (create.key.clone(), create.range_end.clone());
         self.feeds.namespace().enter_range(&mut key, &mut range_end);
-        let topic = Topic { key, range_end, needs_leader: self.identity.needs_leader() };
+        let topic = Topic { key, range_end, identity: self.identity.clone() };
         let header = match self.may_read(&topic).await {
             Ok(header) => header,
             Err(status) => return self.refuse(refusal(status)?),
@@ -200,9 +201,8 @@ impl Call {
             0 => header.revision + 1,
             from => from,
         };
-        let (outlet, identity) = (Arc::clone(&self.outlet), self.identity.clone());
-        let wishes = Wishes::of(create);
-        self.feeds.join(Watcher { number, outlet, id, topic, from, wishes, identity });
+        let (outlet, wishes) = (Arc::clone(&self.outlet), Wishes::of(create));
+        self.feeds.join(Watcher { number, outlet, id, topic, from, wishes });
         Ok(())
     }
 
