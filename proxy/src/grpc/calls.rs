@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use futures_util::stream::StreamExt;
 use http::header::CONTENT_TYPE;
-use http::{Request, Response};
+use http::{Method, Request, Response};
 use http_body_util::Full;
 use revd_client::Connection;
 use tonic::body::Body;
@@ -61,10 +61,8 @@ impl Door {
     }
 
     pub(super) fn answer(&self, request: Request<Body>) -> Answering {
-        let kind = request.headers().get(CONTENT_TYPE);
-        let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         match self {
-            Self::All(calls) if is_grpc => {
+            Self::All(calls) if is_grpc(&request) => {
                 let calls = Arc::clone(calls);
                 Box::pin(async move {
                     calls.answer(request).await.unwrap_or_else(|status| status.into_http())
@@ -76,6 +74,26 @@ impl Door {
             }
         }
     }
+}
+
+/// Whether a request is a gRPC call. Servers have HTTP routes on the same port, which would ignore
+/// the namespace and trust the proxy's certificate, so nothing else may be forwarded.
+fn is_grpc(request: &Request<Body>) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE);
+    let subtype = kind.and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
+    request.method() == Method::POST
+        && subtype.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
+        && request.uri().path_and_query().is_some_and(|path| is_method_path(path.as_str()))
+}
+
+/// Whether a path has the form `/package.Service/Method`, which no HTTP route of a server has.
+fn is_method_path(path: &str) -> bool {
+    let is_name = |name: &str| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    };
+    path.strip_prefix('/').and_then(|path| path.split_once('/')).is_some_and(|(service, method)| {
+        service.contains('.') && service.split('.').all(is_name) && is_name(method)
+    })
 }
 
 impl Calls {

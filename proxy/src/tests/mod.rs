@@ -2,6 +2,7 @@
 
 mod calls;
 mod gateways;
+mod routes;
 mod watches;
 
 use std::sync::Arc;
