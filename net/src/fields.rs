@@ -2,6 +2,8 @@
 //!
 //! The log writes a field that is a byte slice as JSON that is already encoded.
 
+pub mod redact;
+
 use std::borrow::Cow;
 use std::error::Error;
 use std::fmt::Display;

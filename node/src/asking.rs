@@ -4,6 +4,7 @@ use std::error::Error;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +13,10 @@ use revd_api::etcdserverpb::SnapshotRequest;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::revdpb::TakeOverRequest;
 use revd_api::revdpb::follow_client::FollowClient;
-use revd_client::{Connection, Options, Tls};
+use revd_client::{Connection, Options};
+use revd_server::fields::redact;
+use revd_server::member::tls::{Protocol, Settings, Side, Towards};
+use tonic::codegen::http::Uri;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
@@ -24,7 +28,7 @@ const SECTOR: u64 = 512;
 const OWN_FORM: &str = "revd-own-form";
 
 /// A command line for a running cluster.
-#[derive(Debug, Parser)]
+#[derive(Parser)]
 #[command(name = "revd", disable_version_flag = true, disable_help_subcommand = true)]
 enum Command {
     /// Save the state of a member, for `revd restore` or `etcdutl snapshot restore`
@@ -45,7 +49,7 @@ enum Command {
 }
 
 /// How to reach the cluster, and who asks.
-#[derive(Debug, clap::Args)]
+#[derive(clap::Args)]
 struct Cluster {
     /// Client URLs of the members
     #[arg(long, default_value = "127.0.0.1:2379", value_delimiter = ',')]
@@ -85,26 +89,51 @@ pub async fn run(arguments: impl IntoIterator<Item = OsString>) -> Result<String
 
 impl Cluster {
     async fn connect(&self, endpoints: Vec<String>) -> Result<Connection, Failure> {
-        let read = |path: &Option<PathBuf>| -> Result<Vec<u8>, Failure> {
-            let Some(path) = path else { return Ok(Vec::new()) };
-            std::fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()).into())
+        let path = |path: &Option<PathBuf>| {
+            path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
         };
-        let mut options = Options::new(endpoints);
-        if self.cacert.is_some() || self.cert.is_some() {
-            let identity = match &self.cert {
-                Some(_) => Some((read(&self.cert)?, read(&self.key)?)),
-                None => None,
-            };
-            let authorities = read(&self.cacert)?;
-            options.tls = Some(Tls { authorities, identity, server_name: None });
-        }
+        let settings = Settings {
+            cert_file: path(&self.cert),
+            key_file: path(&self.key),
+            trusted_ca_file: path(&self.cacert),
+            ..Settings::default()
+        };
+        // The server's dialler, so that `--cacert` has the same rules as every other CA file.
+        let dialler = Side::open(Towards::Servers, settings, &Protocol::default())?.dialler();
+        let scheme = if dialler.has_options() { "https" } else { "http" };
+        let endpoints = redact::addresses(&endpoints.join(",")).into_owned();
+        let mut options = Options::new(endpoints.split(',').map(|text| dial_url(text, scheme)));
         if let Some(user) = &self.user {
             let named = user
                 .split_once(':')
                 .ok_or("--user needs a name and a password, as in ada:secret")?;
             options.user = Some((named.0.to_owned(), named.1.to_owned()));
         }
-        Ok(Connection::open(options).await?)
+        let dial = move |url: String| {
+            let dialler = dialler.clone();
+            async move { dialler.dial(&url).await }
+        };
+        Ok(Connection::open_with(options, dial).await?)
+    }
+}
+
+/// An endpoint as `scheme://host:port`. Unix sockets and malformed endpoints stay as they are.
+fn dial_url(endpoint: &str, default_scheme: &str) -> String {
+    let uri = endpoint.parse::<Uri>().ok().filter(|_| !endpoint.starts_with("unix:"));
+    let Some((uri, host)) = uri.as_ref().and_then(|uri| Some((uri, uri.host()?))) else {
+        return endpoint.to_owned();
+    };
+    let scheme = uri.scheme_str().unwrap_or(default_scheme);
+    let port = uri.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
+    format!("{scheme}://{host}:{port}")
+}
+
+/// Creates a file that only its owner can read. An existing file is replaced, not reused: it may
+/// have a wider mode, be open in another process, or be a symbolic link.
+fn create_private(path: &Path) -> std::io::Result<File> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+        _ => File::options().write(true).create_new(true).mode(0o600).open(path),
     }
 }
 
@@ -127,7 +156,7 @@ async fn snapshot(path: &Path, own_form: bool, cluster: &Cluster) -> Result<Stri
     let failed = |what: &str, error: &std::io::Error| -> Failure {
         format!("cannot {what} {}: {error}", partial.display()).into()
     };
-    let mut file = File::create(&partial).map_err(|error| failed("make", &error))?;
+    let mut file = create_private(&partial).map_err(|error| failed("make", &error))?;
     let mut len = 0;
     while let Some(part) = parts.message().await.map_err(told)? {
         file.write_all(&part.blob).map_err(|error| failed("write", &error))?;
@@ -148,6 +177,7 @@ async fn take_over(cluster: &Cluster) -> Result<String, Failure> {
     let mut refusals = Vec::new();
     for endpoint in &cluster.endpoints {
         let connection = cluster.connect(vec![endpoint.clone()]).await?;
+        let endpoint = redact::addresses(endpoint);
         match FollowClient::new(connection).take_over(TakeOverRequest {}).await {
             Ok(answer) => {
                 let answer = answer.into_inner();
@@ -177,4 +207,21 @@ async fn take_over(cluster: &Cluster) -> Result<String, Failure> {
         refusals.join("; ")
     )
     .into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoints_get_a_scheme_and_a_port() {
+        for (endpoint, url) in [
+            ("a:1", "https://a:1"),
+            ("http://[::1]:1/", "http://[::1]:1"),
+            ("https://u:***@a", "https://a:443"),
+            ("unix://a:1", "unix://a:1"),
+        ] {
+            assert_eq!(dial_url(endpoint, "https"), url);
+        }
+    }
 }

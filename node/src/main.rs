@@ -9,6 +9,7 @@ use revd::proxies::{self, Start};
 use revd::{asking, log, readiness, restore};
 use revd_proxy::gateway::Gateway;
 use revd_proxy::grpc::Proxy;
+use revd_server::fields::redact;
 use revd_server::restore::Snapshot;
 use revd_server::{Server, StartError};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -114,9 +115,13 @@ fn ask() -> ExitCode {
     match runtime.block_on(asking::run(std::env::args_os())) {
         Ok(text) => print(&text),
         Err(error) => match error.downcast::<clap::Error>() {
-            Ok(usage) => usage.exit(),
+            Ok(usage) if usage.use_stderr() => {
+                eprint!("{}", redact::urls(&usage.to_string()));
+                ExitCode::from(2)
+            }
+            Ok(help) => help.exit(),
             Err(error) => {
-                eprintln!("Error: {}", log::causes(&*error));
+                eprintln!("Error: {}", redact::urls(&log::causes(&*error)));
                 ExitCode::FAILURE
             }
         },
@@ -150,13 +155,13 @@ fn run_proxy(parsed: Result<proxies::Parsed, proxies::Stop>) -> ExitCode {
         Ok(parsed) => parsed,
         Err(proxies::Stop::Help(text)) => return print(&text),
         Err(proxies::Stop::Usage(text)) => {
-            eprintln!("{text}");
+            eprintln!("{}", redact::urls(&text));
             return ExitCode::FAILURE;
         }
     };
     log::start(log::Settings { level: parsed.level, ..log::Settings::default() });
     let arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
-    tracing::info!(args = log::list(arguments).as_slice(), "Running: ");
+    tracing::info!(args = log::list(config::visible(arguments)).as_slice(), "Running: ");
     parsed.notices.iter().for_each(|notice| tracing::warn!("{notice}"));
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,

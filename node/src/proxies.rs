@@ -14,6 +14,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use revd_proxy::grpc::{Keepalive, Registration};
 use revd_proxy::{Discovery, Places, gateway, grpc};
 use revd_server::config::{Protocol, TlsSettings};
+use revd_server::fields::redact;
 
 use crate::config::value;
 use crate::log;
@@ -273,7 +274,10 @@ impl Given<'_> {
             insecure: self.is_on("insecure-discovery"),
             name_server,
         });
-        Places { endpoints: self.list("endpoints"), discovery }
+        // An endpoint with userinfo is rejected later, by an error that quotes it.
+        let endpoints = redact::addresses(&self.list("endpoints").join(",")).into_owned();
+        let endpoints = endpoints.split_terminator(',').map(str::to_owned).collect();
+        Places { endpoints, discovery }
     }
 
     fn gateway(&self, name_server: Option<SocketAddr>) -> gateway::Options {

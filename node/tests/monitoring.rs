@@ -9,6 +9,8 @@ mod audit;
 mod etcds;
 #[path = "monitoring/metrics.rs"]
 mod metrics;
+#[path = "monitoring/secrets.rs"]
+mod secrets;
 mod support;
 
 use std::io::{Read, Write};

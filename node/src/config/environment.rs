@@ -1,5 +1,7 @@
 //! The `ETCD_*` variables. They set the same options as the flags.
 
+use revd_server::fields::redact;
+
 use super::given::{Given, Origin, Unfit};
 use super::value::bare;
 use super::{Error, Notice, Stop, options};
@@ -38,7 +40,10 @@ pub(crate) fn variables(
         }
         match options::names().find(|option| options::variable(option) == known) {
             Some(option) => found.push(Variable { name: known, value, option }),
-            None => notices.push(Notice::UnknownVariable(format!("{name}={value}"))),
+            None => {
+                let value = redact::value(&name, &value);
+                notices.push(Notice::UnknownVariable(format!("{name}={value}")));
+            }
         }
     }
     found
@@ -48,7 +53,9 @@ impl Variable {
     /// Adds the option that the variable sets.
     pub(crate) fn add(self, given: &mut Given) -> Result<(), Stop> {
         let Variable { name, value, option } = self;
-        match given.add(option, &value, Origin::Variable(name.clone())) {
+        let added = given.add(option, &value, Origin::Variable(name.clone()));
+        let value = redact::value(option, &value).into_owned();
+        match added {
             Ok(()) => given.notices.push(Notice::UsedVariable { name, value }),
             Err(Unfit::Refused(error)) => return Err(Stop::Refused(error)),
             Err(Unfit::Value(reason)) => {

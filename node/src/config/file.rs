@@ -6,6 +6,7 @@
 
 use std::path::Path;
 
+use revd_server::fields::redact;
 use serde_json::{Map, Number, Value};
 
 use super::given::{Given, Origin, Unfit};
@@ -70,8 +71,8 @@ pub(crate) fn read(path: &Path) -> Result<Given, Stop> {
     }
     let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
     let text = text::decode(&bytes).map_err(unreadable)?;
-    let value: Value = serde_saphyr::from_str(&text)
-        .map_err(|error| unreadable(error.without_snippet().to_string()))?;
+    let value: Value =
+        serde_saphyr::from_str(&text).map_err(|error| unreadable(syntax_error(&error, &text)))?;
     let mut file = File { path, text: &text, given: Given::default() };
     file.given.notices.push(Notice::ConfigFile(path.display().to_string()));
     match &value {
@@ -85,6 +86,36 @@ pub(crate) fn read(path: &Path) -> Result<Given, Stop> {
         _ => return Err(unreadable("it holds no keys with values".to_owned())),
     }
     Ok(file.given)
+}
+
+/// The parser's message, unless it could quote a password, as it does for `password: *word`.
+fn syntax_error(error: &serde_saphyr::Error, text: &str) -> String {
+    let number = error.location().map_or(0, |location| location.line() as usize);
+    let line = number.checked_sub(1).and_then(|index| text.lines().nth(index)).unwrap_or_default();
+    if line.rsplit_once(':').is_some_and(|(keys, _)| keys.split(':').any(redact::is_secret)) {
+        return format!(
+            "line {number} is not valid YAML; give the password once, and put it in quotes"
+        );
+    }
+    error.without_snippet().to_string()
+}
+
+/// The value of a key as an error may quote it.
+fn redacted(key: &str, value: &Value) -> Value {
+    match value {
+        // The section `auth` may have been mistaken for `name:password`.
+        _ if redact::is_secret(key)
+            || key.ends_with("auth") && value.is_string() && is_section(key) =>
+        {
+            "***".into()
+        }
+        Value::String(text) => redact::value(key, text).into(),
+        Value::Array(items) => items.iter().map(|item| redacted(key, item)).collect(),
+        Value::Object(keys) => {
+            keys.iter().map(|(key, value)| (key.clone(), redacted(key, value))).collect()
+        }
+        other => other.clone(),
+    }
 }
 
 /// A file that is being read.
@@ -112,13 +143,19 @@ impl File<'_> {
                 Value::Null => Ok(()),
                 Value::Object(keys) => self.add_all(key, keys),
                 other => {
+                    let other = redacted(&name, other);
                     Err(self
                         .wrong(key, format!("it is a section with keys of its own, not {other}")))
                 }
             };
         }
         let Some(option) = option_of(&name) else {
-            self.given.notices.push(Notice::UnknownKey(key.to_owned()));
+            // Without a space after the colon, YAML takes the value for a part of the key.
+            let key = match key.split_once([':', '=']) {
+                Some((name, text)) => format!("{name}:{}", redact::value(name, text)),
+                None => key.to_owned(),
+            };
+            self.given.notices.push(Notice::UnknownKey(key));
             return Ok(());
         };
         let kind = options::kind(option);
@@ -134,7 +171,9 @@ impl File<'_> {
             Origin::Key { line: line.map_or(0, |(number, _)| number), key: key.to_owned() };
         self.given.add(option, &text, origin).map_err(|unfit| match unfit {
             Unfit::Refused(error) => Stop::Refused(error),
-            Unfit::Value(reason) => self.wrong(key, format!("found {value}; {reason}")),
+            Unfit::Value(reason) => {
+                self.wrong(key, format!("found {}; {reason}", redacted(option, value)))
+            }
         })
     }
 
@@ -204,6 +243,7 @@ fn text_of(kind: Kind, value: &Value, line: &str) -> Result<Option<String>, Stri
             texts.join(",")
         }
         Value::Array(_) | Value::Object(_) => {
+            let value = if kind == Kind::Secret { "***".into() } else { redacted("", value) };
             return Err(format!("found {value}; {}", value::wanted(kind)));
         }
     };

@@ -4,10 +4,11 @@
 //! word that is no flag ends the flags. [`normalise`]
 //! rewrites all of this to `--name=value`. clap parses and checks that form, and writes the help.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
+use revd_server::fields::redact;
 
 use super::given::{Given, Origin, Unfit};
 use super::options;
@@ -17,13 +18,21 @@ use super::{Error, Stop};
 
 /// Parses the arguments after the program's name.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Given, Stop> {
-    let (tokens, positional) = normalise(arguments)?;
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    let shown = visible(arguments.iter().map(|raw| raw.to_string_lossy().into_owned()));
+    // A word is a password by its position, so errors quote it from the whole redacted line.
+    let quote = |word: &OsStr| {
+        let position = arguments.iter().rposition(|argument| argument == word);
+        position.map_or_else(String::new, |position| shown[position].clone())
+    };
+    let (tokens, positional) = normalise(arguments.iter().cloned(), &quote)?;
     let mut matches = match command().try_get_matches_from(tokens) {
         Ok(matches) => matches,
         Err(error) if error.kind() == ErrorKind::DisplayHelp => return Err(Stop::Help),
         Err(error) => return Err(Stop::Usage(message(&error))),
     };
     if let Some(word) = positional {
+        let word = quote(word.as_ref());
         let command = word == "gateway" || word == "grpc-proxy";
         let refused = if command { Error::Command(word) } else { Error::Positional(word) };
         return Err(Stop::Refused(refused));
@@ -34,6 +43,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Giv
         given.add(name, &text, Origin::Flag(name)).map_err(|unfit| match unfit {
             Unfit::Refused(error) => Stop::Refused(error),
             Unfit::Value(reason) => {
+                let text = redact::value(name, &text);
                 Stop::Usage(format!("invalid value {text:?} for --{name}: {reason}"))
             }
         })?;
@@ -46,26 +56,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Giv
 
 /// The arguments as a log may show them: without passwords.
 pub fn visible(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
-    let is_secret = |flag: &str| {
-        let name = flag.strip_prefix("--").or(flag.strip_prefix('-'));
-        name.is_some_and(|name| options::kind(name) == Kind::Secret)
-    };
-    let mut is_password = false;
-    let shown = |argument: String| {
-        if std::mem::take(&mut is_password) {
-            return value::shown(Kind::Secret, &argument).to_owned();
-        }
-        match argument.split_once('=') {
-            Some((flag, text)) if is_secret(flag) => {
-                format!("{flag}={}", value::shown(Kind::Secret, text))
-            }
-            _ => {
-                is_password = is_secret(&argument);
-                argument
-            }
-        }
-    };
-    arguments.into_iter().map(shown).collect()
+    redact::arguments(arguments)
 }
 
 /// Rewrites the arguments to `--name=value`, and returns the first word that is no flag.
@@ -73,12 +64,13 @@ pub fn visible(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
 /// Unknown flags pass unchanged, and clap refuses them.
 fn normalise(
     arguments: impl IntoIterator<Item = OsString>,
+    quote: &impl Fn(&OsStr) -> String,
 ) -> Result<(Vec<String>, Option<String>), Stop> {
     let mut tokens = vec!["revd".to_owned()];
     let arguments = arguments.into_iter().map(|argument| {
         argument
             .into_string()
-            .map_err(|raw| Stop::Usage(format!("argument {raw:?} is not valid UTF-8")))
+            .map_err(|raw| Stop::Usage(format!("argument {:?} is not valid UTF-8", quote(&raw))))
     });
     let mut arguments = arguments.peekable();
     while let Some(argument) = arguments.next().transpose()? {
@@ -90,7 +82,7 @@ fn normalise(
             return Ok((tokens, arguments.next().transpose()?));
         }
         if flag.starts_with(['-', '=']) {
-            return Err(Stop::Usage(format!("bad flag syntax: {argument}")));
+            return Err(Stop::Usage(format!("bad flag syntax: {}", quote(argument.as_ref()))));
         }
         let is_option = !flag.contains('=') && options::names().any(|name| name == flag);
         // A switch needs no value, but many write one as if it did.

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use revd_server::fields::redact;
+
 use super::options::{self, Standing, Today};
 use super::value;
 use super::{Error, Notice};
@@ -76,7 +78,13 @@ impl Given {
         };
         let standing = options::look_up(name).expect("only names of the table are added");
         let kind = standing.kind();
-        let text = value::read(kind, text).map_err(Unfit::Value)?;
+        let mut text = value::read(kind, text).map_err(|reason| {
+            // The reason may quote the value, or a fragment that no longer looks like a URL.
+            Unfit::Value(value::read(kind, &redact::addresses(text)).err().unwrap_or(reason))
+        })?;
+        if ADDRESSES.contains(&name) {
+            text = redact::addresses(&text).into_owned();
+        }
         if matches!(standing, Standing::Ignored) {
             self.notices.push(Notice::IgnoredFlag(name.to_owned()));
             return Ok(());
@@ -91,8 +99,8 @@ impl Given {
             return Err(Unfit::Refused(match (&before.origin, origin) {
                 (Origin::Flag(_), Origin::Variable(name)) => Error::Shadowed(name),
                 (first, second) => Error::Contradiction {
-                    first: format!("{first}={}", value::shown(kind, &before.text)),
-                    second: format!("{second}={}", value::shown(kind, &text)),
+                    first: format!("{first}={}", redact::value(name, &before.text)),
+                    second: format!("{second}={}", redact::value(name, &text)),
                 },
             }));
         }
@@ -124,6 +132,17 @@ impl Given {
         self.values.get(name).map(|value| &value.origin)
     }
 }
+
+/// Options with addresses whose userinfo is never used to log in. Its password is discarded at
+/// once, so that no later error or `Debug` output can quote it. `discovery` is not among them: its
+/// exact text determines the cluster id.
+const ADDRESSES: [&str; 5] = [
+    "initial-cluster",
+    "follow",
+    "discovery-endpoints",
+    "discovery-proxy",
+    "distributed-tracing-address",
+];
 
 /// The option whose values add up.
 const GATES: &str = "feature-gates";

@@ -212,6 +212,14 @@ mod tests {
     }
 
     #[test]
+    fn exactly_the_secret_options_are_redacted() {
+        for name in names() {
+            let is_redacted = revd_server::fields::redact::is_secret(name);
+            assert_eq!(is_redacted, kind(name) == Kind::Secret, "{name}");
+        }
+    }
+
+    #[test]
     fn variables_follow_the_names() {
         assert_eq!(variable("listen-client-urls"), "ETCD_LISTEN_CLIENT_URLS");
     }

@@ -1,9 +1,10 @@
 //! `--check-config`: what a start would use, and where each value comes from.
 
+use revd_server::fields::redact;
+
 use super::Config;
 use super::given::Given;
 use super::table::KNOWN;
-use super::value;
 
 /// One line for each option: its name, its value, and who has set it.
 pub(crate) fn table(config: &Config, given: &Given) -> String {
@@ -17,17 +18,15 @@ pub(crate) fn table(config: &Config, given: &Given) -> String {
             let is_default = shown == option.place.show(&mut default.server);
             let apart = || match option.name {
                 "data-dir" => config.data_dir.display().to_string(),
-                name => {
-                    let text = given.text(name).unwrap_or(option.default);
-                    value::shown(option.place.kind(), text).to_owned()
-                }
+                name => given.text(name).unwrap_or(option.default).to_owned(),
             };
             let origin = match given.origin(option.name) {
                 Some(origin) => origin.to_string(),
                 None if is_default && option.name != "data-dir" => "default".to_owned(),
                 None => "follows from other options".to_owned(),
             };
-            (option.name, shown.unwrap_or_else(apart), origin)
+            let shown = shown.unwrap_or_else(apart);
+            (option.name, redact::value(option.name, &shown).into_owned(), origin)
         })
         .collect();
     let width = |of: fn(&(&str, String, String)) -> usize| rows.iter().map(of).max().unwrap_or(0);

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::SystemTime;
 
-use revd_server::fields::{timestamp, truncated};
+use revd_server::fields::{redact, timestamp, truncated};
+use serde_json::Value;
 use tracing::field::{Field, Visit};
 
 use super::{Format, Level};
@@ -68,7 +69,9 @@ impl Visit for Fields {
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        let value = truncated(value, TEXT_BYTES_MAX);
+        // In this order: a truncated URL would no longer be recognized.
+        let value = redact::urls(value);
+        let value = truncated(&value, TEXT_BYTES_MAX);
         if field.name() == "message" {
             self.message.push_str(&value);
             return;
@@ -79,13 +82,13 @@ impl Visit for Fields {
     }
 
     fn record_bytes(&mut self, field: &Field, value: &[u8]) {
-        if value.len() <= JSON_BYTES_MAX
-            && serde_json::from_slice::<serde_json::Value>(value).is_ok()
-        {
-            self.name(field);
-            self.json.extend_from_slice(value);
-        } else {
-            self.record_str(field, &String::from_utf8_lossy(value));
+        let json = (value.len() <= JSON_BYTES_MAX).then(|| serde_json::from_slice(value).ok());
+        match json.flatten() {
+            Some(mut json) => {
+                redact_json(&mut json);
+                self.plain(field, json);
+            }
+            None => self.record_str(field, &String::from_utf8_lossy(value)),
         }
     }
 
@@ -116,6 +119,15 @@ impl Visit for Fields {
             self.name(field);
             string(&mut self.json, &value.to_string());
         }
+    }
+}
+
+fn redact_json(json: &mut Value) {
+    match json {
+        Value::String(text) => *text = redact::urls(text).into_owned(),
+        Value::Array(items) => items.iter_mut().for_each(redact_json),
+        Value::Object(fields) => fields.values_mut().for_each(redact_json),
+        _ => {}
     }
 }
 

@@ -22,7 +22,7 @@
 //! - Of the lines that come from one place in the source, the first 100 in a second are written,
 //!   then every hundredth. So a flood of failures cannot fill the disk.
 //! - Audit lines are exempt from both the level and the sampling.
-//! - Messages and text fields are truncated to 4 KiB.
+//! - Messages and text fields are truncated to 4 KiB, and passwords in URLs are hidden.
 //!
 //! The log is a layer of `tracing-subscriber`, so other layers can be used beside it. An event that
 //! is not logged costs one comparison.

@@ -252,6 +252,15 @@ mod tests {
     }
 
     #[test]
+    fn passwords_in_urls_are_hidden_in_every_kind_of_field() {
+        let url = "http://ada:s3cret@a:1";
+        let text = logged(Settings::default(), || {
+            tracing::warn!(a = url, b = ?url, c = list([url]).as_slice(), "no {url}");
+        });
+        assert_eq!(text.matches("http://ada:***@a:1").count(), 4, "{text}");
+    }
+
+    #[test]
     fn fatal_lines_have_a_level_of_their_own() {
         let text = logged(Settings::default(), || crate::log::fatal!(error = "x", "end"));
         assert!(text.starts_with("{\"level\":\"fatal\""), "{text}");

@@ -25,9 +25,10 @@ async fn start(dir: &Path) -> (Server, Channel) {
 }
 
 /// Stops the member, and returns its audit lines.
-fn audit_lines(server: Server) -> Vec<Value> {
+async fn audit_lines(server: Server) -> Vec<Value> {
     let log = server.log.clone();
-    server.terminate();
+    // The client connections must keep running, or the member waits for them.
+    tokio::task::spawn_blocking(|| server.terminate()).await.unwrap();
     let log = std::fs::read_to_string(log).unwrap();
     let lines = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     lines.filter(|line| line["msg"] == "audit").collect()
@@ -51,7 +52,7 @@ async fn every_change_of_a_burst_has_a_line_at_any_log_level() {
         calls.spawn(async move { auth.role_add(pb::AuthRoleAddRequest { name }).await.unwrap() });
     }
     calls.join_all().await;
-    let lines = audit_lines(server);
+    let lines = audit_lines(server).await;
     assert_eq!(lines.len(), 300);
     assert!(lines.iter().all(|line| line["method"] == "RoleAdd" && line["outcome"] == "done"));
 }
@@ -87,7 +88,7 @@ async fn floods_of_denials_and_failed_logins_are_counted_exactly() {
         kv.put(put()).await.unwrap_err();
     }
     drop((kv, auth));
-    let lines = audit_lines(server);
+    let lines = audit_lines(server).await;
     assert_eq!(total(denials(&lines, "Put")), 520);
     assert!(denials(&lines, "Put").count() < 260, "repeats share lines");
     assert_eq!(total(denials(&lines, "Authenticate")), 150);
@@ -120,7 +121,7 @@ async fn v2_denials_and_membership_changes_are_audited() {
     let id = members["members"][0]["id"].as_str().unwrap();
     let urls = format!(r#"{{"peerURLs":["http://127.0.0.1:{}"]}}"#, free_port());
     assert_eq!(send("PUT", &format!("/v2/members/{id}"), root, Some(urls)).await.0.status, 204);
-    let lines = audit_lines(server);
+    let lines = audit_lines(server).await;
     let users: Vec<_> = denials(&lines, "V2").map(|line| &line["user"]).collect();
     assert_eq!(users, ["", "ada", "ada"]);
     let update = lines.iter().find(|line| line["method"] == "MemberUpdate").unwrap();

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use revd_member::fields::redact;
 use revd_member::tls::Settings as TlsSettings;
 
 /// How the members of a new cluster find each other.
@@ -18,7 +19,7 @@ pub enum Discovery {
 }
 
 /// A discovery service: the new members meet in a directory of a key store that has etcd's v2 API.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Service {
     /// The URL of the directory, such as `http://10.0.0.9:2379/v2/keys/clusters/one`. As it is
     /// written here, it also replaces `--initial-cluster-token`.
@@ -26,6 +27,14 @@ pub struct Service {
     /// The HTTP proxy on the way to the service, as `host:port` with or without `http://`; none if
     /// empty.
     pub proxy: String,
+}
+
+/// Hides passwords in the URLs.
+impl fmt::Debug for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [url, proxy] = [&self.url, &self.proxy].map(|text| redact::addresses(text));
+        f.debug_struct("Service").field("url", &url).field("proxy", &proxy).finish()
+    }
 }
 
 /// Which SRV records name the members.

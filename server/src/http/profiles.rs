@@ -53,10 +53,7 @@ pub(super) async fn answer(method: &Method, path: &str, query: Option<&str>) -> 
     }
     match path.strip_prefix(PATH).unwrap_or(path).trim_matches('/') {
         "" => reply::with_type(HeaderValue::from_static("text/html; charset=utf-8"), INDEX),
-        "cmdline" => {
-            let line = std::fs::read("/proc/self/cmdline").unwrap_or_default();
-            reply::unguessed(Bytes::copy_from_slice(line.strip_suffix(b"\0").unwrap_or(&line)))
-        }
+        "cmdline" => reply::unguessed(Bytes::from(super::vars::command_line().join("\0"))),
         "profile" => profile(query.unwrap_or_default()).await,
         other => {
             let text =

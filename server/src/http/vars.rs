@@ -3,6 +3,7 @@
 //! The names are etcd's. Those for which revd has no value are left out.
 
 use http::header::HeaderValue;
+use revd_member::fields::redact;
 use revd_member::questions::reply::{self, Reply};
 use serde_json::{Value, json};
 
@@ -23,11 +24,11 @@ pub(super) fn answer(member: &impl Member) -> Reply {
     reply::with_type(content_type, format!("{{\n{}\n}}\n", lines.join(",\n")))
 }
 
-/// The words with which the process was started, as the kernel tells them.
-fn command_line() -> Vec<String> {
+/// The words with which the process was started, without passwords: these pages need no token.
+pub(super) fn command_line() -> Vec<String> {
     let words = std::fs::read("/proc/self/cmdline").unwrap_or_default();
     let words = words.strip_suffix(b"\0").unwrap_or(&words).split(|byte| *byte == 0);
-    words.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+    redact::arguments(words.map(|word| String::from_utf8_lossy(word).into_owned()))
 }
 
 /// `Sys` is the memory that the process holds. `Alloc` leaves out what the system could take back
