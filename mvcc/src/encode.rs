@@ -9,8 +9,8 @@ use crate::key_value::KeyValueRef;
 const VARINT: u8 = 0;
 const LENGTH_DELIMITED: u8 = 2;
 
-/// The tag of `kvs`, which is field 2 of a `RangeResponse`.
-const RANGE_KVS: u8 = tag(2, LENGTH_DELIMITED);
+/// `kvs` in a `RangeResponse`.
+pub(crate) const RANGE_KVS_FIELD: u8 = 2;
 
 const fn tag(field: u8, wire_type: u8) -> u8 {
     field << 3 | wire_type
@@ -127,9 +127,14 @@ pub(crate) fn range_element_len(kv: KeyValueRef<'_>) -> usize {
 
 /// Appends `kv` as one element of `repeated KeyValue kvs = 2` of a `RangeResponse`.
 pub fn encode_range_element(kv: KeyValueRef<'_>, out: &mut Vec<u8>) {
+    encode_element(RANGE_KVS_FIELD, kv, out);
+}
+
+/// Appends `kv` as a field with a number below 16. That takes [`range_element_len`] bytes.
+pub(crate) fn encode_element(field: u8, kv: KeyValueRef<'_>, out: &mut Vec<u8>) {
     let len = key_value_len(kv);
-    out.reserve(len + 11);
-    out.push(RANGE_KVS);
+    out.reserve(1 + varint_len(len as u64) + len);
+    out.push(tag(field, LENGTH_DELIMITED));
     put_varint(len as u64, out);
     encode_key_value(kv, out);
 }

@@ -95,7 +95,7 @@ pub use store::{
     Checkpoint, LeaseRepeated, OWNER_TABLES, Opened, Repeat, Retired, Stats, Store, SweepDone,
     SweepJob, Written,
 };
-pub use view::{Hashed, Rest, View};
+pub use view::{DeferredReads, Hashed, ReadCost, Rest, View};
 pub use watch::{
     Hub, HubStats, NO_WATCHER, Watch, WatchOptions, WatchOptionsError, WatchResponse, WatchStream,
 };

@@ -221,6 +221,7 @@ pub(crate) fn check(key: Key, head: &[u8], value: &[u8]) -> Result<(), &'static 
 }
 
 /// The source of all records: the tree as readers see it, and the writer's unpublished changes.
+#[derive(Clone)]
 pub(crate) struct Records<'a> {
     pin: Pin<'a>,
     pending: &'a [Change],
@@ -245,6 +246,27 @@ impl<'a> Records<'a> {
         let kv = key_value(&record)?;
         check_name(place, kv.key == key)?;
         Ok(kv)
+    }
+
+    /// The record at `place`, which must be in the index. With `keys_only` its value is empty.
+    pub(crate) fn load_at(&self, place: Place, keys_only: bool) -> Result<KeyValueRef<'_>, Fatal> {
+        if let Some(change) = self.pending(place) {
+            let kv = change.kv.as_ref();
+            return Ok(if keys_only { KeyValueRef { value: &[], ..kv } } else { kv });
+        }
+        let record = self.record(b"", place)?;
+        if !keys_only {
+            return key_value(&record);
+        }
+        let head = decode_head(place, record.head)?;
+        Ok(KeyValueRef {
+            key: user_key(&record)?,
+            create_revision: head.create as i64,
+            mod_revision: place.main as i64,
+            version: head.version as i64,
+            value: &[],
+            lease: head.lease,
+        })
     }
 
     /// The record at `place`, without its value.

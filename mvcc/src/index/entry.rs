@@ -307,6 +307,16 @@ impl<'a> At<'a, Entries> {
         self.at(revision).filter(|version| !version.place.is_tombstone())
     }
 
+    /// The record that is visible after the first `sub_end` changes of `revision`.
+    pub(crate) fn visible_within(self, revision: u64, sub_end: u64) -> Option<Version> {
+        let is_before = |place: &Place| place.main == revision && place.sub() < sub_end;
+        match self.since(revision).take_while(is_before).last() {
+            None => self.visible_at(revision - 1),
+            Some(place) if place.is_tombstone() => None,
+            Some(place) => Some(Version { place, known: None, may_be_leased: true }),
+        }
+    }
+
     /// The places of all records from `revision` on, in ascending order.
     pub(crate) fn since(self, revision: u64) -> impl Iterator<Item = Place> + use<'a> {
         let newest = self.place();

@@ -18,6 +18,7 @@ mod compact;
 mod export;
 mod lease;
 mod open;
+mod reads;
 mod repeat;
 mod replace;
 mod room;
@@ -44,7 +45,7 @@ use crate::key_value::Revision;
 use crate::leases::{LeaseTable, Numbers};
 use crate::record::Records;
 use crate::snapshot::Floors;
-use crate::view::{Hashed, Reading, Snapshot, View};
+use crate::view::{Hashed, PinSlot, Reading, Snapshot, View};
 use crate::watch::Hub;
 use compact::Compaction;
 
@@ -68,6 +69,8 @@ pub struct Store {
     /// The floors of the exports, which hold back sweeps.
     floors: Arc<Floors>,
     view: View,
+    /// Where deferred reads expect the tree of the next publish.
+    next_pin: Option<PinSlot>,
     hub: Hub,
     is_poisoned: bool,
     /// A buffer for encoding heads.
@@ -166,7 +169,7 @@ impl Store {
     /// The cost is the same for one write and for a thousand, so publish once for a batch.
     pub fn publish(&mut self) {
         if self.pending.is_empty() && !self.is_changed {
-            return;
+            return self.release_reads();
         }
         // Without a change the revision rises only by a compaction that another store has made.
         let has_risen = self.revision > self.view.revision().0;
@@ -179,6 +182,7 @@ impl Store {
             hashes: Arc::clone(&self.hashes),
         };
         self.view.publish(snapshot, || self.tree.publish());
+        self.release_reads();
         self.compaction.published = self.compaction.scheduled;
         self.is_changed = false;
         let changes = std::mem::take(&mut self.pending);

@@ -140,6 +140,7 @@ impl Store {
             floors: Arc::default(),
             hub: Hub::new(view.clone()),
             view,
+            next_pin: None,
             is_poisoned: false,
             head: Vec::new(),
             checkpoint_at: std::time::Duration::ZERO,

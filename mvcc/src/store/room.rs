@@ -13,13 +13,15 @@
 //! together they take no more than half of the reserve. And everything that frees space can always
 //! go on.
 
+use bytes::Bytes;
 use revd_btree::{Growth, Reserve};
 
 use super::Store;
 use super::tables::{FORMAT, FORMAT_ROW, META};
 use crate::error::Fatal;
+use crate::interval::Interval;
 use crate::record::check_len;
-use crate::request::{DeleteRange, Op, Put, Range, Txn};
+use crate::request::{Op, Put, Range, Txn};
 use crate::view::Branch;
 
 /// The most bytes of a head, without the key.
@@ -111,7 +113,9 @@ impl Store {
     /// Reserves the space for all records of a checked branch.
     pub(super) fn admit_branch(&mut self, branch: &Branch<'_>) -> Result<(), Fatal> {
         let (mut puts, mut tombstones) = (Growth::default(), Growth::default());
-        self.sum_branch(branch, &mut puts, &mut tombstones)?;
+        let mut deletions = Vec::new();
+        self.sum_branch(branch, (&mut puts, &mut tombstones), &mut deletions)?;
+        self.sum_deletions(deletions, &mut tombstones)?;
         if puts.records + tombstones.records == 0 {
             return Ok(());
         }
@@ -123,8 +127,8 @@ impl Store {
     fn sum_branch(
         &self,
         branch: &Branch<'_>,
-        puts: &mut Growth,
-        tombstones: &mut Growth,
+        (puts, tombstones): (&mut Growth, &mut Growth),
+        deletions: &mut Vec<Interval>,
     ) -> Result<(), Fatal> {
         let mut nested = branch.nested.iter();
         for op in branch.ops {
@@ -134,10 +138,10 @@ impl Store {
                     // A later deletion in the same transaction may delete the key again.
                     tombstones.add(record(put.key.len(), 0));
                 }
-                Op::DeleteRange(delete) => self.sum_deletion(delete, tombstones)?,
+                Op::DeleteRange(delete) => deletions.push(delete.interval()),
                 Op::Txn(_) => {
                     let inner = nested.next().expect("one branch for each nested transaction");
-                    self.sum_branch(inner, puts, tombstones)?;
+                    self.sum_branch(inner, (puts, tombstones), deletions)?;
                 }
                 Op::Range(_) | Op::Empty => {}
             }
@@ -145,16 +149,33 @@ impl Store {
         Ok(())
     }
 
-    fn sum_deletion(&self, delete: &DeleteRange, sum: &mut Growth) -> Result<(), Fatal> {
-        let range = Range {
-            key: delete.key.clone(),
-            range_end: delete.range_end.clone(),
-            ..Range::default()
-        };
-        self.reading().visit(&range, self.revision as u64, &mut |key, _| {
-            sum.add(record(key.len(), 0));
-            Ok(true)
-        })
+    /// Adds a tombstone for each key of the intervals. A key is deleted once, however many
+    /// intervals have it. Counted for each, it could need more space than any disk has, and the
+    /// transaction would wait for that forever.
+    fn sum_deletions(&self, mut intervals: Vec<Interval>, sum: &mut Growth) -> Result<(), Fatal> {
+        intervals.retain(|interval| !interval.is_empty());
+        intervals.sort_unstable_by(|a, b| a.start().cmp(b.start()));
+        // All keys below this one are counted, if they are in any interval.
+        let mut counted_below = Bytes::new();
+        for interval in intervals {
+            let key = interval.start().max(&counted_below).clone();
+            let end = match interval.is_single() {
+                true => Some([interval.start(), &[0][..]].concat().into()),
+                false => interval.end().cloned(),
+            };
+            if end.as_ref().is_some_and(|end| *end <= key) {
+                continue;
+            }
+            let range_end = end.clone().unwrap_or(Bytes::from_static(b"\0"));
+            let range = Range { key, range_end, ..Range::default() };
+            self.reading().visit(&range, self.revision as u64, &mut |key, _| {
+                sum.add(record(key.len(), 0));
+                Ok(true)
+            })?;
+            let Some(end) = end else { break };
+            counted_below = end;
+        }
+        Ok(())
     }
 
     /// The space that a put needs. An error if it is too long to be stored.
@@ -171,7 +192,7 @@ impl Store {
     }
 
     /// Reserves the space for the tombstones of these keys.
-    pub(super) fn admit_tombstones(&mut self, keys: &[bytes::Bytes]) -> Result<(), Fatal> {
+    pub(super) fn admit_tombstones(&mut self, keys: &[Bytes]) -> Result<(), Fatal> {
         let mut sum = Growth::default();
         keys.iter().for_each(|key| sum.add(record(key.len(), 0)));
         if sum.records == 0 { Ok(()) } else { self.admit(sum, Reserve::None) }

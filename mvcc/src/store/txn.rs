@@ -4,13 +4,14 @@
 //! run. Conditions and checks see the state before the transaction (rules 4.7, 4.8). So no
 //! operation can be refused after the first one has run, and a transaction is atomic without undo.
 
+use super::reads::Reads;
 use super::write::Writing;
 use super::{Outcome, Store};
 use crate::answer::{OpDone, Ranged, TxnDone};
 use crate::error::{Fatal, Rejected};
 use crate::key_value::Revision;
-use crate::request::{Op, Range, Txn};
-use crate::view::{self, Branch, Reading};
+use crate::request::{Op, Txn};
+use crate::view::{self, Branch, DeferredReads, Read};
 
 impl Store {
     /// Runs a transaction. It may also be one that only reads, but
@@ -25,6 +26,26 @@ impl Store {
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
     /// store must not be used any more.
     pub fn txn(&mut self, txn: &Txn) -> Outcome<TxnDone> {
+        let (done, reads) = match self.run_txn(txn)? {
+            Ok(ran) => ran,
+            Err(rejected) => return Ok(Err(rejected)),
+        };
+        match self.complete(&reads, OpDone::Txn(done))? {
+            OpDone::Txn(done) => Ok(Ok(done)),
+            _ => unreachable!("a response keeps its kind"),
+        }
+    }
+
+    /// As [`Store::txn`], but does not read ranges and previous versions yet. Time and memory do
+    /// not depend on how much these would return.
+    ///
+    /// # Errors
+    /// As [`Store::txn`].
+    pub fn txn_deferred(&mut self, txn: &Txn) -> Outcome<(TxnDone, Option<DeferredReads>)> {
+        Ok(self.run_txn(txn)?.map(|(done, reads)| (done, self.deferred(reads))))
+    }
+
+    fn run_txn(&mut self, txn: &Txn) -> Outcome<(TxnDone, Vec<Read>)> {
         self.writing(|store| {
             if let Err(invalid) = txn.check_form() {
                 return Ok(Err(invalid.into()));
@@ -34,11 +55,12 @@ impl Store {
                 return Ok(Err(rejected));
             }
             store.admit_branch(&branch)?;
-            let mut writing = store.begin();
-            let responses = store.run(&mut writing, &branch)?;
+            let (mut writing, mut reads) = (store.begin(), Reads::default());
+            let responses = store.run(&mut writing, &mut reads, &branch)?;
             store.finish(&writing);
             let revision = writing.revision();
-            Ok(Ok(TxnDone { revision, succeeded: branch.succeeded, responses }))
+            let done = TxnDone { revision, succeeded: branch.succeeded, responses };
+            Ok(Ok((done, store.noted(&writing, reads))))
         })
     }
 
@@ -60,34 +82,44 @@ impl Store {
         Ok(())
     }
 
-    fn run(&mut self, writing: &mut Writing, branch: &Branch<'_>) -> Result<Vec<OpDone>, Fatal> {
+    fn run(
+        &mut self,
+        writing: &mut Writing,
+        reads: &mut Reads,
+        branch: &Branch<'_>,
+    ) -> Result<Vec<OpDone>, Fatal> {
         let mut responses = Vec::with_capacity(branch.ops.len());
         let mut nested = branch.nested.iter();
         for op in branch.ops {
             responses.push(match op {
-                Op::Range(range) => OpDone::Range(self.run_range(writing, range)?),
-                Op::Put(put) => OpDone::Put(self.apply_put(writing, put)?),
-                Op::DeleteRange(delete) => OpDone::Deleted(self.apply_delete(writing, delete)?),
-                Op::Txn(_) => OpDone::Txn(self.run_nested(writing, inner(&mut nested))?),
+                Op::Range(range) => {
+                    self.defer(writing, reads, range.clone());
+                    OpDone::Range(Ranged { revision: writing.revision(), ..Ranged::default() })
+                }
+                Op::Put(put) => OpDone::Put(self.apply_put(writing, reads, put)?),
+                Op::DeleteRange(delete) => {
+                    OpDone::Deleted(self.apply_delete(writing, reads, delete)?)
+                }
+                Op::Txn(_) => OpDone::Txn(self.run_nested(writing, reads, inner(&mut nested))?),
                 // Refused by the check of the form.
                 Op::Empty => continue,
             });
+            if !matches!(op, Op::Txn(_)) {
+                reads.next_operation();
+            }
         }
         Ok(responses)
     }
 
     /// A nested transaction has the same revision as its parent, and an empty header (rule 4.14).
-    fn run_nested(&mut self, writing: &mut Writing, branch: &Branch<'_>) -> Result<TxnDone, Fatal> {
-        let responses = self.run(writing, branch)?;
+    fn run_nested(
+        &mut self,
+        writing: &mut Writing,
+        reads: &mut Reads,
+        branch: &Branch<'_>,
+    ) -> Result<TxnDone, Fatal> {
+        let responses = self.run(writing, reads, branch)?;
         Ok(TxnDone { revision: Revision(0), succeeded: branch.succeeded, responses })
-    }
-
-    /// A range at revision 0 sees the writes of this transaction, a range at another revision does
-    /// not (rules 4.10, 4.11).
-    fn run_range(&self, writing: &Writing, range: &Range) -> Result<Ranged, Fatal> {
-        let newest = writing.revision().0;
-        let Reading { keys, recent, records, .. } = self.reading();
-        Reading::new(keys, recent, records, newest).range(range, view::revision_of(range, newest))
     }
 }
 

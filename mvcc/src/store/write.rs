@@ -2,14 +2,16 @@
 
 use bytes::Bytes;
 
+use super::reads::Reads;
 use super::{Outcome, Store};
-use crate::answer::{Deleted, PutDone};
+use crate::answer::{Deleted, OpDone, PutDone};
 use crate::error::{Fatal, Rejected};
 use crate::events::Change;
 use crate::index::{Known, Place};
 use crate::key_value::{KeyValue, LeaseId, Revision};
 use crate::record;
 use crate::request::{DeleteRange, Put, Range};
+use crate::view::{DeferredReads, Read};
 
 /// The revision that a request is writing. Its changes are numbered in their order (rule 1.4). If
 /// there are any, the store moves to this revision when the request ends.
@@ -42,6 +44,25 @@ impl Store {
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
     /// store must not be used any more.
     pub fn put(&mut self, put: &Put) -> Outcome<PutDone> {
+        let (done, reads) = match self.run_put(put)? {
+            Ok(ran) => ran,
+            Err(rejected) => return Ok(Err(rejected)),
+        };
+        match self.complete(&reads, OpDone::Put(done))? {
+            OpDone::Put(done) => Ok(Ok(done)),
+            _ => unreachable!("a response keeps its kind"),
+        }
+    }
+
+    /// As [`Store::put`], but does not read the previous version yet.
+    ///
+    /// # Errors
+    /// As [`Store::put`].
+    pub fn put_deferred(&mut self, put: &Put) -> Outcome<(PutDone, Option<DeferredReads>)> {
+        Ok(self.run_put(put)?.map(|(done, reads)| (done, self.deferred(reads))))
+    }
+
+    fn run_put(&mut self, put: &Put) -> Outcome<(PutDone, Vec<Read>)> {
         self.writing(|store| {
             if let Err(invalid) = put.check_form() {
                 return Ok(Err(invalid.into()));
@@ -50,10 +71,10 @@ impl Store {
                 return Ok(Err(rejected));
             }
             store.admit_put(put)?;
-            let mut writing = store.begin();
-            let done = store.apply_put(&mut writing, put)?;
+            let (mut writing, mut reads) = (store.begin(), Reads::default());
+            let done = store.apply_put(&mut writing, &mut reads, put)?;
             store.finish(&writing);
-            Ok(Ok(done))
+            Ok(Ok((done, store.noted(&writing, reads))))
         })
     }
 
@@ -63,14 +84,36 @@ impl Store {
     /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
     /// [`Fatal`] the store must not be used any more.
     pub fn delete_range(&mut self, delete: &DeleteRange) -> Outcome<Deleted> {
+        let (done, reads) = match self.run_delete(delete)? {
+            Ok(ran) => ran,
+            Err(rejected) => return Ok(Err(rejected)),
+        };
+        match self.complete(&reads, OpDone::Deleted(done))? {
+            OpDone::Deleted(done) => Ok(Ok(done)),
+            _ => unreachable!("a response keeps its kind"),
+        }
+    }
+
+    /// As [`Store::delete_range`], but does not read the previous versions yet.
+    ///
+    /// # Errors
+    /// As [`Store::delete_range`].
+    pub fn delete_range_deferred(
+        &mut self,
+        delete: &DeleteRange,
+    ) -> Outcome<(Deleted, Option<DeferredReads>)> {
+        Ok(self.run_delete(delete)?.map(|(done, reads)| (done, self.deferred(reads))))
+    }
+
+    fn run_delete(&mut self, delete: &DeleteRange) -> Outcome<(Deleted, Vec<Read>)> {
         self.writing(|store| {
             if let Err(invalid) = delete.check() {
                 return Ok(Err(invalid.into()));
             }
-            let mut writing = store.begin();
-            let done = store.apply_delete(&mut writing, delete)?;
+            let (mut writing, mut reads) = (store.begin(), Reads::default());
+            let done = store.apply_delete(&mut writing, &mut reads, delete)?;
             store.finish(&writing);
-            Ok(Ok(done))
+            Ok(Ok((done, store.noted(&writing, reads))))
         })
     }
 
@@ -94,26 +137,30 @@ impl Store {
         Ok(())
     }
 
-    pub(super) fn apply_put(&mut self, writing: &mut Writing, put: &Put) -> Result<PutDone, Fatal> {
-        let before = if put.prev_kv || put.ignore_value {
-            let reading = self.reading();
-            reading.get(&put.key, writing.main as u64)?.map(|kv| kv.to_owned())
-        } else {
-            None
-        };
-        let value = match &before {
-            Some(before) if put.ignore_value => before.value.clone(),
-            _ => put.value.clone(),
-        };
+    pub(super) fn apply_put(
+        &mut self,
+        writing: &mut Writing,
+        reads: &mut Reads,
+        put: &Put,
+    ) -> Result<PutDone, Fatal> {
+        if put.prev_kv {
+            self.defer(writing, reads, Range { key: put.key.clone(), ..Range::default() });
+        }
+        let mut value = put.value.clone();
+        if put.ignore_value
+            && let Some(before) = self.reading().get(&put.key, writing.main as u64)?
+        {
+            value = Bytes::copy_from_slice(before.value);
+        }
         let lease = if put.ignore_lease { self.lease_of(&put.key) } else { LeaseId(put.lease) };
         self.write_put(writing, &put.key, value, lease)?;
-        let prev_kv = before.filter(|_| put.prev_kv);
-        Ok(PutDone { revision: writing.revision(), prev_kv })
+        Ok(PutDone { revision: writing.revision(), prev_kv: None })
     }
 
     pub(super) fn apply_delete(
         &mut self,
         writing: &mut Writing,
+        reads: &mut Reads,
         delete: &DeleteRange,
     ) -> Result<Deleted, Fatal> {
         let range = Range {
@@ -122,23 +169,24 @@ impl Store {
             ..Range::default()
         };
         let mut keys = Vec::new();
-        let mut prev_kvs = Vec::new();
-        let reading = self.reading();
-        reading.visit(&range, writing.main as u64, &mut |key, version| {
+        self.reading().visit(&range, writing.main as u64, &mut |key, _| {
             keys.push(Bytes::copy_from_slice(key));
-            if delete.prev_kv {
-                prev_kvs.push(reading.records.load(key, version.place)?.to_owned());
-            }
             Ok(true)
         })?;
-        drop(reading);
+        if delete.prev_kv && !keys.is_empty() {
+            self.defer(writing, reads, range);
+        }
         if writing.changes == 0 {
             self.admit_tombstones(&keys)?;
         }
         for key in &keys {
             self.write_tombstone(writing, key)?;
         }
-        Ok(Deleted { revision: writing.revision(), deleted: keys.len() as i64, prev_kvs })
+        Ok(Deleted {
+            revision: writing.revision(),
+            deleted: keys.len() as i64,
+            prev_kvs: Vec::new(),
+        })
     }
 
     /// The lease that a key is attached to; 0 if there is none.

@@ -4,15 +4,14 @@
 //! added up, so the length of the whole answer is known before it is sent. The rest is copied piece
 //! by piece, from the same state.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use revd_btree::Pin;
 
+use super::View;
+use super::cursor::{Cursor, Scope};
 use super::range::{Found, Reading, is_in_order, limit};
-use super::{Snapshot, View};
 use crate::answer::Ranged;
-use crate::encode::{encode_range_element, range_element_len};
+use crate::encode::{RANGE_KVS_FIELD, encode_range_element, range_element_len};
 use crate::error::{Fatal, ReadError};
 use crate::key_value::Revision;
 use crate::record::Records;
@@ -22,12 +21,8 @@ use crate::request::Range;
 /// file is not used anew, until this is dropped.
 #[derive(Debug)]
 pub struct Rest {
-    snapshot: Arc<Snapshot>,
     pin: Pin<'static>,
-    /// What is still to be read, with the number of records as its limit.
-    range: Range,
-    at: u64,
-    bytes: usize,
+    cursor: Cursor,
 }
 
 /// How far a walk goes.
@@ -51,6 +46,8 @@ pub(super) struct Gathered {
     returned: usize,
     /// How many bytes all of them have.
     bytes: usize,
+    /// The bytes of the largest one.
+    largest: usize,
     more: bool,
     visible: i64,
     /// The first key that was not copied.
@@ -79,24 +76,39 @@ impl View {
         let goal = if count.is_some() { Goal::Answered } else { Goal::Counted };
         let gathered = reading.gather(range, at, bytes_max, goal);
         let gathered = self.complete(gathered.map_err(|fatal| self.explain(fatal, at)))?;
-        let Gathered { kvs, copied, returned, bytes, more, visible, next } = gathered;
+        let Gathered { kvs, returned, bytes, more, visible, next, largest, .. } = gathered;
+        drop(reading);
         let (count, revision) = (count.unwrap_or(visible), Revision(snapshot.revision));
-        let rest = next.map(|key| Rest {
-            range: Range { key, limit: (returned - copied) as i64, ..range.clone() },
-            bytes: bytes - kvs.len(),
-            snapshot: Arc::clone(&snapshot),
-            pin,
-            at,
+        let rest = next.map(|key| {
+            let (scope, range) =
+                (Scope { snapshot, at, sub_end: None }, Range { key, ..range.clone() });
+            Rest::new(pin, Cursor::in_order(scope, range, bytes - kvs.len(), largest))
         });
         Ok((Ranged { kvs, returned, more, count, revision }, rest))
     }
 }
 
 impl Rest {
+    pub(super) const fn new(pin: Pin<'static>, cursor: Cursor) -> Self {
+        Self { pin, cursor }
+    }
+
     /// How many bytes the encoded records have.
     #[must_use]
     pub const fn bytes(&self) -> usize {
-        self.bytes
+        self.cursor.bytes
+    }
+
+    /// No encoded record has more bytes than this.
+    #[must_use]
+    pub const fn largest(&self) -> usize {
+        self.cursor.largest
+    }
+
+    /// How many bytes of memory this has allocated.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.cursor.memory()
     }
 
     /// Copies the next records, of at most `bytes_max` bytes, or a single larger one. They are
@@ -105,23 +117,28 @@ impl Rest {
     /// # Errors
     /// [`Fatal`] if storage fails.
     pub fn next(&mut self, bytes_max: usize) -> Result<Bytes, ReadError> {
-        if self.bytes == 0 {
-            return Ok(Bytes::new());
-        }
-        let Snapshot { keys, recent, revision, .. } = &*self.snapshot;
-        let reading = Reading::new(keys, recent, Records::new(self.pin.clone(), &[]), *revision);
-        let Gathered { kvs, copied, next, .. } =
-            reading.gather(&self.range, self.at, bytes_max, Goal::Copied)?;
-        self.bytes -= kvs.len();
-        self.range.limit -= copied as i64;
-        if let Some(key) = next {
-            self.range.key = key;
-        }
-        assert!(
-            (self.bytes == 0) == (self.range.limit == 0) && !kvs.is_empty(),
-            "a range has changed while it was read"
-        );
-        Ok(kvs)
+        let mut kvs = Vec::with_capacity(self.bytes().min(bytes_max));
+        self.append(RANGE_KVS_FIELD, bytes_max, &mut kvs)?;
+        kvs.shrink_to_fit();
+        Ok(kvs.into())
+    }
+
+    /// Appends the next records to `out` as elements of the protobuf field with the number `field`,
+    /// as long as `out` stays within `bytes_max` bytes. If `out` is empty, it gets at least one.
+    ///
+    /// # Errors
+    /// [`Fatal`] if storage fails.
+    ///
+    /// # Panics
+    /// If `field` is not between 1 and 15.
+    pub fn append(
+        &mut self,
+        field: u8,
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), ReadError> {
+        assert!((1..16).contains(&field), "the tag of field {field} is not one byte");
+        Ok(self.cursor.append(Records::new(self.pin.clone(), &[]), field, bytes_max, out)?)
     }
 }
 
@@ -159,6 +176,7 @@ impl Reading<'_> {
             }
             done.returned += 1;
             done.bytes += length;
+            done.largest = done.largest.max(length);
             Ok(fits || goal != Goal::Copied)
         })?;
         let mut kvs = Vec::with_capacity(room);

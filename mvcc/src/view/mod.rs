@@ -6,6 +6,8 @@
 //! it can see is removed or changed, whatever the writer, a compaction or a checkpoint does.
 
 mod compare;
+mod cursor;
+mod deferred;
 mod events;
 mod hash;
 mod long;
@@ -20,6 +22,10 @@ use bytes::Bytes;
 use revd_btree::{Pin, Reader};
 
 pub(crate) use compare::holds;
+pub use cursor::ReadCost;
+pub(crate) use cursor::Scope;
+pub use deferred::DeferredReads;
+pub(crate) use deferred::{PinSlot, Read, Source, complete};
 pub use hash::Hashed;
 pub(crate) use hash::{HashBound, Hashing, remember};
 pub use long::Rest;

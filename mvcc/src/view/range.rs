@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 
+use super::cursor::{Proceed, ReadCost};
 use crate::answer::Ranged;
 use crate::encode::{encode_range_element, range_element_len};
 use crate::error::Fatal;
@@ -36,6 +37,10 @@ pub(crate) struct Reading<'a> {
     pub(crate) revision: i64,
     /// When this is true, a read may stop at any record, because its result is not used.
     pub(crate) abandoned: Option<&'a AtomicBool>,
+    /// The same when this returns false.
+    pub(crate) proceed: Option<Proceed<'a>>,
+    /// If set, a range of several keys sees only this many changes of the revision that it reads.
+    pub(crate) sub_end: Option<u64>,
 }
 
 /// A record for the answer.
@@ -68,7 +73,7 @@ impl<'a> Reading<'a> {
         records: Records<'a>,
         revision: i64,
     ) -> Self {
-        Self { keys, recent, records, revision, abandoned: None }
+        Self { keys, recent, records, revision, abandoned: None, proceed: None, sub_end: None }
     }
 
     /// Answers `range` at revision `at`, which must exist and must not be compacted.
@@ -102,6 +107,23 @@ impl<'a> Reading<'a> {
         Ok(Ranged { kvs, returned, more, count, revision })
     }
 
+    /// The records of `range` in the order of the response, then its `count` and its `more`.
+    pub(super) fn sorted<'s>(
+        &'s self,
+        range: &'s Range,
+        at: u64,
+    ) -> Result<(Vec<Found<'s>>, i64, bool), Fatal> {
+        let count = self.count(range, at);
+        let Walked { mut found, visible } = self.walk(range, at, count.is_some())?;
+        if !self.may(ReadCost::Visit) {
+            found.clear();
+        }
+        order(range, &mut found);
+        let more = found.len() > limit(range);
+        found.truncate(limit(range));
+        Ok((found, count.unwrap_or(visible as i64), more))
+    }
+
     /// The record of `key` that is visible at revision `at`.
     pub(crate) fn get(&self, key: &[u8], at: u64) -> Result<Option<KeyValueRef<'_>>, Fatal> {
         let version = self.keys.get(key).and_then(|entry| entry.visible_at(at));
@@ -133,10 +155,14 @@ impl<'a> Reading<'a> {
             self.keys.range(&range.key, end)
         };
         for (key, entry) in entries {
-            if self.is_abandoned() {
+            if self.is_abandoned() || !self.may(ReadCost::Visit) {
                 break;
             }
-            if let Some(version) = entry.visible_at(at)
+            let visible = match self.sub_end {
+                None => entry.visible_at(at),
+                Some(sub_end) => entry.visible_within(at, sub_end),
+            };
+            if let Some(version) = visible
                 && !each(key, version)?
             {
                 break;
@@ -149,15 +175,19 @@ impl<'a> Reading<'a> {
         self.abandoned.is_some_and(|abandoned| abandoned.load(Relaxed))
     }
 
+    fn may(&self, cost: ReadCost) -> bool {
+        self.proceed.is_none_or(|proceed| proceed(cost))
+    }
+
     fn is_newest(&self, at: u64) -> bool {
-        at as i64 >= self.revision
+        at as i64 >= self.revision && self.sub_end.is_none()
     }
 
     /// The number of keys in the range, if it can be found without visiting them: the number now,
     /// less the growth since.
     pub(super) fn count(&self, range: &Range, at: u64) -> Option<i64> {
         let interval = range.interval();
-        if interval.is_single() {
+        if interval.is_single() || self.sub_end.is_some() {
             return None;
         }
         if interval.is_empty() {
@@ -169,7 +199,7 @@ impl<'a> Reading<'a> {
         Some(self.keys.count(&range.key, end) as i64 - growth)
     }
 
-    fn counted(&self, range: &Range, at: u64) -> Result<i64, Fatal> {
+    pub(super) fn counted(&self, range: &Range, at: u64) -> Result<i64, Fatal> {
         self.count(range, at).map_or_else(|| self.count_by_walk(range, at), Ok)
     }
 
@@ -213,6 +243,13 @@ impl<'a> Reading<'a> {
         if let Some(mut found) = self.look(range, found)? {
             if range.sort_target == SortTarget::Value {
                 found.value = self.records.load(found.key, found.version.place)?.value;
+            }
+            if walked.found.len() == walked.found.capacity() {
+                // The list doubles, and growing or sorting it takes as much again.
+                let bytes = 4 * walked.found.len().max(2) * size_of::<Found<'_>>();
+                if !self.may(ReadCost::SortMemory(bytes)) {
+                    return Ok(Walk::Stop);
+                }
             }
             walked.found.push(found);
             shorten(range, &mut walked.found);

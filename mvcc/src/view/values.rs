@@ -38,6 +38,16 @@ impl View {
         self.get_at(key, 0)
     }
 
+    /// The length of the newest value of a key, without copying it; 0 if the key does not exist.
+    ///
+    /// # Errors
+    /// [`Fatal`](crate::Fatal) if storage fails.
+    pub fn value_len(&self, key: impl AsRef<[u8]>) -> Result<usize, ReadError> {
+        let (snapshot, pin) = self.pinned();
+        let reading = self.reading(&snapshot, pin);
+        Ok(reading.get(key.as_ref(), snapshot.revision as u64)?.map_or(0, |kv| kv.value.len()))
+    }
+
     /// The version that a key had at a revision; `None` if it did not exist. Revision 0 means the
     /// newest.
     ///

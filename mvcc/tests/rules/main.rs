@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod compaction;
+mod deferred;
 mod key_space;
 mod lease;
 mod put_delete;

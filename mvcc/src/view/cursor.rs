@@ -1,0 +1,230 @@
+//! The records of a response: measured first, and then copied piece by piece.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Snapshot;
+use super::range::{Found, Reading, is_in_order, limit};
+use crate::answer::Ranged;
+use crate::encode::{encode_element, range_element_len};
+use crate::error::Fatal;
+use crate::index::{Place, Version};
+use crate::key_value::KeyValueRef;
+use crate::record::Records;
+use crate::request::Range;
+
+/// Work that a read is about to do. See [`DeferredReads::measure`](crate::DeferredReads::measure).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReadCost {
+    /// It visits one more key of the index.
+    Visit,
+    /// It adds a record of this many bytes to the response.
+    Record(usize),
+    /// It needs this many bytes of memory in total to sort, until it is measured.
+    SortMemory(usize),
+}
+
+/// Decides whether a read may continue.
+pub(crate) type Proceed<'a> = &'a dyn Fn(ReadCost) -> bool;
+
+/// The part of the history that a read sees.
+#[derive(Clone, Debug)]
+pub(crate) struct Scope {
+    pub(crate) snapshot: Arc<Snapshot>,
+    pub(crate) at: u64,
+    /// Inside a transaction: the number of changes of revision `at` that are visible.
+    pub(crate) sub_end: Option<u64>,
+}
+
+impl Scope {
+    fn reading<'a>(&'a self, records: Records<'a>) -> Reading<'a> {
+        let Snapshot { keys, recent, revision, .. } = &*self.snapshot;
+        Reading { sub_end: self.sub_end, ..Reading::new(keys, recent, records, *revision) }
+    }
+}
+
+/// The records of a response that were not copied yet.
+#[derive(Debug)]
+pub(super) struct Cursor {
+    remaining: Remaining,
+    /// The bytes of these records when they are encoded.
+    pub(super) bytes: usize,
+    /// No record has more bytes.
+    pub(super) largest: usize,
+}
+
+#[derive(Debug)]
+enum Remaining {
+    /// The records of this range, in the order of the index.
+    InOrder(Scope, Box<Range>),
+    Listed {
+        places: VecDeque<Place>,
+        keys_only: bool,
+    },
+}
+
+/// Adds up the records of a response.
+#[derive(Default)]
+struct Totals {
+    done: Ranged,
+    bytes: usize,
+    largest: usize,
+}
+
+impl Totals {
+    fn add(&mut self, kv: KeyValueRef<'_>, proceed: Proceed<'_>) -> bool {
+        let length = range_element_len(kv);
+        self.done.returned += 1;
+        self.bytes += length;
+        self.largest = self.largest.max(length);
+        proceed(ReadCost::Record(length))
+    }
+
+    fn finish(self, remaining: Remaining) -> (Ranged, Cursor) {
+        (self.done, Cursor { remaining, bytes: self.bytes, largest: self.largest })
+    }
+}
+
+impl Cursor {
+    /// The records of an unsorted range, which have `bytes` in total and `largest` each at most.
+    pub(super) fn in_order(scope: Scope, range: Range, bytes: usize, largest: usize) -> Self {
+        Self { remaining: Remaining::InOrder(scope, Box::new(range)), bytes, largest }
+    }
+
+    /// Measures a range of one key, whose visible record is `version`.
+    pub(super) fn of_key(
+        reading: &Reading<'_>,
+        range: &Range,
+        version: Option<Version>,
+        proceed: Proceed<'_>,
+    ) -> Result<(Ranged, Self), Fatal> {
+        let (mut totals, mut places) = (Totals::default(), VecDeque::new());
+        totals.done.count = i64::from(version.is_some());
+        if let Some(version) = version.filter(|_| !range.count_only)
+            && let Some(found) =
+                reading.look(range, Found { key: &range.key, version, value: &[] })?
+        {
+            totals.add(reading.returned(range, &found)?, proceed);
+            places.push_back(version.place);
+        }
+        Ok(totals.finish(Remaining::Listed { places, keys_only: range.keys_only }))
+    }
+
+    /// Measures a range. The result is incomplete if `proceed` has returned false.
+    pub(super) fn of_range(
+        scope: &Scope,
+        records: Records<'_>,
+        range: &Range,
+        proceed: Proceed<'_>,
+    ) -> Result<(Ranged, Self), Fatal> {
+        let reading = Reading { proceed: Some(proceed), ..scope.reading(records) };
+        let (mut totals, mut places) = (Totals::default(), VecDeque::new());
+        if range.count_only {
+            totals.done.count = reading.counted(range, scope.at)?;
+        } else if is_in_order(range) {
+            measure_in_order(&reading, (range, scope.at), &mut totals, proceed)?;
+            // The keys of a request are slices of its whole message, which must not stay in memory.
+            let range = Range {
+                key: Bytes::copy_from_slice(&range.key),
+                range_end: Bytes::copy_from_slice(&range.range_end),
+                ..range.clone()
+            };
+            return Ok(totals.finish(Remaining::InOrder(scope.clone(), Box::new(range))));
+        } else {
+            let found;
+            (found, totals.done.count, totals.done.more) = reading.sorted(range, scope.at)?;
+            places.reserve_exact(found.len());
+            for found in &found {
+                places.push_back(found.version.place);
+                if !totals.add(reading.returned(range, found)?, proceed) {
+                    break;
+                }
+            }
+        }
+        Ok(totals.finish(Remaining::Listed { places, keys_only: range.keys_only }))
+    }
+
+    /// The bytes that this cursor has allocated.
+    pub(super) fn memory(&self) -> usize {
+        match &self.remaining {
+            Remaining::InOrder(_, range) => {
+                size_of::<Range>() + range.key.len() + range.range_end.len()
+            }
+            Remaining::Listed { places, .. } => places.capacity() * size_of::<Place>(),
+        }
+    }
+
+    /// Appends records as elements of the protobuf field `field`, as long as `out` stays within
+    /// `bytes_max`. If `out` is empty, it gets at least one.
+    pub(super) fn append(
+        &mut self,
+        records: Records<'_>,
+        field: u8,
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Fatal> {
+        let Self { remaining, bytes, .. } = self;
+        if *bytes == 0 {
+            return Ok(());
+        }
+        // `None` if the record does not fit; otherwise whether more records follow.
+        let mut copy = |kv: KeyValueRef<'_>| {
+            let length = range_element_len(kv);
+            (out.is_empty() || out.len() + length <= bytes_max).then(|| {
+                encode_element(field, kv, out);
+                *bytes = bytes.checked_sub(length).expect("the records were measured");
+                *bytes > 0
+            })
+        };
+        match remaining {
+            Remaining::Listed { places, keys_only } => {
+                while let Some(place) = places.front()
+                    && copy(records.load_at(*place, *keys_only)?).is_some()
+                {
+                    places.pop_front();
+                }
+            }
+            Remaining::InOrder(scope, range) => {
+                let (reading, mut next) = (scope.reading(records), None);
+                reading.visit(range, scope.at, &mut |key, version| {
+                    let found = reading.look(range, Found { key, version, value: &[] })?;
+                    let Some(found) = found else { return Ok(true) };
+                    let copied = copy(reading.returned(range, &found)?);
+                    next = copied.is_none().then(|| Bytes::copy_from_slice(key));
+                    Ok(copied == Some(true))
+                })?;
+                assert!(next.is_some() || *bytes == 0, "a range has changed while it was read");
+                range.key = next.unwrap_or_default();
+            }
+        }
+        Ok(())
+    }
+}
+
+fn measure_in_order(
+    reading: &Reading<'_>,
+    (range, at): (&Range, u64),
+    totals: &mut Totals,
+    proceed: Proceed<'_>,
+) -> Result<(), Fatal> {
+    let (count, mut visible) = (reading.count(range, at), 0);
+    reading.visit(range, at, &mut |key, version| {
+        visible += 1;
+        if totals.done.more {
+            return Ok(true);
+        }
+        let Some(found) = reading.look(range, Found { key, version, value: &[] })? else {
+            return Ok(true);
+        };
+        if totals.done.returned == limit(range) {
+            totals.done.more = true;
+            return Ok(count.is_none());
+        }
+        Ok(totals.add(reading.returned(range, &found)?, proceed))
+    })?;
+    totals.done.count = count.unwrap_or(visible);
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! Reads that are carried out after their request, on any thread, or never.
+//!
+//! The ranges of a transaction and the previous versions of puts and deletions do not affect what
+//! the request writes. So the writer only notes what each of them would see, which takes constant
+//! time and memory. A replica without a waiting caller drops the notes.
+
+use std::cell::Cell;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use revd_btree::Pin;
+
+use super::cursor::{Cursor, Proceed, ReadCost, Scope};
+use super::{Reading, Rest, Snapshot, View, txn};
+use crate::answer::{OpDone, Ranged, TxnDone};
+use crate::encode::RANGE_KVS_FIELD;
+use crate::error::{Fatal, ReadError};
+use crate::index::Version;
+use crate::key_value::Revision;
+use crate::record::Records;
+use crate::request::{Op, Range, Txn};
+
+/// The tree in a state that has all records of a request. Set when the request is published.
+pub(crate) type PinSlot = Arc<OnceLock<Pin<'static>>>;
+
+/// The reads of one request, which have not been carried out.
+///
+/// They belong to a response without records: its ranges are empty and have no count, and its puts
+/// and deletions have no previous versions. They give what the request would have read, whatever is
+/// written or compacted meanwhile. The records keep their space in the file until this is dropped.
+///
+/// ```
+/// # use std::{path::Path, sync::Arc};
+/// # use revd_mvcc::{DeleteRange, Interval, Options, Put, Store};
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let disk = Arc::new(revd_disk::Sim::new(1));
+/// # let mut store = Store::create(disk, Path::new("tree"), Options::new([7; 16]), b"")?;
+/// store.put(&Put::new("fruit", "pear"))??;
+/// let delete = DeleteRange { prev_kv: true, ..DeleteRange::new(Interval::all()) };
+/// let (done, reads) = store.delete_range_deferred(&delete)??;
+/// assert!(done.deleted == 1 && done.prev_kvs.is_empty());
+/// store.publish();
+///
+/// let (size, mut records) = reads.expect("prev_kv").measure(0, &|_| true)?.expect("a read");
+/// assert_eq!(size.returned, 1);
+/// assert!(records.next(4096)?.ends_with(b"pear"));
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct DeferredReads {
+    /// In the order of their operations.
+    reads: Vec<Read>,
+    pin: PinSlot,
+}
+
+/// The read of one operation.
+#[derive(Debug)]
+pub(crate) struct Read {
+    /// See [`DeferredReads::measure`].
+    pub(crate) operation: usize,
+    pub(crate) range: Range,
+    pub(crate) source: Source,
+}
+
+/// Where a read finds its records.
+#[derive(Debug)]
+pub(crate) enum Source {
+    /// The visible record of a single key. This keeps no state of the index alive.
+    Key(Option<Version>),
+    Index(Scope),
+}
+
+impl Read {
+    fn measure(
+        &self,
+        records: Records<'_>,
+        proceed: Proceed<'_>,
+    ) -> Result<(Ranged, Cursor), Fatal> {
+        match &self.source {
+            Source::Index(scope) => Cursor::of_range(scope, records, &self.range, proceed),
+            Source::Key(version) => {
+                static NO_INDEX: OnceLock<Snapshot> = OnceLock::new();
+                let Snapshot { keys, recent, .. } = NO_INDEX.get_or_init(Snapshot::default);
+                let reading = Reading::new(keys, recent, records, 0);
+                Cursor::of_key(&reading, &self.range, *version, proceed)
+            }
+        }
+    }
+
+    /// Puts the records into the response of this read's operation.
+    fn complete(&self, records: &Records<'_>, done: &mut OpDone) -> Result<(), Fatal> {
+        let (mut ranged, mut cursor) = self.measure(records.clone(), &|_| true)?;
+        let mut kvs = Vec::with_capacity(cursor.bytes);
+        cursor.append(records.clone(), RANGE_KVS_FIELD, usize::MAX, &mut kvs)?;
+        ranged.kvs = Bytes::from(kvs);
+        match done {
+            OpDone::Range(done) => *done = Ranged { revision: done.revision, ..ranged },
+            OpDone::Put(done) => done.prev_kv = ranged.records().next(),
+            OpDone::Deleted(done) => done.prev_kvs = ranged.records().collect(),
+            OpDone::Txn(_) => unreachable!("a transaction itself reads nothing"),
+        }
+        Ok(())
+    }
+}
+
+/// Carries out `reads`, and puts their records into `done`.
+pub(crate) fn complete(
+    reads: &[Read],
+    records: &Records<'_>,
+    done: &mut OpDone,
+) -> Result<(), Fatal> {
+    let (mut reads, mut operation) = (reads.iter().peekable(), 0);
+    let mut stack = vec![done];
+    while let Some(done) = stack.pop() {
+        if let OpDone::Txn(txn) = done {
+            stack.extend(txn.responses.iter_mut().rev());
+            continue;
+        }
+        if let Some(read) = reads.next_if(|read| read.operation == operation) {
+            read.complete(records, done)?;
+        }
+        operation += 1;
+    }
+    Ok(())
+}
+
+impl DeferredReads {
+    pub(crate) const fn new(reads: Vec<Read>, pin: PinSlot) -> Self {
+        Self { reads, pin }
+    }
+
+    /// Carries out all reads, and puts their records into the response that they belong to. This
+    /// takes as much memory as the records have; [`DeferredReads::measure`] does not.
+    ///
+    /// # Errors
+    /// [`Fatal`] if storage fails.
+    ///
+    /// # Panics
+    /// If the request was not published yet.
+    pub fn complete(&self, done: &mut OpDone) -> Result<(), Fatal> {
+        complete(&self.reads, &Records::new(self.pin(), &[]), done)
+    }
+
+    /// Measures the read of an operation without copying a record. Returns the numbers for the
+    /// response, with revision 0, and the records; `None` if the operation reads nothing.
+    ///
+    /// The ranges, puts and deletions that have run are numbered from 0 in their order, at any
+    /// depth of nesting. `proceed` is called before each step, and stops the read with false.
+    ///
+    /// # Errors
+    /// [`ReadError::Abandoned`] if `proceed` has returned false; [`Fatal`] if storage fails.
+    ///
+    /// # Panics
+    /// If the request was not published yet.
+    pub fn measure(
+        &self,
+        operation: usize,
+        proceed: &dyn Fn(ReadCost) -> bool,
+    ) -> Result<Option<(Ranged, Rest)>, ReadError> {
+        let Ok(at) = self.reads.binary_search_by_key(&operation, |read| read.operation) else {
+            return Ok(None);
+        };
+        let is_stopped = Cell::new(false);
+        let proceed = |cost| {
+            is_stopped.set(is_stopped.get() || !proceed(cost));
+            !is_stopped.get()
+        };
+        if !proceed(ReadCost::Visit) {
+            return Err(ReadError::Abandoned);
+        }
+        let (done, cursor) = self.reads[at].measure(Records::new(self.pin(), &[]), &proceed)?;
+        if is_stopped.get() {
+            return Err(ReadError::Abandoned);
+        }
+        Ok(Some((done, Rest::new(self.pin(), cursor))))
+    }
+
+    fn pin(&self) -> Pin<'static> {
+        self.pin.get().expect("deferred reads are carried out after Store::publish").clone()
+    }
+}
+
+impl View {
+    /// As [`View::range`], but reads nothing yet. The range is operation 0.
+    ///
+    /// # Errors
+    /// As [`View::range`].
+    pub fn range_deferred(&self, range: &Range) -> Result<(Ranged, DeferredReads), ReadError> {
+        let (snapshot, pin) = self.pinned();
+        let at = snapshot.resolve(range.revision)?;
+        let done = Ranged { revision: Revision(snapshot.revision), ..Ranged::default() };
+        let source = Source::Index(Scope { snapshot, at, sub_end: None });
+        let read = Read { operation: 0, range: range.clone(), source };
+        Ok((done, DeferredReads::new(vec![read], Arc::new(pin.into()))))
+    }
+
+    /// As [`View::txn`], but only evaluates the conditions and checks the ranges.
+    ///
+    /// # Errors
+    /// As [`View::txn`].
+    ///
+    /// # Panics
+    /// If the transaction writes.
+    pub fn txn_deferred(&self, txn: &Txn) -> Result<(TxnDone, DeferredReads), ReadError> {
+        assert!(txn.is_read_only(), "a view was given a transaction that writes");
+        let (snapshot, pin) = self.pinned();
+        let branch = txn::branch(&self.reading(&snapshot, pin.clone()), txn);
+        let branch = self.complete(branch.map_err(ReadError::from))?;
+        txn::check_ranges(&branch, snapshot.revision, snapshot.compacted)?;
+        let revision = Revision(snapshot.revision);
+        let mut done = TxnDone { revision, succeeded: branch.succeeded, responses: Vec::new() };
+        let mut reads = Vec::with_capacity(branch.ops.len());
+        for (operation, op) in branch.ops.iter().enumerate() {
+            let Op::Range(range) = op else { unreachable!("the transaction only reads") };
+            let at = txn::revision_of(range, snapshot.revision);
+            let scope = Scope { snapshot: Arc::clone(&snapshot), at, sub_end: None };
+            reads.push(Read { operation, range: range.clone(), source: Source::Index(scope) });
+            done.responses.push(OpDone::Range(Ranged { revision, ..Ranged::default() }));
+        }
+        Ok((done, DeferredReads::new(reads, Arc::new(pin.into()))))
+    }
+}
