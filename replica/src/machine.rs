@@ -38,6 +38,7 @@ use crate::members::{ALARMS, Members};
 use crate::note::{Note, Origin};
 use crate::planted::{Bug, planted};
 use crate::refill::{self, Lost};
+use crate::responses::{BatchReads, Responses};
 use crate::snapshot::{InstallJob, Installation, Installed, Outgoing, Received, TreeFile};
 use crate::state_hash::{Effects, StateHash};
 use crate::v2;
@@ -126,6 +127,7 @@ pub struct Machine {
     rights: Rights,
     pub(crate) v2: v2::Store,
     pub(crate) counted: Applications,
+    pub(crate) responses: Responses,
     /// Committed entries that wait because the disk has no space for the first of them. Bounded:
     /// consensus hands out only so many entries before it is told that some are applied.
     backlog: VecDeque<Committed>,
@@ -196,6 +198,7 @@ impl Machine {
             members,
             alarms,
             counted: Applications::default(),
+            responses: Responses::default(),
             backlog: VecDeque::new(),
             applied: note.applied,
             hash: StateHash::from_note(note.hash_algorithm, note.state_hash),
@@ -214,10 +217,34 @@ impl Machine {
     /// first. An entry that meets a full disk waits, and so do all entries behind it: see
     /// [`Machine::is_stalled`].
     ///
+    /// This builds every response in full, however large. A driver that serves clients uses
+    /// [`Machine::apply_deferred`].
+    ///
     /// # Errors
     /// [`Fatal`]: the member must stop. Unpublished effects are lost from memory, but their entries
     /// are in the log.
     pub fn apply(&mut self, entries: Vec<Committed>) -> Result<Application, Fatal> {
+        let (mut result, reads) = self.apply_deferred(entries, &|_| true)?;
+        let mut answers = result.answers.iter_mut();
+        for (request, reads) in reads {
+            if let Some((_, Ok(applied))) = answers.find(|(id, _)| *id == request) {
+                applied.answer.complete(&reads)?;
+            }
+        }
+        Ok(result)
+    }
+
+    /// As [`Machine::apply`], but the responses have no ranges and no previous versions. The reads
+    /// for them are returned for the requests of which `is_awaited` is true. The response to any
+    /// other request may be [`Answer::Done`].
+    ///
+    /// # Errors
+    /// As [`Machine::apply`].
+    pub fn apply_deferred(
+        &mut self,
+        entries: Vec<Committed>,
+        is_awaited: &dyn Fn(RequestId) -> bool,
+    ) -> Result<(Application, BatchReads), Fatal> {
         let mut result = Application::default();
         self.backlog.extend(entries);
         while let Some(mut entry) = self.backlog.pop_front() {
@@ -226,8 +253,12 @@ impl Machine {
                 self.applied.index.next(),
                 "entries are applied in order and without gap"
             );
+            let answered = result.answers.len();
             match self.apply_one(&mut entry, &mut result) {
-                Ok(()) => self.applied = entry.position,
+                Ok(()) => {
+                    self.responses.finish(result.answers.get_mut(answered), is_awaited);
+                    self.applied = entry.position;
+                }
                 Err(fatal) if fatal.is_full() && planted(Bug::SkipStalled) => {
                     self.applied = entry.position;
                 }
@@ -248,7 +279,7 @@ impl Machine {
         }
         self.store.publish();
         self.v2.publish(&self.auth, is_auth_new);
-        Ok(result)
+        Ok((result, self.responses.take()))
     }
 
     fn apply_one(&mut self, entry: &mut Committed, result: &mut Application) -> Result<(), Fatal> {

@@ -69,6 +69,12 @@ impl<C> Proposals<C> {
         self.0.is_empty()
     }
 
+    /// The call that waits here for a request.
+    #[must_use]
+    pub fn get(&self, id: RequestId) -> Option<&C> {
+        self.0.get(&id).map(|proposed| &proposed.call)
+    }
+
     /// The call whose entry is applied, if it waits here.
     pub fn applied(&mut self, id: RequestId) -> Option<C> {
         self.0.remove(&id).map(|proposed| proposed.call)

@@ -256,7 +256,7 @@ fn begin_consensus(
 
 /// Applies entries of the log. A full disk is an error here: the member needs all of them.
 pub(crate) fn apply(machine: &mut Machine, entries: Vec<Committed>) -> Result<(), OpenError> {
-    match machine.apply(entries)?.stalled_by {
+    match machine.apply_deferred(entries, &|_| false)?.0.stalled_by {
         None => Ok(()),
         Some(full) => Err(full.into()),
     }

@@ -11,7 +11,7 @@ use revd_replica::{
 };
 
 use super::core::{Core, answer, refusal};
-use super::handle::{CallError, Proposal, Slot, WAITING_BOUND};
+use super::handle::{CallError, Proposal, Response, Slot, WAITING_BOUND};
 use super::report;
 use crate::peer::Event;
 
@@ -38,7 +38,7 @@ pub(super) struct Unsealed(Option<Held>);
 
 /// A call whose change is made, and that is answered later.
 pub(super) struct Held {
-    call: (Slot<Applied>, Demand),
+    call: (Slot<Response>, Demand),
     result: Result<Applied, Rejected>,
 }
 
@@ -301,7 +301,7 @@ impl Core {
     /// Answers a call whose change is made and sealed.
     pub(super) fn answer_held(&mut self, Held { call: (slot, demand), result }: Held) {
         self.let_out(demand);
-        answer(slot, result.map_err(CallError::Rejected));
+        answer(slot, result.map(|applied| (applied, None)).map_err(CallError::Rejected));
     }
 
     /// When this member ends, if it was removed. A leader goes on until its removal is sealed, even

@@ -11,16 +11,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::{Duration, Instant};
 
+use revd_mvcc::DeferredReads;
 use revd_raft::{ChangeError, Input, NodeId, ReadId, Refused, Role, RoleChange, Term};
 use revd_replica::v2::Expiry;
 use revd_replica::{
-    Alone, Application, Applied, Command, Committed, Consensus, Demand, Fatal, Job, JobDone,
-    LostProposal, Machine, NotLeader, Proposals, Reads, Received, Rejected, RequestId, refill,
+    Alone, Application, Applied, BatchReads, Command, Committed, Consensus, Demand, Fatal, Job,
+    JobDone, LostProposal, Machine, NotLeader, Proposals, Reads, Received, Rejected, RequestId,
+    refill,
 };
 
 use super::clock::Clock;
 use super::cluster::Unsealed;
-use super::handle::{CallError, Proposal, Request, Shared, Slot, Status};
+use super::handle::{CallError, Proposal, Request, Response, Shared, Slot, Status};
 use super::jobs::Jobs;
 use super::report;
 use super::room::Room;
@@ -97,7 +99,7 @@ pub enum Ended {
 pub(super) struct Waiting {
     /// Calls whose entry is not applied yet. Two bounds limit their number: the inbox's, between
     /// two batches, and consensus's, on uncommitted bytes.
-    pub(super) proposals: Proposals<(Slot<Applied>, Demand)>,
+    pub(super) proposals: Proposals<(Slot<Response>, Demand)>,
     /// When to look for callers that have given up.
     pub(super) forget_at: Option<Instant>,
     /// Proposals that wait for a leader that takes them, or for the end of an earlier change of
@@ -340,7 +342,9 @@ impl Core {
     /// Applies entries, as far as there is room for them.
     pub(super) fn apply(&mut self, committed: Vec<Committed>, now: Instant) -> Result<(), Fatal> {
         let (begun, before) = (Instant::now(), self.machine.applied().index.0);
-        let mut application = self.machine.apply(committed)?;
+        let proposals = &self.waiting.proposals;
+        let is_awaited = |id| proposals.get(id).is_some_and(|(slot, _)| !slot.is_closed());
+        let (mut application, reads) = self.machine.apply_deferred(committed, &is_awaited)?;
         let stalled_by = application.stalled_by.take();
         let applied = self.machine.applied().index;
         let (took, limit) = (begun.elapsed(), self.shared.options.warning_apply);
@@ -354,7 +358,7 @@ impl Core {
         self.consensus.applied(applied, application.reconfigured.take())?;
         // A caller that gets an answer must find its effect in the published status.
         self.publish_status();
-        self.applied(application, now)?;
+        self.applied(application, reads, now)?;
         if let Some(held) = sealed {
             self.answer_held(held);
         }
@@ -368,7 +372,12 @@ impl Core {
     ///
     /// # Errors
     /// [`Fatal`]: the member must stop.
-    fn applied(&mut self, application: Application, now: Instant) -> Result<(), Fatal> {
+    fn applied(
+        &mut self,
+        application: Application,
+        reads: BatchReads,
+        now: Instant,
+    ) -> Result<(), Fatal> {
         let begun = application.term_begun;
         self.shared.leases.lock().applied(
             &mut self.consensus,
@@ -383,8 +392,10 @@ impl Core {
         if application.facts_changed || begun.is_some() {
             self.clear_alarms_of_removed();
         }
+        let mut reads = reads.into_iter().peekable();
         for (id, result) in application.answers {
-            self.answer_proposal(id, result, now);
+            let reads = reads.next_if(|(request, _)| *request == id).map(|(_, reads)| reads);
+            self.answer_proposal(id, result, reads, now);
         }
         if self.checkpoint_at.is_none() {
             self.checkpoint_at = Some(now + CHECKPOINT_AFTER);
@@ -404,11 +415,17 @@ impl Core {
         Ok(())
     }
 
-    fn answer_proposal(&mut self, id: RequestId, result: Result<Applied, Rejected>, now: Instant) {
+    fn answer_proposal(
+        &mut self,
+        id: RequestId,
+        result: Result<Applied, Rejected>,
+        reads: Option<DeferredReads>,
+        now: Instant,
+    ) {
         match self.waiting.proposals.applied(id) {
             Some((slot, demand)) => {
                 self.let_out(demand);
-                answer(slot, result.map_err(CallError::Rejected));
+                answer(slot, result.map(|applied| (applied, reads)).map_err(CallError::Rejected));
             }
             None => self.answered_unasked(id, &result, now),
         }

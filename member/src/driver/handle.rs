@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use revd_mvcc::{Hub, View};
+use revd_mvcc::{DeferredReads, Hub, View};
 use revd_raft::NodeId;
 use revd_replica::{
-    Alarm, Applied, Author, Caller, Command, Decoded, Fatal, Identity, JobDone, Leases, Machine,
-    Member, Rejected, RequestId, Rights, comparison::HashAt, entry, v2,
+    Alarm, Applied, Command, Decoded, Fatal, Identity, JobDone, Leases, Machine, Member, Rejected,
+    RequestId, Rights, comparison::HashAt, v2,
 };
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
@@ -22,11 +22,11 @@ use super::clock::Clock;
 use super::inbox::{Inbox, NotTaken};
 use super::jobs::Persisted;
 use super::leader::Leader;
-use super::meters::{Counter, Held, Meters};
+use super::meters::{Counter, Meters};
 use super::patience::within;
 use super::report;
 use super::statistics::Statistics;
-use crate::metric::{Durations, Operation};
+use crate::metric::Durations;
 use crate::options::Options;
 use crate::peer::{Event, Presence, Reception, Traffic, Ways};
 use crate::questions::{AskError, Calls};
@@ -165,12 +165,15 @@ pub(super) enum Request {
 pub(super) struct Proposal {
     pub(super) entry: Bytes,
     pub(super) decoded: Decoded,
-    pub(super) slot: Slot<Applied>,
+    pub(super) slot: Slot<Response>,
 }
+
+/// The result of a command, and the reads for its records.
+pub(super) type Response = (Applied, Option<DeferredReads>);
 
 /// Where the answer of one call goes.
 pub(super) type Slot<T> = oneshot::Sender<Result<T, CallError>>;
-type Answer<T> = oneshot::Receiver<Result<T, CallError>>;
+pub(super) type Answer<T> = oneshot::Receiver<Result<T, CallError>>;
 
 /// The part of a member that its threads share: the core writes it, gRPC and HTTP read it.
 pub(super) struct Shared {
@@ -280,79 +283,6 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Brings a command of the member's own through the log, and waits until this member has
-    /// applied it. Permissions are not checked.
-    ///
-    /// # Errors
-    /// [`CallError`]. After a timeout or a stop, the command may still be applied.
-    pub async fn propose(&self, command: Command) -> Result<Applied, CallError> {
-        self.propose_for(&Caller::Internal, command).await
-    }
-
-    /// As [`Handle::propose`], for a caller whose permissions are checked when the command is
-    /// applied. The command is on its way when this returns. While the future waits for the answer,
-    /// it keeps nothing of the command.
-    ///
-    /// # Errors
-    /// As [`Handle::propose`].
-    pub fn propose_for<'a>(
-        &'a self,
-        caller: &Caller,
-        command: Command,
-    ) -> impl Future<Output = Result<Applied, CallError>> + Send + use<'a> {
-        let (begun, operation) = (Instant::now(), Operation::Command(command.kind()));
-        let sent = self.hand_in(caller, command);
-        async move {
-            let result = match sent {
-                Ok((answer, pending)) => {
-                    let result = self.answered(answer).await;
-                    drop(pending);
-                    self.judge(result)
-                }
-                Err(refused) => Err(refused),
-            };
-            self.shared.durations.requested(operation, result.is_ok(), begun.elapsed());
-            result
-        }
-    }
-
-    /// Hands a command to the core. It counts as pending until the call is answered or given up.
-    fn hand_in(
-        &self,
-        caller: &Caller,
-        command: Command,
-    ) -> Result<(Answer<Applied>, Held<'_>), CallError> {
-        self.check_led()?;
-        let author = Author::from(caller);
-        let request = self.next_request_id();
-        let entry = entry::encode(&command, request, &author);
-        let payload = entry.len() - entry::envelope_len(&author);
-        let is_too_long =
-            measured(request, payload) > self.shared.options.max_request_bytes as usize;
-        if is_too_long || !entry::can_be_stored(&command, &entry) {
-            return Err(CallError::TooLarge);
-        }
-        let decoded = Decoded { request, author, command };
-        let pending = self.shared.pending.hold();
-        if let Some(trail) = Trail::current() {
-            // If the inbox is full, the proposal itself is refused.
-            let _ = self.send(Request::Follow { request, trail });
-        }
-        let sent = self.ask(|slot| Request::Propose(Proposal { entry, decoded, slot }));
-        sent.map(|answer| (answer, pending)).or_else(|refused| self.judge(Err(refused)))
-    }
-
-    /// Counts a proposal that has failed, and says so if that is for want of a leader.
-    fn judge<T>(&self, result: Result<T, CallError>) -> Result<T, CallError> {
-        if !matches!(result, Ok(_) | Err(CallError::Rejected(_))) {
-            self.shared.meters.proposals_failed.add(1);
-        }
-        match result {
-            Err(CallError::Timeout) if self.status().leader == 0 => Err(CallError::NoLeaderInTime),
-            result => result,
-        }
-    }
-
     /// Waits until this member has applied everything that any member had acknowledged before the
     /// call. So a read after this is linearizable.
     ///
@@ -717,13 +647,16 @@ impl Handle {
         self.answered(self.ask(request)?).await
     }
 
-    fn ask<T>(&self, request: impl FnOnce(Slot<T>) -> Request) -> Result<Answer<T>, CallError> {
+    pub(super) fn ask<T>(
+        &self,
+        request: impl FnOnce(Slot<T>) -> Request,
+    ) -> Result<Answer<T>, CallError> {
         let (slot, answer) = oneshot::channel();
         self.send(request(slot))?;
         Ok(answer)
     }
 
-    async fn answered<T>(&self, answer: Answer<T>) -> Result<T, CallError> {
+    pub(super) async fn answered<T>(&self, answer: Answer<T>) -> Result<T, CallError> {
         match within(self.request_timeout(), answer).await {
             Some(Ok(result)) => result,
             Some(Err(_)) => Err(CallError::Stopped),
@@ -731,7 +664,7 @@ impl Handle {
         }
     }
 
-    fn send(&self, request: Request) -> Result<(), CallError> {
+    pub(super) fn send(&self, request: Request) -> Result<(), CallError> {
         self.shared.inbox.push(request).map_err(|why| match why {
             NotTaken::Full => CallError::TooManyRequests,
             NotTaken::Closed => CallError::Stopped,
@@ -742,7 +675,7 @@ impl Handle {
 /// The size of a request as etcd measures it, so that the same requests stay below the same limit.
 /// etcd measures its own log entry. That has a header (two bytes of tag, one of length, and the
 /// request's id behind a tag), and then the payload behind its tag and length.
-fn measured(request: RequestId, payload: usize) -> usize {
+pub(super) fn measured(request: RequestId, payload: usize) -> usize {
     let header = 2 + 1 + 1 + varint_len(request.0);
     header + 1 + varint_len(payload as u64) + payload
 }

@@ -22,6 +22,7 @@ mod leader;
 mod meters;
 mod own_urls;
 mod patience;
+mod propose;
 mod report;
 mod room;
 mod snapshot;

@@ -9,24 +9,36 @@ use crate::machine::Machine;
 type Done = Result<Result<Answer, Rejected>, Fatal>;
 
 pub(super) fn put(machine: &mut Machine, put: &mvcc::Put) -> Done {
-    let done = machine.store.put(put)?;
+    let done = machine.store.put_deferred(put)?;
     machine.counted.puts += 1;
-    Ok(done.map(Answer::Put).map_err(Rejected::KeySpace))
+    respond(machine, done, Answer::Put)
 }
 
 pub(super) fn delete_range(machine: &mut Machine, delete: &mvcc::DeleteRange) -> Done {
-    let done = machine.store.delete_range(delete)?;
+    let done = machine.store.delete_range_deferred(delete)?;
     machine.counted.deletes += 1;
-    Ok(done.map(Answer::Deleted).map_err(Rejected::KeySpace))
+    respond(machine, done, Answer::Deleted)
 }
 
 pub(super) fn txn(machine: &mut Machine, txn: &mvcc::Txn) -> Done {
-    let done = machine.store.txn(txn)?;
+    let done = machine.store.txn_deferred(txn)?;
     machine.counted.txns += 1;
-    if let Ok(done) = &done {
+    if let Ok((done, _)) = &done {
         count(machine, done);
     }
-    Ok(done.map(Answer::Txn).map_err(Rejected::KeySpace))
+    respond(machine, done, Answer::Txn)
+}
+
+/// The response without its records. The reads for them are left with the machine.
+fn respond<T>(
+    machine: &mut Machine,
+    done: Result<(T, Option<mvcc::DeferredReads>), mvcc::Rejected>,
+    answer: fn(T) -> Answer,
+) -> Done {
+    Ok(done.map_err(Rejected::KeySpace).map(|(done, reads)| {
+        machine.responses.defer(reads);
+        answer(done)
+    }))
 }
 
 fn count(machine: &mut Machine, done: &mvcc::TxnDone) {
