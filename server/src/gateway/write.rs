@@ -14,8 +14,8 @@ use super::schema::{Field, Kind, Message, MessageId, SCHEMA};
 #[error("an answer of the member cannot be read")]
 pub(super) struct Malformed;
 
-/// Writes a message. It may come in several pieces, each of which has whole fields: then the
-/// elements of a list may go on in the next piece.
+/// Writes a message. It may come in several pieces: then the elements of a list may go on in the
+/// next piece, and so may a nested message. A piece ends between two fields of some message.
 #[derive(Debug)]
 pub(super) struct Writer {
     message: &'static Message,
@@ -23,9 +23,21 @@ pub(super) struct Writer {
     out: Vec<u8>,
     /// The list that the last piece has left open.
     open: Option<usize>,
+    /// The nested messages that the last piece has left incomplete, the outermost first.
+    nested: Vec<Nested>,
     is_begun: bool,
     /// Where the fields of the messages that are being written stand.
     runs: Vec<Run>,
+}
+
+/// A nested message that continues in the next piece.
+#[derive(Clone, Copy, Debug)]
+struct Nested {
+    message: &'static Message,
+    /// Its bytes that are still to come, without those of an incomplete message in it.
+    remaining: usize,
+    /// The list of its parent that it is an element of.
+    parent_list: Option<usize>,
 }
 
 /// Values of one field that follow each other.
@@ -50,6 +62,7 @@ impl Writer {
             message: SCHEMA.message(id),
             out: Vec::new(),
             open: None,
+            nested: Vec::new(),
             is_begun: false,
             runs: Vec::new(),
         }
@@ -64,13 +77,63 @@ impl Writer {
     ///
     /// # Errors
     /// [`Malformed`]
-    pub(super) fn add(&mut self, piece: &[u8]) -> Result<(), Malformed> {
+    pub(super) fn add(&mut self, mut piece: &[u8]) -> Result<(), Malformed> {
         if !std::mem::replace(&mut self.is_begun, true) {
             self.out.push(b'{');
         }
-        let open = self.open.take();
-        self.open = self.fields(self.message, piece, open)?;
+        while !piece.is_empty() {
+            let (message, remaining) = match self.nested.last() {
+                Some(nested) => (nested.message, nested.remaining),
+                None => (self.message, usize::MAX),
+            };
+            let own = &piece[..piece.len().min(remaining)];
+            let (whole, mut incomplete) = own.split_at(whole_fields(own));
+            let open = self.open.take();
+            self.open = self.fields(message, whole, open)?;
+            let inner = match incomplete.is_empty() {
+                true => None,
+                false => Some(self.begin_nested(message, &mut incomplete)?),
+            };
+            let taken = own.len() - incomplete.len();
+            piece = &piece[taken..];
+            if let Some(nested) = self.nested.last_mut() {
+                let left = remaining - taken;
+                let inner = inner.map_or(0, |inner| inner.remaining);
+                nested.remaining = left.checked_sub(inner).ok_or(Malformed)?;
+            }
+            self.nested.extend(inner);
+            while let Some(complete) = self.nested.pop_if(|nested| nested.remaining == 0) {
+                if std::mem::replace(&mut self.open, complete.parent_list).is_some() {
+                    self.out.push(b']');
+                }
+                self.out.push(b'}');
+            }
+        }
         Ok(())
+    }
+
+    /// Takes the tag and the length of a nested message from `bytes`, and opens its object.
+    fn begin_nested(&mut self, parent: &Message, bytes: &mut &[u8]) -> Result<Nested, Malformed> {
+        let tag = decode_varint(bytes).map_err(|_| Malformed)?;
+        let length = decode_varint(bytes).map_err(|_| Malformed)?;
+        let has_tag = |field: &Field| u64::from(field.number) << 3 | 2 == tag;
+        let place = parent.fields.iter().position(has_tag).ok_or(Malformed)?;
+        let field = &parent.fields[place];
+        let Kind::Message(id) = field.kind else { return Err(Malformed) };
+        match self.open.take() {
+            Some(list) if list == place => self.out.push(b','),
+            other => {
+                self.out.extend(other.map(|_| b']'));
+                self.label(field);
+                self.out.extend(field.is_list.then_some(b'['));
+            }
+        }
+        self.out.push(b'{');
+        Ok(Nested {
+            message: SCHEMA.message(id),
+            remaining: usize::try_from(length).map_err(|_| Malformed)?,
+            parent_list: field.is_list.then_some(place),
+        })
     }
 
     /// How many bytes were written and not taken.
@@ -260,6 +323,15 @@ impl Writer {
         self.out.truncate(start + written.expect("there is room for each third byte"));
         self.out.push(b'"');
     }
+}
+
+/// How many bytes at the beginning are whole fields.
+fn whole_fields(bytes: &[u8]) -> usize {
+    let (mut rest, mut whole) = (bytes, 0);
+    while !rest.is_empty() && next(&mut rest).is_ok() {
+        whole = bytes.len() - rest.len();
+    }
+    whole
 }
 
 /// Takes the next field: its number and its value.

@@ -48,7 +48,7 @@ fn operation(done: OpDone) -> pb::ResponseOp {
 }
 
 /// The header of an answer inside a transaction: its revision only (rule 1.20).
-fn inner(revision: i64) -> Header {
+pub(super) fn inner(revision: i64) -> Header {
     Some(pb::ResponseHeader { revision, ..pb::ResponseHeader::default() })
 }
 

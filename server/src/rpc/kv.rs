@@ -6,21 +6,26 @@ use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
 use revd_member::metric::Operation;
-use revd_mvcc::{Range, Ranged, Rest, View};
+use revd_mvcc::{Op, OpDone, Range, Ranged, ReadError, Rest, SortOrder, SortTarget, View};
 use revd_replica::{Answer, Command, convert};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::checks::Door;
+use super::deferred::{self, Outline, Reply, Unprepared};
+use super::read_limit::ReadLimit;
 use super::slow::Asked;
 use super::{answers, errors, long, range_stream, slow};
 use crate::auth::Visitor;
 use crate::call::{Call, Long};
-use crate::limits::Account;
+use crate::limits::{Account, Charge};
 use crate::status::Status;
 
 /// A range of at most this many records is read on the task of its call. A longer read may take
 /// milliseconds, and other calls on the same thread should not wait for it.
 const SHORT_RANGE: i64 = 128;
+
+/// The memory that applying an operation of a transaction takes for its response and its read.
+const APPLIED_OPERATION_BYTES: usize = 512;
 
 /// Names of methods, for the audit trail.
 const RANGE: &str = "Range";
@@ -59,6 +64,17 @@ impl KvService {
         .map(drop)
     }
 
+    /// Charges the memory that applying a command takes beyond the size of its request.
+    fn charge_apply(&self, account: &Account, command: &Command) -> Result<Option<Charge>, Status> {
+        let view = self.door.member.view();
+        let bytes = match command {
+            Command::Put(put) if put.ignore_value => kept_value_bytes(view, put),
+            Command::Txn(txn) if !txn.is_read_only() => applied_bytes(view, txn),
+            _ => return Ok(None),
+        };
+        account.charge(bytes).map(Some).map_err(errors::exhausted)
+    }
+
     async fn newest(&self) -> Result<(), Status> {
         self.door.member.newest().await.map_err(errors::call_failed)
     }
@@ -77,9 +93,13 @@ impl KvService {
         let begun = Instant::now();
         let done = if is_short(range) {
             self.door.read(caller, RANGE, range, || {
-                let ranged = self.door.member.view().range(range)?;
-                let revision = ranged.revision.0;
-                Ok(((ranged, None), revision))
+                let view = self.door.member.view();
+                let done = match range.range_end.is_empty() {
+                    true => (view.range(range)?, None),
+                    false => view.long_range(range, long::WHOLE)?,
+                };
+                let revision = done.0.revision.0;
+                Ok((done, revision))
             })
         } else {
             Box::pin(self.read(asked.clone(), account)).await
@@ -93,13 +113,19 @@ impl KvService {
         (caller, range): (Visitor, Range),
         account: &Account,
     ) -> Result<(Ranged, Option<Rest>), Status> {
-        let door = self.door.clone();
-        apart(account, self.door.member.view(), move |view| {
-            door.read(&caller, RANGE, &range, || {
-                let done = view.long_range(&range, long::WHOLE)?;
+        let (door, payer) = (self.door.clone(), account.clone());
+        cancelable(account, move |gone| {
+            let view = door.member.view().until(Arc::clone(&gone));
+            let limit = ReadLimit::new(&payer, Some(&gone));
+            let done = door.read(&caller, RANGE, &range, || {
+                let done = match is_in_key_order(&range) {
+                    true => view.long_range(&range, long::WHOLE)?,
+                    false => sorted_range(&view, &range, &limit)?,
+                };
                 let revision = done.0.revision.0;
                 Ok((done, revision))
-            })
+            });
+            limit.stopped().map_or(done, |why| Err(Unprepared::from(why).status(&door.member)))
         })
         .await
     }
@@ -110,19 +136,23 @@ impl KvService {
         caller: Visitor,
         txn: revd_mvcc::Txn,
         account: Account,
-    ) -> Result<pb::TxnResponse, Status> {
+    ) -> Result<Long<Reply<pb::TxnResponse>>, Status> {
         let begun = Instant::now();
         let read = async {
             if !txn.is_serializable() {
                 self.newest().await?;
             }
-            let door = self.door.clone();
-            apart(&account, self.door.member.view(), move |view| {
-                door.read(&caller, TXN, &txn, || {
-                    let done = view.txn(&txn)?;
-                    let revision = done.revision.0;
+            let (door, payer) = (self.door.clone(), account.clone());
+            cancelable(&account, move |gone| {
+                let view = door.member.view().until(Arc::clone(&gone));
+                let (done, reads) = door.read(&caller, TXN, &txn, || {
+                    let done = view.txn_deferred(&txn)?;
+                    let revision = done.0.revision.0;
                     Ok((done, revision))
-                })
+                })?;
+                let header = door.header.at(done.revision.0, door.member.status().term);
+                let outline = Outline { header, done: OpDone::Txn(done), reads };
+                outline.prepare(&payer, Some(&gone)).map_err(|why| why.status(&door.member))
             })
             .await
         };
@@ -131,15 +161,49 @@ impl KvService {
         durations.requested(Operation::ReadOnlyTxn, done.is_ok(), begun.elapsed());
         let done = done?;
         self.door.member.meters().txns.add(1);
-        let term = self.door.member.status().term;
-        Ok(answers::txn(self.door.header.at(done.revision.0, term), done))
+        Ok(done.send(&self.door.member))
     }
 }
 
 fn is_short(range: &Range) -> bool {
     let is_bounded = range.limit > 0 && range.limit <= SHORT_RANGE;
-    let is_sorted = range.sort_order != revd_mvcc::SortOrder::None || range.has_filters();
-    range.range_end.is_empty() || range.count_only || (is_bounded && !is_sorted)
+    let is_sorted = range.sort_order != SortOrder::None || !is_in_key_order(range);
+    let visits_all = is_sorted || range.has_filters();
+    range.range_end.is_empty() || range.count_only || (is_bounded && !visits_all)
+}
+
+fn is_in_key_order(range: &Range) -> bool {
+    range.sort_target == SortTarget::Key && range.sort_order != SortOrder::Descend
+}
+
+/// Sorts a range within `limit`, and copies its first records.
+fn sorted_range(
+    view: &View,
+    range: &Range,
+    limit: &ReadLimit<'_>,
+) -> Result<(Ranged, Option<Rest>), ReadError> {
+    let (Ranged { revision, .. }, reads) = view.range_deferred(range)?;
+    let measured = reads.measure(0, &|cost| limit.allows(cost))?;
+    let (done, mut rest) = measured.expect("the range is operation 0");
+    let kvs = rest.next(long::WHOLE)?;
+    Ok((Ranged { kvs, revision, ..done }, Some(rest).filter(|rest| rest.bytes() > 0)))
+}
+
+/// A put with `ignore_value` writes the old value again. Until the next checkpoint, the member has
+/// one copy of it for readers and one for the tree.
+fn kept_value_bytes(view: &View, put: &revd_mvcc::Put) -> usize {
+    2 * view.value_len(&put.key).unwrap_or(0)
+}
+
+/// The memory for applying the larger branch of a transaction.
+fn applied_bytes(view: &View, txn: &revd_mvcc::Txn) -> usize {
+    let of_operation = |op: &Op| match op {
+        Op::Put(put) if put.ignore_value => APPLIED_OPERATION_BYTES + kept_value_bytes(view, put),
+        Op::Txn(nested) => APPLIED_OPERATION_BYTES + applied_bytes(view, nested),
+        _ => APPLIED_OPERATION_BYTES,
+    };
+    let of_branch = |ops: &[Op]| ops.iter().map(of_operation).sum::<usize>();
+    of_branch(&txn.success).max(of_branch(&txn.failure))
 }
 
 /// Runs a read that may take long, on a thread for blocking work. The read first waits for its
@@ -150,10 +214,19 @@ pub(super) async fn apart<T: Send + 'static>(
     view: &View,
     read: impl FnOnce(View) -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
+    let view = view.clone();
+    cancelable(account, move |is_gone| read(view.until(is_gone))).await
+}
+
+/// As [`apart`]. The read gets a flag that is set when the call is dropped.
+pub(super) async fn cancelable<T: Send + 'static>(
+    account: &Account,
+    read: impl FnOnce(Arc<AtomicBool>) -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
     let _turn = account.long_read().await;
     let waiting = Waiting::default();
-    let view = view.until(Arc::clone(&waiting.is_gone));
-    match tokio::task::spawn_blocking(move || read(view)).await {
+    let is_gone = Arc::clone(&waiting.is_gone);
+    match tokio::task::spawn_blocking(move || read(is_gone)).await {
         Ok(result) => result,
         Err(error) => Err(Status::internal(format!("the read did not end: {error}"))),
     }
@@ -196,7 +269,7 @@ impl KvService {
         self.door.member.meters().ranges.add(1);
         let term = self.door.member.status().term;
         let header = self.door.header.at(done.revision.0, term);
-        Ok(long::ranged(&self.door.member, header, done, rest))
+        long::ranged((&self.door.member, &account), header, done, rest)
     }
 
     pub(crate) async fn range_stream(
@@ -217,67 +290,91 @@ impl KvService {
     // The requests of these calls are in an inner scope. What is in scope while an answer is
     // awaited takes memory, and there may be very many such calls.
 
-    pub(crate) async fn put(&self, call: Call<pb::PutRequest>) -> Result<pb::PutResponse, Status> {
-        let (stats, proposed) = {
+    pub(crate) async fn put(
+        &self,
+        call: Call<pb::PutRequest>,
+    ) -> Result<Long<Reply<pb::PutResponse>>, Status> {
+        let (stats, account, charge, proposed) = {
             let caller = self.door.admit(&call)?;
-            let request = call.message;
+            let Call { message: request, account, .. } = call;
             let asked = Asked::put(&request);
             let stats = slow::CallTimer::start(&self.door, "/etcdserverpb.KV/Put", asked);
             let command = Command::Put(convert::put(request));
             self.check(&caller, &command)?;
-            (stats, self.door.member.propose_for(&caller, command))
+            let charge = self.charge_apply(&account, &command)?;
+            (stats, account, charge, self.door.member.propose_deferred(&caller, command))
         };
-        let applied = proposed.await.map_err(errors::call_failed)?;
-        stats.answered(0);
-        let Answer::Put(done) = applied.answer else { return Err(errors::misanswered()) };
-        let header = self.door.header.at(applied.revision, applied.term);
-        Ok(answers::put(header, done))
+        let response = {
+            let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
+            stats.answered(0);
+            let Answer::Put(done) = applied.answer else { return Err(errors::misanswered()) };
+            let header = self.door.header.at(applied.revision, applied.term);
+            let Some(reads) = reads else { return Ok(answers::put(header, done).into()) };
+            let outline = Outline { header, done: OpDone::Put(done), reads };
+            Box::pin(deferred::respond(&self.door.member, &account, outline))
+        };
+        drop(charge);
+        response.await
     }
 
     pub(crate) async fn delete_range(
         &self,
         call: Call<pb::DeleteRangeRequest>,
-    ) -> Result<pb::DeleteRangeResponse, Status> {
-        let (stats, proposed) = {
+    ) -> Result<Long<Reply<pb::DeleteRangeResponse>>, Status> {
+        let (stats, account, proposed) = {
             let caller = self.door.admit(&call)?;
-            let request = call.message;
+            let Call { message: request, account, .. } = call;
             let asked = Asked::delete(&request);
             let stats = slow::CallTimer::start(&self.door, "/etcdserverpb.KV/DeleteRange", asked);
             let command = Command::DeleteRange(convert::delete_range(request));
             self.check(&caller, &command)?;
-            (stats, self.door.member.propose_for(&caller, command))
+            (stats, account, self.door.member.propose_deferred(&caller, command))
         };
-        let applied = proposed.await.map_err(errors::call_failed)?;
-        let Answer::Deleted(done) = applied.answer else { return Err(errors::misanswered()) };
-        stats.answered(done.deleted);
-        let header = self.door.header.at(applied.revision, applied.term);
-        Ok(answers::deleted(header, done))
+        let response = {
+            let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
+            let Answer::Deleted(done) = applied.answer else { return Err(errors::misanswered()) };
+            stats.answered(done.deleted);
+            let header = self.door.header.at(applied.revision, applied.term);
+            let Some(reads) = reads else { return Ok(answers::deleted(header, done).into()) };
+            let outline = Outline { header, done: OpDone::Deleted(done), reads };
+            Box::pin(deferred::respond(&self.door.member, &account, outline))
+        };
+        response.await
     }
 
-    pub(crate) async fn txn(&self, call: Call<pb::TxnRequest>) -> Result<pb::TxnResponse, Status> {
-        let (stats, proposed) = {
+    pub(crate) async fn txn(
+        &self,
+        call: Call<pb::TxnRequest>,
+    ) -> Result<Long<Reply<pb::TxnResponse>>, Status> {
+        let (stats, account, _charge, proposed) = {
             let caller = self.door.admit(&call)?;
             let Call { message: request, account, .. } = call;
             let asked = Asked::txn(&request);
             let stats = slow::CallTimer::start(&self.door, "/etcdserverpb.KV/Txn", asked);
             let command = Command::Txn(convert::txn(request));
             self.check(&caller, &command)?;
+            let charge = self.charge_apply(&account, &command)?;
             let proposed = match command {
                 Command::Txn(txn) if txn.is_read_only() => {
-                    Err(Box::pin(self.read_only(caller, txn, account)))
+                    Err(Box::pin(self.read_only(caller, txn, account.clone())))
                 }
-                writing => Ok(self.door.member.propose_for(&caller, writing)),
+                writing => Ok(self.door.member.propose_deferred(&caller, writing)),
             };
-            (stats, proposed)
+            (stats, account, charge, proposed)
         };
-        let applied = match proposed {
-            Ok(proposed) => proposed.await.map_err(errors::call_failed)?,
-            Err(read) => return read.await,
+        let response = {
+            let (applied, reads) = match proposed {
+                Ok(proposed) => proposed.await.map_err(errors::call_failed)?,
+                Err(read) => return read.await,
+            };
+            let Answer::Txn(done) = applied.answer else { return Err(errors::misanswered()) };
+            stats.answered(0);
+            let header = self.door.header.at(applied.revision, applied.term);
+            let Some(reads) = reads else { return Ok(answers::txn(header, done).into()) };
+            let outline = Outline { header, done: OpDone::Txn(done), reads };
+            Box::pin(deferred::respond(&self.door.member, &account, outline))
         };
-        let Answer::Txn(done) = applied.answer else { return Err(errors::misanswered()) };
-        stats.answered(0);
-        let header = self.door.header.at(applied.revision, applied.term);
-        Ok(answers::txn(header, done))
+        response.await
     }
 
     pub(crate) async fn compact(
@@ -306,7 +403,7 @@ mod tests {
     use std::path::Path;
 
     use revd_disk::Sim;
-    use revd_mvcc::{Options, ReadError, Store};
+    use revd_mvcc::{Options, Store};
 
     use super::*;
 

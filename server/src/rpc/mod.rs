@@ -14,6 +14,7 @@ mod auth;
 mod backup;
 pub mod checks;
 mod cluster;
+mod deferred;
 mod election;
 pub mod errors;
 mod follow;
@@ -26,6 +27,7 @@ mod long;
 mod maintenance;
 mod queues;
 mod range_stream;
+mod read_limit;
 mod slow;
 mod watch;
 

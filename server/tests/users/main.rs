@@ -8,6 +8,7 @@ mod gateway;
 mod later;
 mod levels;
 mod queues;
+mod responses;
 mod revocation;
 mod tokens;
 mod world;
