@@ -10,8 +10,8 @@ use revd_disk::Sim;
 use revd_mvcc::{DeleteRange, Interval, Op, Put, Range, SortOrder, Txn};
 use revd_raft::{Config, Input, NodeId};
 use revd_replica::{
-    Author, BatchReads, Command, Decoded, Identity, JobDone, Member, Opened, RequestId, Retention,
-    Settings, entry, recover,
+    Author, BatchReads, Command, Decoded, Demand, Identity, JobDone, Member, Opened, RequestId,
+    Retention, Settings, entry, recover, v2,
 };
 
 const VALUE_BYTES: usize = 256 << 10;
@@ -156,4 +156,45 @@ fn the_state_hash_does_not_depend_on_the_responses_that_are_built() {
         (replica.opened.machine.state_hash().unwrap(), replica.opened.machine.store().revision())
     });
     assert_eq!(outcomes, [outcomes[0]; 3]);
+}
+
+fn v2_write(write: v2::Write) -> Command {
+    let operation = v2::Operation::Write(write);
+    Command::V2(Box::new(v2::Change { at: v2::Moment(1), operation }))
+}
+
+#[test]
+fn a_deep_v2_path_in_the_log_takes_no_more_memory_than_its_rows() {
+    let path = v2::Path::read("/directory".repeat(1_000).as_bytes());
+    let stored = path.ancestor_bytes() as u64;
+    assert!(stored > v2::ANCESTOR_BYTES_MAX as u64, "only an earlier release proposes this");
+    let write = v2_write(v2::Write { path: path.clone(), ..v2::Write::default() });
+    assert!(Demand::of(&write).cost > stored, "the quota counts the directories");
+
+    let disk = Sim::new(1);
+    let mut replica = Replica::open(&disk);
+    replica.run([write], Caller::Absent);
+    replica.assert_peak_below(2 * stored, "applying");
+    replica.checkpoint();
+    drop(replica);
+
+    let state = Replica::open(&disk).opened.machine.v2().view().read().state;
+    let nodes: Vec<_> = state.list(&v2::Path::default(), true).collect();
+    let shared = nodes[999].path.as_bytes();
+    assert_eq!((nodes.len(), shared), (1_000, path.as_bytes()));
+    for (above, node) in nodes.iter().enumerate() {
+        assert!(std::ptr::eq(node.path.as_bytes(), &shared[..10 * (above + 1)]));
+    }
+}
+
+#[test]
+fn failed_v2_comparisons_do_not_copy_the_stored_value() {
+    let mut replica = Replica::open(&Sim::new(1));
+    let write = v2::Write { path: v2::Path::read(b"/k"), ..v2::Write::default() };
+    let value = vec![b'v'; 1 << 20].into();
+    replica.run([v2_write(v2::Write { value, ..write.clone() })], Caller::Absent);
+    replica.checkpoint();
+    let rule = v2::Rule::Same(v2::Expected { value: "other".into(), index: 0 });
+    replica.run(vec![v2_write(v2::Write { rule, ..write }); 100], Caller::Waiting);
+    replica.assert_peak_below(1 << 20, "comparing");
 }

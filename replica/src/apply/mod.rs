@@ -84,7 +84,13 @@ impl Demand {
             Command::Follow(step) => step.growth(),
             _ => mvcc::Growth::default(),
         };
-        Self { cost: cost(command).unsigned_abs(), growth }
+        let mut demand = Self { cost: cost(command).unsigned_abs(), growth };
+        if let Command::V2(change) = command {
+            // Not part of `cost`, which decides on all members what a NOSPACE alarm rejects.
+            let growth = v2::directories(change);
+            demand.add(Self { cost: growth.bytes, growth });
+        }
+        demand
     }
 
     /// Adds the demand of another command.

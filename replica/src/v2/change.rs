@@ -138,7 +138,23 @@ pub(super) struct Plan {
 /// How many nodes run out in one change. More wait for the next one.
 const EXPIRED_MAX: usize = 400;
 
+/// A failed comparison shows this many bytes of each value. The stored one is not limited by the
+/// size of the entry, and every member works out the text.
+const SHOWN_VALUE_BYTES_MAX: usize = 4 << 10;
+
 impl Operation {
+    /// The path that may need new directories above it. Creating a node in order may need the
+    /// directory itself, too.
+    #[must_use]
+    pub fn created_path(&self) -> Option<Path> {
+        match self {
+            Self::Write(Write { rule: Rule::Any, is_refresh: true, .. }) => None,
+            Self::Write(Write { rule: Rule::Any | Rule::Absent, path, .. }) => Some(path.clone()),
+            Self::Write(Write { rule: Rule::InOrder, path, .. }) => Some(path.join("0")),
+            _ => None,
+        }
+    }
+
     /// What clients call this.
     #[must_use]
     pub const fn action(&self) -> Action {
@@ -174,11 +190,20 @@ impl Expected {
         let value = node.value.as_deref().unwrap_or_default();
         let differs_in_value = !self.value.is_empty() && *self.value != *value;
         let differs_in_index = self.index != 0 && self.index != node.modified;
-        let values = differs_in_value.then(|| [b"[", &*self.value, b" != ", value, b"]"].concat());
+        let values = differs_in_value
+            .then(|| [b"[", &shown(&self.value)[..], b" != ", &shown(value), b"]"].concat());
         let indexes =
             differs_in_index.then(|| format!("[{} != {}]", self.index, node.modified).into_bytes());
         let both: Vec<Vec<u8>> = values.into_iter().chain(indexes).collect();
         (!both.is_empty()).then(|| both.join(&b' '))
+    }
+}
+
+/// A value for an error text.
+fn shown(value: &[u8]) -> Vec<u8> {
+    match value.len() > SHOWN_VALUE_BYTES_MAX {
+        true => [&value[..SHOWN_VALUE_BYTES_MAX], b"..."].concat(),
+        false => value.to_vec(),
     }
 }
 
@@ -321,8 +346,8 @@ impl State {
         if let Some(difference) = expected.as_ref().and_then(|it| it.differs_from(node)) {
             return Err(self.refused(Reason::CompareFailed, &difference));
         }
-        let inside: Vec<Arc<Node>> = self.nodes.below(path).cloned().collect();
-        if !inside.is_empty() && !is_recursive {
+        let mut inside = self.nodes.below(path).cloned().peekable();
+        if inside.peek().is_some() && !is_recursive {
             return Err(self.refused(Reason::NotEmpty, path.shown()));
         }
         let index = self.index + 1;

@@ -68,6 +68,10 @@ const HISTORY_BYTES_MAX: usize = 64 << 20;
 /// 16 MiB.
 pub const CHANGE_BYTES_MAX: usize = 4 << 20;
 
+/// The most bytes that the paths of the directories above a new node may have together; see
+/// [`Path::ancestor_bytes`]. Checked before a write is proposed. An entry is applied regardless.
+pub const ANCESTOR_BYTES_MAX: usize = 1 << 20;
+
 /// All nodes, as one change has left them. Copies share what has not changed.
 #[derive(Clone, Debug)]
 pub struct State {
@@ -92,6 +96,12 @@ impl State {
     #[must_use]
     pub const fn is_untouched(&self) -> bool {
         self.index == FIRST_INDEX
+    }
+
+    /// Whether there is a node directly above `path`.
+    #[must_use]
+    pub fn has_parent(&self, path: &Path) -> bool {
+        path.steps().rev().nth(1).is_some_and(|parent| self.nodes.get(&parent).is_some())
     }
 
     /// Takes over what a change has done. `expiring` has the nodes that run out.
@@ -274,14 +284,13 @@ impl Store {
         if is_silent {
             events.clear();
         }
-        let mut rows = Rows::of(&added);
-        let lengths = events.iter().map(|event| (event.index(), rows.add(event)));
+        let lengths = events.iter().map(|event| (event.index(), rows::event_len(event)));
         let lengths: Vec<(u64, usize)> = lengths.collect();
         let forgotten = self.forgotten(&lengths);
         let cleared = forgotten.last().copied().unwrap_or(self.cleared);
         let row = StateRow { index, cleared, is_inherited: self.is_inherited };
-        rows.write(store, row, &removed, &forgotten, grows)?;
-        self.effect = rows.hash(row, &removed);
+        let rows = Rows { nodes: &added, events: &events };
+        self.effect = rows.write(store, row, &removed, &forgotten, grows)?;
         self.cleared = cleared;
         self.history.extend(&lengths);
         for (_, length) in self.history.drain(..forgotten.len()) {

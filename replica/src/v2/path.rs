@@ -8,8 +8,13 @@ use std::sync::Arc;
 /// need not be text.
 ///
 /// Paths are ordered name by name. So everything in a directory follows right behind it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Path(Arc<[u8]>);
+#[derive(Clone)]
+pub struct Path {
+    /// Begins with the path. The directories above a node share it, because a copy for each of them
+    /// would take memory quadratic in the depth.
+    shared: Arc<[u8]>,
+    length: usize,
+}
 
 impl Path {
     /// Reads a path as clients write it. Slashes at the end or without a name between them do not
@@ -29,72 +34,99 @@ impl Path {
             path.push(b'/');
             path.extend_from_slice(name);
         }
-        Self(path.into())
+        Self { length: path.len(), shared: path.into() }
     }
 
     /// The path of what has this name in this directory.
     #[must_use]
     pub fn join(&self, name: &str) -> Self {
-        Self::read(&[&self.0, &b"/"[..], name.as_bytes()].concat())
+        Self::read(&[self.as_bytes(), &b"/"[..], name.as_bytes()].concat())
     }
 
     /// The bytes; none for the root.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.shared[..self.length]
     }
 
     /// The bytes as clients see them: a slash for the root.
     #[must_use]
     pub fn shown(&self) -> &[u8] {
-        if self.is_root() { b"/" } else { &self.0 }
+        if self.is_root() { b"/" } else { self.as_bytes() }
     }
 
     /// Whether this is the root.
     #[must_use]
     pub fn is_root(&self) -> bool {
-        self.0.is_empty()
+        self.length == 0
     }
 
     /// Whether this is a path of something in a directory, at any depth.
     #[must_use]
     pub fn is_below(&self, directory: &Path) -> bool {
-        let inside = self.0.strip_prefix(&*directory.0);
+        let inside = self.as_bytes().strip_prefix(directory.as_bytes());
         inside.is_some_and(|inside| inside.first() == Some(&b'/'))
     }
 
     /// Whether a name of this path begins with `_`, from the directory on, above which it stands.
     #[must_use]
     pub fn is_hidden_below(&self, directory: &Path) -> bool {
-        self.0[directory.0.len()..].windows(2).any(|pair| pair == b"/_")
+        self.as_bytes()[directory.length..].windows(2).any(|pair| pair == b"/_")
     }
 
     /// The number of names.
     pub(super) fn depth(&self) -> u64 {
-        self.names().count() as u64
+        self.as_bytes().iter().filter(|byte| **byte == b'/').count() as u64
+    }
+
+    /// The bytes of the paths of all directories above this one, added up. A write that creates
+    /// these directories stores each with its whole path.
+    #[must_use]
+    pub fn ancestor_bytes(&self) -> usize {
+        self.as_bytes()
+            .iter()
+            .enumerate()
+            .filter(|(_, byte)| **byte == b'/')
+            .map(|(at, _)| at)
+            .sum()
     }
 
     /// The root, each directory on the way, and at last the path itself.
     pub(super) fn steps(&self) -> impl DoubleEndedIterator<Item = Self> {
-        let length = self.0.len();
-        let ends = (0..=length).filter(move |end| *end == length || self.0[*end] == b'/');
-        ends.map(|end| Self(self.0[..end].into()))
+        let ends = (0..=self.length).filter(|end| *end == self.length || self.shared[*end] == b'/');
+        ends.map(|end| self.prefix(end))
+    }
+
+    /// The directory above this path whose own path has `length` bytes.
+    pub(super) fn prefix(&self, length: usize) -> Self {
+        Self { shared: Arc::clone(&self.shared), length }
     }
 
     fn names(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.split(|byte| *byte == b'/').skip(1)
+        self.as_bytes().split(|byte| *byte == b'/').skip(1)
     }
 }
+
+impl PartialEq for Path {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_bytes() == other.as_bytes()
+    }
+}
+
+impl Eq for Path {}
 
 impl Default for Path {
     /// The root.
     fn default() -> Self {
-        Self(Arc::new([]))
+        Self { shared: Arc::new([]), length: 0 }
     }
 }
 
 impl Ord for Path {
     fn cmp(&self, other: &Self) -> Ordering {
+        if Arc::ptr_eq(&self.shared, &other.shared) {
+            return self.length.cmp(&other.length);
+        }
         self.names().cmp(other.names())
     }
 }
@@ -151,5 +183,6 @@ mod tests {
         assert!(path("/a/bc").steps().eq(["/", "/a", "/a/bc"].map(path)));
         assert!(path("/").steps().eq([path("/")]));
         assert_eq!((path("/").depth(), path("/a/bc").depth()), (0, 2));
+        assert_eq!(["/", "/a", "/a/bc/d"].map(|text| path(text).ancestor_bytes()), [0, 0, 2 + 5]);
     }
 }

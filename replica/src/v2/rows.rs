@@ -108,7 +108,7 @@ fn key(node: &Node) -> Key {
 
 /// The rows of a store without a history.
 pub(super) fn all(state: StateRow, nodes: &[Arc<Node>]) -> Vec<(Key, Vec<u8>)> {
-    let Rows(mut rows) = Rows::of(nodes);
+    let mut rows: Vec<_> = Rows { nodes, events: &[] }.encoded().collect();
     rows.push((STATE_ROW, state.encode_to_vec()));
     rows
 }
@@ -118,47 +118,55 @@ pub(super) fn put_state(store: &mut mvcc::Store, state: StateRow) -> Result<(), 
     store.put_record(V2, STATE_ROW, &state.encode_to_vec())
 }
 
-/// The rows that a change writes.
-#[derive(Debug)]
-pub(super) struct Rows(Vec<(Key, Vec<u8>)>);
-
-impl Rows {
-    /// The rows for new nodes.
-    pub(super) fn of(added: &[Arc<Node>]) -> Self {
-        Self(added.iter().map(|node| (key(node), NodeRow::from(&**node).encode_to_vec())).collect())
-    }
-
-    /// Adds the row of an event. Returns its length.
-    pub(super) fn add(&mut self, event: &Event) -> usize {
-        let row = EventRow {
+impl From<&Event> for EventRow {
+    fn from(event: &Event) -> Self {
+        Self {
             action: event.action as u32,
             at: event.at.0,
             node: Some((&event.node).into()),
             previous: event.previous.as_ref().map(NodeRow::from),
-        };
-        let key = Key { main: event.index(), sub: 0, kind: EVENT };
-        self.0.push((key, row.encode_to_vec()));
-        self.0[self.0.len() - 1].1.len()
+        }
     }
+}
 
-    /// A number that tells which rows a change writes, and which nodes it removes.
-    pub(super) fn hash(&self, state: StateRow, removed: &[Arc<Node>]) -> u64 {
-        let rows = self.0.iter().flat_map(|(key, row)| [key.main, key.sub, xxh3_64(row)]);
-        let removed = removed.iter().map(|node| key(node)).flat_map(|key| [key.main, key.sub]);
-        let parts = [state.index, state.cleared].into_iter().chain(rows).chain(removed);
-        xxh3_64(&parts.flat_map(u64::to_le_bytes).collect::<Vec<u8>>())
+/// The length of an event's row.
+pub(super) fn event_len(event: &Event) -> usize {
+    EventRow::from(event).encoded_len()
+}
+
+/// The rows that a change writes. They are encoded one at a time: together they can be far larger
+/// than the entry.
+#[derive(Debug)]
+pub(super) struct Rows<'a> {
+    pub(super) nodes: &'a [Arc<Node>],
+    pub(super) events: &'a [Arc<Event>],
+}
+
+impl Rows<'_> {
+    fn encoded(&self) -> impl Iterator<Item = (Key, Vec<u8>)> {
+        let node = |node: &Arc<Node>| (key(node), NodeRow::from(&**node).encode_to_vec());
+        let event = |event: &Arc<Event>| {
+            let key = Key { main: event.index(), sub: 0, kind: EVENT };
+            (key, EventRow::from(&**event).encode_to_vec())
+        };
+        self.nodes.iter().map(node).chain(self.events.iter().map(event))
     }
 
     /// The space that the rows need.
     fn growth(&self) -> Growth {
-        let long = self.0.iter().filter(|(_, row)| row.len() > LONG_BYTES).count() as u64;
-        let bytes = self.0.iter().map(|(_, row)| row.len() as u64).sum();
-        // One more for the state.
-        Growth { records: self.0.len() as u64 + 1, bytes, long }
+        // One record for the state.
+        let mut sum = Growth { records: 1, ..Growth::default() };
+        let nodes = self.nodes.iter().map(|node| NodeRow::from(&**node).encoded_len());
+        for length in nodes.chain(self.events.iter().map(|event| event_len(event))) {
+            let long = u64::from(length > LONG_BYTES);
+            sum.add(Growth { records: 1, bytes: length as u64, long });
+        }
+        sum
     }
 
     /// Writes the rows, and removes those of nodes that are gone and of events up to an index that
     /// have left the history. What makes the store grow must leave room for what frees space.
+    /// Returns a hash of the rows and of the removed nodes.
     ///
     /// # Errors
     /// [`Fatal::Full`]; then the change has not happened. After any other [`Fatal`] the store must
@@ -170,21 +178,57 @@ impl Rows {
         removed: &[Arc<Node>],
         forgotten: &[u64],
         grows: bool,
-    ) -> Result<(), Fatal> {
+    ) -> Result<u64, Fatal> {
         if grows {
             store.admit_records(self.growth())?;
         }
-        for (key, row) in &self.0 {
-            store.put_record(V2, *key, row)?;
+        let mut hashed = vec![state.index, state.cleared];
+        for (key, row) in self.encoded() {
+            hashed.extend([key.main, key.sub, xxh3_64(&row)]);
+            // An expiry can have more events than the history holds.
+            if key.kind != EVENT || forgotten.binary_search(&key.main).is_err() {
+                store.put_record(V2, key, &row)?;
+            }
         }
         put_state(store, state)?;
-        for node in removed {
-            store.delete_record(V2, key(node))?;
+        for key in removed.iter().map(|node| key(node)) {
+            hashed.extend([key.main, key.sub]);
+            store.delete_record(V2, key)?;
         }
         for index in forgotten {
             store.delete_record(V2, Key { main: *index, sub: 0, kind: EVENT })?;
         }
-        Ok(())
+        Ok(xxh3_64(&hashed.into_iter().flat_map(u64::to_le_bytes).collect::<Vec<u8>>()))
+    }
+}
+
+/// Collects nodes as they are read. The directories that one write has created follow each other,
+/// the outermost first, and get to share one path again.
+#[derive(Default)]
+struct Loaded {
+    nodes: Vec<Arc<Node>>,
+    /// The directories above `last`, each with the length of its path in place of the path.
+    above: Vec<(Node, usize)>,
+    last: Option<Node>,
+}
+
+impl Loaded {
+    fn push(&mut self, node: Node) {
+        match self.last.take_if(|last| node.path.is_below(&last.path)) {
+            Some(mut last) => {
+                let length = std::mem::take(&mut last.path).as_bytes().len();
+                self.above.push((last, length));
+            }
+            None => self.flush(),
+        }
+        self.last = Some(node);
+    }
+
+    fn flush(&mut self) {
+        let Some(last) = self.last.take() else { return };
+        let shared = |(node, length)| Arc::new(Node { path: last.path.prefix(length), ..node });
+        self.nodes.extend(self.above.drain(..).map(shared));
+        self.nodes.push(Arc::new(last));
     }
 }
 
@@ -208,12 +252,13 @@ pub(super) fn read(store: &mvcc::Store) -> Result<Stored, Fatal> {
     let Some(state) = store.get(V2, STATE_ROW)? else { return Ok(Stored::default()) };
     let state = StateRow::decode(&state[..]).map_err(|_| unreadable("the state".to_owned()))?;
     let (mut stored, mut bad) = (Stored { state: Some(state), ..Stored::default() }, None);
+    let mut loaded = Loaded::default();
     store.scan(V2, Key { main: 1, sub: 0, kind: 0 }, &mut |key, row| {
         if key.main > state.index {
             return false;
         }
         let is_read = match key.kind {
-            NODE => NodeRow::decode(row).ok().map(|row| stored.nodes.push(Arc::new(row.into()))),
+            NODE => NodeRow::decode(row).ok().map(|row| loaded.push(row.into())),
             EVENT => EventRow::decode(row)
                 .ok()
                 .and_then(event)
@@ -225,6 +270,8 @@ pub(super) fn read(store: &mvcc::Store) -> Result<Stored, Fatal> {
         }
         bad.is_none()
     })?;
+    loaded.flush();
+    stored.nodes = loaded.nodes;
     match bad {
         Some(index) => Err(unreadable(format!("change {index}"))),
         None => Ok(stored),

@@ -1,9 +1,11 @@
 //! Answers as JSON, byte for byte as etcd writes them: the order of the fields, what is left out,
 //! and which characters are escaped.
 
+use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use jiff::Timestamp;
 use revd_replica::v2::{Event, Listing, Moment, Node};
 
@@ -11,10 +13,67 @@ use revd_replica::v2::{Event, Listing, Moment, Node};
 /// one.
 const PIECE_BYTES: usize = 64 << 10;
 
+/// A longer value is escaped in slices of this many bytes. Escaping can make it six times as long.
+const SLICE_BYTES: usize = 16 << 10;
+
+/// JSON with gaps for long values, which are escaped only when the client is ready for them. An
+/// iterator over its pieces.
+#[derive(Default)]
+pub(super) struct Draft {
+    out: Vec<u8>,
+    /// The values, each with its position in `out`.
+    gaps: VecDeque<(usize, Bytes)>,
+    /// How many bytes of `out` were returned.
+    taken: usize,
+}
+
+impl Draft {
+    /// Whether all pieces were returned.
+    pub(super) fn is_done(&self) -> bool {
+        self.taken == self.out.len()
+    }
+
+    fn value(&mut self, value: &Bytes) {
+        if value.len() <= SLICE_BYTES {
+            return text(&mut self.out, value);
+        }
+        self.gaps.push_back((self.out.len() + 1, value.clone()));
+        self.out.extend(b"\"\"");
+    }
+}
+
+impl Iterator for Draft {
+    type Item = Vec<u8>;
+
+    fn next(&mut self) -> Option<Vec<u8>> {
+        let Some((at, value)) = self.gaps.front_mut() else {
+            let mut rest = std::mem::take(&mut self.out);
+            rest.drain(..std::mem::take(&mut self.taken));
+            return (!rest.is_empty()).then_some(rest);
+        };
+        let mut piece = self.out[self.taken..*at].to_vec();
+        self.taken = *at;
+        // A character has at most three continuation bytes, and must not be cut.
+        let most = value.len().min(SLICE_BYTES);
+        let is_boundary = |at: &usize| value.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+        let end = (most.saturating_sub(3).max(1)..=most).rfind(is_boundary).unwrap_or(most);
+        escape(&mut piece, &value.split_to(end));
+        if value.is_empty() {
+            self.gaps.pop_front();
+        }
+        Some(piece)
+    }
+}
+
 /// Writes a text. Characters that mean something in HTML are escaped; each byte that belongs to no
 /// character becomes U+FFFD.
 pub(super) fn text(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
+    escape(out, text);
+    out.push(b'"');
+}
+
+fn escape(out: &mut Vec<u8>, text: &[u8]) {
     for chunk in text.utf8_chunks() {
         for character in chunk.valid().chars() {
             match character {
@@ -31,7 +90,6 @@ pub(super) fn text(out: &mut Vec<u8>, text: &[u8]) {
         }
         chunk.invalid().iter().for_each(|_| out.extend(b"\\ufffd"));
     }
-    out.push(b'"');
 }
 
 fn put(out: &mut Vec<u8>, what: std::fmt::Arguments<'_>) {
@@ -54,7 +112,8 @@ fn number(out: &mut Vec<u8>, name: &str, number: u64) {
 }
 
 /// Begins a node, up to where its children stand.
-fn begin(out: &mut Vec<u8>, node: &Node, now: Moment) {
+fn begin(draft: &mut Draft, node: &Node, now: Moment) {
+    let out = &mut draft.out;
     out.push(b'{');
     if !node.path.is_root() {
         field(out, "key");
@@ -62,8 +121,9 @@ fn begin(out: &mut Vec<u8>, node: &Node, now: Moment) {
     }
     if let Some(value) = &node.value {
         field(out, "value");
-        text(out, value);
+        draft.value(value);
     }
+    let out = &mut draft.out;
     if node.is_dir {
         field(out, "dir");
         out.extend(b"true");
@@ -82,24 +142,24 @@ fn end(out: &mut Vec<u8>, node: &Node) {
     out.push(b'}');
 }
 
-fn node(out: &mut Vec<u8>, node: &Node, now: Moment) {
-    begin(out, node, now);
-    end(out, node);
+fn node(draft: &mut Draft, name: &str, node: &Node, now: Moment) {
+    field(&mut draft.out, name);
+    begin(draft, node, now);
+    end(&mut draft.out, node);
 }
 
 /// An event as a line. Without its nodes, it tells the action alone.
-pub(super) fn event(event: &Event, has_nodes: bool) -> Vec<u8> {
-    let mut out = format!("{{\"action\":\"{}\"", event.action.name()).into_bytes();
+pub(super) fn event(event: &Event, has_nodes: bool) -> Draft {
+    let out = format!("{{\"action\":\"{}\"", event.action.name()).into_bytes();
+    let mut draft = Draft { out, ..Draft::default() };
     if has_nodes {
-        field(&mut out, "node");
-        node(&mut out, &event.node, event.at);
+        node(&mut draft, "node", &event.node, event.at);
         if let Some(previous) = &event.previous {
-            field(&mut out, "prevNode");
-            node(&mut out, previous, event.at);
+            node(&mut draft, "prevNode", previous, event.at);
         }
     }
-    out.extend(b"}\n");
-    out
+    draft.out.extend(b"}\n");
+    draft
 }
 
 /// An error as a line.
@@ -140,25 +200,26 @@ impl Found {
 }
 
 impl Iterator for Found {
-    type Item = Vec<u8>;
+    type Item = Draft;
 
-    fn next(&mut self) -> Option<Vec<u8>> {
-        let mut out = Vec::new();
+    fn next(&mut self) -> Option<Draft> {
+        let mut draft = Draft::default();
         if !self.has_begun {
             self.has_begun = true;
-            out.extend(b"{\"action\":\"get\",\"node\":");
-            begin(&mut out, &self.open[0].0, self.now);
+            draft.out.extend(b"{\"action\":\"get\",\"node\":");
+            begin(&mut draft, &self.open[0].0, self.now);
         }
-        while out.len() < PIECE_BYTES && !self.open.is_empty() {
+        while draft.out.len() < PIECE_BYTES && !self.open.is_empty() {
+            let out = &mut draft.out;
             let Some(child) = self.listing.next() else {
                 while !self.open.is_empty() {
-                    self.close(&mut out);
+                    self.close(out);
                 }
                 out.extend(b"}\n");
                 break;
             };
             while self.open.last().is_some_and(|(node, _)| !child.path.is_below(&node.path)) {
-                self.close(&mut out);
+                self.close(out);
             }
             let (_, has_children) = self.open.last_mut().expect("the first has all others in it");
             if std::mem::replace(has_children, true) {
@@ -167,16 +228,33 @@ impl Iterator for Found {
                 // A piece may end right before this.
                 out.extend(b",\"nodes\":[");
             }
-            begin(&mut out, &child, self.now);
+            begin(&mut draft, &child, self.now);
             self.open.push((child, false));
         }
-        (!out.is_empty()).then_some(out)
+        (!draft.is_done()).then_some(draft)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_value_comes_in_bounded_pieces_that_cut_no_character() {
+        for unit in ["😀".as_bytes(), "é€".as_bytes(), b"\x80", b"<", b"\xf0\x9f\x98"] {
+            for offset in 0..5 {
+                let value = [&b"aaaa"[..offset], &unit.repeat(2 * SLICE_BYTES)].concat();
+                let (mut draft, mut expected) = (Draft::default(), Vec::new());
+                for _ in 0..2 {
+                    draft.value(&value.clone().into());
+                    text(&mut expected, &value);
+                }
+                let pieces: Vec<_> = draft.collect();
+                assert!(pieces.iter().all(|piece| piece.len() <= 6 * SLICE_BYTES + 2));
+                assert!(pieces.concat() == expected, "{unit:?} after {offset} bytes");
+            }
+        }
+    }
 
     #[test]
     fn texts_are_escaped_as_by_go() {

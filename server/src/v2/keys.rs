@@ -11,8 +11,8 @@ use revd_member::driver::v2::moment;
 use revd_member::questions::{entries, reply};
 use revd_replica::entry::Kind;
 use revd_replica::v2::{
-    Action, Change, Delete, Done, Event, Expected, Operation, Path, Refused, Rule, Shown, Watch,
-    WatchOptions, Write,
+    ANCESTOR_BYTES_MAX, Action, Change, Delete, Done, Expected, Operation, Path, Refused, Rule,
+    Shown, Watch, WatchOptions, Write,
 };
 use revd_replica::{Answer as Applied, Caller, Command, Rejected};
 use tokio_stream::Stream;
@@ -22,6 +22,7 @@ use super::form::{Asked, Malformed};
 use super::{Answer, BODY_BYTES_MAX, json, not_allowed};
 use crate::http::body::{AnswerBody, BreaksOff, RequestBody};
 use crate::http::door::PageRequest;
+use crate::limits::{Account, Charge};
 use crate::rpc::checks::Door;
 use crate::rpc::errors;
 
@@ -32,6 +33,7 @@ const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
 /// Codes of errors that do not come from the store.
 const UNAUTHORIZED: u16 = 110;
+const INVALID_FIELD: u16 = 209;
 const INTERNAL: u16 = 300;
 
 /// Answers a request about the key that a path names.
@@ -76,7 +78,34 @@ pub(super) async fn answer(door: &Door, request: PageRequest, key: &[u8]) -> Ans
     if is_read {
         return get(door, &asked, &path, &shown);
     }
-    write(door, &caller, &shown, operation(&method, path, &asked), !asked.no_value_on_success).await
+    let operation = operation(&method, path, &asked);
+    let _charge = match admit_directories(&operation, &shown, &account) {
+        Ok(charge) => charge,
+        Err((code, cause)) => return failed(code, cause.as_bytes(), 0),
+    };
+    write(door, &caller, &shown, operation, !asked.no_value_on_success).await
+}
+
+/// Limits the directories that a write may create, and charges the memory that they take until they
+/// are written. Each is stored with its whole path, so they grow with the square of the depth. An
+/// error is the code and the cause of the response.
+fn admit_directories(
+    operation: &Operation,
+    shown: &Shown,
+    account: &Account,
+) -> Result<Option<Charge>, (u16, String)> {
+    let Some(path) = operation.created_path() else { return Ok(None) };
+    let bytes = path.ancestor_bytes();
+    // Directories that are deeper and exist already stay writable.
+    if bytes > ANCESTOR_BYTES_MAX && !shown.state.has_parent(&path) {
+        let cause = format!(
+            "the key is too deep: the paths of its directories have {bytes} bytes in total, and \
+             may have {ANCESTOR_BYTES_MAX}; use fewer levels or shorter names"
+        );
+        return Err((INVALID_FIELD, cause));
+    }
+    let charge = account.charge(bytes).map_err(errors::exhausted);
+    charge.map(Some).map_err(|status| (INTERNAL, status.message().to_owned()))
 }
 
 /// Whether the body is a form. Any other body is not looked at.
@@ -118,8 +147,7 @@ async fn write(
             let is_new = event.action == Action::Create
                 || (event.action == Action::Set && event.previous.is_none());
             let is_removal = matches!(event.action, Action::Delete | Action::CompareAndDelete);
-            let body = json::event(&event, has_nodes || is_removal);
-            let mut answer = line(door, index, AnswerBody::from(http_body_util::Full::from(body)));
+            let mut answer = line(door, index, body(json::event(&event, has_nodes || is_removal)));
             if is_new {
                 *answer.status_mut() = StatusCode::CREATED;
             }
@@ -158,15 +186,18 @@ fn get(door: &Door, asked: &Asked, path: &Path, shown: &Shown) -> Answer {
         Err(refused) => return self::refused(&refused),
     };
     let listing = shown.state.list(path, asked.is_recursive);
-    let mut pieces = json::Found::new(node, listing, moment()).peekable();
+    line(door, shown.state.index(), body(json::Found::new(node, listing, moment()).flatten()))
+}
+
+/// A body that is streamed if it has more than one piece.
+fn body(pieces: impl Iterator<Item = Vec<u8>> + Send + 'static) -> AnswerBody {
+    let mut pieces = pieces.peekable();
     let first = pieces.next().unwrap_or_default();
-    let body = if pieces.peek().is_none() {
-        AnswerBody::from(http_body_util::Full::from(first))
-    } else {
-        let pieces = std::iter::once(first).chain(pieces).map(|piece| Ok(piece.into()));
-        AnswerBody::stream(tokio_stream::iter(pieces))
-    };
-    line(door, shown.state.index(), body)
+    if pieces.peek().is_none() {
+        return AnswerBody::from(http_body_util::Full::from(first));
+    }
+    let pieces = std::iter::once(first).chain(pieces).map(|piece| Ok(piece.into()));
+    AnswerBody::stream(tokio_stream::iter(pieces))
 }
 
 fn watch(door: &Door, asked: &Asked, path: Path, shown: &Shown, body: RequestBody) -> Answer {
@@ -175,7 +206,11 @@ fn watch(door: &Door, asked: &Asked, path: Path, shown: &Shown, body: RequestBod
     match door.member.v2().watch(options, shown) {
         Ok(watch) => {
             let index = watch.index();
-            line(door, index, AnswerBody::stream(Events { watch, body }))
+            line(
+                door,
+                index,
+                AnswerBody::stream(Events { watch, body, line: json::Draft::default() }),
+            )
         }
         Err(refused) => self::refused(&refused),
     }
@@ -185,6 +220,8 @@ fn watch(door: &Door, asked: &Asked, path: Path, shown: &Shown, body: RequestBod
 struct Events {
     watch: Watch,
     body: RequestBody,
+    /// The rest of the event that is being sent.
+    line: json::Draft,
 }
 
 impl Stream for Events {
@@ -199,9 +236,11 @@ impl Stream for Events {
                 Poll::Ready(None) | Poll::Pending => break,
             }
         }
-        let event = ready!(self.watch.poll_next(cx));
-        let told = |event: std::sync::Arc<Event>| Ok(json::event(&event, true).into());
-        Poll::Ready(event.map(told))
+        if self.line.is_done() {
+            let Some(event) = ready!(self.watch.poll_next(cx)) else { return Poll::Ready(None) };
+            self.line = json::event(&event, true);
+        }
+        Poll::Ready(self.line.next().map(|piece| Ok(piece.into())))
     }
 }
 
@@ -231,7 +270,7 @@ const fn words(code: u16) -> (StatusCode, &'static str) {
         201 => (StatusCode::BAD_REQUEST, "PrevValue is Required in POST form"),
         202 => (StatusCode::BAD_REQUEST, "The given TTL in POST form is not a number"),
         203 => (StatusCode::BAD_REQUEST, "The given index in POST form is not a number"),
-        209 => (StatusCode::BAD_REQUEST, "Invalid field"),
+        INVALID_FIELD => (StatusCode::BAD_REQUEST, "Invalid field"),
         210 => (StatusCode::BAD_REQUEST, "Invalid POST form"),
         211 => (StatusCode::BAD_REQUEST, "Value provided on refresh"),
         212 => (StatusCode::BAD_REQUEST, "A TTL must be provided on refresh"),

@@ -39,6 +39,7 @@ impl Served {
         let world = World::on(Sim::new(1), |config| {
             config.listen_client_urls = Urls::parse("http://127.0.0.1:0").unwrap();
             config.max_client_bytes = BUDGET_BYTES;
+            config.enable_v2 = true;
         });
         let world = world.await;
         let address = world.server.client_addresses()[0];
@@ -207,4 +208,40 @@ async fn values_that_a_transaction_writes_again_are_charged_before_it_is_propose
     assert_eq!(status.code(), Code::ResourceExhausted);
     let done = kv.txn(txn((0..2).map(touch).map(Request::RequestPut))).await.unwrap();
     assert_eq!(done.into_inner().header.unwrap().revision, i64::from(KEYS) + 2);
+}
+
+#[tokio::test]
+async fn v2_keys_have_a_limited_depth() {
+    let served = Served::empty().await;
+    let deep = |name: &str, levels| format!("/v2/keys{}", format!("/{name}").repeat(levels));
+    for (method, path) in [
+        ("PUT", deep("a", 1_025)),
+        ("POST", deep("a", 1_024)),
+        ("PUT", deep("a", 1_025) + "?prevExist=false&refresh=true&ttl=9"),
+    ] {
+        let (status, error) = served.http(method, &path, String::new()).await;
+        assert_eq!((status, &error["errorCode"]), (400, &json!(209)), "{error}");
+        assert!(error["cause"].as_str().unwrap().contains("too deep"), "{error}");
+    }
+    assert_eq!(served.http("PUT", &deep("a", 1_024), "dir=true".into()).await.0, 201);
+    let (status, _) = served.http("PUT", &deep("a", 1_025), "value=1".into()).await;
+    assert_eq!(status, 201, "no directory has to be created");
+}
+
+#[tokio::test]
+async fn v2_values_whose_json_exceeds_the_budget_are_streamed() {
+    let served = Served::empty().await;
+    // Each of these characters takes six bytes in JSON.
+    let value = "<".repeat(800 << 10);
+    for key in ["a", "b", "a"] {
+        let path = format!("/v2/keys/d/{key}");
+        let (_, event) = served.http("PUT", &path, format!("value={value}")).await;
+        assert!(event["node"]["value"] == value);
+    }
+    let (_, listing) = served.http("GET", "/v2/keys/?recursive=true", String::new()).await;
+    let nodes = listing["node"]["nodes"][0]["nodes"].as_array().unwrap();
+    assert!(nodes.len() == 2 && nodes.iter().all(|node| node["value"] == value));
+    let watch = "/v2/keys/d/a?wait=true&waitIndex=6";
+    let (_, event) = served.http("GET", watch, String::new()).await;
+    assert!(event["node"]["value"] == value && event["prevNode"]["value"] == value);
 }
