@@ -213,7 +213,7 @@ mod tests {
             assert_eq!(watchers.track(&response(id, true, false)), Disposition::Send);
         }
         assert_eq!(watchers.reauthorize(&auth), [1]);
-        assert_eq!(watchers.reauthorize(&auth), [], "a watcher is revoked once");
+        assert!(watchers.reauthorize(&auth).is_empty(), "a watcher is revoked once");
         assert_eq!(watchers.track(&response(3, true, false)), Disposition::SendAndCancel);
         let events = [1, 2, 3, -1].map(|id| watchers.track(&response(id, false, false)));
         let (send, discard) = (Disposition::Send, Disposition::Discard);
