@@ -1,5 +1,7 @@
 //! The history as events, for watchers that are behind.
 
+use std::cell::Cell;
+
 use revd_btree::{Key, Pin};
 
 use super::{Snapshot, View};
@@ -15,6 +17,8 @@ struct Past<'p> {
     kv: KeyValueRef<'p>,
     snapshot: &'p Snapshot,
     records: &'p Records<'p>,
+    /// The bytes of the previous version, if it was read.
+    previous_bytes: Cell<usize>,
 }
 
 impl PastEvent for Past<'_> {
@@ -30,7 +34,9 @@ impl PastEvent for Past<'_> {
         if self.kv.create_revision == self.kv.mod_revision {
             return Ok(None);
         }
-        visible(self.snapshot, self.records, self.kv.key, self.kv.mod_revision - 1)
+        let previous = visible(self.snapshot, self.records, self.kv.key, self.kv.mod_revision - 1)?;
+        self.previous_bytes.set(previous.map_or(0, |kv| kv.key.len() + kv.value.len()));
+        Ok(previous)
     }
 }
 
@@ -132,7 +138,9 @@ fn scan(
         if wanted(key, main as i64) && survives(snapshot, key, place) {
             let kv = record::key_value(&stored)?;
             progress.found(kv);
-            each(&Past { place, kv, snapshot, records })?;
+            let past = Past { place, kv, snapshot, records, previous_bytes: Cell::new(0) };
+            each(&past)?;
+            progress.bytes += past.previous_bytes.get();
         }
     }
     Ok(done)

@@ -17,6 +17,10 @@ const PREVIOUS: u8 = 3 << 3 | 2;
 /// What an event counts for in the limit of a queue, besides its bytes.
 const EVENT_OVERHEAD: usize = 128;
 
+/// An event keeps its form with the previous version only if that is at most twice as long, plus
+/// this many bytes. Queues do not count that form, and a slow stream would keep it in memory.
+const SHARED_PREVIOUS_BYTES: usize = 1024;
+
 /// A live change in both of its encoded forms.
 ///
 /// It has copies of all data. The bytes of a [`Change`] may belong to a whole request, which a slow
@@ -33,6 +37,11 @@ pub(super) struct Event {
 }
 
 impl Event {
+    /// About how much memory [`Event::new`] takes.
+    pub(super) fn memory(change: &Change) -> usize {
+        EVENT_OVERHEAD + 2 * change.kv.key.len() + change.kv.value.len()
+    }
+
     pub(super) fn new(change: &Change) -> Event {
         let mut plain = Vec::new();
         encode_event(change.is_put, change.kv.as_ref(), None, &mut plain);
@@ -57,6 +66,9 @@ impl Event {
             Some(previous) => append_previous(&self.plain, previous.as_ref()),
             None => self.plain(),
         };
+        if read.len() > 2 * self.plain.len() + SHARED_PREVIOUS_BYTES {
+            return Ok(read);
+        }
         Ok(self.with_previous.get_or_init(|| read).clone())
     }
 }

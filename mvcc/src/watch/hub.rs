@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::Waker;
 
+use bytes::Bytes;
 use parking_lot::MutexGuard;
 
 use super::event::{Event, Published};
@@ -17,6 +18,15 @@ use super::stream::WatchStream;
 use crate::events::{Batch, Change};
 use crate::lock::Mutex;
 use crate::view::View;
+
+/// The most bytes of events that the writer encodes for one revision. The watchers of a larger
+/// revision read it from the history, at their own cost.
+const LIVE_REVISION_BYTES_MAX: usize = 16 << 20;
+
+/// The same for the pairs of a watcher and an event: this many, and [`LIVE_HITS_PER_WATCHER`] for
+/// each watcher. A deletion of many keys with many watchers has the product of both.
+const LIVE_HITS_MAX: usize = 1 << 18;
+const LIVE_HITS_PER_WATCHER: usize = 4;
 
 /// Gives the published changes to the watchers.
 ///
@@ -246,6 +256,8 @@ impl Core {
     fn spread(&mut self, changes: &[Change], wakers: &mut Vec<Waker>) {
         let mut events = Vec::new();
         let mut hits: Vec<(&Arc<Mailbox>, Hit)> = Vec::new();
+        let (mut bytes, hits_max) =
+            (0, LIVE_HITS_MAX + LIVE_HITS_PER_WATCHER * self.watchers.len());
         for change in changes {
             let before = hits.len();
             let event = u32::try_from(events.len()).expect("fewer than 2^32 changes in a revision");
@@ -255,6 +267,11 @@ impl Core {
                 }
             });
             if hits.len() > before {
+                bytes += Event::memory(change);
+                if bytes > LIVE_REVISION_BYTES_MAX || hits.len() > hits_max {
+                    drop((events, hits));
+                    return self.leave_behind(changes, wakers);
+                }
                 events.push(Event::new(change));
             }
         }
@@ -269,6 +286,32 @@ impl Core {
             let mailbox = hits[0].0;
             let hits: Vec<Hit> = hits.iter().map(|(_, hit)| *hit).collect();
             wakers.extend(mailbox.lock().offer(&published, &hits));
+        }
+    }
+
+    /// Makes every live watcher that wants one of these changes read their revision from the
+    /// history.
+    fn leave_behind(&self, changes: &[Change], wakers: &mut Vec<Waker>) {
+        let main = changes[0].kv.mod_revision;
+        let sorted = [false, true].map(|is_put| {
+            let of_kind = changes.iter().filter(|change| change.is_put == is_put);
+            let mut keys: Vec<&Bytes> = of_kind.map(|change| &change.kv.key).collect();
+            keys.sort_unstable();
+            (is_put, keys)
+        });
+        for mailbox in self.streams.values() {
+            let mut state = mailbox.lock();
+            let tickets: Vec<Ticket> = state.roster.tickets().collect();
+            for ticket in tickets {
+                let Some(watcher) = state.roster.get_mut(ticket) else { continue };
+                let wants = |(is_put, keys): &(bool, Vec<&Bytes>)| {
+                    watcher.filter.admits(*is_put) && watcher.span.contains_any(keys)
+                };
+                if !watcher.is_behind && main >= watcher.next && sorted.iter().any(wants) {
+                    (watcher.is_behind, watcher.next) = (true, main);
+                    wakers.extend(state.push_behind(ticket));
+                }
+            }
         }
     }
 }

@@ -36,6 +36,16 @@ impl Span {
             Some(Span::Range(key, end))
         }
     }
+
+    /// Whether one of the keys, which are in ascending order, is in this span.
+    pub(super) fn contains_any(&self, sorted: &[&Bytes]) -> bool {
+        let (Span::Key(start) | Span::Range(start, _)) = self;
+        sorted.get(sorted.partition_point(|key| *key < start)).is_some_and(|first| match self {
+            Span::Key(key) => *first == key,
+            Span::Range(_, End::Before(end)) => *first < end,
+            Span::Range(_, End::Unbounded) => true,
+        })
+    }
 }
 
 /// A collection of values, each with the keys that it wants.

@@ -1,10 +1,11 @@
-//! Reads that are carried out after their request.
+//! Reads that the writer leaves to others: for responses, and for watchers of large revisions.
 
 use std::cell::Cell;
+use std::task::{Poll, Waker};
 
 use revd_mvcc::{
     DeleteRange, Interval, OpDone, Put, Range, Ranged, ReadCost, ReadError, SortOrder, SortTarget,
-    Txn,
+    Txn, Watch, WatchOptions, WatchStream,
 };
 
 use crate::key_space::KeySpace;
@@ -127,4 +128,54 @@ fn overlapping_deletions_need_disk_space_for_each_key_once() {
     let deletions = (0..500).map(|n| DeleteRange::new(Interval::from_on(format!("{n:0500}"))));
     keys.store.txn(&deletions.fold(Txn::new(), Txn::then)).unwrap().unwrap();
     assert_eq!(keys.store.stats().keys, 0);
+}
+
+/// The numbers of events in the responses that a stream has now, by watcher.
+fn event_counts(stream: &WatchStream) -> Vec<(i64, usize)> {
+    let polls = std::iter::repeat_with(|| stream.poll_next(Waker::noop())).take(2_000);
+    let responses = polls.filter_map(|poll| match poll {
+        Poll::Ready(response) => Some(response.unwrap()),
+        Poll::Pending => None,
+    });
+    let with_events = responses.filter(|response| !response.events.is_empty());
+    with_events.map(|response| (response.watch_id, response.events.len())).collect()
+}
+
+#[test]
+fn watchers_read_a_revision_that_is_too_large_for_the_writer_from_the_history() {
+    // Many keys for many watchers, and large keys for one.
+    for (keys, key_bytes, watchers) in [(1_000, 4, 300), (20, 512 << 10, 1)] {
+        let mut space = KeySpace::new();
+        for n in 0..keys {
+            let key = format!("{}{n:03}", "k".repeat(key_bytes));
+            space.store.put(&Put::new(key, "")).unwrap().unwrap();
+        }
+        space.store.publish();
+        let stream = space.store.hub().stream(WatchOptions::default());
+        (0..watchers).for_each(|_| stream.create(Watch::new(Interval::prefix("k"))));
+        stream.create(Watch { no_delete: true, ..Watch::new(Interval::all()) });
+        stream.create(Watch::new(Interval::prefix("j")));
+        stream.create(Watch::new("k"));
+        space.delete_range(&DeleteRange::new(Interval::all()));
+        let stats = space.store.hub().stats();
+        assert_eq!((stats.waiting, stats.behind), (0, watchers as usize));
+        let mut counts = event_counts(&stream);
+        counts.sort_unstable();
+        assert!(counts.into_iter().eq((0..watchers).map(|id| (id, keys))));
+        assert_eq!(space.store.hub().stats().behind, 0);
+    }
+}
+
+#[test]
+fn previous_versions_count_for_the_size_of_a_read_of_the_history() {
+    let mut keys = KeySpace::new();
+    let value = "v".repeat(1 << 20);
+    for key in ["a", "b", "c", "d"] {
+        keys.put(key, &value);
+    }
+    for key in ["a", "b", "c", "d"] {
+        keys.delete_range(&DeleteRange::new(key));
+    }
+    let watch = Watch { prev_kv: true, start_revision: 6, ..Watch::new(Interval::all()) };
+    assert_eq!(event_counts(&keys.store.hub().watch(watch)), [(0, 2), (0, 2)]);
 }
