@@ -39,9 +39,17 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the source may take to respond to a probe or to a token check.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Headers that describe the connection and not the call.
-const CONNECTION_HEADERS: [&str; 7] =
-    ["te", "content-type", "user-agent", "grpc-encoding", "grpc-accept-encoding", "host", "origin"];
+/// Headers that describe the connection or the encoding of the request, and not the call.
+const CONNECTION_HEADERS: [&str; 8] = [
+    "te",
+    "content-length",
+    "content-type",
+    "user-agent",
+    "grpc-encoding",
+    "grpc-accept-encoding",
+    "host",
+    "origin",
+];
 
 /// etcd takes no identity from the client certificate of a request with this header, which its own
 /// JSON gateway sets. A placeholder token would not do: etcd 3.4 rejects unknown tokens even while
