@@ -22,7 +22,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tower_service::Service;
 
-use super::identity::Identity;
+use super::identity::{Identity, mark_forwarded};
 use super::members::Members;
 use super::messages::{LARGEST, Messages, answer, answer_with, frame};
 use super::meters::Meters;
@@ -97,7 +97,8 @@ fn is_method_path(path: &str) -> bool {
 }
 
 impl Calls {
-    async fn answer(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
+    async fn answer(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        mark_forwarded(request.headers_mut());
         match request.uri().path() {
             "/etcdserverpb.Watch/Watch" => Ok(watch::serve(&self.feeds, request)),
             "/etcdserverpb.Lease/LeaseKeepAlive" => Ok(self.renewals.serve(request)),
