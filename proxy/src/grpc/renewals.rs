@@ -160,6 +160,10 @@ async fn run(
     if let Err(status) = ended {
         let leases: Vec<i64> = underway.waiting.keys().copied().collect();
         leases.into_iter().for_each(|lease| underway.tell(lease, &Err(status.clone())));
+        // Queued callers have the same token, and need the reason to decide on a new login.
+        while let Some(wish) = wishes.recv().await {
+            drop(wish.answer.send(Err(status.clone())));
+        }
     }
 }
 
