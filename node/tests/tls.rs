@@ -24,5 +24,8 @@ mod ports;
 #[path = "tls/proxies.rs"]
 mod proxies;
 
+#[path = "tls/trust.rs"]
+mod trust;
+
 #[path = "tls/users.rs"]
 mod users;

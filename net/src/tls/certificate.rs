@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use x509_parser::prelude::{ExtendedKeyUsage, FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 /// The parts of a certificate that decide beyond its chain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,9 +16,6 @@ pub(super) struct Certificate {
     pub(super) serial: Vec<u8>,
     /// The first and the last second in which it is valid, since 1970.
     pub(super) valid: (i64, i64),
-    /// Whether it may be shown by whoever dials, and by a port.
-    pub(super) is_for_clients: bool,
-    pub(super) is_for_servers: bool,
 }
 
 impl Certificate {
@@ -27,17 +24,11 @@ impl Certificate {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
         let common_name = parsed.subject().iter_common_name().last();
         let validity = parsed.validity();
-        let usage = parsed.extended_key_usage().ok()?;
-        // Without that extension, a certificate may be used for everything.
-        let allows =
-            |is: fn(&ExtendedKeyUsage<'_>) -> bool| usage.as_ref().is_none_or(|u| is(u.value));
         let mut read = Self {
             common_name: common_name
                 .map(|name| String::from_utf8_lossy(name.as_slice()).into_owned()),
             serial: significant(parsed.raw_serial()).to_vec(),
             valid: (validity.not_before.timestamp(), validity.not_after.timestamp()),
-            is_for_clients: allows(|usage| usage.any || usage.client_auth),
-            is_for_servers: allows(|usage| usage.any || usage.server_auth),
             ..Self::default()
         };
         if let Some(found) = parsed.subject_alternative_name().ok()? {
@@ -92,7 +83,6 @@ mod tests {
         assert_eq!(read.addresses, [IpAddr::from([10, 0, 0, 1]), "::1".parse().unwrap()]);
         // The encoding puts a zero before a first bit that is set.
         assert_eq!(read.serial, [0x8a, 1]);
-        assert!(read.is_for_clients && read.is_for_servers);
     }
 
     #[test]

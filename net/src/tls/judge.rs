@@ -4,26 +4,24 @@
 use std::fmt::Write as _;
 use std::sync::{Arc, OnceLock};
 
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
-use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::certificate::Certificate;
-use super::read::{Roots, Serials, system_roots};
+use super::read::{Serials, system_roots};
 use super::refusal::{bad_certificate, chain_words};
+use super::trust::{TrustStore, Usage};
 
 /// Where certificates have to come from.
 #[derive(Clone, Debug)]
 pub(super) enum Trust {
     /// From one of these.
-    Bundle(Arc<Issuers>),
+    Bundle(Arc<TrustStore>),
     /// From one that the system trusts.
     System,
     /// From anywhere: the members have made their certificates themselves. The connection is
@@ -54,64 +52,16 @@ pub(super) struct Judge {
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// Certificates that others may come from, ready for use in both directions.
-#[derive(Debug)]
-pub(super) struct Issuers {
-    roots: Arc<Roots>,
-    of_clients: Arc<dyn ClientCertVerifier>,
-    of_servers: Arc<WebPkiServerVerifier>,
-}
-
-impl Issuers {
-    pub(super) fn new(roots: Arc<Roots>, provider: &Arc<CryptoProvider>) -> Result<Self, String> {
-        let store = || Arc::clone(&roots.store);
-        let of_clients =
-            WebPkiClientVerifier::builder_with_provider(store(), Arc::clone(provider)).build();
-        let of_servers =
-            WebPkiServerVerifier::builder_with_provider(store(), Arc::clone(provider)).build();
-        Ok(Self {
-            of_clients: of_clients.map_err(|error| error.to_string())?,
-            of_servers: of_servers.map_err(|error| error.to_string())?,
-            roots,
-        })
-    }
-
-    /// The system's, read when they are first needed.
-    fn of_system() -> Result<Arc<Self>, Error> {
-        static SYSTEM: OnceLock<Result<Arc<Issuers>, String>> = OnceLock::new();
-        let read = || {
-            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-            Ok(Arc::new(Self::new(system_roots()?, &provider)?))
-        };
-        SYSTEM.get_or_init(read).clone().map_err(Error::General)
-    }
-
-    fn has(&self, certificate: &CertificateDer<'_>) -> bool {
-        self.roots.listed.iter().any(|listed| listed == certificate)
-    }
-}
-
-/// Checks a certificate that is itself in the bundle. It needs no issuer, even if it is marked as
-/// one: that is what a self-made pair of files often looks like.
-fn check_listed(shown: &CertificateDer<'_>, now: UnixTime, is_client: bool) -> Result<(), String> {
-    let bad = |why: &str| Err(format!("tls: failed to verify certificate: x509: {why}"));
-    let Some(read) = Certificate::read(shown) else { return bad("malformed certificate") };
-    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    let (from, until) = read.valid;
-    if !(from..=until).contains(&now) {
-        return bad("certificate has expired or is not yet valid");
-    }
-    match if is_client { read.is_for_clients } else { read.is_for_servers } {
-        true => Ok(()),
-        false => bad("certificate specifies an incompatible key usage"),
-    }
-}
-
 impl Judge {
-    fn issuers(&self) -> Result<Option<Arc<Issuers>>, Error> {
+    /// `None` if any issuer is accepted. The system's store is read when it is first needed.
+    fn trust_store(&self) -> Result<Option<&TrustStore>, Error> {
+        static SYSTEM: OnceLock<Result<Arc<TrustStore>, String>> = OnceLock::new();
         match &self.trust {
-            Trust::Bundle(issuers) => Ok(Some(Arc::clone(issuers))),
-            Trust::System => Issuers::of_system().map(Some),
+            Trust::Bundle(store) => Ok(Some(store)),
+            Trust::System => match SYSTEM.get_or_init(system_roots) {
+                Ok(store) => Ok(Some(store)),
+                Err(why) => Err(Error::General(why.clone())),
+            },
             Trust::Anybody => Ok(None),
         }
     }
@@ -165,7 +115,7 @@ fn hexadecimal(serial: &[u8]) -> String {
 impl ClientCertVerifier for Judge {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         match &self.trust {
-            Trust::Bundle(issuers) => issuers.of_clients.root_hint_subjects(),
+            Trust::Bundle(store) => store.subjects(),
             // The system's are so many that a list of them would help no client.
             Trust::System | Trust::Anybody => &[],
         }
@@ -178,15 +128,9 @@ impl ClientCertVerifier for Judge {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let refused = |why| bad_certificate(why, shown);
-        match self.issuers()? {
-            None => {}
-            Some(issuers) if issuers.has(shown) => {
-                check_listed(shown, now, true).map_err(refused)?
-            }
-            Some(issuers) => {
-                let verified = issuers.of_clients.verify_client_cert(shown, others, now);
-                verified.map_err(|error| refused(chain_words(&error)))?;
-            }
+        if let Some(store) = self.trust_store()? {
+            let verified = store.verify(shown, others, Usage::Client, now, self.algorithms.all);
+            verified.map_err(refused)?;
         }
         self.check(shown, others).map_err(refused)?;
         Ok(ClientCertVerified::assertion())
@@ -221,22 +165,15 @@ impl ServerCertVerifier for Judge {
         shown: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let refused = |why| bad_certificate(why, shown);
-        match self.issuers()? {
-            None => {}
-            Some(issuers) if issuers.has(shown) => {
-                check_listed(shown, now, false).map_err(refused)?;
-                let named = verify_server_name(&ParsedCertificate::try_from(shown)?, name);
-                named.map_err(|error| refused(chain_words(&error)))?;
-            }
-            Some(issuers) => {
-                let issuers = &issuers.of_servers;
-                let verified = issuers.verify_server_cert(shown, others, name, ocsp_response, now);
-                verified.map_err(|error| refused(chain_words(&error)))?;
-            }
+        if let Some(store) = self.trust_store()? {
+            let verified = store.verify(shown, others, Usage::Server, now, self.algorithms.all);
+            verified.map_err(refused)?;
+            let named = verify_server_name(&ParsedCertificate::try_from(shown)?, name);
+            named.map_err(|error| refused(chain_words(&error)))?;
         }
         self.check(shown, others).map_err(refused)?;
         Ok(ServerCertVerified::assertion())

@@ -10,6 +10,7 @@
 //! | versions and cipher suites | `protocol` |
 //! | files, and what is made of them anew when they change | `side`, `kept`, `read` |
 //! | whether a certificate is accepted | `judge`, `certificate`; its names against an address: `address` |
+//! | chains, and the constraints of CA certificates | `trust` |
 //! | handshakes | `accept`, `dial`; their errors in etcd's words: `refusal` |
 //! | certificates that a server makes for itself | [`self_made`] |
 //!
@@ -40,6 +41,7 @@ mod refusal;
 pub mod self_made;
 mod settings;
 mod side;
+mod trust;
 
 use std::time::Duration;
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -11,16 +10,10 @@ use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
 use super::certificate::significant;
+use super::trust::TrustStore;
 
 /// The serial numbers of revoked certificates.
 pub(super) type Serials = BTreeSet<Vec<u8>>;
-
-/// Certificates that others may come from.
-#[derive(Debug)]
-pub(super) struct Roots {
-    pub(super) store: Arc<RootCertStore>,
-    pub(super) listed: Vec<CertificateDer<'static>>,
-}
 
 /// Reads a certificate with its chain from the first file, and its key from the second.
 pub(super) fn pair(files: &[Vec<u8>]) -> Result<Arc<CertifiedKey>, String> {
@@ -40,24 +33,23 @@ pub(super) fn pair(files: &[Vec<u8>]) -> Result<Arc<CertifiedKey>, String> {
 }
 
 /// Reads a bundle of certificates.
-pub(super) fn roots(files: &[Vec<u8>]) -> Result<Arc<Roots>, String> {
-    let listed = certificates(&files.concat())?;
-    let mut store = RootCertStore::empty();
-    for (certificate, number) in listed.iter().zip(1..) {
-        let added = store.add(certificate.clone());
+pub(super) fn roots(files: &[Vec<u8>]) -> Result<Arc<TrustStore>, String> {
+    let mut store = TrustStore::default();
+    for (certificate, number) in certificates(&files.concat())?.into_iter().zip(1..) {
+        let added = store.add(certificate);
         added.map_err(|error| format!("certificate {number} cannot be used: {error}"))?;
     }
-    Ok(Arc::new(Roots { store: Arc::new(store), listed }))
+    Ok(Arc::new(store))
 }
 
 /// The certificates that the system trusts.
-pub(super) fn system_roots() -> Result<Arc<Roots>, String> {
+pub(super) fn system_roots() -> Result<Arc<TrustStore>, String> {
     let found = rustls_native_certs::load_native_certs();
-    let mut store = RootCertStore::empty();
+    let mut store = TrustStore::default();
     // Systems have very old certificates, too, of which some are malformed.
-    let (usable, _) = store.add_parsable_certificates(found.certs);
+    let usable = found.certs.into_iter().filter_map(|der| store.add(der).ok()).count();
     if usable > 0 {
-        return Ok(Arc::new(Roots { store: Arc::new(store), listed: Vec::new() }));
+        return Ok(Arc::new(store));
     }
     let why = found.errors.iter().map(|error| format!(": {error}")).collect::<String>();
     Err(format!("the system has no list of trusted certificates{why}"))

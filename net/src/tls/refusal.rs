@@ -133,6 +133,21 @@ pub(super) fn chain_words(error: &Error) -> String {
     format!("tls: failed to verify certificate: x509: {words}")
 }
 
+/// The same for an error of chain building. rustls keeps its own conversion private.
+pub(super) fn path_error(error: webpki::Error) -> String {
+    use {CertificateError as Bad, webpki::Error as Path};
+    let bad = match error {
+        Path::UnknownIssuer => Bad::UnknownIssuer,
+        Path::InvalidSignatureForPublicKey => Bad::BadSignature,
+        Path::InvalidCertValidity => Bad::Expired,
+        Path::CertExpired { time, not_after } => Bad::ExpiredContext { time, not_after },
+        Path::CertNotValidYet { time, not_before } => Bad::NotValidYetContext { time, not_before },
+        Path::RequiredEkuNotFoundContext(_) => Bad::InvalidPurpose,
+        other => Bad::Other(OtherError(std::sync::Arc::new(other))),
+    };
+    chain_words(&bad.into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,11 +12,12 @@ use rustls::{ClientConfig, ServerConfig};
 use super::accept::Acceptor;
 use super::certificate::Certificate;
 use super::dial::Dialler;
-use super::judge::{Issuers, Judge, Revocation, Trust};
+use super::judge::{Judge, Revocation, Trust};
 use super::kept::Kept;
 use super::protocol::{Offer, Protocol};
-use super::read::{Roots, Serials, pair, revoked, roots};
+use super::read::{Serials, pair, revoked, roots};
 use super::settings::{Settings, Towards};
+use super::trust::TrustStore;
 
 /// How often files are looked at, at most.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
@@ -70,7 +71,7 @@ struct Files {
     own: Option<Kept<Arc<CertifiedKey>>>,
     /// What is shown to whom this side dials, if not the same.
     dialling: Option<Kept<Arc<CertifiedKey>>>,
-    roots: Option<Kept<Arc<Roots>>>,
+    roots: Option<Kept<Arc<TrustStore>>>,
     revoked: Option<Kept<Arc<Serials>>>,
 }
 
@@ -147,6 +148,19 @@ impl Side {
         let shown = dialling.as_ref().and_then(Kept::value).or(own.as_ref().and_then(Kept::value));
         let leaf = Certificate::read(shown?.cert.first()?)?;
         leaf.common_name.filter(|name| !name.is_empty())
+    }
+
+    /// Whether both sides require client certificates and accept those of one CA. CAs are compared
+    /// by their public keys. Two sides without a CA file share the system's CAs.
+    #[must_use]
+    pub fn shares_ca_with(&self, other: &Self) -> bool {
+        let store = |side: &Self| side.0.state.lock().files.roots.as_ref()?.value().cloned();
+        let are_required = [self, other].iter().all(|side| side.0.settings.asks_for_certificate());
+        are_required
+            && match (store(self), store(other)) {
+                (Some(one), Some(other)) => one.shares_key_with(&other),
+                (one, other) => one.is_none() && other.is_none(),
+            }
     }
 
     /// The name that others' certificates must have, if it is not that of their URLs.
@@ -236,12 +250,10 @@ impl Files {
         (has_changed, looked.into_iter().filter_map(Result::err).collect())
     }
 
-    fn judge(&self, settings: &Settings, offer: &Offer) -> Result<Judge, String> {
+    fn judge(&self, settings: &Settings, offer: &Offer) -> Judge {
         let trust = match self.roots.as_ref().and_then(Kept::value) {
             _ if settings.auto_tls => Trust::Anybody,
-            Some(roots) => {
-                Trust::Bundle(Arc::new(Issuers::new(Arc::clone(roots), &offer.provider)?))
-            }
+            Some(roots) => Trust::Bundle(Arc::clone(roots)),
             None => Trust::System,
         };
         let revocation = match self.revoked.as_ref().map(Kept::value) {
@@ -249,13 +261,13 @@ impl Files {
             Some(None) => Revocation::Unreadable,
             Some(Some(serials)) => Revocation::Listed(Arc::clone(serials)),
         };
-        Ok(Judge {
+        Judge {
             trust,
             revocation,
             common_names: settings.allowed_cn.clone(),
             host_names: settings.allowed_hostname.clone(),
             algorithms: offer.provider.signature_verification_algorithms,
-        })
+        }
     }
 
     fn current(
@@ -264,7 +276,7 @@ impl Files {
         settings: &Settings,
         offer: &Offer,
     ) -> Result<Current, String> {
-        let judge = Arc::new(self.judge(settings, offer)?);
+        let judge = Arc::new(self.judge(settings, offer));
         let own = self.own.as_ref().and_then(Kept::value);
         let shown = self.dialling.as_ref().and_then(Kept::value).or(own);
         let accepting = own.map(|pair| accepting(towards, settings, offer, pair, &judge));

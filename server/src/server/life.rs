@@ -32,7 +32,7 @@ use revd_replica::{Lost, OpenError, Report, refill};
 use tokio::task::JoinSet;
 
 use super::ports::Ports;
-use super::{Security, inherited, report};
+use super::{Security, exposure, inherited, report};
 use crate::bootstrap::{self, DataDir, DirectoryError, DiscoveryError, JoinError};
 use crate::config::{ClusterError, ClusterState, Config, Invalid};
 use crate::follow::Following;
@@ -173,6 +173,7 @@ impl Life {
         let (config, limit) = (Arc::new(config), listen::client_limit());
         let limit = limit.ok_or_else(too_few_descriptors)?;
         let security = Security::open(&config, &directory)?;
+        exposure::warn_of_shared_ca(&config, &security);
         let dialler = security.members.dialler();
         let ports = Ports::open(&config, security.clone(), limit).await?;
         report::config(&config, &directory);
@@ -191,6 +192,7 @@ impl Life {
         ports.report_clients();
         beside.spawn(comparing::compare(member.clone()));
         beside.spawn(security.warn());
+        beside.spawn(exposure::warn_of_open_peer_port(&config, &member));
         let audit = rpc::audit::FlushOnDrop;
         Ok(Life { config, member, driver, ports, _beside: beside, directory, _audit: audit })
     }

@@ -5,6 +5,7 @@
 //! another (`life.rs`): a member that has lost data ends, starts again by itself, and is refilled
 //! by the other members.
 
+mod exposure;
 mod inherited;
 mod life;
 mod ports;
