@@ -80,6 +80,8 @@ pub(crate) struct Call {
     pub(crate) window: i64,
     /// Data for which there is no room yet.
     pub(crate) waiting: VecDeque<Bytes>,
+    /// How many bytes of the first of them have gone to the output. They are still allocated.
+    pub(crate) moved: usize,
     pub(crate) end: Option<End>,
     /// Whether data have had to wait since the last [`Event::Room`](crate::Event::Room).
     pub(crate) has_waited: bool,
@@ -97,6 +99,7 @@ impl Call {
             is_begun: false,
             window,
             waiting: VecDeque::new(),
+            moved: 0,
             end: None,
             has_waited: false,
             is_queued: false,

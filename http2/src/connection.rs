@@ -86,6 +86,8 @@ pub struct Connection<H> {
     pub(crate) calls: CallMap<Call>,
     /// How many bytes of answers wait for the windows of their calls.
     pub(crate) waiting: usize,
+    /// The sum of [`Call::moved`].
+    pub(crate) moved: usize,
     pub(crate) closed: Closed,
     /// The highest number of a call that the client has made.
     pub(crate) last: u32,
@@ -154,6 +156,7 @@ impl<H: Head> Connection<H> {
             events: VecDeque::new(),
             calls: CallMap::default(),
             waiting: 0,
+            moved: 0,
             closed: Closed::default(),
             last: 0,
             decoder: Decoder::new(),
@@ -269,6 +272,23 @@ impl<H: Head> Connection<H> {
         self.input.len() + block + self.waiting + self.output.len() + calls
     }
 
+    /// As [`Connection::held`], with the bytes that are sent but still allocated: a buffer that was
+    /// passed to [`Connection::send`] is freed only with its last byte, which a client can leave
+    /// unread. A memory budget should count this number.
+    #[must_use]
+    pub fn retained(&self) -> usize {
+        let spare = |block: &Block| block.bytes.capacity() - block.bytes.len();
+        let pinned = self.output.pinned().saturating_sub(self.output.len());
+        self.held() + self.block.as_ref().map_or(0, spare) + self.moved + pinned
+    }
+
+    /// Lowers the limit for the header fields of the next calls, for a server that is short of
+    /// memory: a few compressed bytes can stand for very large fields. Calls with more get status
+    /// 431. The limit never exceeds [`Limits::header_bytes`].
+    pub fn set_header_bytes_max(&mut self, bytes: usize) {
+        self.fields.keep_at_most(bytes);
+    }
+
     /// Whether data of this call wait for its client.
     /// [`Event::Room`] follows, unless the call ends.
     #[must_use]
@@ -341,6 +361,10 @@ impl<H: Head> Connection<H> {
     pub(crate) fn forget(&mut self, call: u32) -> Option<Call> {
         let call = forget_call(&mut self.calls, call)?;
         self.waiting -= call.waiting.iter().map(Bytes::len).sum::<usize>();
+        self.moved -= call.moved;
+        if call.moved > 0 && self.output.len() > 0 {
+            self.output.pin(call.moved + call.waiting.front().map_or(0, Bytes::len), 0);
+        }
         if self.queue.len() > 2 * self.calls.len() + QUEUED {
             // The client may never open the window at whose opening they would leave.
             self.queue.retain(|call| self.calls.contains_key(call));

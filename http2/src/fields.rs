@@ -39,11 +39,18 @@ pub struct Fields {
     /// The bytes of all fields that have been read, kept or not.
     size: usize,
     limit: usize,
+    /// The limit as it holds now, which may be lower.
+    kept_max: usize,
 }
 
 impl Fields {
     pub(crate) fn new(limit: usize) -> Self {
-        Self { text: Vec::new(), ends: Vec::new(), name_end: 0, size: 0, limit }
+        Self { text: Vec::new(), ends: Vec::new(), name_end: 0, size: 0, limit, kept_max: limit }
+    }
+
+    /// Keeps fields only up to this size, or up to the limit if that is lower.
+    pub(crate) fn keep_at_most(&mut self, bytes: usize) {
+        self.kept_max = bytes.min(self.limit);
     }
 
     /// The names and values. Names have small letters, and begin with a colon in the request line.
@@ -73,7 +80,7 @@ impl Fields {
     /// Gives back the memory of fields that were unusually long or many.
     pub(crate) fn shrink(&mut self) {
         if self.text.capacity() > KEPT || self.ends.capacity() > KEPT / OVERHEAD {
-            *self = Self::new(self.limit);
+            *self = Self { kept_max: self.kept_max, ..Self::new(self.limit) };
         }
     }
 
@@ -83,7 +90,7 @@ impl Fields {
 
     /// Whether there were more fields than the limit allows.
     pub(crate) const fn is_cut(&self) -> bool {
-        self.size > self.limit
+        self.size > self.kept_max
     }
 
     /// Whether there are so many fields that reading on would only cost time.

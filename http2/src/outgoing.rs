@@ -179,8 +179,12 @@ impl<H: Head> Connection<H> {
             return Step::Blocked;
         }
         let part = first.split_to(first.len().min(room as usize));
+        open.moved += part.len();
+        self.moved += part.len();
         if first.is_empty() {
             open.waiting.pop_front();
+            self.moved -= open.moved;
+            self.output.pin(std::mem::take(&mut open.moved), frame::HEAD + part.len());
         }
         open.window -= part.len() as i64;
         self.window -= part.len() as i64;

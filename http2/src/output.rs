@@ -24,6 +24,11 @@ pub(crate) struct Output {
     owed_first: u32,
     counted: usize,
     owed: u32,
+    /// Buffers of which parts wait here: the position at which each is freed, and its size.
+    pins: VecDeque<(u64, usize)>,
+    pinned: usize,
+    /// How many bytes were ever sent.
+    position: u64,
 }
 
 /// So much memory is kept for what is sent next.
@@ -35,6 +40,21 @@ const KEPT_PARTS: usize = 64;
 impl Output {
     pub(crate) const fn len(&self) -> usize {
         self.length
+    }
+
+    /// The size of the buffers that stay allocated until more is sent.
+    pub(crate) const fn pinned(&self) -> usize {
+        self.pinned
+    }
+
+    /// Notes that a buffer of `bytes` stays allocated until the output, and `more` bytes that are
+    /// added next, are sent.
+    pub(crate) fn pin(&mut self, bytes: usize, more: usize) {
+        // Smaller data are copied.
+        if bytes >= APART {
+            self.pins.push_back((self.position + (self.length + more) as u64, bytes));
+            self.pinned += bytes;
+        }
     }
 
     pub(crate) const fn owed(&self) -> u32 {
@@ -51,6 +71,10 @@ impl Output {
     pub(crate) fn advance(&mut self, mut count: usize) {
         assert!(count <= self.length, "more bytes were sent than there were");
         self.length -= count;
+        self.position += count as u64;
+        while let Some((_, bytes)) = self.pins.pop_front_if(|(end, _)| *end <= self.position) {
+            self.pinned -= bytes;
+        }
         self.counted = self.counted.saturating_sub(count);
         if self.counted == 0 {
             (self.owed_first, self.counted) = (std::mem::take(&mut self.owed), self.length);
@@ -68,6 +92,7 @@ impl Output {
             self.tail.clear();
             self.tail.shrink_to(KEPT);
             self.parts.shrink_to(KEPT_PARTS);
+            self.pins.shrink_to(KEPT_PARTS);
             (self.sent, self.owed_first) = (0, 0);
         } else if self.sent > KEPT.max(self.tail.len() / 2) {
             self.tail.drain(..std::mem::take(&mut self.sent));

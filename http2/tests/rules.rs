@@ -419,3 +419,36 @@ fn a_head_may_be_made_from_the_last_one() {
         assert_eq!(event, Some(Event::Call { call, head: Nth(head), ends: true }));
     }
 }
+
+#[test]
+fn a_buffer_counts_in_full_until_its_last_byte_is_sent() {
+    const BUFFER: usize = 65_535 + 5_000;
+    let mut connection = open(Limits::default());
+    connection.receive(&call(1, true));
+    events(&mut connection).unwrap();
+    assert!(connection.answer(1, 200, &[], false));
+    assert!(connection.send(1, Bytes::from(vec![7; BUFFER])) && connection.end(1, &[]));
+    drain(&mut connection);
+    assert_eq!((connection.held(), connection.retained()), (5_000 + 512, BUFFER + 512));
+    // The rest goes to the output, where it still is a part of the buffer.
+    for stream in [0, 1] {
+        connection.receive(&frame(8, 0, stream, &5_000_u32.to_be_bytes()));
+    }
+    events(&mut connection).unwrap();
+    assert_eq!((connection.calls(), connection.retained()), (0, BUFFER));
+    drain(&mut connection);
+    assert_eq!(connection.retained(), 0);
+}
+
+#[test]
+fn the_limit_for_header_fields_can_be_lowered_and_raised_again() {
+    let mut connection = open(Limits::default());
+    let fields = [POST, &[0, 1, b'n', 100], &[b'v'; 100]].concat();
+    for (number, limit, calls) in [(1, 200, 0), (3, usize::MAX, 1)] {
+        connection.set_header_bytes_max(limit);
+        connection.receive(&frame(1, 5, number, &fields));
+        assert_eq!(events(&mut connection).unwrap().len(), calls);
+        let is_rejected = drain(&mut connection).iter().any(|frame| frame.0 == 1);
+        assert_eq!(is_rejected, calls == 0);
+    }
+}
