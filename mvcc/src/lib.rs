@@ -97,7 +97,8 @@ pub use store::{
 };
 pub use view::{DeferredReads, Hashed, ReadCost, Rest, View};
 pub use watch::{
-    Hub, HubStats, NO_WATCHER, Watch, WatchOptions, WatchOptionsError, WatchResponse, WatchStream,
+    Hub, HubStats, NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchOptionsError, WatchResponse,
+    WatchStream,
 };
 /// What the interface needs of other crates.
 pub use {bytes::Bytes, revd_btree as btree, revd_disk as disk};

@@ -29,6 +29,8 @@ pub(super) struct Laggard {
     prev_kv: bool,
     /// The events in ascending order of (main, sub), none of them below `next`.
     pub(super) events: Vec<Bytes>,
+    /// The memory of the events. One that several laggards share counts for the first of them.
+    pub(super) bytes: usize,
 }
 
 impl Laggard {
@@ -40,6 +42,7 @@ impl Laggard {
             filter: watcher.filter,
             prev_kv: watcher.prev_kv,
             events: Vec::new(),
+            bytes: 0,
         }
     }
 }
@@ -109,11 +112,14 @@ fn hand_out(
     }
     let prev_kv = takers().any(|place| laggards[*place].prev_kv);
     let replayed = Replayed::new(event, prev_kv)?;
+    let mut unshared =
+        replayed.plain.len() + if prev_kv { replayed.with_previous.len() } else { 0 };
     for place in places {
         let laggard = &mut laggards[*place];
         if wants(laggard) {
             let encoded = if laggard.prev_kv { &replayed.with_previous } else { &replayed.plain };
             laggard.events.push(encoded.clone());
+            laggard.bytes += std::mem::take(&mut unshared) + 2 * size_of::<Bytes>();
         }
     }
     Ok(())

@@ -34,6 +34,7 @@ use std::task::Waker;
 
 use parking_lot::MutexGuard;
 
+use super::budget::QueueBudget;
 use super::event::Published;
 use super::request::{WatchOptions, WatchResponse};
 use super::roster::{Roster, Ticket};
@@ -63,6 +64,7 @@ impl Mailbox {
             queue: VecDeque::new(),
             live: 0,
             live_bytes: 0,
+            budget: None,
             answers: 0,
             reader: None,
             requester: None,
@@ -192,6 +194,8 @@ pub(super) struct State {
     live: usize,
     /// The bytes in the `Live` items of the queue. Each revision counts once.
     live_bytes: usize,
+    /// A further limit for these bytes.
+    pub(super) budget: Option<Box<dyn QueueBudget>>,
     /// The number of `Answer` items in the queue.
     answers: usize,
     /// Wakes the task that reads responses.
@@ -253,7 +257,8 @@ impl State {
     #[must_use]
     pub(super) fn offer(&mut self, published: &Arc<Published>, hits: &[Hit]) -> Option<Waker> {
         let is_room = self.live < self.options.queue_responses
-            && (self.live == 0 || self.live_bytes + published.bytes <= self.options.queue_bytes);
+            && (self.live == 0 || self.live_bytes + published.bytes <= self.options.queue_bytes)
+            && self.reserve(self.live_bytes + published.bytes);
         let mut deliveries = VecDeque::new();
         let mut is_changed = false;
         for hits in hits.chunk_by(|a, b| a.ticket == b.ticket) {
@@ -281,8 +286,15 @@ impl State {
             self.live += deliveries.len();
             self.live_bytes += published.bytes;
             self.queue.push_back(Item::Live(Live { published: Arc::clone(published), deliveries }));
+        } else if is_room {
+            self.reserve(self.live_bytes);
         }
         if is_changed && !planted(Bug::ForgetToWake) { self.reader.take() } else { None }
+    }
+
+    /// Asks the budget for a queue of this size.
+    fn reserve(&mut self, bytes: usize) -> bool {
+        self.budget.as_mut().is_none_or(|budget| budget.resize(bytes))
     }
 
     /// Removes up to `most` further deliveries that are the same as `first`, which was taken just
@@ -309,6 +321,7 @@ impl State {
         if live.deliveries.is_empty() {
             self.live_bytes -= first.published.bytes;
             self.queue.pop_front();
+            self.reserve(self.live_bytes);
         }
         count
     }
@@ -370,6 +383,7 @@ impl State {
         if live.deliveries.is_empty() {
             self.live_bytes -= published.bytes;
             self.queue.pop_front();
+            self.reserve(self.live_bytes);
         }
         if let Some(watcher) = self.roster.get_mut(share.ticket) {
             watcher.is_quiet = false;

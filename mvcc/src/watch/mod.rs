@@ -30,6 +30,7 @@
 //! the last two. Tasks are woken when neither is held.
 
 mod bell;
+mod budget;
 mod catch_up;
 mod event;
 mod history;
@@ -43,6 +44,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
+pub use budget::QueueBudget;
 pub(crate) use history::{EventBound, History, PastEvent, Scanned};
 pub use hub::{Hub, HubStats};
 pub use request::{NO_WATCHER, Watch, WatchOptions, WatchOptionsError, WatchResponse};

@@ -9,6 +9,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use super::bell::Bell;
+use super::budget::QueueBudget;
 use super::catch_up::{CHUNK_WATCHERS, Chunk, Laggard, read_chunk};
 use super::history::{History, Scanned};
 use super::hub::{Core, Hub, wake};
@@ -81,8 +82,12 @@ pub struct WatchStream {
 struct Reader {
     /// The remaining parts of a response that was split. They come before everything else.
     parts: VecDeque<WatchResponse>,
+    /// The size of that response.
+    parts_bytes: usize,
     /// Responses from the last read of the history.
     ready: VecDeque<Ready>,
+    /// The size of that read.
+    ready_bytes: usize,
     /// Watchers that are behind and whose mark was taken from the queue. The first has waited
     /// longest.
     behind: VecDeque<Ticket>,
@@ -101,6 +106,23 @@ enum Ready {
 impl WatchStream {
     pub(super) fn new(hub: Hub, mailbox: Arc<Mailbox>, options: WatchOptions) -> WatchStream {
         WatchStream { hub, mailbox, options, reader: Mutex::new(Reader::default()) }
+    }
+
+    /// Limits the queue by a budget, in addition to the options. To be called before the first
+    /// watcher is created.
+    #[must_use]
+    pub fn with_budget(self, budget: Box<dyn QueueBudget>) -> WatchStream {
+        self.mailbox.lock().budget = Some(budget);
+        self
+    }
+
+    /// The memory of the responses that polls have prepared but not returned yet, outside of the
+    /// queue: the rest of a read of the history, or of a split response. Only a poll changes it.
+    #[must_use]
+    pub fn buffered_bytes(&self) -> usize {
+        let reader = self.reader.lock();
+        let parts = if reader.parts.is_empty() { 0 } else { reader.parts_bytes };
+        parts + if reader.ready.is_empty() { 0 } else { reader.ready_bytes }
     }
 
     /// Requests a watcher. [`Self::poll_next`] returns the answer.
@@ -365,6 +387,7 @@ impl WatchStream {
         if !fragment {
             return Some(response);
         }
+        reader.parts_bytes = response.bytes();
         reader.parts.extend(response.split(self.options.fragment_bytes));
         reader.parts.pop_front()
     }
@@ -415,6 +438,7 @@ impl WatchStream {
     /// A publish and this step exclude each other with the hub's lock. So a later revision is
     /// either published already, and the watcher reads on, or the watcher will be offered it.
     fn settle(&self, reader: &mut Reader, laggards: Vec<Laggard>, scanned: Scanned) {
+        reader.ready_bytes = laggards.iter().map(|laggard| laggard.bytes).sum();
         let core = self.hub.lock();
         let mut state = self.mailbox.lock();
         let mut unserved = Vec::new();

@@ -298,3 +298,47 @@ fn options_with_a_limit_of_zero_are_refused() {
     let options = WatchOptions { chunk_bytes: 0, ..WatchOptions::default() };
     assert_eq!(options.validate().unwrap_err().option, "chunk_bytes");
 }
+
+#[test]
+fn a_queue_stays_within_its_budget_and_its_watchers_miss_nothing() {
+    /// Grants 1,000 bytes, and shows how many are in use.
+    #[derive(Debug)]
+    struct Small(Arc<AtomicUsize>);
+
+    impl QueueBudget for Small {
+        fn resize(&mut self, bytes: usize) -> bool {
+            let fits = bytes <= 1000;
+            if fits {
+                self.0.store(bytes, Ordering::Relaxed);
+            }
+            fits
+        }
+    }
+
+    let (world, used) = (World::new(), Arc::new(AtomicUsize::new(0)));
+    let stream = world.stream().with_budget(Box::new(Small(Arc::clone(&used))));
+    created(&stream, key("a"));
+    for _ in 0..10 {
+        world.put("a", &"v".repeat(300));
+    }
+    assert_eq!(stream.load(), (2, used.load(Ordering::Relaxed)));
+    let sizes: Vec<usize> = drain(&stream).iter().map(|r| r.events.len()).collect();
+    assert_eq!((sizes, used.load(Ordering::Relaxed)), (vec![1, 1, 8], 0));
+}
+
+#[test]
+fn events_from_the_history_count_once_until_the_last_watcher_has_them() {
+    let world = World::new();
+    world.put("a", &"v".repeat(10_000));
+    let stream = world.stream();
+    for _ in 0..3 {
+        stream.create(Watch { start_revision: 1, ..key("a") });
+    }
+    let mut buffered = Vec::new();
+    while let Poll::Ready(response) = stream.poll_next(Waker::noop()) {
+        if !response.unwrap().events.is_empty() {
+            buffered.push(stream.buffered_bytes() / 10_000);
+        }
+    }
+    assert_eq!(buffered, [1, 1, 0]);
+}

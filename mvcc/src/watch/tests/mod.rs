@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use memory::{Seen, World, decode};
 
-use super::{NO_WATCHER, Watch, WatchOptions, WatchResponse, WatchStream};
+use super::{NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchResponse, WatchStream};
 
 /// A request for one key.
 fn key(key: &str) -> Watch {
