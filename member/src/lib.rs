@@ -11,6 +11,7 @@
 //! - [`questions`]: requests between members beside these streams, one file each;
 //! - [`port`]: the peer port, at which both arrive;
 //! - [`comparing`]: checks that all members have the same state;
+//! - [`memory`]: ties a client's memory reservation to its proposals;
 //! - [`metric`]: numbers for monitoring;
 //! - [`trail`]: the way of single calls, for distributed tracing.
 //!
@@ -24,6 +25,7 @@ pub mod backup;
 pub mod comparing;
 pub mod driver;
 pub mod membership;
+pub mod memory;
 pub mod metric;
 mod options;
 pub mod peer;

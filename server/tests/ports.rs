@@ -12,8 +12,11 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 use revd_disk::Sim;
+use revd_mvcc::Put;
+use revd_replica::{Caller, Command};
 use revd_server::config::{Discovery, Registry, Urls};
 use revd_server::member::connection::Connection;
+use revd_server::member::memory::MemoryGuard;
 use revd_server::{Config, Server};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
@@ -193,4 +196,41 @@ async fn http_and_grpc_may_have_ports_of_their_own() {
     let refused = Server::start_on(Arc::new(Sim::new(1)), config).await.err().expect("it refuses");
     assert!(refused.to_string().starts_with("cannot bind both --listen-client-urls and"));
     server.stop().await;
+}
+
+#[tokio::test]
+async fn a_cancelled_proposal_keeps_its_reservation_while_it_is_in_the_log() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let disks = [1, 2].map(|seed| Arc::new(Sim::new(seed)));
+    let start = async |n: usize| {
+        let (disk, mut config) = (Arc::clone(&disks[n]), member(dir.path(), n, 2));
+        config.election_timeout = 1_000;
+        Server::start_on(disk, config).await.expect("the server starts")
+    };
+    let mut servers = Vec::from(<[Server; 2]>::from(tokio::join!(start(0), start(1))));
+    servers[0].member().barrier().await.expect("there is a leader");
+    let leads =
+        |server: &Server| server.member().status().leader == server.member().status().member_id;
+    let follower = usize::from(leads(&servers[0]));
+    servers.remove(follower).stop().await;
+
+    let (leader, reservation) = (servers[0].member(), Arc::new(()));
+    let command = || Command::Put(Put::new("k", "v"));
+    let guard = MemoryGuard::new(Arc::clone(&reservation));
+    guard.sync_scope(|| drop(leader.propose_for(&Caller::Internal, command())));
+    leader.lease_ids().await.expect("the core has taken the proposal by now");
+    // On a very busy machine it has stepped down first, and then drops the proposal at once.
+    let is_in_log = leads(&servers[0]);
+    leader.propose(command()).await.expect_err("there is no quorum");
+    assert!(!is_in_log || Arc::strong_count(&reservation) == 2, "it was released too early");
+
+    servers.push(start(follower).await);
+    let end = Instant::now() + PATIENCE;
+    while Arc::strong_count(&reservation) > 1 {
+        assert!(Instant::now() < end, "it is never released");
+        let _ = leader.propose(command()).await;
+    }
+    for server in servers {
+        server.stop().await;
+    }
 }

@@ -11,7 +11,7 @@ use revd_replica::{
 };
 
 use super::core::{Core, answer, refusal};
-use super::handle::{CallError, Proposal, Response, Slot, WAITING_BOUND};
+use super::handle::{CallError, PendingCall, Proposal, Slot, WAITING_BOUND};
 use super::report;
 use crate::peer::Event;
 
@@ -38,7 +38,7 @@ pub(super) struct Unsealed(Option<Held>);
 
 /// A call whose change is made, and that is answered later.
 pub(super) struct Held {
-    call: (Slot<Response>, Demand),
+    call: PendingCall,
     result: Result<Applied, Rejected>,
 }
 
@@ -95,7 +95,7 @@ impl Core {
             self.too_early(proposal);
             return Ok(());
         }
-        let Proposal { entry, decoded, slot } = proposal;
+        let Proposal { entry, decoded, slot, memory } = proposal;
         if let Command::Membership(change) = &decoded.command
             && let Err(refused) = self.check_change(change)
         {
@@ -110,14 +110,16 @@ impl Core {
         let is_change = matches!(decoded.command, Command::Membership(_));
         let again = is_change.then(|| (entry.clone(), decoded.clone()));
         let (proposals, entry) = (&mut self.waiting.proposals, (entry, decoded));
-        match (proposals.propose(&mut self.consensus, entry, (slot, demand)), again) {
+        let is_in_log = self.consensus.status().role == Role::Leader;
+        let call = PendingCall { slot, demand, memory, is_in_log };
+        match (proposals.propose(&mut self.consensus, entry, call), again) {
             (Ok(()), _) => {}
-            (Err((Refused::ConfigurationPending { .. }, (slot, _))), Some((entry, decoded))) => {
-                self.too_early(Proposal { entry, decoded, slot });
+            (Err((Refused::ConfigurationPending { .. }, call)), Some((entry, decoded))) => {
+                self.too_early(Proposal { entry, decoded, slot: call.slot, memory: call.memory });
             }
-            (Err((refused, (slot, _))), _) => {
+            (Err((refused, call)), _) => {
                 self.let_out(demand);
-                answer(slot, Err(refusal(&refused)));
+                answer(call.slot, Err(refusal(&refused)));
             }
         }
         Ok(())
@@ -175,8 +177,8 @@ impl Core {
         }
         self.waiting.forget_at = Some(now + FORGET_AFTER);
         let mut given_up = Demand::default();
-        for (_, demand) in self.waiting.proposals.forget(|(slot, _)| slot.is_closed()) {
-            given_up.add(demand);
+        for call in self.waiting.proposals.forget(PendingCall::is_obsolete) {
+            given_up.add(call.demand);
         }
         self.let_out(given_up);
         self.reads.forget(Slot::is_closed);
@@ -299,9 +301,9 @@ impl Core {
     }
 
     /// Answers a call whose change is made and sealed.
-    pub(super) fn answer_held(&mut self, Held { call: (slot, demand), result }: Held) {
-        self.let_out(demand);
-        answer(slot, result.map(|applied| (applied, None)).map_err(CallError::Rejected));
+    pub(super) fn answer_held(&mut self, Held { call, result }: Held) {
+        self.let_out(call.demand);
+        answer(call.slot, result.map(|applied| (applied, None)).map_err(CallError::Rejected));
     }
 
     /// When this member ends, if it was removed. A leader goes on until its removal is sealed, even

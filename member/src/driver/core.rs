@@ -15,14 +15,13 @@ use revd_mvcc::DeferredReads;
 use revd_raft::{ChangeError, Input, NodeId, ReadId, Refused, Role, RoleChange, Term};
 use revd_replica::v2::Expiry;
 use revd_replica::{
-    Alone, Application, Applied, BatchReads, Command, Committed, Consensus, Demand, Fatal, Job,
-    JobDone, LostProposal, Machine, NotLeader, Proposals, Reads, Received, Rejected, RequestId,
-    refill,
+    Alone, Application, Applied, BatchReads, Command, Committed, Consensus, Fatal, Job, JobDone,
+    LostProposal, Machine, NotLeader, Proposals, Reads, Received, Rejected, RequestId, refill,
 };
 
 use super::clock::Clock;
 use super::cluster::Unsealed;
-use super::handle::{CallError, Proposal, Request, Response, Shared, Slot, Status};
+use super::handle::{CallError, PendingCall, Proposal, Request, Shared, Slot, Status};
 use super::jobs::Jobs;
 use super::report;
 use super::room::Room;
@@ -99,7 +98,7 @@ pub enum Ended {
 pub(super) struct Waiting {
     /// Calls whose entry is not applied yet. Two bounds limit their number: the inbox's, between
     /// two batches, and consensus's, on uncommitted bytes.
-    pub(super) proposals: Proposals<(Slot<Response>, Demand)>,
+    pub(super) proposals: Proposals<PendingCall>,
     /// When to look for callers that have given up.
     pub(super) forget_at: Option<Instant>,
     /// Proposals that wait for a leader that takes them, or for the end of an earlier change of
@@ -343,7 +342,7 @@ impl Core {
     pub(super) fn apply(&mut self, committed: Vec<Committed>, now: Instant) -> Result<(), Fatal> {
         let (begun, before) = (Instant::now(), self.machine.applied().index.0);
         let proposals = &self.waiting.proposals;
-        let is_awaited = |id| proposals.get(id).is_some_and(|(slot, _)| !slot.is_closed());
+        let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.slot.is_closed());
         let (mut application, reads) = self.machine.apply_deferred(committed, &is_awaited)?;
         let stalled_by = application.stalled_by.take();
         let applied = self.machine.applied().index;
@@ -406,10 +405,11 @@ impl Core {
     /// Proposes again what the change of leaders to this term has lost.
     fn propose_lost(&mut self, term: Term) -> Result<(), Fatal> {
         let lost: Vec<_> = self.waiting.proposals.lost(term).collect();
-        for LostProposal { entry, decoded, call: (slot, demand) } in lost {
+        for LostProposal { entry, decoded, call } in lost {
+            let PendingCall { slot, demand, memory, .. } = call;
             self.let_out(demand);
             if !slot.is_closed() {
-                self.propose(Proposal { entry, decoded, slot })?;
+                self.propose(Proposal { entry, decoded, slot, memory })?;
             }
         }
         Ok(())
@@ -423,7 +423,7 @@ impl Core {
         now: Instant,
     ) {
         match self.waiting.proposals.applied(id) {
-            Some((slot, demand)) => {
+            Some(PendingCall { slot, demand, .. }) => {
                 self.let_out(demand);
                 answer(slot, result.map(|applied| (applied, reads)).map_err(CallError::Rejected));
             }

@@ -12,8 +12,8 @@ use parking_lot::{Mutex, RwLock};
 use revd_mvcc::{DeferredReads, Hub, View};
 use revd_raft::NodeId;
 use revd_replica::{
-    Alarm, Applied, Command, Decoded, Fatal, Identity, JobDone, Leases, Machine, Member, Rejected,
-    RequestId, Rights, comparison::HashAt, v2,
+    Alarm, Applied, Command, Decoded, Demand, Fatal, Identity, JobDone, Leases, Machine, Member,
+    Rejected, RequestId, Rights, comparison::HashAt, v2,
 };
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
@@ -26,6 +26,7 @@ use super::meters::{Counter, Meters};
 use super::patience::within;
 use super::report;
 use super::statistics::Statistics;
+use crate::memory::MemoryGuard;
 use crate::metric::Durations;
 use crate::options::Options;
 use crate::peer::{Event, Presence, Reception, Traffic, Ways};
@@ -166,6 +167,25 @@ pub(super) struct Proposal {
     pub(super) entry: Bytes,
     pub(super) decoded: Decoded,
     pub(super) slot: Slot<Response>,
+    /// The client's reservation for the command.
+    pub(super) memory: Option<MemoryGuard>,
+}
+
+/// A call whose command was passed to consensus.
+pub(super) struct PendingCall {
+    pub(super) slot: Slot<Response>,
+    pub(super) demand: Demand,
+    pub(super) memory: Option<MemoryGuard>,
+    /// Whether this member, as the leader, has appended the command to its own log.
+    pub(super) is_in_log: bool,
+}
+
+impl PendingCall {
+    /// Whether the call can be forgotten. A command in the log stays in memory after its caller has
+    /// gone, so its reservation has to stay, too, until the entry is applied or lost.
+    pub(super) fn is_obsolete(&self) -> bool {
+        self.slot.is_closed() && !(self.is_in_log && self.memory.is_some())
+    }
 }
 
 /// The result of a command, and the reads for its records.

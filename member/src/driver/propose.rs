@@ -7,6 +7,7 @@ use revd_replica::{Applied, Author, Caller, Command, Decoded, entry};
 
 use super::handle::{Answer, CallError, Handle, Proposal, Request, Response, measured};
 use super::meters::Held;
+use crate::memory::MemoryGuard;
 use crate::metric::Operation;
 use crate::trail::Trail;
 
@@ -96,7 +97,8 @@ impl Handle {
             // If the inbox is full, the proposal itself is refused.
             let _ = self.send(Request::Follow { request, trail });
         }
-        let sent = self.ask(|slot| Request::Propose(Proposal { entry, decoded, slot }));
+        let memory = MemoryGuard::current();
+        let sent = self.ask(|slot| Request::Propose(Proposal { entry, decoded, slot, memory }));
         sent.map(|answer| (answer, pending)).or_else(|refused| self.judge(Err(refused)))
     }
 

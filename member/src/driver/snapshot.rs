@@ -7,7 +7,7 @@ use revd_raft::{Index, Input, Message, NodeId, Position, SnapshotOutcome, Snapsh
 use revd_replica::{Fatal, Incoming, Installation, Installed, Received};
 
 use super::core::{Core, answer};
-use super::handle::CallError;
+use super::handle::{CallError, PendingCall};
 use super::report;
 use super::upkeep::CHECKPOINT_AFTER;
 
@@ -117,7 +117,7 @@ impl Core {
         self.shared.meters.installations.set(0);
         self.shared.leases.lock().replace(leases);
         // The snapshot may contain the effects of these proposals, but not their results.
-        for (slot, demand) in self.waiting.proposals.take_all() {
+        for PendingCall { slot, demand, .. } in self.waiting.proposals.take_all() {
             self.let_out(demand);
             answer(slot, Err(CallError::Timeout));
         }
