@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use crate::limits::{ERROR_TEXT_BYTES_MAX, truncate};
+
 macro_rules! codes {
     ($($name:ident = $number:literal, $text:literal;)+) => {
         /// The code of an outcome, with gRPC's numbers.
@@ -61,9 +63,13 @@ pub struct Status {
 }
 
 impl Status {
-    /// A status with a code and a text.
+    /// A status with a code and a text. A text of more than 2 KiB is truncated.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { code, message: message.into() }
+        let mut message = message.into();
+        if let Cow::Owned(truncated) = truncate(&message, ERROR_TEXT_BYTES_MAX) {
+            message = truncated.into();
+        }
+        Self { code, message }
     }
 
     /// This program, or something that it relies on, is at fault.
@@ -104,5 +110,11 @@ mod tests {
         }
         assert_eq!(Code::from_number(17), Code::Unknown);
         assert_eq!(Code::from_number(-1), Code::Unknown);
+    }
+
+    #[test]
+    fn a_text_that_quotes_a_long_request_is_truncated() {
+        let status = Status::internal("x".repeat(1 << 20));
+        assert_eq!(status.message(), "x".repeat(ERROR_TEXT_BYTES_MAX) + "...");
     }
 }

@@ -12,12 +12,12 @@ use tokio::sync::mpsc;
 use tokio_stream::Stream;
 
 use super::schema::MessageId;
-use super::write::{Malformed, Writer};
+use super::write::{WriteError, Writer};
 use super::{PREFIX, unwritten};
 use crate::grpc::{LocalCall, Step, messages};
 use crate::http::body::{AnswerBody, BreaksOff};
 use crate::http::serve::Call as Held;
-use crate::limits;
+use crate::limits::{self, Account, Reservation};
 use crate::status::{Code, Status};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -93,6 +93,7 @@ fn last_line(status: &Status) -> String {
 pub(super) async fn stream(
     mut call: LocalCall,
     id: MessageId,
+    account: Account,
     held: Option<Held>,
 ) -> Response<AnswerBody> {
     let first = loop {
@@ -103,7 +104,8 @@ pub(super) async fn stream(
             Step::Failed(failure) => return failed(&failure.status, last_line(&failure.status)),
         }
     };
-    let mut lines = Lines { call: Some((call, held)), id, together: first, first: None };
+    let (call, reservation) = (Some((call, held)), Reservation::new(&account));
+    let mut lines = Lines { call, id, together: first, account, reservation, first: None };
     match lines.take() {
         Some(Err(error)) => refused(&unwritten(error)),
         first => {
@@ -114,8 +116,8 @@ pub(super) async fn stream(
 }
 
 /// One message of a stream.
-fn line(id: MessageId, message: &[u8]) -> Result<Bytes, Malformed> {
-    let mut json = Writer::within(id, b"{\"result\":");
+fn line(id: MessageId, message: &[u8], account: &Account) -> Result<Bytes, WriteError> {
+    let mut json = Writer::within(id, b"{\"result\":").charged_to(account);
     json.add(&message[PREFIX..])?;
     json.end();
     let mut line = json.take();
@@ -130,14 +132,26 @@ struct Lines {
     id: MessageId,
     /// Messages that have come, and are no lines yet.
     together: Bytes,
+    account: Account,
+    /// Pays for `together`.
+    reservation: Reservation,
     first: Option<Bytes>,
 }
 
 impl Lines {
     /// The line of the next message that has come.
-    fn take(&mut self) -> Option<Result<Bytes, Malformed>> {
+    fn take(&mut self) -> Option<Result<Bytes, WriteError>> {
         let length = messages(&self.together).next()?.len();
-        Some(line(self.id, &self.together.split_to(length)))
+        Some(self.take_line(length))
+    }
+
+    fn take_line(&mut self, length: usize) -> Result<Bytes, WriteError> {
+        self.reservation.resize(self.together.len())?;
+        let line = line(self.id, &self.together.split_to(length), &self.account)?;
+        if self.together.is_empty() {
+            self.reservation.resize(0)?;
+        }
+        Ok(line)
     }
 }
 
@@ -149,8 +163,13 @@ impl Stream for Lines {
             return Poll::Ready(Some(Ok(first)));
         }
         loop {
-            if let Some(line) = self.take() {
-                return Poll::Ready(Some(line.map_err(|error| BreaksOff(error.to_string()))));
+            match self.take() {
+                Some(Ok(line)) => return Poll::Ready(Some(Ok(line))),
+                Some(Err(error)) => {
+                    (self.call, self.together) = (None, Bytes::new());
+                    return Poll::Ready(Some(Ok(last_line(&unwritten(error)).into())));
+                }
+                None => {}
             }
             let Some((call, _)) = &mut self.call else { return Poll::Ready(None) };
             match ready!(call.step(cx)) {
@@ -184,6 +203,10 @@ async fn send(mut call: LocalCall, mut json: Writer, pieces: mpsc::Sender<Bytes>
     loop {
         let piece = json.take();
         if !piece.is_empty() && pieces.send(piece.into()).await.is_err() {
+            return;
+        }
+        // The writer pays for the piece until the transport has taken it.
+        if pieces.reserve().await.is_err() {
             return;
         }
         match call.next().await {

@@ -19,7 +19,7 @@ mod answers;
 mod descriptor;
 mod read;
 mod requests;
-mod schema;
+pub(crate) mod schema;
 #[cfg(test)]
 mod tests;
 mod websocket;
@@ -37,12 +37,12 @@ use crate::grpc::{
 };
 use crate::http::body::{AnswerBody, BodyError, RequestBody};
 use crate::http::serve::Call as Held;
-use crate::limits::{self, Account};
+use crate::limits::{self, Account, Reservation};
 use crate::rpc::errors;
 use crate::status::{Code, Status};
 use requests::Requests;
 use schema::{MessageId, Method, SCHEMA};
-use write::Writer;
+use write::{WriteError, Writer};
 
 pub(crate) use answers::foreign;
 pub(crate) use websocket::is_asked as is_websocket;
@@ -53,8 +53,9 @@ const METADATA: &str = "grpc-metadata-";
 /// So many bytes of an answer are gathered. The rest of a longer one is made while it is sent.
 const WHOLE: usize = 1 << 20;
 
-/// An answer of more bytes is paid for until it is sent.
-const FREE: usize = 32 << 10;
+/// Translating JSON takes up to this many times its size: the message, and one value unescaped and
+/// decoded.
+const TRANSLATION_COPIES: usize = 3;
 
 /// How the services are reached over HTTP.
 pub(crate) struct Gateway {
@@ -176,7 +177,9 @@ fn most(services: &Services) -> usize {
 }
 
 /// Makes a message of JSON, with what gRPC puts before it.
-fn framed(id: MessageId, json: &[u8]) -> Result<Bytes, Status> {
+fn framed(id: MessageId, json: &[u8], account: &Account) -> Result<Bytes, Status> {
+    let mut reservation = Reservation::new(account);
+    reservation.resize(TRANSLATION_COPIES * json.len()).map_err(errors::exhausted)?;
     let mut frame = Vec::with_capacity(PREFIX + json.len());
     frame.resize(PREFIX, 0);
     let read = read::message(id, json, &mut frame);
@@ -198,8 +201,11 @@ fn unread(error: BodyError) -> Status {
     }
 }
 
-fn unwritten(error: write::Malformed) -> Status {
-    Status::internal(error.to_string())
+fn unwritten(error: WriteError) -> Status {
+    match error {
+        WriteError::Malformed => Status::internal(error.to_string()),
+        WriteError::Exhausted(exhausted) => errors::exhausted(exhausted),
+    }
 }
 
 /// Makes a call with one request.
@@ -211,17 +217,19 @@ async fn ask(
 ) -> Result<Response<AnswerBody>, Status> {
     let Question { mut body, account, held } = question;
     let json = body.whole(most(services), &account).await.map_err(unread)?;
-    let request = framed(method.request, &json)?;
+    let request = framed(method.request, &json, &account)?;
     drop(json);
     let mut call = LocalCall::begin((services, &account), opening, request, None);
     if method.answers_stream {
-        return Ok(answers::stream(call, method.answer, held).await);
+        return Ok(answers::stream(call, method.answer, account, held).await);
     }
-    let (mut json, mut before) = (Writer::new(method.answer), PREFIX);
+    let (mut json, mut before) = (Writer::new(method.answer).charged_to(&account), PREFIX);
     loop {
         match call.next().await {
             Step::Begun => {}
             Step::Message(piece) => {
+                let mut reservation = Reservation::new(&account);
+                reservation.resize(piece.len()).map_err(errors::exhausted)?;
                 json.add(&piece[std::mem::take(&mut before)..]).map_err(unwritten)?;
             }
             Step::Done => break,
@@ -232,12 +240,8 @@ async fn ask(
         }
     }
     json.end();
-    let json = Bytes::from(json.take());
-    if json.len() <= FREE {
-        return Ok(answers::whole(json));
-    }
-    let charge = account.charge(json.len()).map_err(errors::exhausted)?;
-    Ok(answers::whole(charge.tie(json)))
+    // The transport pays for it from here on.
+    Ok(answers::whole(json.take().into()))
 }
 
 /// Makes a call whose requests are a stream.
@@ -250,10 +254,9 @@ async fn converse(
     let Question { body, account, held } = question;
     // It lasts as long as the client likes.
     drop(held);
-    let requests = Requests::new(method.request, body, most(services), &account);
-    let mut requests = requests.map_err(errors::exhausted)?;
+    let mut requests = Requests::new(method.request, body, most(services), &account);
     let first = requests.next().await.transpose()?.unwrap_or_default();
     let requests: Requested = Box::pin(requests);
     let call = LocalCall::begin((services, &account), opening, first, Some(requests));
-    Ok(answers::stream(call, method.answer, None).await)
+    Ok(answers::stream(call, method.answer, account, None).await)
 }

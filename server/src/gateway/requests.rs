@@ -11,7 +11,7 @@ use super::schema::MessageId;
 use super::{framed, unread};
 use crate::grpc::BodyError;
 use crate::http::body::RequestBody;
-use crate::limits::{Account, Charge, Exhausted};
+use crate::limits::{Account, Reservation, UNCHARGED_BYTES};
 use crate::rpc::errors;
 use crate::status::{Code, Status};
 
@@ -22,21 +22,18 @@ pub(super) struct Requests {
     values: Values,
     /// The most bytes that a value may have.
     most: usize,
-    charge: Charge,
+    account: Account,
+    /// Pays for the text in `values`.
+    reservation: Reservation,
     /// Whether something has come that is no request. What follows does not matter, but it is read:
     /// otherwise nobody would learn that the client has gone.
     is_over: bool,
 }
 
 impl Requests {
-    pub(super) fn new(
-        id: MessageId,
-        body: RequestBody,
-        most: usize,
-        account: &Account,
-    ) -> Result<Self, Exhausted> {
-        let charge = account.charge(0)?;
-        Ok(Self { id, body, values: Values::default(), most, charge, is_over: false })
+    pub(super) fn new(id: MessageId, body: RequestBody, most: usize, account: &Account) -> Self {
+        let (account, reservation) = (account.clone(), Reservation::new(account));
+        Self { id, body, values: Values::default(), most, account, reservation, is_over: false }
     }
 
     /// The next request; `None` at the end of the body.
@@ -49,17 +46,20 @@ impl Requests {
             if !self.is_over
                 && let Some(value) = self.values.next()
             {
-                return Poll::Ready(Some(framed(self.id, &value)));
+                return Poll::Ready(Some(framed(self.id, &value, &self.account)));
             }
+            self.release_spare()?;
             let piece = ready!(self.body.poll_next(cx)).transpose().map_err(unread)?;
             let Some(piece) = piece else {
                 // A value that breaks off is refused as any other that is none.
                 let rest = self.values.take_rest().filter(|_| !self.is_over);
-                return Poll::Ready(rest.map(|rest| framed(self.id, &rest)));
+                return Poll::Ready(rest.map(|rest| framed(self.id, &rest, &self.account)));
             };
             if self.is_over {
                 continue;
             }
+            let grown = self.reservation.grow(&mut self.values.text, piece.len());
+            grown.map_err(errors::exhausted)?;
             self.values.add(&piece);
             let length = self.values.length();
             if length > self.most {
@@ -67,8 +67,16 @@ impl Requests {
                     format!("a request has more than the {} bytes that are allowed", self.most);
                 return Poll::Ready(Some(Err(Status::new(Code::ResourceExhausted, text))));
             }
-            self.charge.resize(length).map_err(errors::exhausted)?;
         }
+    }
+
+    /// Gives back the memory of a long request that is done.
+    fn release_spare(&mut self) -> Result<(), Status> {
+        let text = &mut self.values.text;
+        if text.capacity() > UNCHARGED_BYTES.max(2 * text.len()) {
+            text.shrink_to_fit();
+        }
+        self.reservation.resize(text.capacity()).map_err(errors::exhausted)
     }
 }
 

@@ -10,55 +10,57 @@ use revd_api::FILE_DESCRIPTOR_SET;
 use super::descriptor::{self, FileSet, Rule, Type};
 
 /// What the .proto files say.
-pub(super) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
+pub(crate) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let set = FileSet::decode(FILE_DESCRIPTOR_SET).expect("the build has written a descriptor set");
     Schema::of(&set)
 });
 
 /// The types of messages and enums, by their places, and the methods.
 #[derive(Debug)]
-pub(super) struct Schema {
+pub(crate) struct Schema {
     messages: Vec<Message>,
     enums: Vec<Enum>,
     pub(super) methods: Vec<Method>,
+    /// The request type of every method, by its gRPC path.
+    requests: HashMap<String, MessageId>,
 }
 
 /// The place of a message's type in the [`Schema`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct MessageId(usize);
+pub(crate) struct MessageId(usize);
 
 /// The place of an enum in the [`Schema`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct EnumId(usize);
+pub(crate) struct EnumId(usize);
 
 /// The type of a message.
 #[derive(Debug)]
-pub(super) struct Message {
+pub(crate) struct Message {
     pub(super) name: String,
     /// In the order of the .proto file, which is that of the answers.
-    pub(super) fields: Vec<Field>,
+    pub(crate) fields: Vec<Field>,
 }
 
 /// Most fields of a message: those that were seen are noted in the bits of one number.
 const FIELDS: usize = 64;
 
 #[derive(Debug)]
-pub(super) struct Field {
+pub(crate) struct Field {
     pub(super) name: String,
     /// The other name that requests may use.
     json_name: String,
     /// The name as it stands in an answer, with quotes and colon.
     pub(super) label: String,
-    pub(super) number: u32,
-    pub(super) kind: Kind,
-    pub(super) is_list: bool,
+    pub(crate) number: u32,
+    pub(crate) kind: Kind,
+    pub(crate) is_list: bool,
     /// Of the fields with the same number here, only one may be set.
     pub(super) oneof: Option<u32>,
 }
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Int64,
     Uint64,
     Int32,
@@ -112,11 +114,17 @@ impl Schema {
             messages: types.iter().map(|(name, found)| names.message(name, found)).collect(),
             enums: enums.iter().map(|(_, found)| values(found)).collect(),
             methods: set.files.iter().flat_map(|file| names.methods(file)).collect(),
+            requests: set.files.iter().flat_map(|file| names.requests(file)).collect(),
         }
     }
 
-    pub(super) fn message(&self, id: MessageId) -> &Message {
+    pub(crate) fn message(&self, id: MessageId) -> &Message {
         &self.messages[id.0]
+    }
+
+    /// The request type of the method at a gRPC path.
+    pub(crate) fn request(&self, path: &str) -> Option<MessageId> {
+        self.requests.get(path).copied()
     }
 
     pub(super) fn values(&self, id: EnumId) -> &Enum {
@@ -185,6 +193,15 @@ impl Names<'_> {
             is_list: found.label == 3,
             oneof: found.oneof,
         }
+    }
+
+    fn requests(&self, file: &descriptor::File) -> impl Iterator<Item = (String, MessageId)> {
+        file.services.iter().flat_map(move |service| {
+            service.methods.iter().map(move |method| {
+                let path = format!("/{}.{}/{}", file.package, service.name, method.name);
+                (path, MessageId(self.messages[&*method.request]))
+            })
+        })
     }
 
     fn methods(&self, file: &descriptor::File) -> Vec<Method> {

@@ -32,7 +32,7 @@ use super::{Gateway, Question, answers, starting};
 use crate::grpc::Services;
 use crate::http::body::{AnswerBody, Inflow, RequestBody};
 use crate::http::upgrade::Upgrade;
-use crate::limits::{self, Account};
+use crate::limits::{self, Account, Reservation};
 use crate::rpc::errors;
 use crate::status::{Code, Status};
 
@@ -44,6 +44,10 @@ const BEARER: &str = "Bearer";
 
 /// What is read from a client at a time.
 const READ: usize = 4096;
+
+/// How often the longest response is in memory: queued, being sent, and in the socket's write
+/// buffer, which grows by doubling and never shrinks.
+const RESPONSE_COPIES: usize = 4;
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
@@ -101,7 +105,8 @@ impl Gateway {
             let (texts, answers) = mpsc::channel(1);
             let answer = async {
                 let answer = gateway.answer(Some(&services), &request, question).await;
-                tell(answer, &account, texts).await;
+                let mut reservation = Reservation::new(&account);
+                tell(answer, &mut reservation, texts).await;
                 pending().await
             };
             tokio::select! {
@@ -142,20 +147,27 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Sends an answer as texts, one for each line.
-async fn tell(answer: Response<AnswerBody>, account: &Account, texts: mpsc::Sender<String>) {
-    let Ok(mut charge) = account.charge(0) else { return };
-    let (mut body, mut text) = (answer.into_body(), Vec::new());
-    while let Some(Ok(piece)) = body.frame().await {
-        text.extend(piece.into_data().unwrap_or_default());
+async fn tell(
+    answer: Response<AnswerBody>,
+    reservation: &mut Reservation,
+    texts: mpsc::Sender<String>,
+) {
+    let (mut body, mut text, mut longest) = (answer.into_body(), Vec::new(), 0);
+    while texts.reserve().await.is_ok()
+        && let Some(Ok(piece)) = body.frame().await
+    {
+        let piece = piece.into_data().unwrap_or_default();
+        longest = longest.max(text.len() + piece.len());
+        if reservation.resize(RESPONSE_COPIES * longest).is_err() {
+            return;
+        }
+        text.extend_from_slice(&piece);
         if text.last() == Some(&b'\n') {
             text.pop();
             let line = String::from_utf8(std::mem::take(&mut text)).expect("JSON is text");
             if texts.send(line).await.is_err() {
                 return;
             }
-        }
-        if charge.resize(text.len()).is_err() {
-            return;
         }
     }
     if !text.is_empty() {
@@ -187,6 +199,8 @@ async fn talk(
                     Ok(())
                 }
                 Some(Ok(Message::Close(_))) | None => return,
+                // Otherwise pongs would pile up for a client that pings and does not read.
+                Some(Ok(Message::Ping(_))) => socket.flush().await,
                 Some(Ok(_)) => Ok(()),
                 Some(Err(error)) => Err(error),
             },

@@ -8,11 +8,25 @@ use base64::engine::general_purpose::STANDARD;
 use prost::encoding::decode_varint;
 
 use super::schema::{Field, Kind, Message, MessageId, SCHEMA};
+use crate::limits::{Account, Exhausted, Reservation};
+use WriteError::Malformed;
 
-/// These are no bytes of a message.
+/// Why a message was not written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("an answer of the member cannot be read")]
-pub(super) struct Malformed;
+pub(super) enum WriteError {
+    /// These are no bytes of a message.
+    #[error("an answer of the member cannot be read")]
+    Malformed,
+    /// The client's connection has no memory for the text.
+    #[error(transparent)]
+    Exhausted(#[from] Exhausted),
+}
+
+/// Space that is kept free after each value, for punctuation, a field name and a number.
+const SPARE_BYTES: usize = 128;
+
+/// The longest escape sequence for one byte of a string.
+const ESCAPE_BYTES: usize = 6;
 
 /// Writes a message. It may come in several pieces: then the elements of a list may go on in the
 /// next piece, and so may a nested message. A piece ends between two fields of some message.
@@ -21,6 +35,9 @@ pub(super) struct Writer {
     message: &'static Message,
     /// What was written and not taken.
     out: Vec<u8>,
+    /// Pays for `out` before it grows. After `take`, it pays for the taken text until more is
+    /// added.
+    reservation: Option<Reservation>,
     /// The list that the last piece has left open.
     open: Option<usize>,
     /// The nested messages that the last piece has left incomplete, the outermost first.
@@ -61,6 +78,7 @@ impl Writer {
         Self {
             message: SCHEMA.message(id),
             out: Vec::new(),
+            reservation: None,
             open: None,
             nested: Vec::new(),
             is_begun: false,
@@ -73,11 +91,16 @@ impl Writer {
         Self { out: text.to_vec(), ..Self::new(id) }
     }
 
+    /// Charges the text to a client.
+    pub(super) fn charged_to(self, account: &Account) -> Self {
+        Self { reservation: Some(Reservation::new(account)), ..self }
+    }
+
     /// Writes the next piece.
     ///
     /// # Errors
-    /// [`Malformed`]
-    pub(super) fn add(&mut self, mut piece: &[u8]) -> Result<(), Malformed> {
+    /// [`WriteError`]
+    pub(super) fn add(&mut self, mut piece: &[u8]) -> Result<(), WriteError> {
         if !std::mem::replace(&mut self.is_begun, true) {
             self.out.push(b'{');
         }
@@ -113,7 +136,7 @@ impl Writer {
     }
 
     /// Takes the tag and the length of a nested message from `bytes`, and opens its object.
-    fn begin_nested(&mut self, parent: &Message, bytes: &mut &[u8]) -> Result<Nested, Malformed> {
+    fn begin_nested(&mut self, parent: &Message, bytes: &mut &[u8]) -> Result<Nested, WriteError> {
         let tag = decode_varint(bytes).map_err(|_| Malformed)?;
         let length = decode_varint(bytes).map_err(|_| Malformed)?;
         let has_tag = |field: &Field| u64::from(field.number) << 3 | 2 == tag;
@@ -161,7 +184,7 @@ impl Writer {
         self.out.push(b'}');
     }
 
-    fn message(&mut self, message: &'static Message, bytes: &[u8]) -> Result<(), Malformed> {
+    fn message(&mut self, message: &'static Message, bytes: &[u8]) -> Result<(), WriteError> {
         self.out.push(b'{');
         if self.fields(message, bytes, None)?.is_some() {
             self.out.push(b']');
@@ -177,7 +200,7 @@ impl Writer {
         message: &'static Message,
         bytes: &[u8],
         mut open: Option<usize>,
-    ) -> Result<Option<usize>, Malformed> {
+    ) -> Result<Option<usize>, WriteError> {
         let first = self.runs.len();
         self.find(message, bytes)?;
         let runs = &mut self.runs[first..];
@@ -220,7 +243,7 @@ impl Writer {
     }
 
     /// Notes where the fields are that the message knows.
-    fn find(&mut self, message: &Message, bytes: &[u8]) -> Result<(), Malformed> {
+    fn find(&mut self, message: &Message, bytes: &[u8]) -> Result<(), WriteError> {
         let (mut rest, mut at, mut place) = (bytes, 0, 0);
         let first = self.runs.len();
         while !rest.is_empty() {
@@ -248,7 +271,7 @@ impl Writer {
         field: &Field,
         value: Value<'_>,
         is_first: bool,
-    ) -> Result<(), Malformed> {
+    ) -> Result<(), WriteError> {
         if is_first {
             self.label(field);
             self.out.push(b'[');
@@ -265,7 +288,7 @@ impl Writer {
         Ok(())
     }
 
-    fn element(&mut self, field: &Field, value: Value<'_>) -> Result<(), Malformed> {
+    fn element(&mut self, field: &Field, value: Value<'_>) -> Result<(), WriteError> {
         if self.out.last() != Some(&b'[') {
             self.out.push(b',');
         }
@@ -279,7 +302,15 @@ impl Writer {
         self.out.extend_from_slice(field.label.as_bytes());
     }
 
-    fn value(&mut self, field: &Field, value: Value<'_>) -> Result<(), Malformed> {
+    fn value(&mut self, field: &Field, value: Value<'_>) -> Result<(), WriteError> {
+        if let Some(reservation) = &mut self.reservation {
+            let bytes = match (field.kind, value) {
+                (Kind::Text, Value::Bytes(text)) => ESCAPE_BYTES * text.len(),
+                (Kind::Bytes, Value::Bytes(bytes)) => bytes.len().div_ceil(3) * 4,
+                _ => 0,
+            };
+            reservation.grow(&mut self.out, bytes + SPARE_BYTES)?;
+        }
         match (field.kind, value) {
             (Kind::Int64, Value::Number(number)) => self.quoted(&(number as i64)),
             (Kind::Uint64, Value::Number(number)) => self.quoted(&number),
@@ -335,7 +366,7 @@ fn whole_fields(bytes: &[u8]) -> usize {
 }
 
 /// Takes the next field: its number and its value.
-fn next<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Value<'a>), Malformed> {
+fn next<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Value<'a>), WriteError> {
     let tag = decode_varint(bytes).map_err(|_| Malformed)?;
     let number = u32::try_from(tag >> 3).map_err(|_| Malformed)?;
     let value = match tag & 7 {

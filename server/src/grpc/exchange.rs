@@ -2,9 +2,10 @@
 //! HTTP/2, or a program that hosts the server.
 //!
 //! An exchange is a value: data go in, and who owns it asks for the next step. It has no clock.
-//! Its owner ends it ([`Exchange::fail`]) when its deadline has passed or there is no memory left
-//! for it. The call is counted from beginning to end; one that nobody waits for any more, and that
-//! is dropped, counts as cancelled.
+//! It reserves the memory for its requests itself, before they are decoded or queued. Its owner
+//! pays for what [`Exchange::kept`] reports and for the response, and ends it ([`Exchange::fail`])
+//! when its deadline has passed or there is no memory left for it. The call is counted from
+//! beginning to end; one that nobody waits for any more, and that is dropped, counts as cancelled.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tokio_stream::Stream;
 
 use super::elsewhere;
 use super::line::{FarEnd, Line};
+use super::memory::CallMemory;
 use super::opening::{Compression, Opening};
 use super::services::Services;
 use super::traffic::{Method, Shape};
@@ -26,7 +28,7 @@ use crate::auth::{Behind, Visitor};
 use crate::call::{Call, Records, Voucher};
 use crate::limits::Account;
 use crate::rpc::checks::Door;
-use crate::rpc::errors::Refusal;
+use crate::rpc::errors::{self, Refusal};
 use crate::spans::Span;
 use crate::status::{Code, Status};
 
@@ -134,6 +136,10 @@ pub struct Exchange {
     stage: Stage,
     /// Bytes of the answer that are in memory and were not given out.
     ready: usize,
+    /// `None` once the request is no longer needed.
+    memory: Option<CallMemory>,
+    /// Bytes of the client's window that queued messages took when the call failed.
+    unreleased: usize,
 }
 
 enum Stage {
@@ -194,7 +200,7 @@ impl Waiting {
 }
 
 impl Exchange {
-    /// Begins a call. Its client pays with `account` for long reads.
+    /// Begins a call. Its client pays with `account` for requests and long reads.
     #[must_use]
     pub fn begin(services: &Services, opening: &Opening, account: &Account) -> Self {
         Self::begin_with(None, services, opening, account)
@@ -227,6 +233,8 @@ impl Exchange {
             deadline: None,
             stage: Stage::Works(Work::Done),
             ready: 0,
+            memory: Some(CallMemory::new(account, method.cost)),
+            unreleased: 0,
         };
         match &opening.timeout {
             Err(why) => {
@@ -258,7 +266,7 @@ impl Exchange {
         let (services, method) = (services.clone(), Arc::clone(method));
         let waiting = Waiting { services, call, trail, method };
         exchange.stage = if waiting.method.shape == Shape::BidiStream {
-            let line = Line::new();
+            let line = Line::new(account);
             Stage::Talks(waiting.start(Asked::Many(line.far_end())), line)
         } else {
             Stage::Asked(Box::new(waiting))
@@ -275,6 +283,8 @@ impl Exchange {
             deadline: None,
             stage: Stage::Works(Work::Failed(failure.into())),
             ready: 0,
+            memory: None,
+            unreleased: 0,
         }
     }
 
@@ -287,14 +297,14 @@ impl Exchange {
     /// How many bytes are kept: of an incomplete message, and of an answer that was not given out.
     #[must_use]
     pub fn kept(&self) -> usize {
-        self.cutter.gathered() + self.ready
+        self.cutter.capacity() + self.ready
     }
 
     /// Ends the call in place of the service, and drops everything that the service holds.
     pub fn fail(&mut self, failure: Failure) {
         self.ledger.close(failure.status.code());
         self.cutter.clear();
-        self.ready = 0;
+        (self.ready, self.memory, self.unreleased) = (0, None, self.held());
         self.stage = Stage::Works(Work::Failed(failure));
     }
 
@@ -318,8 +328,11 @@ impl Exchange {
                 (Ok(message), Stage::Talks(_, line)) => {
                     self.ledger.received(message.len());
                     let held = before - data.len();
-                    free -= held;
-                    line.push(message, held);
+                    let cost = self.memory.as_ref().map_or(0, |memory| memory.cost.bytes(&message));
+                    match line.push(message, held, cost) {
+                        Ok(()) => free -= held,
+                        Err(exhausted) => self.fail(errors::exhausted(exhausted).into()),
+                    }
                 }
                 (Ok(message), _) => {
                     self.ledger.received(message.len());
@@ -339,6 +352,11 @@ impl Exchange {
     }
 
     fn start(&mut self, message: Bytes) {
+        if let Some(memory) = &mut self.memory
+            && let Err(exhausted) = memory.reserve_request(&message)
+        {
+            return self.fail(errors::exhausted(exhausted).into());
+        }
         let done = Stage::Works(Work::Done);
         if let Stage::Asked(waiting) = std::mem::replace(&mut self.stage, done) {
             self.stage = Stage::Works(waiting.start(Asked::One(message)));
@@ -374,7 +392,7 @@ impl Exchange {
     pub fn held(&self) -> usize {
         match &self.stage {
             Stage::Talks(_, line) => line.held(),
-            _ => 0,
+            _ => self.unreleased,
         }
     }
 
@@ -424,6 +442,13 @@ impl Exchange {
 
     /// What the call does next. Must not be asked again after the end.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
+        match self.memory.as_ref().and_then(CallMemory::request) {
+            Some(request) => request.sync_scope(|| self.poll_work(cx)),
+            None => self.poll_work(cx),
+        }
+    }
+
+    fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         let work = match &mut self.stage {
             Stage::Asked(_) => return Poll::Pending,
             Stage::Works(work) | Stage::Talks(work, _) => work,
@@ -434,6 +459,8 @@ impl Exchange {
                     let behind = records.as_ref().map_or(0, |records| records.bytes);
                     self.ledger.sent(first.len() - PREFIX + behind);
                     self.ready = records.as_ref().map_or(0, |records| records.ready);
+                    // The records are read with the request's keys.
+                    self.memory = self.memory.take().filter(|_| records.is_some());
                     *work = records.map_or(Work::Done, |records| Work::Records(records.pieces));
                     return Poll::Ready(Step::Message(first));
                 }

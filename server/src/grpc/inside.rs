@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use hyper::body::{Body, Frame};
+use revd_replica::Caller;
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
 use tower_service::Service;
@@ -294,7 +295,11 @@ where
         serve(request, |opening| match self.services.upgrade() {
             Some(services) => {
                 let voucher = Arc::new(Voucher::Service(self.principal.clone()));
-                Exchange::begin_with(Some(voucher), &services, opening, &self.account)
+                // The server's own cleanup, such as deleting the key of a cancelled lock, must not
+                // fail because the client has used up its memory.
+                let is_cleanup = matches!(*self.principal, Caller::Internal);
+                let account = if is_cleanup { services.account() } else { &self.account };
+                Exchange::begin_with(Some(voucher), &services, opening, account)
             }
             None => Exchange::refused(Status::from(Refusal::Stopped)),
         })

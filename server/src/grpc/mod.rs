@@ -9,6 +9,7 @@
 //!
 //! - `opening`: what a client says before its first message;
 //! - `wire`: the bytes before and behind messages;
+//! - `cost`, `memory`: what a call reserves before its request is decoded, and for how long;
 //! - [`exchange`]: one call from its first byte to the end of its answer; counts it;
 //! - [`services`]: the table of all methods;
 //! - `work`, `line`: the requests on their way to a service, and its answers;
@@ -16,16 +17,19 @@
 //! - `inside`: calls from within the process, and of the JSON gateway;
 //! - [`traffic`]: counts calls, messages and bytes by method.
 
+mod cost;
 mod elsewhere;
 pub mod exchange;
 mod inside;
 mod line;
+mod memory;
 mod opening;
 pub mod services;
 pub mod traffic;
 mod wire;
 mod work;
 
+pub(crate) use cost::COPIES;
 pub use exchange::{Exchange, Failure, Step};
 pub(crate) use inside::Inner;
 pub use inside::{Answer, Served};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderValue};
 
 use super::traffic::{Method, Traffic};
+use crate::limits::{QUOTED_BYTES_MAX, truncate_lossy};
 
 pub(crate) const GRPC_TIMEOUT: &str = "grpc-timeout";
 const GRPC_ENCODING: &str = "grpc-encoding";
@@ -44,7 +45,7 @@ impl Opening {
         let compression = match metadata.get(GRPC_ENCODING).map(HeaderValue::as_bytes) {
             None | Some(b"" | b"identity") => Compression::None,
             Some(b"gzip") => Compression::Gzip,
-            Some(other) => Compression::Unknown(String::from_utf8_lossy(other).into_owned()),
+            Some(other) => Compression::Unknown(truncate_lossy(other, QUOTED_BYTES_MAX).into()),
         };
         let (path, metadata, method) = (path.to_owned(), Arc::new(metadata), OnceLock::new());
         let usual = Arc::new(Usual { path, metadata, compression, method });
@@ -107,7 +108,7 @@ impl Opening {
 /// Why the client's timeout cannot be read, in grpc-go's words.
 fn read_timeout(value: Option<&[u8]>) -> Result<Option<Duration>, String> {
     let Some(value) = value else { return Ok(None) };
-    let text = String::from_utf8_lossy(value);
+    let text = truncate_lossy(value, QUOTED_BYTES_MAX);
     let what = match text.len() {
         0 | 1 => "string is too short",
         2..=9 => "unit is not recognized",

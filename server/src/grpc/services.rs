@@ -16,7 +16,7 @@ use super::work::{self, Answer};
 use crate::auth::{Called, Level};
 use crate::call::Call;
 use crate::hosted::Hosted;
-use crate::limits::Account;
+use crate::limits::{Account, QUOTED_BYTES_MAX, truncate};
 use crate::rpc::checks::Door;
 use crate::rpc::{self, All};
 use crate::spans::{Span, Tracer};
@@ -72,12 +72,14 @@ macro_rules! services {
     };
     (ServerStream, $call:ident, $all:ident.$field:ident.$function:ident) => {
         work::server_stream($call, move |call| async move {
-            Ok(work::encoded($all.$field.$function(call).await?))
+            let account = call.account.clone();
+            Ok(work::encoded($all.$field.$function(call).await?, account))
         })
     };
     (BidiStream, $call:ident, $all:ident.$field:ident.$function:ident) => {
         work::bidi_stream($call, move |call| async move {
-            Ok(work::encoded($all.$field.$function(call).await?))
+            let account = call.account.clone();
+            Ok(work::encoded($all.$field.$function(call).await?, account))
         })
     };
 }
@@ -202,6 +204,7 @@ impl Services {
     pub(super) fn unknown(&self, path: &str) -> Status {
         let service = path.strip_prefix('/').and_then(|path| path.split_once('/'));
         let service = service.map_or(path, |(service, _)| service);
+        let service = truncate(service, QUOTED_BYTES_MAX);
         let text = match METHODS.iter().any(|(known, _)| *known == service) {
             true => format!("unknown method for service {service}"),
             false => format!("unknown service {service}"),

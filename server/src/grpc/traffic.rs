@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use super::cost::RequestCost;
 use super::services::{Listed, METHODS, Serve};
 use crate::auth::Called;
+use crate::limits::{LABEL_BYTES_MAX, truncate};
 use crate::status::Code;
 
 /// How many messages go in each direction.
@@ -52,6 +54,7 @@ pub struct Method {
     pub shape: Shape,
     pub(super) called: &'static Called,
     pub(super) serve: Serve,
+    pub(super) cost: RequestCost,
     started: AtomicU64,
     handled: [AtomicU64; CODES],
     received: AtomicU64,
@@ -93,6 +96,7 @@ impl Method {
             shape,
             called,
             serve,
+            cost: RequestCost::of(service, called.name),
             started: AtomicU64::new(0),
             handled: Default::default(),
             received: AtomicU64::new(0),
@@ -216,10 +220,10 @@ impl Requests {
         let version = match version {
             None | Some(UNKNOWN) => return &self.unknown,
             Some(OTHERS) => return &self.others,
-            Some(version) => version,
+            Some(version) => truncate(version, LABEL_BYTES_MAX),
         };
         for place in &self.versions {
-            let (known, counts) = place.get_or_init(|| (version.into(), Default::default()));
+            let (known, counts) = place.get_or_init(|| ((*version).into(), Default::default()));
             if **known == *version {
                 return counts;
             }
@@ -302,5 +306,15 @@ mod tests {
         assert_eq!(counts.len(), VERSIONS + 2);
         assert_eq!(counts[0], ("3.0", [1, 1]));
         assert_eq!(counts[VERSIONS..], [("unknown", [1, 0]), ("others", [0, 2])]);
+    }
+
+    #[test]
+    fn a_long_version_is_counted_under_its_beginning() {
+        let requests = Requests::default();
+        for length in [LABEL_BYTES_MAX + 1, 1 << 20] {
+            requests.count(Some(&"v".repeat(length)), false);
+        }
+        let label = "v".repeat(LABEL_BYTES_MAX) + "...";
+        assert_eq!(requests.counts(), [(label.as_str(), [2, 0])]);
     }
 }

@@ -23,12 +23,12 @@ pub(super) struct Cutter {
     /// The most bytes that a message may have.
     most: usize,
     /// A message that has not arrived as a whole, with what stands before it.
-    begun: BytesMut,
+    begun: Vec<u8>,
 }
 
 impl Cutter {
     pub(super) fn new(compression: Compression, most: usize) -> Self {
-        Self { compression, most, begun: BytesMut::new() }
+        Self { compression, most, begun: Vec::new() }
     }
 
     /// How many bytes of an incomplete message are kept.
@@ -36,46 +36,54 @@ impl Cutter {
         self.begun.len()
     }
 
+    /// The memory that the incomplete message takes.
+    pub(super) const fn capacity(&self) -> usize {
+        self.begun.capacity()
+    }
+
     /// Forgets the incomplete message.
     pub(super) fn clear(&mut self) {
-        self.begun = BytesMut::new();
+        self.begun = Vec::new();
     }
 
     /// Takes the next message out of the data; `None` once all data are taken.
     ///
+    /// The message has an allocation of its own, of its exact size. A slice of `data` would keep
+    /// the connection's whole read buffer alive, and no account would pay for that.
+    ///
     /// # Errors
     /// The message is too large, or cannot be read. The call cannot go on.
     pub(super) fn next(&mut self, data: &mut Bytes) -> Option<Result<Bytes, Status>> {
-        if self.begun.is_empty() {
-            let length = match self.length(data) {
-                Some(Ok(length)) => length,
-                Some(Err(status)) => return Some(Err(status)),
-                None => return self.keep(data),
-            };
-            if data.len() < PREFIX + length {
-                return self.keep(data);
+        let length = match self.begun.is_empty() && data.len() >= PREFIX {
+            true => self.length(data)?,
+            false => {
+                self.gather(data, PREFIX);
+                self.length(&self.begun)?
             }
-            let whole = data.split_to(PREFIX + length);
-            return Some(self.open(whole));
-        }
-        let missing = PREFIX.saturating_sub(self.begun.len()).min(data.len());
-        self.begun.put(data.split_to(missing));
-        let length = match self.length(&self.begun)? {
-            Ok(length) => length,
+        };
+        let total = match length {
+            Ok(length) => PREFIX + length,
             Err(status) => return Some(Err(status)),
         };
-        let missing = PREFIX + length - self.begun.len();
-        self.begun.put(data.split_to(missing.min(data.len())));
-        if self.begun.len() < PREFIX + length {
+        self.gather(data, total);
+        if self.begun.len() < total {
             return None;
         }
-        let whole = std::mem::take(&mut self.begun).freeze();
+        let whole = std::mem::take(&mut self.begun).into();
         Some(self.open(whole))
     }
 
-    fn keep(&mut self, data: &mut Bytes) -> Option<Result<Bytes, Status>> {
-        self.begun.put(std::mem::take(data));
-        None
+    /// Takes data until `total` bytes are there. The buffer grows with what has arrived, not with
+    /// what the client has announced.
+    fn gather(&mut self, data: &mut Bytes, total: usize) {
+        let count = total.saturating_sub(self.begun.len()).min(data.len());
+        let needed = self.begun.len() + count;
+        if needed > self.begun.capacity() {
+            let capacity = (2 * self.begun.capacity()).clamp(needed, total);
+            self.begun.reserve_exact(capacity - self.begun.len());
+        }
+        self.begun.extend_from_slice(&data[..count]);
+        data.advance(count);
     }
 
     /// The length of the message that begins with these bytes; `None` if there are too few.
@@ -116,6 +124,7 @@ impl Cutter {
             let text = format!("grpc: received message after decompression larger than max {most}");
             return Err(Status::new(Code::ResourceExhausted, text));
         }
+        message.shrink_to_fit();
         Ok(message.into())
     }
 }
@@ -127,7 +136,7 @@ pub(super) fn unknown_compression(name: &str) -> Status {
 }
 
 /// Reads a request.
-pub(super) fn decode<Q: Message + Default>(message: Bytes) -> Result<Q, Status> {
+pub(super) fn decode<Q: Message + Default>(message: impl Buf) -> Result<Q, Status> {
     Q::decode(message)
         .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
 }
@@ -271,9 +280,17 @@ mod tests {
         let put = PutRequest { key: "k".into(), ..PutRequest::default() };
         assert_eq!(encode(&put, 0).unwrap()[..], framed(0, &put.encode_to_vec()));
         assert_eq!(encode(&put, 7).unwrap()[..5], [0, 0, 0, 0, put.encoded_len() as u8 + 7]);
-        assert_eq!(decode::<PutRequest>(put.encode_to_vec().into()).unwrap(), put);
-        assert_eq!(decode::<PutRequest>("\u{7f}".into()).unwrap_err().code(), Code::Internal);
+        assert_eq!(decode::<PutRequest>(Bytes::from(put.encode_to_vec())).unwrap(), put);
+        assert_eq!(decode::<PutRequest>(Bytes::from("\u{7f}")).unwrap_err().code(), Code::Internal);
         assert_eq!(escaped("a b: c"), "a b: c");
         assert_eq!(escaped("100 %\né"), "100 %25%0A%C3%A9");
+    }
+
+    #[test]
+    fn a_message_does_not_keep_the_read_buffer_alive() {
+        let buffer = Bytes::from([framed(0, b"short"), vec![0; 1000]].concat());
+        let message = Cutter::new(Compression::None, 300).next(&mut buffer.clone());
+        assert!(buffer.is_unique());
+        assert_eq!(message.unwrap().unwrap(), "short");
     }
 }

@@ -11,6 +11,8 @@ use tokio_stream::{Stream, StreamExt};
 use super::exchange::{Asked, Messages as Together, Sent, Work};
 use super::wire;
 use crate::call::{Call, Long, Messages};
+use crate::limits::Account;
+use crate::rpc::errors;
 use crate::status::Status;
 
 /// The only message of a request. If the call is sampled, its span tells what it asks.
@@ -94,11 +96,18 @@ pub(crate) const TOGETHER: usize = 16 << 10;
 
 /// What a service puts into a stream.
 pub(crate) trait Streamed {
+    /// About how many bytes [`Streamed::append`] adds.
+    fn size(&self) -> usize;
+
     /// Adds one message, or several, to those that are sent with it.
     fn append(self, together: &mut BytesMut) -> Result<(), Status>;
 }
 
 impl<A: Message> Streamed for A {
+    fn size(&self) -> usize {
+        self.encoded_len()
+    }
+
     fn append(self, together: &mut BytesMut) -> Result<(), Status> {
         wire::append(&self, 0, together)
     }
@@ -108,12 +117,22 @@ impl<A: Message> Streamed for A {
 /// which is less work for both sides than to treat each small message apart.
 pub(super) fn encoded<A: Streamed + 'static>(
     answers: impl Stream<Item = Result<A, Status>> + Send + 'static,
+    account: Account,
 ) -> Together {
-    Box::pin(Joined { answers: Box::pin(answers.fuse()), failed: None })
+    Box::pin(Joined { answers: Box::pin(answers.fuse()), account, failed: None })
+}
+
+/// Encodes a response, unless it is large and the connection has no memory for it.
+fn append(answer: impl Streamed, account: &Account, together: &mut BytesMut) -> Result<(), Status> {
+    let size = answer.size();
+    let charge = (size > TOGETHER).then(|| account.charge(size));
+    let _charge = charge.transpose().map_err(errors::exhausted)?;
+    answer.append(together)
 }
 
 struct Joined<S> {
     answers: Pin<Box<S>>,
+    account: Account,
     /// Why the stream ends, until those before it have been sent.
     failed: Option<Status>,
 }
@@ -133,7 +152,7 @@ impl<A: Streamed, S: Stream<Item = Result<A, Status>>> Stream for Joined<S> {
                 Poll::Pending | Poll::Ready(None) => break,
                 Poll::Ready(Some(answer)) => answer,
             };
-            match answer.and_then(|answer| answer.append(&mut together)) {
+            match answer.and_then(|answer| append(answer, &self.account, &mut together)) {
                 Ok(()) => {}
                 Err(status) if together.is_empty() => return Poll::Ready(Some(Err(status))),
                 Err(status) => {
@@ -161,7 +180,7 @@ mod tests {
     async fn answers_that_are_ready_go_together_and_an_error_comes_behind_them() {
         let refused = || Status::internal("x");
         let all = [Ok(message(1)), Ok(message(2)), Err(refused()), Ok(message(3))];
-        let mut answers = encoded(iter(all));
+        let mut answers = encoded(iter(all), Account::unlimited());
         let first = answers.next().await.unwrap().unwrap();
         let lengths: Vec<usize> = wire::messages(&first).map(<[u8]>::len).collect();
         assert_eq!(lengths, [5 + 3, 5 + 4]);
@@ -170,10 +189,10 @@ mod tests {
 
     #[tokio::test]
     async fn answers_wait_for_no_others_and_are_bounded() {
-        let mut answers = encoded(iter([Ok(message(1))]).chain(pending()));
+        let mut answers = encoded(iter([Ok(message(1))]).chain(pending()), Account::unlimited());
         assert!(answers.next().await.unwrap().is_ok());
         let large = || Ok(message(TOGETHER / 2));
-        let mut answers = encoded(iter([large(), large(), large()]));
+        let mut answers = encoded(iter([large(), large(), large()]), Account::unlimited());
         for count in [2, 1] {
             let together = answers.next().await.unwrap().unwrap();
             assert_eq!(wire::messages(&together).count(), count);

@@ -10,12 +10,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Bytes, BytesMut};
+use http::{Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
+use revd_member::questions::reply;
 use tokio_stream::Stream;
 
-use crate::limits::{self, Account, Exhausted};
+use crate::grpc::COPIES;
+use crate::limits::{self, Account, Exhausted, Reservation, UNCHARGED_BYTES};
 
 /// So many bytes are taken before the connection is woken to let the client send more. It also
 /// looks by itself, whenever it serves the request.
@@ -28,6 +31,9 @@ pub(crate) enum RequestBody {
     Incoming(Incoming),
     /// Over HTTP/2.
     Inflow(Inflow),
+    /// A body that reserves the memory for everything that is made of it, once it is read as a
+    /// whole. The reservation outlives the bytes.
+    Reserving(Box<RequestBody>, Arc<Mutex<Reservation>>),
 }
 
 /// Why the body of a request cannot be had.
@@ -57,6 +63,7 @@ impl RequestBody {
         let body = match self {
             Self::Incoming(body) => body,
             Self::Inflow(inflow) => return inflow.poll_next(cx),
+            Self::Reserving(body, _) => return body.poll_next(cx),
         };
         loop {
             match ready!(Pin::new(&mut *body).poll_frame(cx)) {
@@ -79,6 +86,7 @@ impl RequestBody {
         match self {
             Self::Incoming(body) => body.is_end_stream(),
             Self::Inflow(inflow) => inflow.is_over(),
+            Self::Reserving(body, _) => body.is_over(),
         }
     }
 
@@ -92,6 +100,14 @@ impl RequestBody {
         most: usize,
         account: &Account,
     ) -> Result<Bytes, BodyError> {
+        let whole = self.read_whole(most, account).await?;
+        if let Self::Reserving(_, reservation) = self {
+            reservation.lock().add(COPIES * whole.len())?;
+        }
+        Ok(whole)
+    }
+
+    async fn read_whole(&mut self, most: usize, account: &Account) -> Result<Bytes, BodyError> {
         let Some(first) = self.next().await? else { return Ok(Bytes::new()) };
         if self.is_over() {
             return if first.len() > most { Err(BodyError::TooLong(most)) } else { Ok(first) };
@@ -114,11 +130,14 @@ impl RequestBody {
         most: usize,
         account: &Account,
     ) -> Result<Bytes, BodyError> {
-        let mut whole = BytesMut::from(first);
-        let mut charge = account.charge(whole.len())?;
+        let (mut whole, mut reservation) = (Vec::new(), Reservation::new(account));
+        reservation.grow(&mut whole, first.len())?;
+        whole.extend_from_slice(&first);
+        drop(first);
         while let Some(piece) = self.next().await? {
             let length = whole.len() + piece.len();
             if length > most {
+                drop((whole, reservation, piece));
                 // A client that is cut off while it sends may not see the answer.
                 let mut rest = most;
                 while rest > 0
@@ -128,13 +147,15 @@ impl RequestBody {
                 }
                 return Err(BodyError::TooLong(most));
             }
-            charge.resize(length)?;
+            reservation.grow(&mut whole, piece.len())?;
             whole.extend_from_slice(&piece);
         }
         if whole.len() > most {
             return Err(BodyError::TooLong(most));
         }
-        Ok(charge.tie(whole.freeze()))
+        whole.shrink_to_fit();
+        drop(reservation);
+        Ok(account.charge(whole.len())?.tie(whole.into()))
     }
 }
 
@@ -198,6 +219,11 @@ impl Inflow {
         flow.taken + flow.data.len()
     }
 
+    /// The memory that the unread data take.
+    pub(crate) fn allocated(&self) -> usize {
+        self.0.lock().data.capacity()
+    }
+
     fn is_over(&self) -> bool {
         let flow = self.0.lock();
         flow.data.is_empty() && flow.end == Some(Ok(()))
@@ -249,6 +275,26 @@ impl AnswerBody {
         pieces: impl Stream<Item = Result<Bytes, BreaksOff>> + Send + 'static,
     ) -> Self {
         Self::Stream(Box::pin(pieces))
+    }
+}
+
+/// The response to a request for which the connection has no memory.
+pub(super) fn exhausted(why: Exhausted) -> Response<AnswerBody> {
+    reply::failure(StatusCode::TOO_MANY_REQUESTS, &why.to_string()).map(AnswerBody::from)
+}
+
+/// Frees the spare capacity of a buffer that is about to wait for the client, and is charged by its
+/// length.
+pub(super) fn trimmed(bytes: Bytes) -> Bytes {
+    if bytes.len() <= UNCHARGED_BYTES {
+        return bytes;
+    }
+    match bytes.try_into_mut() {
+        Ok(owned) if owned.capacity() - owned.len() > owned.len() / 8 => {
+            Vec::from(owned).into_boxed_slice().into()
+        }
+        Ok(owned) => owned.freeze(),
+        Err(shared) => shared,
     }
 }
 

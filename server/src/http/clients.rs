@@ -13,6 +13,7 @@ use tokio::io::AsyncReadExt;
 use super::body::RequestBody;
 use super::door::{Entrance, Offer, Origin, PageRequest};
 use super::http1;
+use super::http1_memory::{MeteredConnection, charged};
 use super::http2::{self, Rules};
 use super::serve::Stopping;
 use super::upgrade::Successor;
@@ -64,10 +65,15 @@ impl Clients {
             let (mut head, body) = request.into_parts();
             let upgrade = successor.offer(&mut head);
             let body = RequestBody::Incoming(body);
-            entrance.page(PageRequest::new(head, body, &origin, upgrade))
+            let (request, account) =
+                (PageRequest::new(head, body, &origin, upgrade), &origin.account);
+            async move { charged(entrance.page(request).await, account.clone()).await }
         };
         stream.unread(first.freeze());
-        http1::serve(stream, stopping, answer).await;
+        match MeteredConnection::new(stream, &origin.account) {
+            Ok(stream) => http1::serve(stream, stopping, answer).await,
+            Err(error) => tracing::warn!(error = %error, "a connection is closed at once"),
+        }
         successor.take_over().await;
     }
 }

@@ -21,7 +21,7 @@ use crate::call::Voucher;
 use crate::gateway::{self, Gateway, Question};
 use crate::grpc::{Exchange, Failure, GRPC_TIMEOUT, Opening};
 use crate::hosted::Hosted;
-use crate::limits::{self, Account};
+use crate::limits::{self, Account, QUOTED_BYTES_MAX, truncate};
 use crate::status::{Code, Status};
 use crate::v2;
 
@@ -140,7 +140,8 @@ impl Entrance {
             }
         }
         let request = Request::builder().method(method.clone()).uri(opening.path()).body(());
-        let (entrance, path) = (self.clone(), opening.path().to_owned());
+        let (entrance, path) =
+            (self.clone(), truncate(opening.path(), QUOTED_BYTES_MAX).into_owned());
         let mut headers = HeaderMap::clone(opening.metadata());
         if let Some(limit) = opening.timeout_field() {
             headers.insert(GRPC_TIMEOUT, limit);

@@ -8,14 +8,15 @@ use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use revd_member::connection::Connection;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::serve::Stopping;
 use crate::limits;
 
 /// Answers the requests of a connection until it ends, or the server stops.
-pub(super) async fn serve<F, A, B>(stream: Connection, mut stopping: Stopping, answer: F)
+pub(super) async fn serve<S, F, A, B>(stream: S, mut stopping: Stopping, answer: F)
 where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     F: Fn(Request<Incoming>) -> A + Send,
     A: Future<Output = Response<B>> + Send,
     B: Body + Send + 'static,

@@ -29,6 +29,7 @@ pub mod gate;
 pub mod health;
 mod hosted;
 mod http1;
+mod http1_memory;
 pub(crate) mod http2;
 pub mod listen;
 pub mod member;

@@ -5,9 +5,9 @@
 //! the next connection as the greediest one holds. So the server need not tell clients apart, such
 //! as a busy client with many watches from a broken one that only opens streams.
 //!
-//! The budget counts what stays in memory while the client does nothing: the connection, its open
-//! calls, the received part of a message, and the output that waits to be sent. The figures for
-//! connections and calls are measured, and rounded up.
+//! The budget counts what can stay in memory between two steps of a thread: the connection, its
+//! open calls, requests from their first byte until the member has released them, and responses
+//! until they are sent. The figures for connections and calls are measured, and rounded up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -110,6 +110,11 @@ impl Account {
 
     fn take(&self, bytes: i64) -> Result<(), Exhausted> {
         let pool = &self.0.budget.0;
+        // The counters briefly include a charge that fails. One that is far too large would make
+        // the charges of other connections fail meanwhile.
+        if bytes > signed(self.available()) {
+            return Err(Exhausted);
+        }
         let all = pool.held.fetch_add(bytes, Relaxed) + bytes;
         let own = self.0.held.fetch_add(bytes, Relaxed) + bytes;
         if own <= pool.limit - all {
@@ -122,6 +127,18 @@ impl Account {
     fn give(&self, bytes: i64) {
         self.0.held.fetch_sub(bytes, Relaxed);
         self.0.budget.0.held.fetch_sub(bytes, Relaxed);
+    }
+
+    /// How many bytes the connection holds now.
+    pub(crate) fn held(&self) -> usize {
+        usize::try_from(self.0.held.load(Relaxed)).unwrap_or(0)
+    }
+
+    /// The largest charge that would succeed now.
+    pub(crate) fn available(&self) -> usize {
+        let pool = &self.0.budget.0;
+        let unused = pool.limit - pool.held.load(Relaxed) - self.0.held.load(Relaxed);
+        usize::try_from(unused.max(0) / 2).unwrap_or(usize::MAX)
     }
 
     /// Takes memory from the account, until the [`Charge`] is dropped.

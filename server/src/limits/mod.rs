@@ -5,6 +5,9 @@
 //! | connections | file descriptors less 150 ([`client_limit`]) | accepting pauses |
 //! | memory held by all clients | half of the machine's ([`Budget`]) | as in the next two rows |
 //! | memory held by one connection | as much as is left for all others ([`Account`]) | RESOURCE_EXHAUSTED |
+//! | a request, decoded and in any queue | the same memory, reserved before it is decoded | RESOURCE_EXHAUSTED, status 429 |
+//! | events that wait for a watch stream | half of the connection's memory | its watchers read the history |
+//! | error texts, metric labels, keys in log lines | 2 KiB, 64 bytes, 256 bytes | truncated |
 //! | a call that waits for a lock or for leadership | 33 KiB of the same memory | RESOURCE_EXHAUSTED |
 //! | long reads under way | two for each processor, half of them for one connection | further ones wait |
 //! | answers that the client does not read | 256 KiB after its memory is used up | the connection is closed |
@@ -12,7 +15,8 @@
 //! | calls of one connection that are served at a time, streams apart | [`SERVED`] | further ones wait |
 //! | calls that are given up before any answer, or end by a mistake | [`CANCELLED`] more than answered calls | GOAWAY |
 //! | frames that lead to nothing | [`IDLE_FRAMES`] in a row | GOAWAY |
-//! | headers of a call | [`METADATA_BYTES`] | status 431, or GOAWAY if it is twice as much |
+//! | headers of a call, as they are sent | [`METADATA_BYTES`] | GOAWAY |
+//! | the same after decompression | as much, or an eighth of the connection's memory | status 431, or GOAWAY at twice [`METADATA_BYTES`] |
 //! | form that a request to the v2 API has | 10 MiB | error 210 |
 //! | headers of HTTP/1.1 | [`HTTP1_BUFFER`] | status 431 |
 //! | time for an answer that is read while it is sent | [`LONG_ANSWER`] | DEADLINE_EXCEEDED |
@@ -37,12 +41,28 @@
 
 mod budget;
 mod memory;
+mod reservation;
+mod text;
+mod watch_queue;
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 pub use budget::{Account, Budget, Charge, Exhausted, Turn};
 pub use memory::of_machine as machine_memory;
+pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
+pub(crate) use text::{truncate, truncate_lossy};
+pub(crate) use watch_queue::WatchQueueBudget;
+
+/// The longest error text, in bytes. Texts may quote a request. Percent-encoded, this still fits
+/// into the 8 KiB of trailers that gRPC clients accept.
+pub(crate) const ERROR_TEXT_BYTES_MAX: usize = 2 << 10;
+
+/// The longest value of a metric label that a client chooses, in bytes.
+pub(crate) const LABEL_BYTES_MAX: usize = 64;
+
+/// How many bytes of a key, path or header value a log line, span or error text quotes.
+pub(crate) const QUOTED_BYTES_MAX: usize = 256;
 
 /// How long a new connection may be silent. Clients send their first bytes at once; a silent
 /// connection only takes a file descriptor from others.

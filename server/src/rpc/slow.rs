@@ -1,5 +1,6 @@
 //! Warnings about ranges and requests of the key space that take too long, in etcd's words.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::time::{Instant, SystemTime};
 
@@ -11,7 +12,13 @@ use revd_member::fields::{timestamp, took};
 use revd_member::metric::Operation;
 
 use super::checks::Door;
+use crate::limits::{QUOTED_BYTES_MAX, truncate_lossy};
 use crate::status::Status;
+
+/// A key as a log line shows it.
+fn quoted(key: &[u8]) -> Cow<'_, str> {
+    truncate_lossy(key, QUOTED_BYTES_MAX)
+}
 
 /// Measures how long a range takes.
 pub(super) struct RangeTimer(Instant);
@@ -41,8 +48,8 @@ impl RangeTimer {
             prefix = "read-only range ",
             request = %format_args!(
                 "key:{:?} range_end:{:?} limit:{most} serializable:{serializable}",
-                String::from_utf8_lossy(key),
-                String::from_utf8_lossy(range_end),
+                quoted(key),
+                quoted(range_end),
             ),
             response = %format_args!(
                 "range_response_count:{} size:{}",
@@ -86,12 +93,11 @@ impl Asked {
 
 impl fmt::Display for Asked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = String::from_utf8_lossy;
         match self {
             Self::Keys { key, range_end } => {
-                write!(f, "key:{:?} range_end:{:?}", text(key), text(range_end))
+                write!(f, "key:{:?} range_end:{:?}", quoted(key), quoted(range_end))
             }
-            Self::Value { key, bytes } => write!(f, "key:{:?} value_size:{bytes}", text(key)),
+            Self::Value { key, bytes } => write!(f, "key:{:?} value_size:{bytes}", quoted(key)),
             Self::Txn { compares, success, failure } => {
                 write!(
                     f,
@@ -141,5 +147,20 @@ impl Drop for CallTimer<'_> {
             "request content" = %self.asked,
             "request stats"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_keys_are_truncated_in_warnings() {
+        let long = Bytes::from(vec![b'k'; 1 << 20]);
+        let shown = "k".repeat(QUOTED_BYTES_MAX) + "...";
+        let range = Asked::Keys { key: long.clone(), range_end: long.clone() };
+        assert_eq!(range.to_string(), format!("key:{shown:?} range_end:{shown:?}"));
+        let put = Asked::Value { key: long, bytes: 3 };
+        assert_eq!(put.to_string(), format!("key:{shown:?} value_size:3"));
     }
 }

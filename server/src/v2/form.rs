@@ -38,7 +38,26 @@ pub(super) struct Asked {
 
 type Text<'a> = Cow<'a, [u8]>;
 
-/// Names with their values, in their order.
+/// The parameters that mean something.
+const NAMES: [&str; 14] = [
+    "value",
+    "prevValue",
+    "prevIndex",
+    "prevExist",
+    "ttl",
+    "refresh",
+    "dir",
+    "recursive",
+    "sorted",
+    "quorum",
+    "wait",
+    "waitIndex",
+    "stream",
+    "noValueOnSuccess",
+];
+
+/// The first value of each known parameter. A form is read before its caller is authorized, and
+/// may have millions of others.
 struct Form<'a>(Vec<(Text<'a>, Text<'a>)>);
 
 impl Asked {
@@ -101,7 +120,12 @@ impl<'a> Form<'a> {
             let at = part.iter().position(|byte| *byte == b'=').unwrap_or(part.len());
             let value = part.get(at + 1..).unwrap_or_default();
             match (unescape(&part[..at], true), unescape(value, true)) {
-                (Ok(name), Ok(value)) => self.0.push((name, value)),
+                (Ok(name), Ok(value)) => {
+                    let known = NAMES.iter().find(|known| known.as_bytes() == &*name);
+                    if known.is_some_and(|name| self.get(name).is_none()) {
+                        self.0.push((name, value));
+                    }
+                }
                 (Err(why), _) | (_, Err(why)) => outcome = outcome.and(Err(why)),
             }
         }
@@ -110,6 +134,7 @@ impl<'a> Form<'a> {
 
     /// The first value with a name.
     fn get(&self, name: &str) -> Option<&[u8]> {
+        debug_assert!(NAMES.contains(&name), "{name} is not kept");
         let found = self.0.iter().find(|(known, _)| **known == *name.as_bytes());
         found.map(|(_, value)| &**value)
     }
@@ -193,5 +218,13 @@ mod tests {
         ] {
             assert_eq!(read(query, ""), Err((code, cause.to_owned())), "{query}");
         }
+    }
+
+    #[test]
+    fn unknown_and_repeated_parameters_are_not_kept() {
+        let text = "a&ttl=1&b=2&".repeat(1000);
+        let mut form = Form(Vec::new());
+        form.add(text.as_bytes()).unwrap();
+        assert_eq!((form.0.len(), form.get("ttl")), (1, Some(&b"1"[..])));
     }
 }

@@ -10,7 +10,7 @@ use revd_member::questions::reply;
 use revd_replica::{Caller, Member};
 use serde_json::Value;
 
-use super::{Answer, BODY_BYTES_MAX, callers, json, message, not_allowed};
+use super::{Answer, callers, json, message, not_allowed};
 use crate::auth::{Called, Level};
 use crate::call::Call;
 use crate::http::body::AnswerBody;
@@ -118,6 +118,9 @@ fn call<T>(request: T, caller: Caller, method: &'static Called, of: &PageRequest
     }
 }
 
+/// The longest JSON body with peer URLs. Its parsed form can be 40 times as large.
+const MEMBER_BODY_BYTES_MAX: usize = 64 << 10;
+
 /// The peer URLs in the body of a request.
 async fn peer_urls(request: &mut PageRequest) -> Result<Vec<String>, Answer> {
     let bad = |text: &str| message(StatusCode::BAD_REQUEST, text);
@@ -127,7 +130,7 @@ async fn peer_urls(request: &mut PageRequest) -> Result<Vec<String>, Answer> {
         let text = format!("Bad Content-Type {kind}, accept {JSON}");
         return Err(message(StatusCode::UNSUPPORTED_MEDIA_TYPE, &text));
     }
-    let body = request.body.whole(BODY_BYTES_MAX, &request.account).await;
+    let body = request.body.whole(MEMBER_BODY_BYTES_MAX, &request.account).await;
     let body = body.map_err(|error| bad(&error.to_string()))?;
     let body: Value = serde_json::from_slice(&body).map_err(|error| bad(&error.to_string()))?;
     let urls = body["peerURLs"].as_array().map(Vec::as_slice).unwrap_or_default();

@@ -20,12 +20,18 @@ mod members;
 mod registry;
 mod stats;
 
+use std::sync::Arc;
+
 use http::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
+use parking_lot::Mutex;
+use revd_member::memory::MemoryGuard;
 use revd_member::questions::reply;
 
-use crate::http::body::AnswerBody;
+use crate::grpc::COPIES;
+use crate::http::body::{AnswerBody, RequestBody};
 use crate::http::door::PageRequest;
+use crate::limits::{ERROR_TEXT_BYTES_MAX, Reservation, truncate};
 use crate::rpc::All;
 
 pub(super) type Answer = Response<AnswerBody>;
@@ -41,7 +47,21 @@ pub(crate) fn has(path: &str) -> bool {
 }
 
 /// Answers a request for such a path.
-pub(crate) async fn answer(all: &All, request: PageRequest) -> Answer {
+///
+/// The parameters stay charged to the client until the response is ready and the member has
+/// released the change that they ask for.
+pub(crate) async fn answer(all: &All, mut request: PageRequest) -> Answer {
+    let mut reservation = Reservation::new(&request.account);
+    let target = request.head.uri.path_and_query().map_or(0, |target| target.as_str().len());
+    if let Err(exhausted) = reservation.resize(COPIES * target) {
+        return message(StatusCode::TOO_MANY_REQUESTS, &exhausted.to_string());
+    }
+    let reservation = Arc::new(Mutex::new(reservation));
+    request.body = RequestBody::Reserving(Box::new(request.body), Arc::clone(&reservation));
+    MemoryGuard::new(reservation).scope(route(all, request)).await
+}
+
+async fn route(all: &All, request: PageRequest) -> Answer {
     let door = &all.door;
     let Ok(path) = form::unescape(request.head.uri.path().as_bytes(), false) else {
         return reply::failure(StatusCode::BAD_REQUEST, "400 Bad Request").map(AnswerBody::from);
@@ -126,7 +146,7 @@ fn not_allowed(allowed: &'static str) -> Answer {
 /// Says why something outside of the keys cannot be done.
 fn message(status: StatusCode, text: &str) -> Answer {
     let mut body = b"{\"message\":".to_vec();
-    json::text(&mut body, text.as_bytes());
+    json::text(&mut body, truncate(text, ERROR_TEXT_BYTES_MAX).as_bytes());
     body.push(b'}');
     let mut answer = reply::json(body);
     *answer.status_mut() = status;

@@ -8,6 +8,12 @@ use revd_http2::Fields;
 
 use crate::grpc::{GRPC_TIMEOUT, Opening};
 
+/// What a field takes in a `HeaderMap` that may be half empty, beside its name and value.
+const FIELD_BYTES: usize = 192;
+
+/// Longer fields are not kept to be compared.
+const COMPARED_BYTES_MAX: usize = 8 << 10;
+
 /// What the fields say. Clients repeat them, so they are read once and shared.
 #[derive(Clone, Debug)]
 pub(super) struct Head {
@@ -19,8 +25,11 @@ pub(super) struct Head {
 #[derive(Debug)]
 struct Usual {
     method: Method,
-    /// Names and values, each with a zero behind it, without the time limit.
+    /// Names and values, each with a zero behind it, without the time limit. Empty if they are too
+    /// long to be compared with those of the next call.
     text: Vec<u8>,
+    /// The memory that the fields take.
+    bytes: usize,
 }
 
 impl Head {
@@ -32,9 +41,9 @@ impl Head {
         &self.opening
     }
 
-    /// How many bytes the names and values have.
+    /// The memory that the fields take.
     pub(super) fn bytes(&self) -> usize {
-        self.usual.text.len()
+        self.usual.bytes
     }
 }
 
@@ -60,8 +69,11 @@ impl revd_http2::Head for Head {
     fn read(fields: &Fields) -> Self {
         let (mut method, mut path) = (Method::GET, "");
         let (mut headers, mut text) = (HeaderMap::new(), Vec::new());
+        let bytes = usual(fields).map(|(name, value)| name.len() + value.len() + FIELD_BYTES).sum();
         for (name, value) in usual(fields) {
-            text.extend([name, b"\0", value, b"\0"].into_iter().flatten());
+            if bytes <= COMPARED_BYTES_MAX {
+                text.extend([name, b"\0", value, b"\0"].into_iter().flatten());
+            }
             match name {
                 // The rules of HTTP/2 are kept, so what is missing here is no text.
                 b":method" => method = Method::from_bytes(value).unwrap_or_default(),
@@ -75,7 +87,7 @@ impl revd_http2::Head for Head {
             }
         }
         let opening = Opening::new(path, headers).with_timeout(fields.get(GRPC_TIMEOUT));
-        Self { opening, usual: Arc::new(Usual { method, text }) }
+        Self { opening, usual: Arc::new(Usual { method, text, bytes }) }
     }
 
     fn read_after(fields: &Fields, last: &Self) -> Self {

@@ -31,6 +31,7 @@ use revd_member::connection::Connection;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::{coop, yield_now};
 
+use super::body::trimmed;
 use super::clients::Clients;
 use super::door::{Asked, Entrance, Origin};
 use super::serve::{self, Keepalive};
@@ -51,6 +52,16 @@ const MESSAGES: usize = 32;
 
 /// So many bytes may wait to be sent. Calls go on when there are fewer.
 const UNSENT: usize = 256 << 10;
+
+/// Decoding header fields takes up to this many times their size, if they are many and short.
+const HEADER_DECODING_TIMES: usize = 8;
+
+/// Header fields of this size are decoded even if the connection has no memory left, so that the
+/// call can be rejected with a gRPC status.
+const HEADER_BYTES_MIN: usize = 64 << 10;
+
+/// How often the handlers of a page copy its path and header fields.
+const PAGE_HEADER_COPIES: usize = 3;
 
 /// How often a connection reads before others have their turn.
 const READS: usize = 2;
@@ -185,6 +196,11 @@ struct Call {
     kept: usize,
     /// Whether it counts for [`limits::SERVED`].
     is_served: bool,
+    /// Whether a service works on the only request. The call is then polled even while the client
+    /// does not read: it may hold a permit for a long read, or a response that is not charged yet.
+    is_started: bool,
+    /// Whether the call is in the list of stalled calls.
+    is_stalled: bool,
     /// Whether the header fields of the answer were sent.
     is_begun: bool,
     /// Whether the client has sent something that nobody has looked at.
@@ -278,7 +294,12 @@ impl Conversation {
             self.http.sent(sent);
         }
         if self.http.unsent() < UNSENT {
-            self.ready.append(&mut self.stalled);
+            for number in self.stalled.drain(..) {
+                if let Some(call) = self.calls.get_mut(&number) {
+                    call.is_stalled = false;
+                    self.ready.push(number);
+                }
+            }
         }
         // With TLS, what the connection has taken may still wait in it.
         let is_flushed = Pin::new(&mut self.stream).poll_flush(cx)?.is_ready();
@@ -287,7 +308,7 @@ impl Conversation {
 
     /// The memory that the connection takes beside its own buffers.
     fn need(&self) -> usize {
-        self.weight + self.http.held()
+        self.weight + self.http.retained()
     }
 
     /// Pays for what is kept now.
@@ -331,6 +352,8 @@ impl Conversation {
 
     /// Takes what the client has sent.
     fn take_events(&mut self) {
+        let affordable = self.origin.account.available() / HEADER_DECODING_TIMES;
+        self.http.set_header_bytes_max(affordable.max(HEADER_BYTES_MIN));
         loop {
             match self.http.next_event() {
                 Ok(None) => return,
@@ -356,14 +379,17 @@ impl Conversation {
 
     fn begin(&mut self, call: u32, head: &Head, ends: bool) {
         let mut asked = self.entrance.ask(head.method(), head.opening(), &self.origin);
-        let mut weight = CALL_BYTES + head.bytes();
-        let need = self.need() + weight;
+        let copies = if matches!(asked, Asked::Page(_)) { PAGE_HEADER_COPIES } else { 1 };
+        let mut weight = CALL_BYTES + copies * head.bytes();
+        if let Err(exhausted) = self.purse.cover(self.need() + weight) {
+            match &mut asked {
+                Asked::Call(exchange) => exchange.fail(errors::exhausted(exhausted).into()),
+                Asked::Page(page) => page.reject(exhausted),
+            }
+            weight = 0;
+        }
         let (mut has_work, mut stop_waits) = (true, false);
         if let Asked::Call(exchange) = &mut asked {
-            if let Err(exhausted) = self.purse.cover(need) {
-                exchange.fail(errors::exhausted(exhausted).into());
-                weight = 0;
-            }
             if let Some(at) = exchange.deadline() {
                 self.clock.expect(call, at);
             }
@@ -377,6 +403,8 @@ impl Conversation {
             weight,
             kept: 0,
             is_served: false,
+            is_started: false,
+            is_stalled: false,
             is_begun: false,
             has_asked: false,
             is_expected: false,
@@ -400,7 +428,7 @@ impl Conversation {
             Asked::Page(page) => {
                 page.question().receive(&data, ends);
                 // Counted until more comes, even if it has been read by then.
-                let kept = page.question().held();
+                let kept = page.question().allocated();
                 self.weight = self.weight - open.kept + kept;
                 open.kept = kept;
                 return;
@@ -412,7 +440,7 @@ impl Conversation {
         let kept = exchange.kept();
         if kept > open.kept
             && let Err(exhausted) =
-                self.purse.cover(self.weight - open.kept + kept + self.http.held())
+                self.purse.cover(self.weight - open.kept + kept + self.http.retained())
         {
             exchange.fail(errors::exhausted(exhausted).into());
         }
@@ -464,8 +492,9 @@ impl Conversation {
     fn go_on(&mut self) {
         let mut ready = std::mem::take(&mut self.ready);
         for call in ready.drain(..) {
-            if self.http.unsent() > UNSENT {
-                self.stalled.push(call);
+            let is_started = || self.calls.get(&call).is_some_and(|call| call.is_started);
+            if self.http.unsent() > UNSENT && !is_started() {
+                self.stall(call);
             } else if self.advance(call) {
                 self.forget(call);
             }
@@ -474,41 +503,60 @@ impl Conversation {
         self.ready = ready;
     }
 
+    /// Pauses a call until the client has read more.
+    fn stall(&mut self, number: u32) {
+        if let Some(call) = self.calls.get_mut(&number)
+            && !std::mem::replace(&mut call.is_stalled, true)
+        {
+            self.stalled.push(number);
+        }
+    }
+
     /// Lets a call go on. Returns whether it is over.
     fn advance(&mut self, number: u32) -> bool {
         let Some(call) = self.calls.get_mut(&number) else { return false };
         let waker = call.bell.waker();
         let mut cx = Context::from_waker(&waker);
-        let exchange = match &mut call.asked {
-            Asked::Call(exchange) => exchange,
+        let wait = match &mut call.asked {
+            Asked::Call(_) => self.advance_exchange(number, &mut cx),
             Asked::Page(page) => {
-                match page.go_on(&mut self.http, number, &mut cx) {
-                    Wait::News => {}
-                    Wait::Client => self.stalled.push(number),
-                    Wait::Turn => self.ready.push(number),
-                    Wait::Nothing => return true,
-                }
-                return false;
+                let cover = |retained| self.purse.cover(self.weight + retained);
+                let wait = page.go_on(&mut self.http, number, &mut cx, cover);
+                call.is_started = page.awaits_response();
+                wait
             }
         };
+        match wait {
+            Wait::News | Wait::Nothing => {}
+            Wait::Client => self.stall(number),
+            Wait::Turn => self.ready.push(number),
+        }
+        wait == Wait::Nothing
+    }
+
+    /// Sends what a gRPC call has ready.
+    fn advance_exchange(&mut self, number: u32, cx: &mut Context<'_>) -> Wait {
+        let Some(call) = self.calls.get_mut(&number) else { return Wait::News };
+        let Asked::Call(exchange) = &mut call.asked else { return Wait::News };
         for _ in 0..MESSAGES {
             // The event `Room` follows.
             if exchange.is_stream() && self.http.is_waiting(number) {
-                return false;
+                return Wait::News;
             }
             if exchange.is_stream() && self.http.unsent() > UNSENT {
-                self.stalled.push(number);
-                return false;
+                return Wait::Client;
             }
-            let step = exchange.poll(&mut cx);
-            self.http.release(number, exchange.taken(&cx));
+            let step = exchange.poll(cx);
+            self.http.release(number, exchange.taken(cx));
+            call.is_started =
+                step.is_pending() && !exchange.is_stream() && !exchange.waits_for_message();
             let Poll::Ready(step) = step else {
                 if std::mem::take(&mut call.has_asked)
                     && !std::mem::replace(&mut call.is_expected, true)
                 {
                     self.bells.expect();
                 }
-                return false;
+                return Wait::News;
             };
             if std::mem::take(&mut call.is_expected) {
                 self.bells.came();
@@ -518,16 +566,16 @@ impl Conversation {
                 Step::Message(message) => message,
                 Step::Done => {
                     end(&mut self.http, number, call.is_begun, None);
-                    return true;
+                    return Wait::Nothing;
                 }
                 Step::Failed(failure) => {
                     end(&mut self.http, number, call.is_begun, Some(failure));
-                    return true;
+                    return Wait::Nothing;
                 }
             };
             self.weight = self.weight - call.kept + exchange.kept();
             call.kept = exchange.kept();
-            let need = self.weight + self.http.held() + message.len();
+            let need = self.weight + self.http.retained() + message.len();
             if let Err(exhausted) = self.purse.cover(need) {
                 exchange.fail(errors::exhausted(exhausted).into());
                 continue;
@@ -538,10 +586,9 @@ impl Conversation {
                     self.clock.expect(number, Instant::now() + limits::LONG_ANSWER);
                 }
             }
-            self.http.send(number, message);
+            self.http.send(number, trimmed(message));
         }
-        self.ready.push(number);
-        false
+        Wait::Turn
     }
 }
 

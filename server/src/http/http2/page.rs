@@ -8,7 +8,8 @@ use hyper::body::{Body, Frame};
 use revd_http2::{Code, Connection as Http, Field};
 
 use super::{Head, MESSAGES, UNSENT};
-use crate::http::body::{AnswerBody, Inflow};
+use crate::http::body::{AnswerBody, Inflow, exhausted, trimmed};
+use crate::limits::{Exhausted, UNCHARGED_BYTES};
 
 /// The answer, once it is known.
 pub(in crate::http) type Answering = Pin<Box<dyn Future<Output = Response<AnswerBody>> + Send>>;
@@ -25,7 +26,7 @@ enum Stage {
     Answered(AnswerBody),
 }
 
-/// What a page waits for.
+/// What a call or page waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
     /// For something that rings the bell of the call, or for the event `Room`.
@@ -50,26 +51,58 @@ impl Page {
         &self.question
     }
 
-    /// Goes on as far as it can.
-    pub(super) fn go_on(&mut self, http: &mut Http<Head>, call: u32, cx: &mut Context<'_>) -> Wait {
-        let wait = self.advance(http, call, cx);
+    /// Whether the handler has not responded yet.
+    pub(super) const fn awaits_response(&self) -> bool {
+        matches!(self.stage, Stage::Asked(_))
+    }
+
+    /// Drops the request, and responds with status 429. The response must not have begun.
+    pub(super) fn reject(&mut self, why: Exhausted) {
+        self.stage = Stage::Asked(Box::pin(async move { exhausted(why) }));
+    }
+
+    /// Goes on as far as it can. `cover` charges for what the connection is about to retain.
+    pub(super) fn go_on(
+        &mut self,
+        http: &mut Http<Head>,
+        call: u32,
+        cx: &mut Context<'_>,
+        cover: impl FnMut(usize) -> Result<(), Exhausted>,
+    ) -> Wait {
+        let wait = self.advance(http, call, cx, cover);
         if wait != Wait::Nothing {
             http.release(call, self.question.taken(cx.waker()));
         }
         wait
     }
 
-    fn advance(&mut self, http: &mut Http<Head>, call: u32, cx: &mut Context<'_>) -> Wait {
+    fn advance(
+        &mut self,
+        http: &mut Http<Head>,
+        call: u32,
+        cx: &mut Context<'_>,
+        mut cover: impl FnMut(usize) -> Result<(), Exhausted>,
+    ) -> Wait {
+        // An error message goes out even without memory.
+        let mut cover = |http: &Http<Head>, bytes: usize| match bytes <= UNCHARGED_BYTES {
+            true => Ok(()),
+            false => cover(http.retained() + bytes),
+        };
         for _ in 0..MESSAGES {
             if http.is_waiting(call) {
                 return Wait::News;
             }
-            if http.unsent() > UNSENT {
+            // Only the pieces of a stream are made on demand.
+            if http.unsent() > UNSENT
+                && matches!(self.stage, Stage::Answered(AnswerBody::Stream(_)))
+            {
                 return Wait::Client;
             }
             let body = match &mut self.stage {
                 Stage::Asked(answer) => {
                     let Poll::Ready(answer) = answer.as_mut().poll(cx) else { return Wait::News };
+                    let length = answer.body().size_hint().lower() as usize;
+                    let answer = cover(http, length).map_or_else(exhausted, |()| answer);
                     let (head, body) = answer.into_parts();
                     let is_all = self.is_without_body || body.is_end_stream();
                     begin(http, call, &head, &body, is_all);
@@ -84,7 +117,11 @@ impl Page {
             let Poll::Ready(piece) = Pin::new(&mut *body).poll_frame(cx) else { return Wait::News };
             let is_last = piece.is_none() || body.is_end_stream();
             match piece.map(|piece| piece.map(Frame::into_data)) {
-                Some(Ok(Ok(data))) => _ = http.send(call, data),
+                Some(Ok(Ok(data))) if cover(http, data.len()).is_err() => {
+                    http.reset(call, Code::ENHANCE_YOUR_CALM);
+                    return Wait::Nothing;
+                }
+                Some(Ok(Ok(data))) => _ = http.send(call, trimmed(data)),
                 Some(Err(error)) => {
                     tracing::debug!(error = %error, "a call is reset");
                     http.reset(call, Code::INTERNAL_ERROR);

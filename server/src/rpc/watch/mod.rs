@@ -36,6 +36,7 @@ use super::errors::{self, Refusal};
 use super::receive_bytes_max;
 use crate::call::{Call, Messages};
 use crate::grpc::{self, PREFIX, Streamed, TOGETHER};
+use crate::limits::{Reservation, WatchQueueBudget};
 use crate::status::{Code, Status};
 use auth_changes::{AuthChanges, Subscription};
 use watchers::{Disposition, Watchers};
@@ -81,6 +82,8 @@ impl WatchService {
     ) -> Result<Answers, Status> {
         let watchers = Watchers::of(call.account.clone());
         let loss = self.door.admit_stream(&call)?;
+        let queue_budget = Box::new(WatchQueueBudget::new(&call.account));
+        let buffered = Reservation::new(&call.account);
         let (shown, requests) = call.take();
         let mut answers = Answers {
             registered: watchers,
@@ -89,7 +92,8 @@ impl WatchService {
             shown,
             door: self.door.clone(),
             requests: Some(requests),
-            watchers: self.door.member.hub().stream(self.options.clone()),
+            watchers: self.door.member.hub().stream(self.options.clone()).with_budget(queue_budget),
+            buffered,
             progress: None,
             loss,
             is_over: false,
@@ -110,6 +114,8 @@ pub(crate) struct Answers {
     /// watchers (5.19).
     requests: Option<Messages<pb::WatchRequest>>,
     watchers: mvcc::WatchStream,
+    /// Pays for the responses that `watchers` has prepared ahead.
+    buffered: Reservation,
     registered: Watchers,
     auth_changes: Subscription,
     /// The version of the users and roles against which all watchers were last authorized.
@@ -127,6 +133,10 @@ pub(crate) struct Alike {
 }
 
 impl Streamed for Alike {
+    fn size(&self) -> usize {
+        self.answer.encoded_len() * (1 + self.others.len())
+    }
+
     fn append(self, together: &mut BytesMut) -> Result<(), Status> {
         let Self { mut answer, others } = self;
         if others.is_empty() {
@@ -186,6 +196,7 @@ impl Answers {
                 return Poll::Pending;
             };
             let answer = answer.map_err(|why| errors::broken(&self.door.member, why))?;
+            self.buffered.resize(self.watchers.buffered_bytes()).map_err(errors::exhausted)?;
             if let Some(alike) = self.authorized(answer, others) {
                 return Poll::Ready(Ok(alike));
             }
