@@ -24,11 +24,12 @@ use tower_service::Service;
 
 use super::identity::{Identity, mark_forwarded};
 use super::members::Members;
-use super::messages::{LARGEST, Messages, answer, answer_with, frame};
+use super::messages::{Messages, answer, answer_with, frame};
 use super::meters::Meters;
 use super::namespace::{Namespace, Rewriting};
 use super::pages::Pages;
 use super::renewals::Renewals;
+use super::txn_size;
 use super::watch::{self, Feeds};
 
 /// Fields that do not hold for changed messages: they are longer, and not compressed.
@@ -120,7 +121,11 @@ impl Calls {
     ) -> Result<Response<Body>, Status> {
         let (mut fields, body) = request.into_parts();
         OF_THE_ORIGINAL.iter().for_each(|name| drop(fields.headers.remove(*name)));
-        let message = Messages::new(body, LARGEST).only().await?;
+        let mut messages = Messages::of_client(body, &fields.extensions);
+        let message = messages.only().await?;
+        if fields.uri.path() == "/etcdserverpb.KV/Txn" {
+            txn_size::check(&message)?;
+        }
         let unreadable = |error| {
             Status::internal(format!("the proxy cannot read a message of the call: {error}"))
         };

@@ -1,31 +1,46 @@
 //! The messages of gRPC in a body, and answers that the proxy makes itself.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Response};
+use http::{Extensions, HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use super::memory::{ConnectionMemory, Reservation};
+
 /// What comes before a message: whether it is compressed, and its length.
 const HEAD: usize = 5;
 
 /// The largest request that the proxy reads itself. Servers take 1.5 MiB, if nothing else is set.
-pub(super) const LARGEST: usize = 64 << 20;
+const LARGEST: usize = 64 << 20;
+
+/// A read buffer of up to this size is kept for the next message.
+const KEPT_BYTES: usize = 4 << 10;
 
 /// Reads the messages in a body.
 pub(super) struct Messages {
     body: Body,
     read: BytesMut,
+    /// The size of the allocation of `read`, of which earlier messages may have taken a part.
+    allocated: usize,
     largest: usize,
+    /// Pays for `read`, if the messages come from a client.
+    reservation: Option<Reservation>,
 }
 
 impl Messages {
     pub(super) fn new(body: Body, largest: usize) -> Self {
-        Self { body, read: BytesMut::new(), largest }
+        Self { body, read: BytesMut::new(), allocated: 0, largest, reservation: None }
+    }
+
+    /// The messages of a client's request, which are charged to its connection.
+    pub(super) fn of_client(body: Body, extensions: &Extensions) -> Self {
+        let memory = extensions.get::<ConnectionMemory>().cloned().unwrap_or_default();
+        Self { reservation: Some(memory.reservation()), ..Self::new(body, LARGEST) }
     }
 
     /// The next message; `None` at the end.
@@ -34,9 +49,14 @@ impl Messages {
             if let Some(message) = self.take()? {
                 return Ok(Some(message));
             }
+            self.charge()?;
             match self.body.frame().await {
                 Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) => self.read.extend_from_slice(&data),
+                    Ok(data) => {
+                        self.read.extend_from_slice(&data);
+                        self.allocated = self.allocated.max(self.read.capacity());
+                        self.charge()?;
+                    }
                     Err(frame) => {
                         let fields = frame.into_trailers().unwrap_or_default();
                         let status = Status::from_header_map(&fields);
@@ -54,9 +74,19 @@ impl Messages {
         }
     }
 
-    /// The next message, decoded.
+    /// Charges for the read buffer, and first frees what earlier messages have left of it.
+    fn charge(&mut self) -> Result<(), Status> {
+        if self.allocated > KEPT_BYTES.max(4 * self.read.len()) {
+            self.read = BytesMut::from(&self.read[..]);
+            self.allocated = self.read.capacity();
+        }
+        self.reservation.as_mut().map_or(Ok(()), |reservation| reservation.resize(self.allocated))
+    }
+
+    /// The next message, decoded. Its fields are copies: a watch keeps its key for long, and a
+    /// slice would keep the whole read buffer with it.
     pub(super) async fn decode<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
-        self.next().await?.map(decoded).transpose()
+        self.next().await?.map(|message| decoded(&message[..])).transpose()
     }
 
     /// All messages, up to the first error.
@@ -69,8 +99,8 @@ impl Messages {
         })
     }
 
-    /// The one message of a call that has one.
-    pub(super) async fn only(mut self) -> Result<Bytes, Status> {
+    /// The one message of a call that has one. It stays charged until `self` is dropped.
+    pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
         let missing = || Status::internal("the request has no message");
         self.next().await?.ok_or_else(missing)
     }
@@ -97,7 +127,7 @@ impl Messages {
     }
 }
 
-pub(super) fn decoded<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+pub(super) fn decoded<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
     M::decode(message).map_err(|error| Status::internal(format!("cannot read a message: {error}")))
 }
 
@@ -164,5 +194,21 @@ mod tests {
         assert_eq!(read(b"\0\0\0\0\x02a").await, [Err(Code::Internal)]);
         assert_eq!(read(b"\x01\0\0\0\x01a").await, [Err(Code::Unimplemented)]);
         assert_eq!(read(b"\0\xff\0\0\0").await, [Err(Code::ResourceExhausted)]);
+    }
+
+    #[tokio::test]
+    async fn buffered_messages_count_against_the_memory_of_their_connection() {
+        let (memory, mut extensions) = (ConnectionMemory::default(), Extensions::new());
+        extensions.insert(memory.clone());
+        let mut others = memory.reservation();
+        others.resize(crate::grpc::memory::CONNECTION_BYTES_MAX - 150_000).unwrap();
+        let request =
+            || Messages::of_client(Body::new(Full::new(frame(&[7; 100_000]))), &extensions);
+        let mut first = request();
+        assert!(first.only().await.is_ok());
+        assert_eq!(request().only().await.unwrap_err().code(), Code::ResourceExhausted);
+        // A stream gives the memory back when it waits for its next message.
+        assert!(first.next().await.unwrap().is_none());
+        assert!(request().only().await.is_ok());
     }
 }

@@ -17,11 +17,13 @@ mod calls;
 mod front;
 mod identity;
 mod members;
+mod memory;
 mod messages;
 mod meters;
 mod namespace;
 mod pages;
 mod renewals;
+mod txn_size;
 mod watch;
 
 use std::io;

@@ -27,7 +27,7 @@ use tonic::body::Body;
 use tonic::{Status, Streaming};
 
 use super::identity::Identity;
-use super::messages::{LARGEST, Messages, answer_with, decoded, frame};
+use super::messages::{Messages, answer_with, decoded, frame};
 use super::meters::Meters;
 
 /// How many renewals of one call are under way at a time.
@@ -65,12 +65,14 @@ impl Renewals {
     /// Answers a call of a client that keeps leases alive.
     pub(super) fn serve(&self, request: Request<Body>) -> Response<Body> {
         let identity = Identity::of(request.headers());
-        let messages = Messages::new(request.into_body(), LARGEST);
+        let (head, body) = request.into_parts();
+        let messages = Messages::of_client(body, &head.extensions);
         let renewals = self.clone();
         let answers = messages.into_stream().map(move |message| {
             let (renewals, identity) = (renewals.clone(), identity.clone());
+            let request = message.and_then(decoded);
             async move {
-                let LeaseKeepAliveRequest { id } = decoded(message?)?;
+                let LeaseKeepAliveRequest { id } = request?;
                 Ok(frame(&renewals.renew(&identity, id).await?.encode_to_vec()))
             }
         });

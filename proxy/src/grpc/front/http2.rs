@@ -22,6 +22,7 @@ use tonic::body::Body;
 
 use super::super::Keepalive;
 use super::super::calls::Door;
+use super::super::memory::ConnectionMemory;
 use super::line::{Line, Question};
 use super::{CALL_WINDOW, CONNECTION_WINDOW, Rules, UNSENT};
 
@@ -33,6 +34,10 @@ const PARTS: usize = 32;
 
 /// Stands for for ever, where a time is needed.
 const FAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// What a header field takes beside its name and value, in the call's own copy of the fields and in
+/// the one that goes to a server.
+const FIELD_BYTES: usize = 256;
 
 /// What the header fields of a call say. Clients repeat them, so they are read once and shared.
 #[derive(Clone)]
@@ -67,6 +72,7 @@ struct Client {
     door: Door,
     answers: FuturesUnordered<Answer>,
     open: CallMap<AbortHandle>,
+    memory: ConnectionMemory,
     life: Life,
 }
 
@@ -84,6 +90,7 @@ pub(super) async fn serve(stream: Connection, door: Door, rules: &Rules) -> io::
         door,
         answers: FuturesUnordered::new(),
         open: CallMap::default(),
+        memory: ConnectionMemory::default(),
         life: Life::new(rules.keepalive),
     };
     poll_fn(|cx| client.poll(cx)).await
@@ -158,11 +165,23 @@ impl Client {
         let mut request = Request::new(Body::new(Question::new(Arc::clone(&self.line), call)));
         *request.method_mut() = method.clone();
         *request.uri_mut() = uri.clone();
-        *request.headers_mut() = headers.clone();
-        let (answered, line) = (self.door.answer(request), Arc::clone(&self.line));
+        let fields = headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+        let target = uri.path_and_query().map_or(0, |target| target.as_str().len());
+        let bytes = target + fields.map(|bytes| bytes + FIELD_BYTES).sum::<usize>();
+        let mut reservation = self.memory.reservation();
+        let answered = match reservation.resize(bytes) {
+            Ok(()) => {
+                *request.headers_mut() = headers.clone();
+                request.extensions_mut().insert(self.memory.clone());
+                self.door.answer(request)
+            }
+            Err(status) => Box::pin(async move { status.into_http() }),
+        };
+        let line = Arc::clone(&self.line);
         let answer: Pin<Box<dyn Future<Output = u32> + Send>> = Box::pin(async move {
             let response = answered.await;
             line.answer(call, response).await;
+            drop(reservation);
             call
         });
         let (handle, registration) = AbortHandle::new_pair();

@@ -196,7 +196,8 @@ impl http_body::Body for Question {
             return Poll::Ready(Some(Err(Status::cancelled("the client has given up"))));
         }
         if !inbox.bytes.is_empty() {
-            let data = inbox.bytes.split().freeze();
+            // A split would leave the call with spare capacity for as long as it is open.
+            let data = std::mem::take(&mut inbox.bytes).freeze();
             state.http.release(call, data.len());
             state.task.wake_by_ref();
             return Poll::Ready(Some(Ok(Frame::data(data))));

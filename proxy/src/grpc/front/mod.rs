@@ -6,6 +6,7 @@
 //! | time for the handshake of TLS, and again until the protocol shows | 10 s | the connection is closed |
 //! | open calls of a connection | `--max-concurrent-streams`, or [`CALLS`] | REFUSED_STREAM |
 //! | header fields of a call | 64 KiB | status 431 |
+//! | header fields and buffered messages of a connection | 160 MiB | RESOURCE_EXHAUSTED |
 //! | bytes of a call that nobody has read | [`CALL_WINDOW`] | the client waits |
 //! | the same, for all calls of a connection | [`CONNECTION_WINDOW`] | the client waits |
 //! | bytes that the client does not take | [`UNSENT`], and [`ANSWER_WINDOW`] for each call | its calls wait |

@@ -37,7 +37,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::identity::Identity;
-use super::messages::{LARGEST, Messages, respond};
+use super::messages::{Messages, respond};
 use batch::{Message, Wishes};
 use feeds::Watcher;
 use outlet::{Held, Next, NoPlace, Outlet};
@@ -60,7 +60,8 @@ pub(super) fn serve(feeds: &Feeds, request: Request<Body>) -> Response<Body> {
     let identity = Identity::of(request.headers());
     let outlet = Arc::new(Outlet::default());
     let call = Call { feeds: feeds.clone(), outlet: Arc::clone(&outlet), identity };
-    let messages = Messages::new(request.into_body(), LARGEST);
+    let (head, body) = request.into_parts();
+    let messages = Messages::of_client(body, &head.extensions);
     let listening = Some(Box::pin(call.listen(messages)) as Listening);
     respond(Body::new(Answer { feeds: feeds.clone(), outlet, listening, rest: Bytes::new() }))
 }
