@@ -134,6 +134,18 @@ pub enum Fatal {
     /// was changed, and the store goes on. Try again later.
     #[error("the last checkpoint is not finished: hand its result back before the next")]
     CheckpointPending,
+    /// The events of a watcher need more memory than its caller allows; see
+    /// [`WatchStream::poll_within`](crate::WatchStream::poll_within). The store goes on.
+    #[error(
+        "the events of revision {revision} need {bytes} bytes of memory or more, which is not \
+         available; read the keys again and watch from a later revision, or without prev_kv"
+    )]
+    EventsTooLarge {
+        /// The revision of the events.
+        revision: i64,
+        /// The memory that was denied.
+        bytes: usize,
+    },
     /// An operation of the tree failed.
     #[error("the history tree failed: {0}")]
     Tree(#[from] revd_btree::Error),
@@ -181,7 +193,13 @@ impl Fatal {
     /// True if nothing was changed. Then the store goes on.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Full { .. } | Self::TooLarge { .. } | Self::CheckpointPending)
+        matches!(
+            self,
+            Self::Full { .. }
+                | Self::TooLarge { .. }
+                | Self::EventsTooLarge { .. }
+                | Self::CheckpointPending
+        )
     }
 
     /// True if the disk returns other bytes than were written. It does not help to read or write
@@ -193,6 +211,7 @@ impl Fatal {
             Self::MissingRecord { .. } | Self::BadRecord { .. } | Self::BadRow { .. } => true,
             Self::Full { .. }
             | Self::TooLarge { .. }
+            | Self::EventsTooLarge { .. }
             | Self::CheckpointPending
             | Self::Closed
             | Self::Poisoned => false,

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::event::Replayed;
+use super::event::{Replayed, Reserve, reserve};
 use super::history::{EventBound, History, PastEvent, Scanned};
 use super::key_index::{KeyIndex, Span};
 use super::request::WatchOptions;
@@ -62,6 +62,7 @@ pub(super) fn read_chunk(
     history: &dyn History,
     laggards: &mut [Laggard],
     options: &WatchOptions,
+    memory: Reserve<'_>,
 ) -> Result<Chunk, Fatal> {
     let from = laggards[0].next;
     let mut index = KeyIndex::new();
@@ -82,7 +83,9 @@ pub(super) fn read_chunk(
     let mut each = |event: &dyn PastEvent| {
         let mut places = Vec::new();
         index.visit(event.kv().key, &mut |(place, _)| places.push(*place));
-        hand_out(event, &places, laggards).map_err(ReadError::Fatal)
+        hand_out(event, &places, laggards)?;
+        let bytes = laggards.iter().map(|laggard| laggard.bytes).sum();
+        Ok(reserve(memory, event.kv().mod_revision, bytes)?)
     };
     match history.events(from, bound, &mut wanted, &mut each) {
         Ok(scanned) => {

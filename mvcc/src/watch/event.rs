@@ -14,6 +14,14 @@ use crate::key_value::KeyValueRef;
 /// event without it.
 const PREVIOUS: u8 = 3 << 3 | 2;
 
+/// Asked whether the events of one poll may take this many bytes in total.
+pub(super) type Reserve<'a> = &'a mut dyn FnMut(usize) -> bool;
+
+/// Fails unless `reserve` allows `bytes` for the events up to one of `revision`.
+pub(super) fn reserve(reserve: Reserve<'_>, revision: i64, bytes: usize) -> Result<(), Fatal> {
+    if reserve(bytes) { Ok(()) } else { Err(Fatal::EventsTooLarge { revision, bytes }) }
+}
+
 /// What an event counts for in the limit of a queue, besides its bytes.
 const EVENT_OVERHEAD: usize = 128;
 
@@ -96,12 +104,18 @@ impl Published {
         &self,
         picked: &[u32],
         history: Option<&dyn History>,
+        memory: Reserve<'_>,
     ) -> Result<Vec<Bytes>, Fatal> {
         let events = picked.iter().map(|index| &self.events[*index as usize]);
-        match history {
-            Some(history) => events.map(|e| e.with_previous(self.main, history)).collect(),
-            None => Ok(events.map(Event::plain).collect()),
+        let Some(history) = history else { return Ok(events.map(Event::plain).collect()) };
+        let (mut encoded, mut bytes) = (Vec::with_capacity(picked.len()), 0);
+        for event in events {
+            let event = event.with_previous(self.main, history)?;
+            bytes += event.len();
+            reserve(memory, self.main, bytes)?;
+            encoded.push(event);
         }
+        Ok(encoded)
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::bell::Bell;
 use super::budget::QueueBudget;
 use super::catch_up::{CHUNK_WATCHERS, Chunk, Laggard, read_chunk};
+use super::event::Reserve;
 use super::history::{History, Scanned};
 use super::hub::{Core, Hub, wake};
 use super::key_index::Span;
@@ -256,6 +257,23 @@ impl WatchStream {
         bytes: usize,
         others: &mut Vec<i64>,
     ) -> Poll<Result<WatchResponse, Fatal>> {
+        self.poll_within(waker, bytes, others, &mut |_| true)
+    }
+
+    /// As [`Self::poll_alike`], with limited memory. A response has all events of a revision, and
+    /// their previous versions, so one deletion can make it as large as the key space. After each
+    /// event that is read from the store, `reserve` gets the bytes that the poll holds in total.
+    ///
+    /// # Errors
+    /// [`Fatal::EventsTooLarge`] if `reserve` returns false. Otherwise as [`Self::poll_next`].
+    /// Events may be missing afterwards, so drop the stream.
+    pub fn poll_within(
+        &self,
+        waker: &Waker,
+        bytes: usize,
+        others: &mut Vec<i64>,
+        reserve: &mut dyn FnMut(usize) -> bool,
+    ) -> Poll<Result<WatchResponse, Fatal>> {
         let mut reader = self.reader.lock();
         let mut has_read = false;
         loop {
@@ -268,7 +286,7 @@ impl WatchStream {
                     return Poll::Pending;
                 }
                 has_read = true;
-                if let Err(fatal) = self.catch_up(&mut reader) {
+                if let Err(fatal) = self.catch_up(&mut reader, reserve) {
                     return Poll::Ready(Err(fatal));
                 }
                 continue;
@@ -276,7 +294,7 @@ impl WatchStream {
             match self.take(&mut reader, waker) {
                 Taken::Response(response) => return Poll::Ready(Ok(response)),
                 Taken::Delivery(delivery) => {
-                    let response = match self.encode(&delivery) {
+                    let response = match self.encode(&delivery, reserve) {
                         Ok(response) => response,
                         Err(fatal) => return Poll::Ready(Err(fatal)),
                     };
@@ -370,10 +388,10 @@ impl WatchStream {
     }
 
     /// Encodes live events. The header has the revision of the events (5.23).
-    fn encode(&self, delivery: &Delivery) -> Result<WatchResponse, Fatal> {
+    fn encode(&self, delivery: &Delivery, reserve: Reserve<'_>) -> Result<WatchResponse, Fatal> {
         let published = &delivery.published;
         let history = delivery.prev_kv().then(|| self.history());
-        let events = published.encoded(delivery.picked(), history.as_deref())?;
+        let events = published.encoded(delivery.picked(), history.as_deref(), reserve)?;
         Ok(WatchResponse { events, ..WatchResponse::about(delivery.id(), published.main) })
     }
 
@@ -397,14 +415,14 @@ impl WatchStream {
     }
 
     /// Reads one chunk of the history, for the watchers that have waited longest.
-    fn catch_up(&self, reader: &mut Reader) -> Result<(), Fatal> {
+    fn catch_up(&self, reader: &mut Reader, reserve: Reserve<'_>) -> Result<(), Fatal> {
         reader.taken = 0;
         let mut laggards = self.choose_laggards(reader);
         if laggards.is_empty() {
             return Ok(());
         }
         let history = self.history();
-        match read_chunk(&*history, &mut laggards, &self.options) {
+        match read_chunk(&*history, &mut laggards, &self.options, reserve) {
             Ok(Chunk::Read(scanned)) => self.settle(reader, laggards, scanned),
             Ok(Chunk::Compacted) => self.end_compacted(reader, &laggards, history.compacted()),
             Err(fatal) => {

@@ -248,6 +248,9 @@ pub fn broken(handle: &Handle, why: mvcc::Fatal) -> Status {
     if matches!(why, mvcc::Fatal::Closed) {
         return Refusal::Stopped.into();
     }
+    if matches!(why, mvcc::Fatal::EventsTooLarge { .. }) {
+        return Status::new(Code::ResourceExhausted, format!("revd: {why}"));
+    }
     tracing::error!(error = %why, "failed to read the key space");
     let status = Status::new(Code::DataLoss, format!("failed to read the key space: {why}"));
     if why.is_damage() {

@@ -10,12 +10,15 @@ use hyper_util::rt::TokioIo;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::request_op::Request;
 use revd_api::etcdserverpb::response_op::Response;
+use revd_api::etcdserverpb::watch_client::WatchClient;
+use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{self as pb};
 use revd_api::mvccpb::KeyValue;
 use revd_disk::Sim;
 use revd_server::config::Urls;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
+use tokio_stream::StreamExt;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
@@ -201,8 +204,7 @@ async fn sorting_more_keys_than_the_budget_allows_is_rejected() {
 
 #[tokio::test]
 async fn values_that_a_transaction_writes_again_are_charged_before_it_is_proposed() {
-    let served = Served::filled().await;
-    let mut kv = KvClient::new(served.channel.clone());
+    let Served { _world, mut kv, .. } = Served::filled().await;
     let touch = |n| pb::PutRequest { key: key(n), ignore_value: true, ..Default::default() };
     let status = kv.txn(txn((0..KEYS).map(touch).map(Request::RequestPut))).await.unwrap_err();
     assert_eq!(status.code(), Code::ResourceExhausted);
@@ -244,4 +246,35 @@ async fn v2_values_whose_json_exceeds_the_budget_are_streamed() {
     let watch = "/v2/keys/d/a?wait=true&waitIndex=6";
     let (_, event) = served.http("GET", watch, String::new()).await;
     assert!(event["node"]["value"] == value && event["prevNode"]["value"] == value);
+}
+
+#[tokio::test]
+async fn a_watch_whose_previous_versions_exceed_the_budget_ends_before_they_are_all_read() {
+    let mut served = Served::filled().await;
+    let watch = async |channel: &Channel, start_revision, prev_kv| {
+        let (key, range_end) = ("k".into(), "l".into());
+        let create = pb::WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            prev_kv,
+            ..Default::default()
+        };
+        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let requests = tokio_stream::once(request).chain(tokio_stream::pending());
+        let mut stream = WatchClient::new(channel.clone()).watch(requests).await?.into_inner();
+        assert!(stream.message().await?.unwrap().created);
+        Ok::<_, tonic::Status>(stream)
+    };
+    let mut live = watch(&served.channel, 0, true).await.unwrap();
+    let mut plain = watch(&served.channel, 0, false).await.unwrap();
+    let delete = pb::DeleteRangeRequest { prev_kv: false, ..delete_all() };
+    served.kv.delete_range(delete).await.unwrap();
+    assert_eq!(plain.message().await.unwrap().unwrap().events.len(), usize::from(KEYS));
+    let live = live.message().await.unwrap_err();
+    let from_history = async { watch(&served.channel, 34, true).await?.message().await };
+    for status in [live, from_history.await.unwrap_err()] {
+        assert_eq!(status.code(), Code::ResourceExhausted);
+        assert!(status.message().contains("the events of revision 34 need"), "{status}");
+    }
 }

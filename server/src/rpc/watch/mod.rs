@@ -188,7 +188,14 @@ impl Answers {
         }
         loop {
             let mut others = Vec::new();
-            let polled = self.watchers.poll_alike(cx.waker(), TOGETHER, &mut others);
+            // Events are charged while they are read. Afterwards the connection charges them.
+            let mut reading = None;
+            let mut reserve = |bytes| {
+                let reading = reading.get_or_insert_with(|| Reservation::new(&self.shown.account));
+                reading.resize(bytes).is_ok()
+            };
+            let polled = self.watchers.poll_within(cx.waker(), TOGETHER, &mut others, &mut reserve);
+            drop(reading);
             // A cancellation wakes the task again.
             self.reauthorize();
             let Poll::Ready(answer) = polled else {
