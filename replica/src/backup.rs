@@ -33,6 +33,9 @@ const HISTORY: &[u8] = b"key";
 /// The longest key in the bucket of the history: a revision, and the mark of a deletion.
 const REVISION: usize = 18;
 
+/// The longest key that bbolt stores.
+const BBOLT_KEY_BYTES_MAX: usize = 32_768;
+
 /// The state of which a backup is to be made. While it or the backup exists, compaction waits.
 #[derive(Debug)]
 #[must_use = "compaction waits as long as this exists"]
@@ -149,13 +152,20 @@ fn small_buckets(export: &Export) -> Result<Vec<Bucket>, ExportError> {
         let revision = [&export.compacted().to_be_bytes()[..], b"_", &[0; 8]].concat();
         meta.push((b"finishedCompactRev".to_vec(), revision));
     }
-    let mut all: Vec<Bucket> = vec![
-        (b"alarm", alarms.map(|key| (alarm(key).encode_to_vec(), Vec::new())).collect()),
-        (b"meta", meta),
-    ];
+    let mut alarms: Vec<_> = alarms.map(|key| (alarm(key).encode_to_vec(), Vec::new())).collect();
+    // Member IDs are encoded as varints, which do not sort in numerical order.
+    alarms.sort();
+    alarms.dedup();
+    let mut all: Vec<Bucket> = vec![(b"alarm", alarms), (b"meta", meta)];
     let rows = export.rows(AUTH)?;
     if !rows.is_empty() {
         all.extend(auth_buckets(&Auth::from_rows(rows)?));
+    }
+    // Only a restore from a forged or corrupt file can bring such a record.
+    let has_invalid_key = |(key, _): &(Vec<u8>, _)| !(1..=BBOLT_KEY_BYTES_MAX).contains(&key.len());
+    if let Some((bucket, _)) = all.iter().find(|(_, records)| records.iter().any(has_invalid_key)) {
+        let what = format!("a key for the bucket {} is empty or too long", bucket.escape_ascii());
+        return Err(Fatal::damaged(what).into());
     }
     Ok(all)
 }
