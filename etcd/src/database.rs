@@ -15,7 +15,7 @@ use revd_replica::backup::LeaseRow;
 use revd_replica::command::{Alarm, AlarmType};
 
 use crate::members::Roster;
-use crate::{Error, Progress, follow};
+use crate::{Error, NUMBER_MAX, Progress, follow};
 
 /// After how many records somebody hears of the progress.
 const REPORT: u64 = 1 << 16;
@@ -97,6 +97,22 @@ impl Source {
         records.iter().map(read).collect()
     }
 
+    /// Reads a bucket in which etcd stores each message under its name.
+    fn named<M: Message + Default>(
+        &self,
+        bucket: &str,
+        name: fn(&M) -> &[u8],
+    ) -> Result<Vec<M>, Error> {
+        let read = |record: &Record| match M::decode(record.value.clone()) {
+            Ok(message) if !record.key.is_empty() && name(&message) == record.key => Ok(message),
+            Ok(_) => {
+                Err(self.damaged(bucket, record, &"its name is empty or differs from its key"))
+            }
+            Err(error) => Err(self.damaged(bucket, record, &error)),
+        };
+        self.records(bucket)?.iter().map(read).collect()
+    }
+
     fn read_meta(&self) -> Result<Meta, Error> {
         let mut meta = Meta::default();
         self.each("meta", &mut |record| {
@@ -109,6 +125,9 @@ impl Source {
                 b"finishedCompactRev" => meta.compactions.finished = Some(number? as i64),
                 b"storageVersion" => meta.knows_members = true,
                 _ => {}
+            }
+            if meta.index.max(meta.term) > NUMBER_MAX {
+                return Err(self.damaged("meta", record, &"it is out of range"));
             }
             Ok(())
         })?;
@@ -147,8 +166,8 @@ impl Source {
             }
             Ok(())
         })?;
-        accounts.users = self.messages::<authpb::User>("authUsers")?;
-        accounts.roles = self.messages::<authpb::Role>("authRoles")?;
+        accounts.users = self.named("authUsers", |user: &authpb::User| &user.name)?;
+        accounts.roles = self.named("authRoles", |role: &authpb::Role| &role.name)?;
         Ok((accounts.revision > 1 || accounts.is_enabled).then_some(accounts))
     }
 

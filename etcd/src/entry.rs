@@ -186,6 +186,10 @@ pub(crate) fn translate(entry: &Entry) -> Result<(Command, Author), Error> {
     }
     let request = Request::decode(entry.data.clone()).map_err(unreadable)?;
     let header = request.header.clone().unwrap_or_default();
+    if u16::try_from(header.username.len()).is_err() {
+        let length = header.username.len();
+        return Err(unknown(format!("its user name has {length} bytes; the limit is 65535")));
+    }
     let author = Author { user: header.username, auth_revision: header.auth_revision };
     let command = command(request, entry).map_err(unknown)?;
     // etcd judges these at its door alone, and we would judge them again.

@@ -49,6 +49,10 @@ use wal::{Log, Record};
 /// The file in the data directory of revd that says where etcd's log ended when it was taken over.
 pub const MARK: &str = "from-etcd";
 
+/// The largest index or term that is accepted. No cluster gets there, and sums of such numbers
+/// cannot overflow.
+const NUMBER_MAX: u64 = 1 << 62;
+
 /// The files of an etcd member.
 #[derive(Clone, Debug)]
 pub struct Directory {
@@ -209,12 +213,18 @@ pub fn take_over(
         member.v2_nodes(keys)?;
     }
     let mut copy = member.log(beginning)?;
-    let mut copied = 0;
+    let (mut copied, mut previous) = (0, index);
     log.read(&mut |record| {
         if let Record::Entry(entry) = record
             && entry.index > index
             && survey.keeps(&entry)
         {
+            // The entry before this one was replaced, which Raft does not allow for a kept entry.
+            if entry.index > previous + 1 {
+                let what = "the entry before it was replaced".to_owned();
+                return Err(Error::Entry { index: entry.index, what });
+            }
+            previous = entry.index;
             let left = v2_keys.as_mut().map(|keys| v2::follow(keys, &entry)).transpose()?;
             let (command, author) = match left.flatten() {
                 Some(command) => (command, Author::from(&Caller::Internal)),

@@ -49,6 +49,10 @@ impl Survey {
             return Err(Error::Gap { found: entry.index - 1, needed: self.last.index.0 });
         }
         self.terms.retain(|first| first.index < at.index);
+        if self.terms.last().is_some_and(|previous| previous.term > at.term) {
+            let what = "it has a lower term than the entry before it".to_owned();
+            return Err(Error::Entry { index: entry.index, what });
+        }
         if self.terms.last().is_none_or(|first| first.term != at.term) {
             self.terms.push(at);
         }

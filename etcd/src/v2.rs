@@ -8,7 +8,7 @@ use revd_replica::{Command, Membership};
 use serde_json::Value;
 
 use crate::wal::Entry;
-use crate::{Error, entry};
+use crate::{Error, NUMBER_MAX, entry};
 
 /// The folder of the keys beside those of members (`/0`) and users (`/2`).
 const KEYS: &[u8] = b"/1";
@@ -124,10 +124,13 @@ pub(crate) fn follow(heritage: &mut Heritage, entry: &Entry) -> Result<Option<Co
 
 /// Reads the keys from the JSON of a snapshot.
 pub(crate) fn heritage(store: &Value) -> Result<Heritage, String> {
-    let mut heritage = Heritage::new(store["CurrentIndex"].as_u64().unwrap_or_default());
+    let index = |value: &Value| match value.as_u64().unwrap_or_default() {
+        index @ ..=NUMBER_MAX => Ok(index),
+        index => Err(format!("the v2 index {index} is out of range")),
+    };
+    let mut heritage = Heritage::new(index(&store["CurrentIndex"])?);
     let mut waiting = vec![&store["Root"]["Children"]["1"]];
     while let Some(node) = waiting.pop() {
-        let number = |name: &str| node[name].as_u64().unwrap_or_default();
         let path = node["Path"].as_str().unwrap_or_default();
         let below = Path::read(path.as_bytes().strip_prefix(KEYS).unwrap_or_default());
         let children = node["Children"].as_object();
@@ -139,7 +142,7 @@ pub(crate) fn heritage(store: &Value) -> Result<Heritage, String> {
                 expires.parse().map_err(|error| format!("the time of {path}: {error}"))?;
             let expires = i64::try_from(expires.as_nanosecond()).unwrap_or_default();
             let expires = (expires >= EXPIRES_MIN).then_some(Moment(expires as u64));
-            let indexes = (number("CreatedIndex"), number("ModifiedIndex"));
+            let indexes = (index(&node["CreatedIndex"])?, index(&node["ModifiedIndex"])?);
             heritage.add(below, value, expires, indexes);
         }
         waiting.extend(children.into_iter().flat_map(serde_json::Map::values));

@@ -14,7 +14,7 @@ use revd_disk::{Disk, File, Open};
 use revd_raft::{HardState, NodeId, Position, Term};
 use revd_replica::Identity;
 
-use crate::{Error, position};
+use crate::{Error, NUMBER_MAX, position};
 
 /// How much is read at a time.
 const PIECE: usize = 1 << 20;
@@ -113,8 +113,10 @@ impl Log {
         if names.is_empty() {
             return Err(Error::NoLog(dir.to_owned()));
         }
-        let gap =
-            names.iter().zip(&names[1..]).find(|(a, b)| number(a).map(|n| n + 1) != number(b));
+        let gap = names
+            .iter()
+            .zip(&names[1..])
+            .find(|(a, b)| number(a).and_then(|n| n.checked_add(1)) != number(b));
         if let Some((before, _)) = gap {
             let what = "the file after it is missing".to_owned();
             return Err(Error::Damaged { path: dir.join(before), what });
@@ -210,9 +212,14 @@ impl Frames<'_> {
                     let Metadata { member, cluster } = self.decode(data)?;
                     Record::Identity(Identity { cluster, member })
                 }
-                2 => Record::Entry(self.decode(data)?),
+                2 => {
+                    let entry: Entry = self.decode(data)?;
+                    self.check_range([entry.index.wrapping_sub(1), entry.term])?;
+                    Record::Entry(entry)
+                }
                 3 => {
                     let State { term, vote, commit } = self.decode(data)?;
+                    self.check_range([commit, term])?;
                     let vote = Some(NodeId(vote)).filter(|id| id.0 != 0);
                     Record::State(HardState { term: Term(term), vote }, commit)
                 }
@@ -223,6 +230,7 @@ impl Frames<'_> {
                 4 => return Err(self.damaged("it does not continue the file before it")),
                 5 => {
                     let Snapshot { index, term } = self.decode(data)?;
+                    self.check_range([index, term])?;
                     Record::Snapshot(position(index, term))
                 }
                 _ => return Err(self.damaged("it has a record of an unknown kind")),
@@ -278,6 +286,13 @@ impl Frames<'_> {
 
     fn decode<M: Message + Default>(&self, data: Bytes) -> Result<M, Error> {
         M::decode(data).map_err(|error| self.damaged(&format!("a record is not readable: {error}")))
+    }
+
+    fn check_range(&self, numbers: [u64; 2]) -> Result<(), Error> {
+        if numbers.iter().any(|number| *number > NUMBER_MAX) {
+            return Err(self.damaged("the index or term of a record is out of range"));
+        }
+        Ok(())
     }
 
     fn damaged(&self, what: &str) -> Error {

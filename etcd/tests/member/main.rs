@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod forged;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use revd_raft::{HardState, NodeId, Term};
 use revd_replica::vote::VoteFile;
 use revd_replica::{Command, entry};
 
-const LOG: &[u8] = include_bytes!("data/etcd-3.4.23.wal");
+const LOG: &[u8] = include_bytes!("../data/etcd-3.4.23.wal");
 const MEMBER: u64 = 0x3da2_ec0b_052d_e773;
 
 /// Where an entry's data begins in a record of revd's log.
