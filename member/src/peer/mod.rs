@@ -26,6 +26,9 @@
 //! told at once, and need not wait for a timeout.
 
 mod frame;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod greeting;
 mod incoming;
 mod latency;

@@ -110,7 +110,7 @@ impl Calls {
 }
 
 /// The path and the body of a request for a change; `None` for a change that is never asked for.
-fn write(change: &Membership) -> Option<(String, Bytes)> {
+pub(super) fn write(change: &Membership) -> Option<(String, Bytes)> {
     match change {
         Membership::Add(member) => {
             Some((ADD.to_owned(), members::write(member).to_string().into()))
@@ -122,7 +122,7 @@ fn write(change: &Membership) -> Option<(String, Bytes)> {
 }
 
 /// The change that a request asks for; `None` if the request is malformed.
-fn read(path: &str, body: &[u8]) -> Option<Membership> {
+pub(super) fn read(path: &str, body: &[u8]) -> Option<Membership> {
     if path == ADD {
         let member = members::read(&serde_json::from_slice(body).ok()?)?;
         // A name would count the member as started, which the quorum checks rely on.
@@ -149,7 +149,7 @@ pub(super) fn write_caller(caller: &Caller) -> HeaderMap {
     headers
 }
 
-fn read_caller(headers: &HeaderMap) -> Caller {
+pub(super) fn read_caller(headers: &HeaderMap) -> Caller {
     let user = || {
         let user = serde_json::from_slice(headers.get(USER)?.as_bytes()).ok()?;
         let auth_revision = headers.get(AUTH_REVISION)?.to_str().ok()?.parse().ok()?;
@@ -180,7 +180,7 @@ fn write_refusal(why: &CallError) -> Reply {
 }
 
 /// Reads a refusal. Any other answer leaves open whether the change was made.
-fn read_refusal(answer: &Response<Bytes>) -> CallError {
+pub(super) fn read_refusal(answer: &Response<Bytes>) -> CallError {
     let number = answer.headers().get(REFUSAL).and_then(|number| number.to_str().ok());
     let number: Option<u16> = number.and_then(|number| number.parse().ok());
     let text = String::from_utf8_lossy(answer.body());

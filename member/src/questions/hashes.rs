@@ -24,7 +24,7 @@ impl Calls {
     }
 }
 
-fn read(answer: &Value) -> Vec<HashAt> {
+pub(super) fn read(answer: &Value) -> Vec<HashAt> {
     if answer.get("algorithm").and_then(Value::as_u64) != Some(u64::from(ALGORITHM)) {
         return Vec::new();
     }

@@ -62,7 +62,7 @@ fn write_roll(roll: &Roll) -> Reply {
     reply
 }
 
-fn read_roll(answer: &Response<Bytes>) -> Option<Roll> {
+pub(super) fn read_roll(answer: &Response<Bytes>) -> Option<Roll> {
     let text = |name| answer.headers().get(name)?.to_str().ok();
     let cluster = u64::from_str_radix(text(CLUSTER_ID)?, 16).ok()?;
     let generation = text(GENERATION)?.parse().ok()?;

@@ -19,6 +19,9 @@ mod asking;
 pub mod change;
 mod confirm;
 pub mod entries;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod hashes;
 pub mod lease;
 pub mod members;

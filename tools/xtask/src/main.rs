@@ -3,6 +3,7 @@
 
 mod check;
 mod cluster;
+mod fuzz;
 mod package;
 mod rules;
 mod soak;
@@ -22,6 +23,7 @@ usage: cargo xtask <command>
   tidy              the house rules that no other tool knows
   package           packs all crates, and uses them from their packages outside of the checkout
   soak --hours <n>  all simulations with new seeds on all cores (or --minutes <n>)
+  fuzz [<target>]   one fuzz target, or all, for 10 minutes each (or --minutes <n>)
   rules             which test holds which rule of etcd's behaviour, and the gaps
   descriptor <out>  writes the descriptor set of the client interface to the file <out>";
 
@@ -37,7 +39,13 @@ fn main() -> ExitCode {
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),
         ["rules"] => rules::run(root()),
-        ["soak", unit @ ("--hours" | "--minutes"), count] => soak(unit, count),
+        ["soak", unit @ ("--hours" | "--minutes"), count] => {
+            duration(unit, count).and_then(|length| soak::run(root(), length))
+        }
+        ["fuzz"] => fuzz(None, "10"),
+        ["fuzz", target] => fuzz(Some(target), "10"),
+        ["fuzz", "--minutes", count] => fuzz(None, count),
+        ["fuzz", target, "--minutes", count] => fuzz(Some(target), count),
         ["descriptor", out] => write_descriptor(out),
         _ => {
             eprintln!("{USAGE}");
@@ -54,12 +62,16 @@ fn main() -> ExitCode {
     }
 }
 
-fn soak(unit: &str, count: &str) -> Outcome {
+fn fuzz(target: Option<&str>, minutes: &str) -> Outcome {
+    fuzz::run(root(), target, duration("--minutes", minutes)?)
+}
+
+fn duration(unit: &str, count: &str) -> Result<Duration, Box<dyn Error>> {
     let minutes = if unit == "--hours" { 60.0 } else { 1.0 };
     let length =
         count.parse().map(|count: f64| Duration::try_from_secs_f64(60.0 * minutes * count));
     match length {
-        Ok(Ok(length)) => soak::run(root(), length),
+        Ok(Ok(length)) => Ok(length),
         _ => Err(format!("{unit} {count}: expected a number, as in {unit} 1.5").into()),
     }
 }

@@ -31,11 +31,11 @@ const ARROWS: [(&str, &[&str]); 19] = [
     ("tools/xtask", &["api"]),
 ];
 
-/// This crate may use everything, because no other crate uses it.
-const UNBOUND: &str = "benches";
+/// These crates may use everything, because no other crate uses them.
+const UNBOUND: [&str; 2] = ["benches", "tools/fuzz"];
 
 pub(crate) fn inspect(workspace: &Workspace) -> Vec<Finding> {
-    let bound = workspace.crates.iter().filter(|member| member.room != UNBOUND);
+    let bound = workspace.crates.iter().filter(|member| !UNBOUND.contains(&&*member.room));
     bound.flat_map(|member| inspect_crate(workspace, member)).collect()
 }
 
