@@ -42,6 +42,9 @@ pub mod bootstrap;
 pub mod call;
 pub mod config;
 mod follow;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod gateway;
 pub mod grpc;
 pub mod hosted;

@@ -62,15 +62,23 @@ const IN_SECTIONS: &[(&str, &str)] = &[
 /// # Errors
 /// [`Stop::Refused`], with the file, the line and the key.
 pub(crate) fn read(path: &Path) -> Result<Given, Stop> {
-    let unreadable = |reason: String| {
-        Stop::Refused(Error::File { path: path.display().to_string(), reason: one_line(&reason) })
-    };
+    let unreadable = |reason: String| file_error(path, &reason);
     let size = std::fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.len();
     if size > LARGEST {
         return Err(unreadable(format!("it has {size} bytes; at most {LARGEST} are read")));
     }
     let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-    let text = text::decode(&bytes).map_err(unreadable)?;
+    parse(path, &bytes)
+}
+
+fn file_error(path: &Path, reason: &str) -> Stop {
+    Stop::Refused(Error::File { path: path.display().to_string(), reason: one_line(reason) })
+}
+
+/// Parses the content of a file. The path is only for messages.
+pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<Given, Stop> {
+    let unreadable = |reason: String| file_error(path, &reason);
+    let text = text::decode(bytes).map_err(unreadable)?;
     let value: Value =
         serde_saphyr::from_str(&text).map_err(|error| unreadable(syntax_error(&error, &text)))?;
     let mut file = File { path, text: &text, given: Given::default() };

@@ -17,6 +17,9 @@ mod error;
 mod file;
 mod flags;
 mod follow;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod gates;
 mod given;
 mod old;

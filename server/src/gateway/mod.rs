@@ -17,6 +17,8 @@
 
 mod answers;
 mod descriptor;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod read;
 mod requests;
 pub(crate) mod schema;

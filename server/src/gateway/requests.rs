@@ -104,7 +104,7 @@ impl Body for Requests {
 /// Cuts a text into its values, which have to be objects. Other values come out as well, in pieces,
 /// none of which is an object.
 #[derive(Debug, Default)]
-struct Values {
+pub(super) struct Values {
     text: Vec<u8>,
     /// Where the next value begins, how much of it was looked at, and what was found there.
     start: usize,
@@ -115,7 +115,7 @@ struct Values {
 }
 
 impl Values {
-    fn add(&mut self, piece: &[u8]) {
+    pub(super) fn add(&mut self, piece: &[u8]) {
         self.text.extend_from_slice(piece);
     }
 
@@ -125,7 +125,7 @@ impl Values {
     }
 
     /// The next value, once all of it is there.
-    fn next(&mut self) -> Option<Vec<u8>> {
+    pub(super) fn next(&mut self) -> Option<Vec<u8>> {
         while let Some(byte) = self.text.get(self.seen) {
             self.seen += 1;
             match byte {
@@ -156,7 +156,7 @@ impl Values {
     }
 
     /// What has no end, if there is anything.
-    fn take_rest(&mut self) -> Option<Vec<u8>> {
+    pub(super) fn take_rest(&mut self) -> Option<Vec<u8>> {
         Some(std::mem::take(self).text).filter(|text| !text.is_empty())
     }
 }

@@ -20,6 +20,8 @@
 mod cost;
 mod elsewhere;
 pub mod exchange;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod inside;
 mod line;
 mod memory;

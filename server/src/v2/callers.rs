@@ -57,7 +57,7 @@ pub(super) async fn admit(door: &Door, headers: &HeaderMap) -> Result<Caller, An
 }
 
 /// Name and password of a header of the basic scheme.
-fn credentials(header: &http::HeaderValue) -> Option<(String, String)> {
+pub(super) fn credentials(header: &http::HeaderValue) -> Option<(String, String)> {
     let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
     let is_basic = scheme.eq_ignore_ascii_case("basic");
     let plain = BASE64_STANDARD.decode(encoded.trim()).ok().filter(|_| is_basic)?;

@@ -14,6 +14,8 @@
 
 mod callers;
 mod form;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod json;
 mod keys;
 mod members;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use revd_bolt::Layout;
 use revd_disk::{Access, Disk, File, Open, Sim};
 use revd_raft::{Config, NodeId};
-use revd_replica::{Identity, Opened, Retention, Settings, recover};
+use revd_replica::{Identity, Member, Opened, Retention, Settings, recover};
 
 /// The data directory of the imported member.
 pub(crate) const DIR: &str = "data";
@@ -52,7 +52,7 @@ pub(crate) fn bbolt_file(buckets: &Buckets) -> Vec<u8> {
 pub(crate) fn open(disk: &Arc<dyn Disk>, identity: Identity) -> Option<Opened> {
     let settings = Settings {
         identity,
-        founders: Vec::new(),
+        founders: vec![Member { id: identity.member, ..Member::default() }],
         raft: Config::new(NodeId(identity.member)),
         log: revd_wal::Options::default(),
         store: revd_mvcc::Options::new(identity.owner()),

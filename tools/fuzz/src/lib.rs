@@ -7,10 +7,14 @@
 //! `cargo xtask fuzz` runs the targets under libFuzzer; see CONTRIBUTING.md.
 
 mod bbolt;
+mod config;
 mod data_dir;
 mod etcd_wal;
+mod grpc;
 mod input;
+mod json;
 mod peer;
+mod v2_form;
 
 use std::path::Path;
 use std::{fs, io};
@@ -32,6 +36,10 @@ static TARGETS: &[Target] = &[
     Target { name: "bbolt", parse: bbolt::run, seeds: bbolt::seeds, peak_mib_max: 64 },
     Target { name: "etcd_wal", parse: etcd_wal::run, seeds: etcd_wal::seeds, peak_mib_max: 64 },
     Target { name: "peer", parse: peer::run, seeds: peer::seeds, peak_mib_max: 8 },
+    Target { name: "config", parse: config::run, seeds: config::seeds, peak_mib_max: 64 },
+    Target { name: "v2_form", parse: v2_form::run, seeds: v2_form::seeds, peak_mib_max: 1 },
+    Target { name: "json", parse: json::run, seeds: json::seeds, peak_mib_max: 8 },
+    Target { name: "grpc", parse: grpc::run, seeds: grpc::seeds, peak_mib_max: 64 },
 ];
 
 impl Target {

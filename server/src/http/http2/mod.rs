@@ -12,6 +12,8 @@
 
 mod bells;
 mod clock;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod head;
 pub(super) mod page;
 mod purse;

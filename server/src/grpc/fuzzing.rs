@@ -1,0 +1,46 @@
+//! Entry points for the fuzz target of gRPC.
+
+use bytes::Bytes;
+
+use super::Opening;
+use super::cost::RequestCost;
+use super::wire::{self, Cutter, PREFIX};
+use crate::status::Status;
+
+/// The messages of a request body that arrives `step` bytes at a time, and the error that ended it.
+///
+/// # Panics
+/// The parser buffers more than one message, or leaves data unread.
+#[must_use]
+pub fn grpc_messages(
+    opening: &Opening,
+    body: &[u8],
+    step: usize,
+    bytes_max: usize,
+) -> (Vec<Bytes>, Option<Status>) {
+    let (mut cutter, mut found) =
+        (Cutter::new(opening.compression().clone(), bytes_max), Vec::new());
+    drop(opening.timeout_field());
+    for mut piece in body.chunks(step).map(Bytes::copy_from_slice) {
+        while let Some(message) = cutter.next(&mut piece) {
+            match message {
+                Ok(message) => found.push(message),
+                Err(status) => return (found, Some(status)),
+            }
+        }
+        assert!(piece.is_empty() && cutter.gathered() < PREFIX + bytes_max);
+    }
+    (found, None)
+}
+
+/// The value of the trailer `grpc-message` for a status.
+#[must_use]
+pub fn grpc_message_trailer(status: &Status) -> String {
+    wire::escaped(status.message()).into_owned()
+}
+
+/// How many bytes of the memory budget are reserved before a request is decoded.
+#[must_use]
+pub fn request_cost(service: &str, method: &str, message: &[u8]) -> usize {
+    RequestCost::of(service, method).bytes(message)
+}
