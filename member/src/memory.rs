@@ -23,6 +23,11 @@ impl MemoryGuard {
         Self { _reservation: reservation }
     }
 
+    /// A guard for `reservation` and for whatever the running call has reserved already.
+    pub fn with_current(reservation: impl Send + Sync + 'static) -> Self {
+        Self::new(Arc::new((Self::current(), reservation)))
+    }
+
     /// Runs a future whose proposals keep this guard.
     pub fn scope<F: Future>(self, call: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, call)

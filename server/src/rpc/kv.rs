@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
+use revd_member::memory::MemoryGuard;
 use revd_member::metric::Operation;
 use revd_mvcc::{Op, OpDone, Range, Ranged, ReadError, Rest, SortOrder, SortTarget, View};
 use revd_replica::{Answer, Command, convert};
@@ -17,7 +18,7 @@ use super::slow::Asked;
 use super::{answers, errors, long, range_stream, slow};
 use crate::auth::Visitor;
 use crate::call::{Call, Long};
-use crate::limits::{Account, Charge};
+use crate::limits::Account;
 use crate::status::Status;
 
 /// A range of at most this many records is read on the task of its call. A longer read may take
@@ -26,6 +27,9 @@ const SHORT_RANGE: i64 = 128;
 
 /// The memory that applying an operation of a transaction takes for its response and its read.
 const APPLIED_OPERATION_BYTES: usize = 512;
+
+/// The fixed charge of a call covers this much of it.
+const UNCHARGED_APPLY_BYTES: usize = 2 << 10;
 
 /// Names of methods, for the audit trail.
 const RANGE: &str = "Range";
@@ -65,14 +69,21 @@ impl KvService {
     }
 
     /// Charges the memory that applying a command takes beyond the size of its request.
-    fn charge_apply(&self, account: &Account, command: &Command) -> Result<Option<Charge>, Status> {
+    fn charge_apply(
+        &self,
+        account: &Account,
+        command: &Command,
+    ) -> Result<Option<MemoryGuard>, Status> {
         let view = self.door.member.view();
         let bytes = match command {
             Command::Put(put) if put.ignore_value => kept_value_bytes(view, put),
             Command::Txn(txn) if !txn.is_read_only() => applied_bytes(view, txn),
-            _ => return Ok(None),
+            _ => 0,
         };
-        account.charge(bytes).map(Some).map_err(errors::exhausted)
+        if bytes <= UNCHARGED_APPLY_BYTES {
+            return Ok(None);
+        }
+        Ok(Some(MemoryGuard::with_current(account.charge(bytes).map_err(errors::exhausted)?)))
     }
 
     async fn newest(&self) -> Result<(), Status> {
@@ -162,6 +173,14 @@ impl KvService {
         let done = done?;
         self.door.member.meters().txns.add(1);
         Ok(done.send(&self.door.member))
+    }
+}
+
+/// Makes a proposal that keeps `charge` until it is applied, even if its call is canceled.
+fn guarded<T>(charge: Option<&MemoryGuard>, propose: impl FnOnce() -> T) -> T {
+    match charge {
+        Some(charge) => charge.clone().sync_scope(propose),
+        None => propose(),
     }
 }
 
@@ -294,7 +313,7 @@ impl KvService {
         &self,
         call: Call<pb::PutRequest>,
     ) -> Result<Long<Reply<pb::PutResponse>>, Status> {
-        let (stats, account, charge, proposed) = {
+        let (stats, account, proposed) = {
             let caller = self.door.admit(&call)?;
             let Call { message: request, account, .. } = call;
             let asked = Asked::put(&request);
@@ -302,7 +321,8 @@ impl KvService {
             let command = Command::Put(convert::put(request));
             self.check(&caller, &command)?;
             let charge = self.charge_apply(&account, &command)?;
-            (stats, account, charge, self.door.member.propose_deferred(&caller, command))
+            let propose = || self.door.member.propose_deferred(&caller, command);
+            (stats, account, guarded(charge.as_ref(), propose))
         };
         let response = {
             let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
@@ -313,7 +333,6 @@ impl KvService {
             let outline = Outline { header, done: OpDone::Put(done), reads };
             Box::pin(deferred::respond(&self.door.member, &account, outline))
         };
-        drop(charge);
         response.await
     }
 
@@ -358,7 +377,9 @@ impl KvService {
                 Command::Txn(txn) if txn.is_read_only() => {
                     Err(Box::pin(self.read_only(caller, txn, account.clone())))
                 }
-                writing => Ok(self.door.member.propose_deferred(&caller, writing)),
+                writing => Ok(guarded(charge.as_ref(), || {
+                    self.door.member.propose_deferred(&caller, writing)
+                })),
             };
             (stats, account, charge, proposed)
         };

@@ -8,6 +8,7 @@ use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{Method, StatusCode};
 use revd_member::CallError;
 use revd_member::driver::v2::moment;
+use revd_member::memory::MemoryGuard;
 use revd_member::questions::{entries, reply};
 use revd_replica::entry::Kind;
 use revd_replica::v2::{
@@ -79,11 +80,12 @@ pub(super) async fn answer(door: &Door, request: PageRequest, key: &[u8]) -> Ans
         return get(door, &asked, &path, &shown);
     }
     let operation = operation(&method, path, &asked);
-    let _charge = match admit_directories(&operation, &shown, &account) {
+    let charge = match admit_directories(&operation, &shown, &account) {
         Ok(charge) => charge,
         Err((code, cause)) => return failed(code, cause.as_bytes(), 0),
     };
-    write(door, &caller, &shown, operation, !asked.no_value_on_success).await
+    let written = write(door, &caller, &shown, operation, !asked.no_value_on_success);
+    MemoryGuard::with_current(charge).scope(written).await
 }
 
 /// Limits the directories that a write may create, and charges the memory that they take until they
