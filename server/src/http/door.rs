@@ -188,6 +188,12 @@ impl Entrance {
         let answer = async {
             match services.filter(|_| self.gate.is_open()) {
                 _ if !self.access.lets_call(&head) => gateway::foreign(),
+                Some(services) if !services.all().follow.allows_v2() => {
+                    let message = "the v2 API cannot authorize callers during a live migration \
+                                   that has authentication on, or whose source does not respond: \
+                                   use the v3 API until cutover";
+                    reply::failure(StatusCode::SERVICE_UNAVAILABLE, message).map(AnswerBody::from)
+                }
                 Some(services) => v2::answer(services.all(), request).await,
                 None => {
                     let message = "the member is starting";

@@ -32,6 +32,12 @@ impl FollowService {
         self.following.as_ref().filter(|following| following.is_on())
     }
 
+    /// Whether the v2 API may be served. It checks passwords against the local users, which are
+    /// missing or stale until cutover.
+    pub(crate) fn allows_v2(&self) -> bool {
+        self.source().is_none_or(Following::is_open_to_all)
+    }
+
     pub(crate) async fn progress(
         &self,
         call: Call<pb::ProgressRequest>,
