@@ -81,6 +81,13 @@ const REFUSALS: [(u16, CallError, &str); 20] = [
     ),
 ];
 
+/// An extension of a peer request: a membership change needs confirmation even while authentication
+/// is off in this cluster. A server adds it when it knows of users that the member does not have.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct NeedsConfirmation;
+
 impl Calls {
     /// Asks the leader to change the members, in the name of a caller. Returns the members after
     /// the change.
@@ -219,21 +226,31 @@ where
                     needs peer URLs such as https://host:2380, and no name or client URLs";
         return reply::failure(StatusCode::BAD_REQUEST, text);
     };
-    match make(handle, &change, &Forwarded { path: path.to_owned(), body, caller }).await {
+    // During a live migration the source cluster's users count, which may not have been copied yet.
+    let is_protected = handle.rights().is_enabled()
+        || handle.is_following()
+        || head.extensions.get::<NeedsConfirmation>().is_some();
+    let request = Forwarded { path: path.to_owned(), body, caller };
+    match make(handle, &change, &request, is_protected).await {
         Ok(()) => reply::json(write_list(&handle.members())),
         Err(why) => write_refusal(&why),
     }
 }
 
 /// Makes a forwarded change, if its origin can be verified, and audits it.
-async fn make(handle: &Handle, change: &Membership, request: &Forwarded) -> Result<(), CallError> {
+async fn make(
+    handle: &Handle,
+    change: &Membership,
+    request: &Forwarded,
+    is_protected: bool,
+) -> Result<(), CallError> {
     let (method, id) = match change {
         Membership::Add(member) => ("PeerMemberAdd", member.id),
         Membership::Remove(id) => ("PeerMemberRemove", *id),
         Membership::Promote(id) => ("PeerMemberPromote", *id),
         Membership::Found(_) | Membership::Survive(_) => unreachable!("no request reads as these"),
     };
-    verify(handle, request).await.inspect_err(|_| {
+    verify(handle, request, is_protected).await.inspect_err(|_| {
         // The name in the headers is unproven, so it is not logged as the user.
         audit::deny("", method, "no member confirms that it has forwarded this change");
     })?;
@@ -243,9 +260,7 @@ async fn make(handle: &Handle, change: &Membership, request: &Forwarded) -> Resu
 }
 
 /// Checks that a request comes from a member, unless anonymous callers may change the members.
-async fn verify(handle: &Handle, request: &Forwarded) -> Result<(), CallError> {
-    // During a live migration the source cluster's users count, which may not have been copied yet.
-    let is_protected = handle.rights().is_enabled() || handle.is_following();
+async fn verify(handle: &Handle, request: &Forwarded, is_protected: bool) -> Result<(), CallError> {
     if !is_protected && request.caller == Caller::Anonymous {
         return Ok(());
     }

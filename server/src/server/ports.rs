@@ -14,6 +14,7 @@ use revd_member::Handle;
 use revd_member::connection::Connection;
 use revd_member::fields::list;
 use revd_member::port::Port;
+use revd_member::questions::change::NeedsConfirmation;
 use revd_member::questions::reply;
 use revd_member::tls::Side;
 use tokio::sync::Semaphore;
@@ -202,13 +203,17 @@ impl Ports {
         for listener in listeners {
             let stopping = self.peer_stopper.share();
             let (front, streams) = (Arc::clone(&self.front), stopping.clone());
-            let answer = move |request: Request<Incoming>| {
+            let answer = move |mut request: Request<Incoming>| {
                 let (front, mut streams) = (Arc::clone(&front), streams.clone());
                 async move {
                     let Some(port) = front.port() else {
                         let text = "the member is starting";
                         return reply::failure(StatusCode::SERVICE_UNAVAILABLE, text);
                     };
+                    // The member itself learns of a live migration only once the source responds.
+                    if front.services().is_some_and(|it| it.all().follow.source().is_some()) {
+                        request.extensions_mut().insert(NeedsConfirmation::default());
+                    }
                     port.answer(request, async move { streams.requested().await }).await
                 }
             };
