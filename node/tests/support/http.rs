@@ -6,7 +6,7 @@ use std::io::{Error, ErrorKind, Result};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 /// Names and values, in the order in which they are sent.
@@ -17,7 +17,7 @@ pub type Headers = Vec<(String, String)>;
 pub struct Head {
     pub status: u16,
     /// Whether the connection stays open after the response.
-    stays_open: bool,
+    pub stays_open: bool,
     /// By their names in lower case.
     pub headers: BTreeMap<String, String>,
 }
@@ -49,16 +49,26 @@ impl Request {
     }
 }
 
+/// A byte stream, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
+
 /// A connection, which does one thing at a time.
 pub struct Connection {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Box<dyn Stream>>,
 }
 
 impl Connection {
     pub async fn open(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream: BufReader::new(stream) })
+        Ok(Self::over(stream))
+    }
+
+    /// Uses a stream that is already connected.
+    pub fn over(stream: impl Stream + 'static) -> Self {
+        Self { stream: BufReader::new(Box::new(stream)) }
     }
 
     /// Sends a whole request.
@@ -180,6 +190,15 @@ const CLOSE: u8 = 0x88;
 impl Socket {
     /// Asks for a websocket. Without one, only the beginning of the refusal comes back.
     pub async fn open(address: &str, path: &str, more: &Headers) -> Result<(Head, Option<Self>)> {
+        Self::upgrade(Connection::open(address).await?, path, more).await
+    }
+
+    /// As [`Socket::open`], on an existing connection.
+    pub async fn upgrade(
+        mut connection: Connection,
+        path: &str,
+        more: &Headers,
+    ) -> Result<(Head, Option<Self>)> {
         // The key and its answer are the example of RFC 6455.
         let key = "dGhlIHNhbXBsZSBub25jZQ==";
         let own = [
@@ -190,7 +209,6 @@ impl Socket {
         ];
         let own = own.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let headers = own.into_iter().chain(more.iter().cloned()).collect();
-        let mut connection = Connection::open(address).await?;
         let (method, path) = ("GET".to_owned(), path.to_owned());
         connection.send(&Request { method, path, headers, body: None }).await?;
         let head = connection.head().await?;
