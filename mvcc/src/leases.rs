@@ -127,8 +127,19 @@ impl LeaseTable {
     /// The places of the newest records of all keys that are attached to a lease, in ascending
     /// order.
     pub(crate) fn attached_to(&self, id: LeaseId) -> impl Iterator<Item = Place> {
-        let number = self.number(id).to_be_bytes();
-        let attached = self.attached.range(&number, None);
+        self.attached_from(id, (0, 0))
+    }
+
+    /// As [`LeaseTable::attached_to`], from a revision and sub-revision on.
+    pub(crate) fn attached_from(
+        &self,
+        id: LeaseId,
+        (main, sub): (u64, u64),
+    ) -> impl Iterator<Item = Place> {
+        let number = self.number(id);
+        let from = Place::new(main.min(Place::MAIN_END - 1), sub.min(Place::SUB_END - 1), false);
+        let attached = self.attached.range(&attachment(number, from), None);
+        let number = number.to_be_bytes();
         attached.map_while(move |(attachment, _)| {
             let place = attachment.strip_prefix(&number)?;
             Some(Place::from_sortable(place.try_into().expect("attachments have sixteen bytes")))

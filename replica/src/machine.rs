@@ -452,6 +452,7 @@ impl Machine {
         if !self.can_checkpoint(durable) {
             return Ok(None);
         }
+        Auth::save(&mut self.auth, &mut self.store)?;
         let applied = self.applied.index;
         // Even if the tree was installed from a snapshot, the log continues behind it by now.
         let note = self.note(Origin::Grown);
@@ -538,9 +539,18 @@ impl Machine {
         if exports >= EXPORTS || self.applied.index < request.after {
             return Ok(None);
         }
-        let export = self.store.export(&self.note(Origin::Installed).encode())?;
+        let Some(export) = self.export_store()? else { return Ok(None) };
         let bytes = self.store.bytes_in_use();
         Ok(Some(Outgoing::new(export, request, self.applied, bytes)))
+    }
+
+    /// `None` if the disk has no space for the users and roles that are not in the tree yet.
+    fn export_store(&mut self) -> Result<Option<mvcc::Export>, Fatal> {
+        match Auth::save(&mut self.auth, &mut self.store) {
+            Err(fatal) if fatal.is_full() => return Ok(None),
+            saved => saved?,
+        }
+        Ok(Some(self.store.export(&self.note(Origin::Installed).encode())?))
     }
 
     /// How many backups are being made.
@@ -556,7 +566,7 @@ impl Machine {
         if self.backups() >= BACKUPS {
             return Ok(None);
         }
-        let export = self.store.export(&self.note(Origin::Installed).encode())?;
+        let Some(export) = self.export_store()? else { return Ok(None) };
         Ok(Some(backup::Source::new(export, &self.backups)))
     }
 

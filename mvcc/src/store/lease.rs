@@ -8,7 +8,7 @@ use super::{Outcome, Store};
 use crate::error::{Fatal, Rejected};
 use crate::key_value::{LeaseId, Revision};
 use crate::leases::{LEASE_TTL_MAX, Lease};
-use crate::view::leased_keys;
+use crate::view::{leased_keys, visit_leased};
 
 /// The row of a lease in the tree.
 pub(super) fn row(id: LeaseId) -> Key {
@@ -38,6 +38,21 @@ impl Store {
     /// [`Fatal`] if storage fails, where the keys are.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Fatal> {
         leased_keys(&self.leases, &self.reading().records, id)
+    }
+
+    /// Calls `each` with the keys of a lease, in the order of their last writes, until it returns
+    /// false. It also gets the revision and sub-revision of that write. Keys that were last written
+    /// before `from` are skipped without being read.
+    ///
+    /// # Errors
+    /// As [`Store::lease_keys`].
+    pub fn visit_lease_keys(
+        &self,
+        id: LeaseId,
+        from: (u64, u64),
+        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+    ) -> Result<(), Fatal> {
+        visit_leased(&self.leases, &self.reading().records, id, from, each)
     }
 
     /// Grants a lease for `ttl` seconds. The revision does not change.

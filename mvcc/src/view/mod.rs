@@ -223,6 +223,21 @@ impl View {
         self.complete(keys.map_err(ReadError::from))
     }
 
+    /// As [`Store::visit_lease_keys`](crate::Store::visit_lease_keys), in the published state.
+    ///
+    /// # Errors
+    /// As [`View::lease_keys`].
+    pub fn visit_lease_keys(
+        &self,
+        id: LeaseId,
+        from: (u64, u64),
+        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+    ) -> Result<(), ReadError> {
+        let (snapshot, pin) = self.pinned();
+        let done = visit_leased(&snapshot.leases, &Records::new(pin, &[]), id, from, each);
+        self.complete(done.map_err(ReadError::from))
+    }
+
     /// The ids of all leases in ascending order.
     #[must_use]
     pub fn lease_ids(&self) -> Vec<LeaseId> {
@@ -266,6 +281,21 @@ pub(crate) fn leased_keys(
     let mut keys = keys.collect::<Result<Vec<_>, _>>()?;
     keys.sort_unstable();
     Ok(keys)
+}
+
+pub(crate) fn visit_leased(
+    leases: &LeaseTable,
+    records: &Records<'_>,
+    id: LeaseId,
+    from: (u64, u64),
+    each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+) -> Result<(), Fatal> {
+    for place in leases.attached_from(id, from) {
+        if !each((place.main, place.sub()), &records.load_key(place)?) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 impl Snapshot {

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use revd_mvcc::LeaseId;
-
 use crate::auth::{Change, Need, Refused};
 use crate::caller::Caller;
 use crate::command::{AlarmAction, Answer, Command, Rejected};
@@ -22,12 +20,11 @@ pub(super) fn judge(
         return Ok(Ok(()));
     }
     let caller = Caller::from(author);
-    let leased = |id| store.lease_keys(LeaseId(id));
     Ok(match command {
-        Command::Put(put) => auth.check(&caller, put, &leased)?,
-        Command::DeleteRange(delete) => auth.check(&caller, delete, &leased)?,
-        Command::Txn(txn) => auth.check(&caller, txn, &leased)?,
-        Command::LeaseRevoke { id } => auth.check(&caller, &Need::WriteLeased(*id), &leased)?,
+        Command::Put(put) => auth.check(&caller, put, store)?,
+        Command::DeleteRange(delete) => auth.check(&caller, delete, store)?,
+        Command::Txn(txn) => auth.check(&caller, txn, store)?,
+        Command::LeaseRevoke { id } => auth.check(&caller, &Need::WriteLeased(*id), store)?,
         Command::LeaseGrant { .. } | Command::Alarm { action: AlarmAction::Get, .. } => {
             auth.check_identity(&caller)
         }

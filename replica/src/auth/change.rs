@@ -1,13 +1,14 @@
 //! Changes of users, roles and permissions.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_api::authpb::Permission;
+use revd_api::authpb::permission::Type;
 
-use super::rows::Touched;
+use super::grant_cache::Event;
+use super::rows::{Touched, role_name_len};
 use super::{Auth, PasswordHash, ROOT, Role, Secret, User, is_interval};
-use crate::planted::{Bug, planted};
 
 /// The longest name of a user or role in bytes.
 pub const NAME_BYTES_MAX: usize = 4096;
@@ -212,7 +213,7 @@ impl Auth {
             ..User::default()
         };
         let name: Arc<str> = name.into();
-        self.users.insert(Arc::clone(&name), Arc::new(user));
+        self.users.insert_mut(Arc::clone(&name), user);
         Ok(vec![Touched::User(name)])
     }
 
@@ -220,19 +221,23 @@ impl Auth {
         if self.is_enabled && name == ROOT {
             return Err(Refused::Invalid);
         }
-        let user = self.users.remove(name).ok_or(Refused::UserNotFound)?;
+        let (name, user) = self.user_mut(name).map(|(name, user)| (name, user.clone()))?;
+        for role in &user.roles {
+            self.holders.remove_mut(&(Arc::clone(role), Arc::clone(&name)));
+        }
+        self.users.remove_mut(&name);
+        self.grant_cache.forget(user.number);
         Ok(vec![Touched::Gone(user.number)])
     }
 
     fn set_password(&mut self, name: &str, hash: &PasswordHash) -> Result<Vec<Touched>, Refused> {
         let revision = self.revision;
-        self.change_user(name, |user| {
-            if !user.no_password {
-                user.hash = hash.clone();
-            }
-            user.password_since = revision;
-            Ok(())
-        })
+        let (name, user) = self.user_mut(name)?;
+        if !user.no_password {
+            user.hash = hash.clone();
+        }
+        user.password_since = revision;
+        Ok(vec![Touched::User(name)])
     }
 
     fn grant_role(&mut self, user: &str, role: &str) -> Result<Vec<Touched>, Refused> {
@@ -243,22 +248,29 @@ impl Auth {
         if has_role {
             return Ok(Vec::new());
         }
-        self.change_user(user, |user| {
-            user.roles.push(role.into());
-            user.roles.sort_unstable();
-            Ok(())
-        })
+        let role: Arc<str> = role.into();
+        let (name, user) = self.user_mut(user)?;
+        user.roles.insert_mut(Arc::clone(&role));
+        user.roles_encoded_len += role_name_len(&role);
+        let event = Event::RoleGranted { user: user.number, role: Arc::clone(&role) };
+        self.grant_cache.record(self.revision, event);
+        self.holders.insert_mut((role, Arc::clone(&name)));
+        Ok(vec![Touched::User(name)])
     }
 
     fn revoke_role(&mut self, user: &str, role: &str) -> Result<Vec<Touched>, Refused> {
         if self.is_enabled && user == ROOT && role == ROOT {
             return Err(Refused::Invalid);
         }
-        self.change_user(user, |user| {
-            let held = user.roles.len();
-            user.roles.retain(|held| **held != *role);
-            if user.roles.len() < held { Ok(()) } else { Err(Refused::RoleNotGranted) }
-        })
+        let (name, user) = self.user_mut(user)?;
+        if !user.roles.remove_mut(role) {
+            return Err(Refused::RoleNotGranted);
+        }
+        user.roles_encoded_len -= role_name_len(role);
+        let number = user.number;
+        self.grant_cache.forget(number);
+        self.holders.remove_mut(&(role.into(), Arc::clone(&name)));
+        Ok(vec![Touched::User(name)])
     }
 
     fn add_role(&mut self, name: &str) -> Result<Vec<Touched>, Refused> {
@@ -267,7 +279,7 @@ impl Auth {
             return Err(Refused::RoleExists);
         }
         let (name, role) = (Arc::from(name), Role { number: self.revision, ..Role::default() });
-        self.roles.insert(Arc::clone(&name), Arc::new(role));
+        self.roles.insert_mut(Arc::clone(&name), role);
         Ok(vec![Touched::Role(name)])
     }
 
@@ -275,13 +287,12 @@ impl Auth {
         if self.is_enabled && name == ROOT {
             return Err(Refused::Invalid);
         }
-        let role = self.roles.remove(name).ok_or(Refused::RoleNotFound)?;
-        let mut touched = vec![Touched::Gone(role.number)];
-        for user in self.holders(name) {
-            touched.extend(self.change_user(&user, |user| {
-                user.roles.retain(|held| **held != *name);
-                Ok(())
-            })?);
+        let mut touched = vec![Touched::Gone(self.role(name).ok_or(Refused::RoleNotFound)?.number)];
+        self.roles.remove_mut(name);
+        let holders = self.holders.clone();
+        let holders = holders.range((Arc::from(name), Arc::from(""))..);
+        for (_, user) in holders.take_while(|(role, _)| **role == *name) {
+            touched.extend(self.revoke_role(user, name)?);
         }
         Ok(touched)
     }
@@ -290,14 +301,18 @@ impl Auth {
         if !is_interval(&permission.key, &permission.range_end) {
             return Err(Refused::Invalid);
         }
-        self.change_role(role, |permissions| {
-            let of = |held: &Permission| (held.key.clone(), held.range_end.clone());
-            match permissions.binary_search_by_key(&of(permission), of) {
-                Ok(at) => permissions[at] = permission.clone(),
-                Err(at) => permissions.insert(at, permission.clone()),
-            }
-            Ok(())
-        })
+        let (name, role) = self.role_mut(role)?;
+        let replaced = role.permissions.insert(permission.clone());
+        let keeps = |old: Permission| {
+            [old.perm_type, Type::Readwrite as i32].contains(&permission.perm_type)
+        };
+        let role = Arc::clone(&name);
+        let event = match replaced.is_none_or(keeps) {
+            true => Event::PermissionAdded { role, permission: permission.clone() },
+            false => Event::PermissionRemoved { role },
+        };
+        self.grant_cache.record(self.revision, event);
+        Ok(vec![Touched::Role(name)])
     }
 
     fn revoke(
@@ -306,47 +321,27 @@ impl Auth {
         key: &Bytes,
         range_end: &Bytes,
     ) -> Result<Vec<Touched>, Refused> {
-        self.change_role(role, |permissions| {
-            let held = permissions.len();
-            permissions.retain(|held| held.key != key || held.range_end != range_end);
-            if permissions.len() < held { Ok(()) } else { Err(Refused::PermissionNotGranted) }
-        })
-    }
-
-    fn change_user(
-        &mut self,
-        name: &str,
-        change: impl FnOnce(&mut User) -> Result<(), Refused>,
-    ) -> Result<Vec<Touched>, Refused> {
-        let (name, _) = self.users.get_key_value(name).ok_or(Refused::UserNotFound)?;
-        let name = Arc::clone(name);
-        let user = Arc::make_mut(self.users.get_mut(&name).expect("it was found above"));
-        change(user)?;
-        user.grants = OnceLock::new();
-        Ok(vec![Touched::User(name)])
-    }
-
-    fn change_role(
-        &mut self,
-        name: &str,
-        change: impl FnOnce(&mut Vec<Permission>) -> Result<(), Refused>,
-    ) -> Result<Vec<Touched>, Refused> {
-        let (name, _) = self.roles.get_key_value(name).ok_or(Refused::RoleNotFound)?;
-        let name = Arc::clone(name);
-        let role = Arc::make_mut(self.roles.get_mut(&name).expect("it was found above"));
-        change(&mut role.permissions)?;
-        let holders = if planted(Bug::KeepGrants) { Vec::new() } else { self.holders(&name) };
-        for user in holders {
-            let user = self.users.get_mut(&user).expect("it has the role");
-            Arc::make_mut(user).grants = OnceLock::new();
+        let (name, role) = self.role_mut(role)?;
+        if !role.permissions.remove(key, range_end) {
+            return Err(Refused::PermissionNotGranted);
         }
+        let event = Event::PermissionRemoved { role: Arc::clone(&name) };
+        self.grant_cache.record(self.revision, event);
         Ok(vec![Touched::Role(name)])
     }
 
-    /// The names of the users with a role.
-    fn holders(&self, role: &str) -> Vec<Arc<str>> {
-        let holders = self.users.iter().filter(|(_, user)| user.has(role));
-        holders.map(|(name, _)| Arc::clone(name)).collect()
+    fn user_mut(&mut self, name: &str) -> Result<(Arc<str>, &mut User), Refused> {
+        let (name, _) = self.users.get_key_value(name).ok_or(Refused::UserNotFound)?;
+        let name = Arc::clone(name);
+        let user = self.users.get_mut(&name).expect("it was found above");
+        Ok((name, user))
+    }
+
+    fn role_mut(&mut self, name: &str) -> Result<(Arc<str>, &mut Role), Refused> {
+        let (name, _) = self.roles.get_key_value(name).ok_or(Refused::RoleNotFound)?;
+        let name = Arc::clone(name);
+        let role = self.roles.get_mut(&name).expect("it was found above");
+        Ok((name, role))
     }
 }
 

@@ -12,27 +12,35 @@
 //!
 //! * `needs` walks over a request, and tells which keys it reads and writes. Nested operations go
 //!   the same way as plain ones.
-//! * `grants` joins the permissions of all roles of a user.
+//! * `grants` joins the permissions of all roles of a user, and `grant_cache` keeps the result.
+//! * `leased` checks the keys of a lease incrementally.
 //! * `rights` shows the state to the door, which judges reads with it.
 //! * `rows` keeps the state in the tree.
 
 mod change;
+mod grant_cache;
 mod grants;
+mod leased;
 mod needs;
 mod payload;
+mod permissions;
 mod rights;
 mod rows;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_api::authpb::Permission;
 
 use crate::caller::Caller;
 use crate::planted::{Bug, planted};
+use grant_cache::GrantCache;
 use grants::Grants;
+use leased::{LeaseCheck, LeaseChecks};
+use permissions::Permissions;
+use rows::Unsaved;
 
 pub use change::{Change, NAME_BYTES_MAX, Refused};
 pub use needs::{LeaseKeys, Need, Needs};
@@ -40,6 +48,10 @@ pub(crate) use payload::Payload;
 pub use rights::{Pass, Rights};
 pub(crate) use rows::without_secret;
 pub use rows::{AUTH, Accounts};
+
+/// Persistent collections: a copy takes constant time, and a change of the copy logarithmic time.
+type Map<K, V> = rpds::RedBlackTreeMapSync<K, V>;
+type Set<T> = rpds::RedBlackTreeSetSync<T>;
 
 /// The name of the role whose users may do everything, and of the user who must have it before
 /// authentication can be turned on.
@@ -75,10 +87,15 @@ pub struct Auth {
     is_enabled: bool,
     revision: u64,
     secret: Secret,
-    users: BTreeMap<Arc<str>, Arc<User>>,
-    roles: BTreeMap<Arc<str>, Arc<Role>>,
+    users: Map<Arc<str>, User>,
+    roles: Map<Arc<str>, Role>,
+    /// (role, user) for each role of each user.
+    holders: Set<(Arc<str>, Arc<str>)>,
     /// The revision of the key space at which this state began to hold.
     since: i64,
+    unsaved: Unsaved,
+    grant_cache: GrantCache,
+    lease_checks: LeaseChecks,
 }
 
 /// A user.
@@ -90,9 +107,9 @@ pub struct User {
     no_password: bool,
     password_since: u64,
     /// The names of the roles, in order.
-    roles: Vec<Arc<str>>,
-    /// What all roles together allow, once somebody has asked.
-    grants: OnceLock<Grants>,
+    roles: Set<Arc<str>>,
+    /// The bytes that the roles add to an encoded `authpb.User`.
+    roles_encoded_len: usize,
 }
 
 /// A role.
@@ -100,8 +117,7 @@ pub struct User {
 pub struct Role {
     /// As [`User::number`].
     number: u64,
-    /// In the order of their intervals.
-    permissions: Vec<Permission>,
+    permissions: Permissions,
 }
 
 impl Default for Auth {
@@ -110,9 +126,13 @@ impl Default for Auth {
             is_enabled: false,
             revision: FIRST_REVISION,
             secret: Secret::default(),
-            users: BTreeMap::new(),
-            roles: BTreeMap::new(),
+            users: Map::default(),
+            roles: Map::default(),
+            holders: Set::default(),
             since: 0,
+            unsaved: Unsaved::default(),
+            grant_cache: GrantCache::default(),
+            lease_checks: LeaseChecks::default(),
         }
     }
 }
@@ -142,7 +162,7 @@ impl User {
     }
 
     fn has(&self, role: &str) -> bool {
-        self.roles.binary_search_by(|held| (**held).cmp(role)).is_ok()
+        self.roles.contains(role)
     }
 
     /// Whether the user may do everything.
@@ -156,7 +176,7 @@ impl Role {
     /// The permissions, in the order of their keys.
     #[must_use]
     pub fn permissions(&self) -> &[Permission] {
-        &self.permissions
+        self.permissions.as_slice()
     }
 }
 
@@ -195,13 +215,13 @@ impl Auth {
     /// The user of this name.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {
-        self.users.get(name).map(|user| &**user)
+        self.users.get(name)
     }
 
     /// The role of this name.
     #[must_use]
     pub fn role(&self, name: &str) -> Option<&Role> {
-        self.roles.get(name).map(|role| &**role)
+        self.roles.get(name)
     }
 
     /// The names of all users, in order.
@@ -261,9 +281,26 @@ impl Auth {
         }
         // Who needs nothing may be anybody.
         let holder = self.holder(caller);
+        if holder.is_ok_and(User::is_admin) {
+            return Ok(Ok(()));
+        }
+        let holder = holder.map(|user| (user.number, self.grants(user)));
         let mut verdict = Ok(Ok(()));
+        // A transaction may name the same lease in each of its operations.
+        let mut leases = BTreeSet::new();
         request.each(&mut |need| {
-            verdict = self.judge(&holder, need, leased);
+            let grants = holder.as_ref().map(|(_, grants)| grants).map_err(|refused| *refused);
+            verdict = match need {
+                Need::Read { key, range_end } => {
+                    Ok(grants.and_then(|grants| permit(grants.read.cover(key, range_end))))
+                }
+                Need::Write { key, range_end } => {
+                    Ok(grants.and_then(|grants| permit(grants.write.cover(key, range_end))))
+                }
+                Need::ReadLeased(id) => self.check_lease(&holder, id, false, leased),
+                Need::WriteLeased(id) if !leases.insert(id) => Ok(Ok(())),
+                Need::WriteLeased(id) => self.check_lease(&holder, id, true, leased),
+            };
             matches!(verdict, Ok(Ok(())))
         });
         verdict
@@ -278,33 +315,34 @@ impl Auth {
         self.user(name).ok_or(Refused::Denied)
     }
 
-    fn judge<L: LeaseKeys>(
+    /// Checks the keys of a lease. A lease without keys needs no permission and no valid user.
+    fn check_lease<L: LeaseKeys>(
         &self,
-        holder: &Result<&User, Refused>,
-        need: Need<'_>,
+        holder: &Result<(u64, Arc<Grants>), Refused>,
+        lease: i64,
+        is_write: bool,
         leased: &L,
     ) -> Result<Result<(), Refused>, L::Error> {
-        if holder.is_ok_and(User::is_admin) {
-            return Ok(Ok(()));
+        match holder {
+            Ok((user, grants)) => {
+                let permitted = if is_write { &grants.write } else { &grants.read };
+                let check = LeaseCheck { user: *user, lease, is_write };
+                self.lease_checks.all_permitted(check, permitted, leased).map(permit)
+            }
+            Err(refused) => {
+                let mut result = Ok(());
+                leased.visit(lease, (0, 0), &mut |_, _| {
+                    result = Err(*refused);
+                    false
+                })?;
+                Ok(result)
+            }
         }
-        let keys = match need {
-            Need::ReadLeased(id) | Need::WriteLeased(id) => leased.keys(id)?,
-            Need::Read { .. } | Need::Write { .. } => Vec::new(),
-        };
-        Ok(match holder {
-            Ok(user) if self.grants(user).cover(need, &keys) => Ok(()),
-            Ok(_) => Err(Refused::Denied),
-            Err(_) if keys.is_empty() && need.is_about_lease() => Ok(()),
-            Err(refused) => Err(*refused),
-        })
     }
+}
 
-    fn grants<'a>(&self, user: &'a User) -> &'a Grants {
-        user.grants.get_or_init(|| {
-            let roles = user.roles.iter().filter_map(|role| self.role(role));
-            Grants::of(roles.flat_map(|role| &role.permissions))
-        })
-    }
+const fn permit(is_permitted: bool) -> Result<(), Refused> {
+    if is_permitted { Ok(()) } else { Err(Refused::Denied) }
 }
 
 /// Whether a key and the end of a range name an interval with at least one key.

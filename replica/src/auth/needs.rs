@@ -3,7 +3,9 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use revd_mvcc::{Compare, DeleteRange, Op, Put, Range, Txn};
+use revd_mvcc::{
+    Compare, DeleteRange, Fatal, LeaseId, Op, Put, Range, ReadError, Store, Txn, View,
+};
 
 use crate::planted::{Bug, planted};
 
@@ -30,12 +32,6 @@ pub enum Need<'a> {
     WriteLeased(i64),
 }
 
-impl Need<'_> {
-    pub(super) const fn is_about_lease(self) -> bool {
-        matches!(self, Self::ReadLeased(_) | Self::WriteLeased(_))
-    }
-}
-
 /// A request on keys.
 pub trait Needs {
     /// Calls `judge` with each need, in etcd's order, until it returns false. Returns false then.
@@ -52,6 +48,56 @@ pub trait LeaseKeys {
     /// # Errors
     /// See [`LeaseKeys::Error`].
     fn keys(&self, id: i64) -> Result<Vec<Bytes>, Self::Error>;
+
+    /// Visits the keys as [`Store::visit_lease_keys`] does. [`Auth::check`](super::Auth::check)
+    /// remembers the positions, so one `Auth` must only see positions of one key space. By default
+    /// every key has the position (0, 0), and none is skipped.
+    ///
+    /// # Errors
+    /// See [`LeaseKeys::Error`].
+    fn visit(
+        &self,
+        id: i64,
+        _from: (u64, u64),
+        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+    ) -> Result<(), Self::Error> {
+        self.keys(id)?.iter().all(|key| each((0, 0), key));
+        Ok(())
+    }
+}
+
+impl LeaseKeys for Store {
+    type Error = Fatal;
+
+    fn keys(&self, id: i64) -> Result<Vec<Bytes>, Self::Error> {
+        self.lease_keys(LeaseId(id))
+    }
+
+    fn visit(
+        &self,
+        id: i64,
+        from: (u64, u64),
+        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+    ) -> Result<(), Self::Error> {
+        self.visit_lease_keys(LeaseId(id), from, each)
+    }
+}
+
+impl LeaseKeys for View {
+    type Error = ReadError;
+
+    fn keys(&self, id: i64) -> Result<Vec<Bytes>, Self::Error> {
+        self.lease_keys(LeaseId(id))
+    }
+
+    fn visit(
+        &self,
+        id: i64,
+        from: (u64, u64),
+        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+    ) -> Result<(), Self::Error> {
+        self.visit_lease_keys(LeaseId(id), from, each)
+    }
 }
 
 /// For requests that need no keys of a lease.

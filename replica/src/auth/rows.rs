@@ -10,17 +10,22 @@
 //! A change writes new rows beside the old ones, then the first row, and then it removes the old
 //! ones. Rows of a later auth revision than the first row's do not count. So a change that finds no
 //! room on the disk has not happened, even if the member restarts before it is tried again.
+//!
+//! A row holds a whole user or role, so rewriting it for each added role or permission would take
+//! quadratic time. Long rows are therefore written only when the tree is about to be checkpointed
+//! or exported ([`Auth::save`]). Until then the Raft log has their changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use prost::Message;
+use prost::encoding::encoded_len_varint;
 use revd_api::authpb;
-use revd_btree::{Key, Table};
+use revd_btree::{Growth, Key, Table};
 use revd_mvcc::{Fatal, Store};
 
 use super::change::{Change, Refused};
-use super::{Auth, PasswordHash, Role, Secret, User};
+use super::{Auth, Map, PasswordHash, Role, Secret, Set, User};
 
 /// The table of users and roles.
 pub const AUTH: Table = Table(11);
@@ -33,7 +38,57 @@ const GONE: u8 = 3;
 /// The longest row. The tree would take longer ones, but each change writes the whole row.
 const ROW_BYTES_MAX: usize = 8 << 20;
 
+/// Longer rows wait for [`Auth::save`].
+const WRITE_THROUGH_BYTES_MAX: usize = 1 << 10;
+
+/// The maximum size of all waiting rows. Beyond it, rows are written at once.
+const UNSAVED_BYTES_MAX: usize = ROW_BYTES_MAX;
+
+/// The rows that are outdated in the tree.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Unsaved {
+    /// By the number of the user or role, with the length of the row.
+    rows: Map<u64, (Touched, usize)>,
+    bytes: usize,
+}
+
+impl Unsaved {
+    fn remove(&mut self, number: u64) {
+        self.bytes -= self.rows.get(&number).map_or(0, |(_, len)| *len);
+        self.rows.remove_mut(&number);
+    }
+
+    /// Lets a row wait if it is long, and if the disk has space for it and all that wait already.
+    fn defer(
+        &mut self,
+        store: &mut Store,
+        touched: &Touched,
+        (number, len): (u64, usize),
+    ) -> Result<bool, Fatal> {
+        let (bytes, records) = (self.bytes + len, self.rows.size() as u64 + 1);
+        let can_wait = len > WRITE_THROUGH_BYTES_MAX
+            && bytes <= UNSAVED_BYTES_MAX
+            && store.has_room(Growth { records, bytes: bytes as u64, long: records })?;
+        if can_wait {
+            self.rows.insert_mut(number, (touched.clone(), len));
+            self.bytes = bytes;
+        }
+        Ok(can_wait)
+    }
+}
+
+/// The encoded length of a length-delimited field whose number is below 16.
+fn field_len(len: usize) -> usize {
+    1 + encoded_len_varint(len as u64) + len
+}
+
+/// The bytes that a role adds to an encoded `authpb.User`.
+pub(super) fn role_name_len(role: &str) -> usize {
+    field_len(role.len())
+}
+
 /// What a change has touched.
+#[derive(Clone, Debug)]
 pub(super) enum Touched {
     User(Arc<str>),
     Role(Arc<str>),
@@ -125,8 +180,8 @@ impl User {
 impl Role {
     /// The role as etcd stores it.
     pub(crate) fn message(&self, name: &str) -> authpb::Role {
-        let (name, key_permission) = (name.as_bytes().to_vec().into(), self.permissions.clone());
-        authpb::Role { name, key_permission }
+        let key_permission = self.permissions.iter().cloned().collect();
+        authpb::Role { name: name.as_bytes().to_vec().into(), key_permission }
     }
 }
 
@@ -176,20 +231,25 @@ impl Auth {
             USER => {
                 let UserRow { user, password_since } = UserRow::decode(value).ok()?;
                 let authpb::User { name, password, roles, options } = user?;
+                let name: Arc<str> = std::str::from_utf8(&name).ok()?.into();
+                let roles: Set<Arc<str>> = roles.into_iter().map(Arc::from).collect();
+                for role in &roles {
+                    self.holders.insert_mut((Arc::clone(role), Arc::clone(&name)));
+                }
                 let user = User {
                     number,
                     hash: PasswordHash(String::from_utf8(password.into()).ok()?),
                     no_password: options.is_some_and(|options| options.no_password),
                     password_since,
-                    roles: roles.into_iter().map(Arc::from).collect(),
-                    ..User::default()
+                    roles_encoded_len: roles.iter().map(|role| role_name_len(role)).sum(),
+                    roles,
                 };
-                self.users.insert(std::str::from_utf8(&name).ok()?.into(), Arc::new(user));
+                self.users.insert_mut(name, user);
             }
             ROLE => {
                 let authpb::Role { name, key_permission } = authpb::Role::decode(value).ok()?;
-                let role = Role { number, permissions: key_permission };
-                self.roles.insert(std::str::from_utf8(&name).ok()?.into(), Arc::new(role));
+                let role = Role { number, permissions: key_permission.into() };
+                self.roles.insert_mut(std::str::from_utf8(&name).ok()?.into(), role);
             }
             GONE => {}
             _ => return None,
@@ -211,17 +271,55 @@ impl Auth {
             Ok(changed) => changed,
             Err(refused) => return Ok(Err(refused)),
         };
-        let rows: Vec<Row> = touched.iter().map(|touched| next.row(touched)).collect();
-        if rows.iter().any(|row| row.value.len() > ROW_BYTES_MAX) {
+        let sizes: Vec<_> = touched.iter().map(|touched| next.number_and_len(touched)).collect();
+        if sizes.iter().any(|(_, len)| *len > ROW_BYTES_MAX) {
             return Ok(Err(Refused::TooLarge));
+        }
+        let mut rows = Vec::new();
+        for (touched, (number, len)) in touched.iter().zip(sizes) {
+            next.unsaved.remove(number);
+            if !next.unsaved.defer(store, touched, (number, len))? {
+                rows.push(next.row(touched));
+            }
         }
         next.since = store.revision().0;
         next.write(store, &rows)?;
         Ok(Ok(next))
     }
 
-    fn row(&self, touched: &Touched) -> Row {
+    /// Writes the rows that wait. Must be called before each checkpoint and export of the store.
+    ///
+    /// # Errors
+    /// Errors of the store. If it has no space, the rows continue to wait.
+    pub(crate) fn save(this: &mut Arc<Self>, store: &mut Store) -> Result<(), Fatal> {
+        if !this.unsaved.rows.is_empty() {
+            let rows = this.unsaved.rows.values().map(|(touched, _)| this.row(touched));
+            this.write(store, &rows.collect::<Vec<_>>())?;
+            Arc::make_mut(this).unsaved = Unsaved::default();
+        }
+        Ok(())
+    }
+
+    /// The number and the length of a row, without encoding its roles or permissions.
+    fn number_and_len(&self, touched: &Touched) -> (u64, usize) {
         match touched {
+            Touched::Gone(number) => (*number, 0),
+            Touched::User(name) => {
+                let user = &self.users[name];
+                let bare = User { roles: Set::default(), ..user.clone() }.message(name);
+                let rest = UserRow { user: None, password_since: user.password_since };
+                let message = field_len(bare.encoded_len() + user.roles_encoded_len);
+                (user.number, message + rest.encoded_len())
+            }
+            Touched::Role(name) => {
+                let role = &self.roles[name];
+                (role.number, field_len(name.len()) + role.permissions.encoded_len())
+            }
+        }
+    }
+
+    fn row(&self, touched: &Touched) -> Row {
+        let row = match touched {
             Touched::Gone(number) => Row { number: *number, kind: GONE, value: Vec::new() },
             Touched::User(name) => {
                 let user = &self.users[name];
@@ -230,11 +328,13 @@ impl Auth {
                 Row { number: user.number, kind: USER, value: row.encode_to_vec() }
             }
             Touched::Role(name) => {
-                let role = &*self.roles[name];
+                let role = &self.roles[name];
                 let value = role.message(name).encode_to_vec();
                 Row { number: role.number, kind: ROLE, value }
             }
-        }
+        };
+        debug_assert_eq!(self.number_and_len(touched), (row.number, row.value.len()));
+        row
     }
 
     fn write(&self, store: &mut Store, rows: &[Row]) -> Result<(), Fatal> {

@@ -325,12 +325,13 @@ fn store(disk: &Sim) -> Store {
 
 /// What matters of a state.
 fn facts(auth: &Auth) -> String {
-    // What was computed from the rest is left out.
     let users = auth.users.iter().map(|(name, user)| {
-        (name.clone(), User { grants: OnceLock::new(), ..(**user).clone() }, user.hash.0.clone())
+        (user.message(name), user.hash.0.clone(), user.number, user.password_since)
     });
-    let users: Vec<_> = users.collect();
-    format!("{} {} {:?} {users:?} {:?}", auth.is_enabled, auth.revision, auth.secret.0, auth.roles)
+    let (users, roles): (Vec<_>, Vec<_>) = (users.collect(), auth.roles.iter().collect());
+    let holders: Vec<_> = auth.holders.iter().collect();
+    let Auth { is_enabled, revision, secret, .. } = auth;
+    format!("{is_enabled} {revision} {:?} {users:?} {roles:?} {holders:?}", secret.0)
 }
 
 #[test]
@@ -412,4 +413,112 @@ fn changes_are_decoded_as_they_were_encoded_and_show_no_secrets() {
         let bytes = entry::encode(&command, RequestId(1), &Author::default());
         assert_eq!(entry::decode(&bytes).unwrap().command, command);
     }
+}
+
+#[test]
+fn cached_grants_equal_those_that_are_computed_from_scratch() {
+    for seed in 0..60 {
+        let (_replay, mut draw) = (Replay(seed), Draw(Chance::new(seed)));
+        let mut auth = Auth::default().after_all(&beginning());
+        for _ in 0..120 {
+            let role = draw.0.pick(&["role", "second"]).to_owned();
+            let Permission { key, range_end, .. } = draw.permission();
+            let change = match draw.0.below(16) {
+                0 => delete_role(&role),
+                1 | 2 => Change::AddRole { name: role },
+                3 | 4 => grant_role("ada", &role),
+                5 => Change::RevokeRole { user: "ada".into(), role },
+                6..=9 => Change::Revoke { role, key, range_end },
+                _ => grant(&role, draw.permission()),
+            };
+            auth = auth.after(&change).unwrap_or(auth);
+            if draw.0.permille(400) {
+                let fresh = Auth { grant_cache: GrantCache::default(), ..auth.clone() };
+                for op in (0..8).map(|_| draw.op(0)) {
+                    assert_eq!(auth.allows("ada", &op), fresh.allows("ada", &op), "{op:?}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn a_revocation_counts_after_it_has_left_the_journal() {
+    let mut auth = Auth::default().after_all(&beginning());
+    auth = auth.after(&grant("role", permission(Type::Read, "a", ""))).unwrap();
+    assert_eq!(auth.allows("ada", &read("a", "")), Ok(()));
+    let revoke = Change::Revoke { role: "role".into(), key: "a".into(), range_end: Bytes::new() };
+    auth = auth.after(&revoke).unwrap();
+    let other = grant("role", permission(Type::Read, "b", ""));
+    for changes in 0..1_030 {
+        if changes > 1_020 {
+            assert_eq!(auth.clone().allows("ada", &read("a", "")), Err(Refused::Denied));
+        }
+        auth = auth.after(&other).unwrap();
+    }
+}
+
+#[test]
+fn resumed_checks_of_a_lease_equal_those_that_read_all_of_its_keys() {
+    let mut changes = beginning();
+    changes.push(grant("role", permission(Type::Readwrite, "a", "b")));
+    changes.push(grant("role", permission(Type::Read, "b", "c")));
+    let (auth, mut store) = (Auth::default().after_all(&changes), store(&Sim::new(1)));
+    let (ada, mut random, mut allowed) = (auth.user_now("ada"), Chance::new(1), 0);
+    for step in 0..1_500 {
+        let lease = revd_mvcc::LeaseId(1);
+        if step % 300 == 0 {
+            let _ = store.revoke(lease).unwrap();
+            store.grant(lease, 60).unwrap().unwrap();
+        }
+        let key = match random.below(20) {
+            0 => "b".to_owned(),
+            1 => "c".to_owned(),
+            _ => format!("a{}", random.below(80)),
+        };
+        let put = Put { key: key.into(), lease: random.pick(&[0, 1, 1]), ..Put::default() };
+        store.put(&put).unwrap().unwrap();
+        if random.permille(100) {
+            let delete = DeleteRange { key: "b".into(), range_end: "d".into(), prev_kv: false };
+            store.delete_range(&delete).unwrap().unwrap();
+        }
+        store.publish();
+        for need in [Need::ReadLeased(1), Need::WriteLeased(1)] {
+            let all_keys = |id| store.keys(id);
+            let expected = auth.clone().check(&ada, &need, &all_keys).unwrap();
+            let resumed = match random.permille(500) {
+                true => auth.check(&ada, &need, &store).unwrap(),
+                false => auth.check(&ada, &need, &store.view()).unwrap(),
+            };
+            assert_eq!(resumed, expected, "{need:?} at step {step}");
+            allowed += usize::from(resumed.is_ok());
+        }
+    }
+    assert!((600..2_700).contains(&allowed), "{allowed} of 3,000 were allowed");
+}
+
+#[test]
+fn long_rows_reach_the_tree_when_they_are_saved() {
+    let mut store = store(&Sim::new(1));
+    let mut auth = Arc::new(Auth::default());
+    let long = |number: u64| format!("{number}{}", "x".repeat(300));
+    let mut changes = beginning();
+    for number in 0..12 {
+        changes.push(Change::AddRole { name: long(number) });
+        changes.push(grant_role("ada", &long(number)));
+        changes.push(grant("role", permission(Type::Read, &long(number), "")));
+    }
+    changes.extend((0..12).map(|number| delete_role(&long(number))));
+    changes.push(grant("role", permission(Type::Read, "a", "")));
+    changes.push(delete_role("role"));
+    let mut outdated = 0;
+    for some in changes.chunks(4) {
+        for change in some {
+            auth = Arc::new(auth.apply(&mut store, change).unwrap().unwrap());
+        }
+        outdated += usize::from(facts(&Auth::load(&store).unwrap()) != facts(&auth));
+        Auth::save(&mut auth, &mut store).unwrap();
+        assert_eq!(facts(&Auth::load(&store).unwrap()), facts(&auth));
+    }
+    assert!(outdated > 3, "only {outdated} saves had rows to write");
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use http::HeaderMap;
 use revd_member::Handle;
-use revd_mvcc::{LeaseId, ReadError};
+use revd_mvcc::ReadError;
 use revd_replica::auth::{Needs, Pass, Refused};
 use revd_replica::{Auth, Caller, Command};
 use tokio::sync::Notify;
@@ -175,8 +175,7 @@ impl Door {
         let pass = self.member.rights().pass();
         if let Some(auth) = pass.auth() {
             let caller = caller.known()?;
-            let leased = |id| self.member.view().lease_keys(LeaseId(id));
-            let checked = auth.check(caller, request, &leased);
+            let checked = auth.check(caller, request, self.member.view());
             let checked = checked.map_err(|why| errors::read_failed(&self.member, why))?;
             checked.map_err(|refused| refuse(caller, method, refused))?;
         }

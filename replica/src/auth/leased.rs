@@ -1,0 +1,87 @@
+//! Checks that a user has a permission for all keys of a lease, without reading them each time.
+//!
+//! The keys of a lease are visited in the order in which they were written, and a key only joins a
+//! lease by a later write. So what one check has found permitted stays permitted until the auth
+//! state changes, and the next check resumes where that one stopped. The cache changes the cost of
+//! a check, never its result, so members need not have the same one.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::grants::Intervals;
+use super::needs::LeaseKeys;
+
+/// Checks of fewer keys are not remembered, so that small leases do not evict large ones.
+const KEYS_MIN: usize = 16;
+
+/// The maximum number of remembered checks. At the limit, all of them are dropped.
+const CHECKS_MAX: usize = 65_536;
+
+/// Identifies a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LeaseCheck {
+    pub(super) user: u64,
+    pub(super) lease: i64,
+    pub(super) is_write: bool,
+}
+
+/// For each check, a position in front of which all keys of the lease are permitted.
+#[derive(Debug, Default)]
+pub(super) struct LeaseChecks(Mutex<BTreeMap<LeaseCheck, (u64, u64)>>);
+
+/// A copy starts empty: it is about to be changed, which invalidates the positions.
+impl Clone for LeaseChecks {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl LeaseChecks {
+    fn positions(&self) -> MutexGuard<'_, BTreeMap<LeaseCheck, (u64, u64)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether `permitted` covers all keys of the lease.
+    pub(super) fn all_permitted<L: LeaseKeys>(
+        &self,
+        check: LeaseCheck,
+        permitted: &Intervals,
+        leased: &L,
+    ) -> Result<bool, L::Error> {
+        let resumed = self.positions().get(&check).copied();
+        let (mut last, mut visited, mut is_permitted) = (resumed.unwrap_or_default(), 0, true);
+        leased.visit(check.lease, last, &mut |position, key| {
+            (last, visited, is_permitted) = (position, visited + 1, permitted.cover(key, b""));
+            is_permitted
+        })?;
+        if resumed.is_some() || visited >= KEYS_MIN {
+            let mut positions = self.positions();
+            if resumed.is_none() && positions.len() >= CHECKS_MAX {
+                positions.clear();
+            }
+            positions.insert(check, last);
+        }
+        Ok(is_permitted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use revd_api::authpb::Permission;
+
+    use super::super::grants::Grants;
+    use super::*;
+
+    #[test]
+    fn the_number_of_remembered_checks_is_limited() {
+        let mut grants = Grants::default();
+        grants.add(&Permission { key: "k".into(), ..Permission::default() });
+        let check = |lease| LeaseCheck { user: 2, lease, is_write: false };
+        let full = (0..CHECKS_MAX as i64).map(|lease| (check(lease), (0, 0))).collect();
+        let checks = LeaseChecks(Mutex::new(full));
+        let keys = |_| Ok::<_, ()>(vec![Bytes::from("k"); KEYS_MIN]);
+        assert_eq!(checks.all_permitted(check(-1), &grants.read, &keys), Ok(true));
+        assert_eq!(checks.positions().len(), 1);
+    }
+}

@@ -1,0 +1,141 @@
+//! The permissions of one role.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use prost::encoding::message::encoded_len;
+use revd_api::authpb::Permission;
+
+use super::Map;
+
+/// The field number of the permissions in `authpb.Role`.
+const FIELD: u32 = 2;
+
+/// Permissions, one per interval. Copies share their structure, so a change takes logarithmic time.
+#[derive(Clone, Default)]
+pub(super) struct Permissions {
+    sorted: Map<(Bytes, Bytes), Permission>,
+    /// Replaces `sorted` for a role from etcd that is not strictly ordered by interval. Which
+    /// element a grant replaces then depends on the order, and must match on all releases.
+    unsorted: Option<Arc<Vec<Permission>>>,
+    /// `sorted` as a slice, built on demand.
+    listed: OnceLock<Arc<[Permission]>>,
+    encoded_len: usize,
+}
+
+fn interval(permission: &Permission) -> (Bytes, Bytes) {
+    (permission.key.clone(), permission.range_end.clone())
+}
+
+impl From<Vec<Permission>> for Permissions {
+    fn from(list: Vec<Permission>) -> Self {
+        let encoded_len = list.iter().map(|permission| encoded_len(FIELD, permission)).sum();
+        if !list.is_sorted_by(|a, b| interval(a) < interval(b)) {
+            return Self { unsorted: Some(Arc::new(list)), encoded_len, ..Self::default() };
+        }
+        let sorted = list.into_iter().map(|held| (interval(&held), held)).collect();
+        Self { sorted, encoded_len, ..Self::default() }
+    }
+}
+
+impl Permissions {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Permission> {
+        self.sorted.values().chain(self.unsorted.iter().flat_map(|list| list.iter()))
+    }
+
+    pub(super) fn as_slice(&self) -> &[Permission] {
+        match &self.unsorted {
+            Some(list) => list,
+            None => self.listed.get_or_init(|| self.sorted.values().cloned().collect()),
+        }
+    }
+
+    /// The bytes that the permissions add to an encoded `authpb.Role`.
+    pub(super) const fn encoded_len(&self) -> usize {
+        self.encoded_len
+    }
+
+    /// Adds a permission. Returns the one that it replaces.
+    pub(super) fn insert(&mut self, permission: Permission) -> Option<Permission> {
+        let wanted = interval(&permission);
+        self.listed.take();
+        self.encoded_len += encoded_len(FIELD, &permission);
+        let replaced = if let Some(list) = self.unsorted.as_mut().map(Arc::make_mut) {
+            match list.binary_search_by_key(&wanted, interval) {
+                Ok(at) => Some(std::mem::replace(&mut list[at], permission)),
+                Err(at) => {
+                    list.insert(at, permission);
+                    None
+                }
+            }
+        } else {
+            let replaced = self.sorted.get(&wanted).cloned();
+            self.sorted.insert_mut(wanted, permission);
+            replaced
+        };
+        self.encoded_len -= replaced.as_ref().map_or(0, |replaced| encoded_len(FIELD, replaced));
+        replaced
+    }
+
+    /// Removes the permission for an interval. Returns whether there was one.
+    pub(super) fn remove(&mut self, key: &Bytes, range_end: &Bytes) -> bool {
+        let wanted = (key.clone(), range_end.clone());
+        let before = self.encoded_len;
+        if let Some(list) = &self.unsorted {
+            let kept = list.iter().filter(|held| interval(held) != wanted);
+            *self = kept.cloned().collect::<Vec<_>>().into();
+        } else if let Some(held) = self.sorted.get(&wanted) {
+            self.encoded_len -= encoded_len(FIELD, held);
+            self.sorted.remove_mut(&wanted);
+            self.listed.take();
+        }
+        self.encoded_len < before
+    }
+}
+
+impl fmt::Debug for Permissions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use revd_api::authpb::Role;
+    use revd_sim::{Chance, Replay};
+
+    use super::*;
+
+    #[test]
+    fn changes_match_those_of_a_plain_list_also_if_it_is_unsorted() {
+        for seed in 0..200 {
+            let (_replay, mut random) = (Replay(seed), Chance::new(seed));
+            let draw = |random: &mut Chance| Permission {
+                perm_type: random.below(3) as i32,
+                key: random.pick(&["a", "b", "c"]).into(),
+                range_end: random.pick(&["", "x", "y"]).into(),
+            };
+            let mut list: Vec<_> = (0..random.below(5)).map(|_| draw(&mut random)).collect();
+            let mut permissions = Permissions::from(list.clone());
+            for _ in 0..20 {
+                let next = draw(&mut random);
+                if random.permille(600) {
+                    match list.binary_search_by_key(&interval(&next), interval) {
+                        Ok(at) => list[at] = next.clone(),
+                        Err(at) => list.insert(at, next.clone()),
+                    }
+                    permissions.insert(next);
+                } else {
+                    let before = list.len();
+                    list.retain(|held| interval(held) != interval(&next));
+                    assert_eq!(permissions.remove(&next.key, &next.range_end), list.len() < before);
+                }
+                assert_eq!(permissions.as_slice(), list);
+                let role = Role { key_permission: list.clone(), ..Role::default() };
+                assert_eq!(permissions.encoded_len(), role.encoded_len());
+            }
+        }
+    }
+}
