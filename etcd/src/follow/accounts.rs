@@ -79,16 +79,18 @@ impl Way {
         }
         let held = self.auth.role(name).map_or_else(Vec::new, |role| role.permissions().to_vec());
         let wanted = &there.key_permission;
+        let intervals: BTreeSet<_> = wanted.iter().map(|it| (&it.key, &it.range_end)).collect();
+        let present: BTreeSet<_> =
+            held.iter().map(|it| (&it.key, &it.range_end, it.perm_type)).collect();
         for held in &held {
-            let is_wanted = wanted
-                .iter()
-                .any(|wanted| (&wanted.key, &wanted.range_end) == (&held.key, &held.range_end));
-            if !is_wanted {
+            if !intervals.contains(&(&held.key, &held.range_end)) {
                 let (key, range_end) = (held.key.clone(), held.range_end.clone());
                 self.go(Change::Revoke { role: name.to_owned(), key, range_end });
             }
         }
-        for permission in wanted.iter().filter(|wanted| !held.contains(wanted)) {
+        for permission in
+            wanted.iter().filter(|it| !present.contains(&(&it.key, &it.range_end, it.perm_type)))
+        {
             let permission = permission.clone();
             self.go(Change::Grant { role: name.to_owned(), permission });
         }
@@ -108,7 +110,8 @@ impl Way {
         }
         let held = self.auth.user(name).into_iter().flat_map(auth::User::roles);
         let held: BTreeSet<String> = held.map(str::to_owned).collect();
-        for role in held.iter().filter(|held| !there.roles.contains(held)) {
+        let wanted: BTreeSet<&String> = there.roles.iter().collect();
+        for role in held.iter().filter(|held| !wanted.contains(held)) {
             self.go(Change::RevokeRole { user: name.to_owned(), role: role.clone() });
         }
         for role in there.roles.iter().filter(|role| !held.contains(*role)) {

@@ -14,6 +14,7 @@ use super::key_index::{KeyIndex, Span};
 use super::mailbox::{Hit, Mailbox};
 use super::request::{Watch, WatchOptions};
 use super::roster::{Filter, Ticket};
+use super::slots::Serial;
 use super::stream::WatchStream;
 use crate::events::{Batch, Change};
 use crate::lock::Mutex;
@@ -63,6 +64,12 @@ struct Subscriber {
     mailbox: Arc<Mailbox>,
     ticket: Ticket,
     filter: Filter,
+}
+
+impl Serial for Subscriber {
+    fn serial(&self) -> u64 {
+        self.ticket.serial
+    }
 }
 
 /// Counters of a hub.
@@ -245,7 +252,7 @@ impl Core {
     }
 
     pub(super) fn unsubscribe(&mut self, ticket: Ticket, span: &Span) {
-        self.watchers.remove(span, &|subscriber| subscriber.ticket.serial == ticket.serial);
+        self.watchers.remove(span, ticket.serial);
     }
 
     pub(super) fn forget(&mut self, mailbox: &Mailbox) {

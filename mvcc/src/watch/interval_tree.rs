@@ -12,6 +12,8 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
+use super::slots::{Serial, Slots};
+
 /// The upper end of a range, which is excluded. The order is that of the keys, with `Unbounded` as
 /// the highest.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,8 +47,8 @@ struct Node<T> {
     height: u8,
     left: Place,
     right: Place,
-    /// The values in the order of their insertion. Only a free node has none.
-    values: Vec<T>,
+    /// Only a free node has no values.
+    values: Slots<T>,
 }
 
 /// A collection of values, each with a half-open key range.
@@ -61,7 +63,7 @@ pub(super) struct IntervalTree<T> {
     root: Place,
 }
 
-impl<T> IntervalTree<T> {
+impl<T: Serial> IntervalTree<T> {
     pub(super) fn new() -> Self {
         IntervalTree { nodes: Vec::new(), free: Vec::new(), root: NONE }
     }
@@ -75,9 +77,9 @@ impl<T> IntervalTree<T> {
         self.root = self.insert_below(self.root, start, end, value);
     }
 
-    /// Removes the values of the range (`start`, `end`) for which `is_wanted` is true.
-    pub(super) fn remove(&mut self, start: &[u8], end: &End, is_wanted: &dyn Fn(&T) -> bool) {
-        self.root = self.remove_below(self.root, start, end, is_wanted);
+    /// Removes the value of the range (`start`, `end`) with this serial number.
+    pub(super) fn remove(&mut self, start: &[u8], end: &End, serial: u64) {
+        self.root = self.remove_below(self.root, start, end, serial);
     }
 
     fn node(&self, at: Place) -> &Node<T> {
@@ -111,7 +113,7 @@ impl<T> IntervalTree<T> {
             return self.allocate(start, end, value);
         }
         match (&start, &end).cmp(&(&self.node(at).start, &self.node(at).end)) {
-            Ordering::Equal => self.node_mut(at).values.push(value),
+            Ordering::Equal => self.node_mut(at).values.insert(value),
             Ordering::Less => {
                 let child = self.insert_below(self.node(at).left, start, end, value);
                 self.node_mut(at).left = child;
@@ -124,27 +126,21 @@ impl<T> IntervalTree<T> {
         self.balance(at)
     }
 
-    fn remove_below(
-        &mut self,
-        at: Place,
-        start: &[u8],
-        end: &End,
-        is_wanted: &dyn Fn(&T) -> bool,
-    ) -> Place {
+    fn remove_below(&mut self, at: Place, start: &[u8], end: &End, serial: u64) -> Place {
         if at == NONE {
             return NONE;
         }
         match (start, end).cmp(&(self.node(at).start.as_ref(), &self.node(at).end)) {
             Ordering::Less => {
-                let child = self.remove_below(self.node(at).left, start, end, is_wanted);
+                let child = self.remove_below(self.node(at).left, start, end, serial);
                 self.node_mut(at).left = child;
             }
             Ordering::Greater => {
-                let child = self.remove_below(self.node(at).right, start, end, is_wanted);
+                let child = self.remove_below(self.node(at).right, start, end, serial);
                 self.node_mut(at).right = child;
             }
             Ordering::Equal => {
-                self.node_mut(at).values.retain(|value| !is_wanted(value));
+                self.node_mut(at).values.remove(serial);
                 if self.node(at).values.is_empty() {
                     return self.unlink(at);
                 }
@@ -155,7 +151,7 @@ impl<T> IntervalTree<T> {
 
     fn allocate(&mut self, start: Bytes, end: End, value: T) -> Place {
         let reach = end.clone();
-        let values = vec![value];
+        let values = Slots::of(value);
         let node = Node { start, end, reach, height: 1, left: NONE, right: NONE, values };
         match self.free.pop() {
             Some(place) => {
@@ -257,7 +253,13 @@ impl<T> IntervalTree<T> {
 mod tests {
     use super::*;
 
-    impl<T> IntervalTree<T> {
+    impl Serial for u64 {
+        fn serial(&self) -> u64 {
+            *self
+        }
+    }
+
+    impl<T: Serial> IntervalTree<T> {
         /// Panics if an invariant is broken. Returns the number of nodes.
         pub(crate) fn verify(&self) -> usize {
             let mut before = None;
@@ -319,7 +321,7 @@ mod tests {
             } else {
                 let index = next(&mut state) as usize % model.len();
                 let (start, end, gone) = model.swap_remove(index);
-                tree.remove(&start, &end, &|value| *value == gone);
+                tree.remove(&start, &end, gone);
             }
             let probe = key(next(&mut state) % 100);
             let mut found = Vec::new();
@@ -343,11 +345,11 @@ mod tests {
         let mut tree = IntervalTree::new();
         for number in 0..10_000_u32 {
             let start = Bytes::copy_from_slice(&number.to_be_bytes());
-            tree.insert(start, End::Unbounded, number);
+            tree.insert(start, End::Unbounded, u64::from(number));
         }
         assert!(tree.height(tree.root) <= 20, "height {}", tree.height(tree.root));
         for number in 0..10_000_u32 {
-            tree.remove(&number.to_be_bytes(), &End::Unbounded, &|value| *value == number);
+            tree.remove(&number.to_be_bytes(), &End::Unbounded, number.into());
         }
         assert_eq!(tree.verify(), 0);
     }

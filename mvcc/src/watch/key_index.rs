@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::interval_tree::{End, IntervalTree};
+use super::slots::{Serial, Slots};
 use crate::interval::Interval;
 
 /// The keys that a watcher watches.
@@ -51,12 +52,12 @@ impl Span {
 /// A collection of values, each with the keys that it wants.
 #[derive(Debug)]
 pub(super) struct KeyIndex<T> {
-    exact: BTreeMap<Bytes, Vec<T>>,
+    exact: BTreeMap<Bytes, Slots<T>>,
     ranges: IntervalTree<T>,
     len: usize,
 }
 
-impl<T> KeyIndex<T> {
+impl<T: Serial> KeyIndex<T> {
     pub(super) fn new() -> Self {
         KeyIndex { exact: BTreeMap::new(), ranges: IntervalTree::new(), len: 0 }
     }
@@ -76,19 +77,19 @@ impl<T> KeyIndex<T> {
     pub(super) fn insert(&mut self, span: &Span, value: T) {
         self.len += 1;
         match span {
-            Span::Key(key) => self.exact.entry(key.clone()).or_default().push(value),
+            Span::Key(key) => self.exact.entry(key.clone()).or_default().insert(value),
             Span::Range(start, end) => self.ranges.insert(start.clone(), end.clone(), value),
         }
     }
 
-    /// Removes the single value of `span` for which `is_wanted` is true.
-    pub(super) fn remove(&mut self, span: &Span, is_wanted: &dyn Fn(&T) -> bool) {
+    /// Removes the value of `span` with this serial number.
+    pub(super) fn remove(&mut self, span: &Span, serial: u64) {
         self.len -= 1;
         match span {
-            Span::Range(start, end) => self.ranges.remove(start, end, is_wanted),
+            Span::Range(start, end) => self.ranges.remove(start, end, serial),
             Span::Key(key) => {
                 let values = self.exact.get_mut(key).expect("a watcher is filed under its key");
-                values.retain(|value| !is_wanted(value));
+                values.remove(serial);
                 if values.is_empty() {
                     self.exact.remove(key);
                 }

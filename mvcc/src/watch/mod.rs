@@ -40,6 +40,7 @@ mod key_index;
 mod mailbox;
 mod request;
 mod roster;
+mod slots;
 mod stream;
 #[cfg(test)]
 mod tests;
