@@ -52,7 +52,7 @@ pub enum Command {
         term: u64,
     },
     /// Record how long leases have left, for the next leader. Has an effect only in the term of the
-    /// leader that proposed it.
+    /// leader that proposed it. With term 0 it carries an [`auth::KeyChange`] instead.
     LeaseCheckpoint {
         /// Lease ids with the seconds left; 0 means the full granted time.
         remaining: Vec<(i64, i64)>,

@@ -208,7 +208,8 @@ impl Consensus {
             Command::LeaseExpire { .. } if planted(Bug::ExpireDeposed) && !leads => {
                 return self.raft.step(Input::Propose(entry));
             }
-            Command::LeaseExpire { .. } | Command::LeaseCheckpoint { .. } => {
+            // With term 0 it is a change of token keys, which any member may propose.
+            Command::LeaseExpire { .. } | Command::LeaseCheckpoint { term: 1.., .. } => {
                 self.raft.propose(entry)?
             }
             _ if leads => self.raft.propose(entry)?,

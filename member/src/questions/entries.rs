@@ -1,8 +1,12 @@
 //! Which kinds of entry a member can read.
 //!
-//! `POST /revd/entries` is answered with `{"newest":20}`: the greatest number of a kind. A member
-//! stops at an entry of a kind that it does not know. So the first entry of a new kind waits until
-//! all members know it. Members of the releases before this question know the kinds up to 17.
+//! `POST /revd/entries` is answered with `{"newest":20,"token_keys":true}`.
+//!
+//! `newest` is the greatest number of a kind. A member stops at an entry of a kind that it does not
+//! know. So the first entry of a new kind waits until all members know it. Members of the releases
+//! before this question know the kinds up to 17.
+//!
+//! `token_keys` says that the member applies changes of token keys, and verifies tokens with them.
 
 use std::time::Duration;
 
@@ -12,7 +16,6 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use super::reply::{self, Reply};
-use super::{AskError, Calls};
 use crate::driver::Handle;
 
 const ENTRIES: &str = "/revd/entries";
@@ -45,26 +48,37 @@ pub enum Unready {
     },
 }
 
-impl Calls {
-    async fn newest_entry(&self, urls: &[String]) -> Result<u64, AskError> {
-        let answer = self.ask(urls, ENTRIES).await?;
-        let newest = answer.and_then(|answer| answer.get("newest").and_then(Value::as_u64));
-        Ok(newest.unwrap_or(FIRST_NEWEST))
-    }
-}
-
 /// Checks that all members of the cluster can read a kind of entry.
 ///
 /// # Errors
 /// [`Unready`] names one that cannot, or that does not answer.
 pub async fn check(handle: &Handle, kind: Kind) -> Result<(), Unready> {
+    check_all(handle, move |support| {
+        support["newest"].as_u64().unwrap_or(FIRST_NEWEST) >= kind as u64
+    })
+    .await
+}
+
+/// Checks that all members of the cluster support token keys.
+///
+/// # Errors
+/// As [`check`].
+pub async fn check_token_keys(handle: &Handle) -> Result<(), Unready> {
+    check_all(handle, |support| support["token_keys"] == true).await
+}
+
+/// `is_enough` gets the response of each other member; null if it does not know the request.
+async fn check_all(
+    handle: &Handle,
+    is_enough: impl Fn(&Value) -> bool + Copy + Send + 'static,
+) -> Result<(), Unready> {
     let (me, mut asking) = (handle.status().member_id, JoinSet::new());
     for member in handle.members().iter().filter(|member| member.id != me) {
         let (calls, urls, id) = (handle.calls().clone(), handle.ways().to(member.id), member.id);
         asking.spawn(async move {
-            let answer = tokio::time::timeout(PATIENCE, calls.newest_entry(&urls)).await;
-            match answer {
-                Ok(Ok(newest)) if newest >= kind as u64 => Ok(()),
+            let answer = tokio::time::timeout(PATIENCE, calls.ask(&urls, ENTRIES)).await;
+            match answer.map(|answer| answer.map(Option::unwrap_or_default)) {
+                Ok(Ok(support)) if is_enough(&support) => Ok(()),
                 Ok(Ok(_)) => Err(Unready::Earlier(id)),
                 Ok(Err(error)) => Err(Unready::Silent { id, why: error.to_string() }),
                 Err(_) => Err(Unready::Silent { id, why: "it takes too long".to_owned() }),
@@ -80,5 +94,6 @@ pub async fn check(handle: &Handle, kind: Kind) -> Result<(), Unready> {
 /// Answers the question; `None` if the request is a different one.
 pub(super) fn answer<B>(request: &Request<B>) -> Option<Reply> {
     let is_meant = request.uri().path() == ENTRIES && request.method() == Method::POST;
-    is_meant.then(|| reply::json(json!({ "newest": Kind::NEWEST as u8 }).to_string()))
+    let support = || json!({ "newest": Kind::NEWEST as u8, "token_keys": true });
+    is_meant.then(|| reply::json(support().to_string()))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::auth::{Change, Need, Refused};
+use crate::auth::{Change, KeyChange, Need, Refused};
 use crate::caller::Caller;
 use crate::command::{AlarmAction, Answer, Command, Rejected};
 use crate::entry::Author;
@@ -53,4 +53,16 @@ pub(super) fn change(
         machine.is_auth_new = true;
         Answer::Done
     }))
+}
+
+/// Always succeeds, as the entry does on members that ignore it.
+pub(super) fn change_keys(
+    machine: &mut Machine,
+    pairs: &[(i64, i64)],
+) -> Result<Result<Answer, Rejected>, Fatal> {
+    if let Some(change) = KeyChange::decode(pairs) {
+        machine.auth = Arc::new(machine.auth.apply_key_change(&mut machine.store, &change)?);
+        machine.is_auth_new = true;
+    }
+    Ok(Ok(Answer::Done))
 }

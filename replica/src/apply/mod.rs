@@ -10,6 +10,7 @@ mod v2;
 
 use revd_mvcc as mvcc;
 
+use crate::auth::KEY_CHANGE_TERM;
 use crate::command::{Answer, Command, Rejected};
 use crate::entry::Author;
 use crate::error::Fatal;
@@ -42,6 +43,9 @@ pub(crate) fn command(
         Command::LeaseExpire { id, term: at } => {
             let in_its_term = *at == term || planted(Bug::ExpireDeposed);
             leases::expire(machine, *id, in_its_term, result)
+        }
+        Command::LeaseCheckpoint { remaining, term: KEY_CHANGE_TERM } => {
+            auth::change_keys(machine, remaining)
         }
         Command::LeaseCheckpoint { remaining, term: at } => {
             leases::checkpoint(machine, remaining, *at == term, result)

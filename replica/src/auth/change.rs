@@ -168,7 +168,10 @@ impl Auth {
     fn change(&mut self, change: &Change) -> Result<Vec<Touched>, Refused> {
         match change {
             Change::Enable { secret } => self.enable(*secret)?,
-            Change::Disable => self.is_enabled = false,
+            Change::Disable => {
+                self.is_enabled = false;
+                self.token_keys.revoke_all();
+            }
             Change::AddUser { name, hash, no_password } => {
                 return self.add_user(name, hash, *no_password);
             }
@@ -192,6 +195,11 @@ impl Auth {
             return Err(Refused::NoRootRole);
         }
         (self.is_enabled, self.secret) = (true, secret);
+        // Only a cluster with a member that does not support keys proposes a secret.
+        if self.has_secret() {
+            self.token_keys.revoke_all();
+            self.token_keys.is_in_use = false;
+        }
         Ok(())
     }
 

@@ -16,6 +16,7 @@
 //! * `leased` checks the keys of a lease incrementally.
 //! * `rights` shows the state to the door, which judges reads with it.
 //! * `rows` keeps the state in the tree.
+//! * `token_keys` has the public keys for tokens.
 
 mod change;
 mod grant_cache;
@@ -26,6 +27,7 @@ mod payload;
 mod permissions;
 mod rights;
 mod rows;
+mod token_keys;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -48,6 +50,8 @@ pub(crate) use payload::Payload;
 pub use rights::{Pass, Rights};
 pub(crate) use rows::without_secret;
 pub use rows::{AUTH, Accounts};
+pub(crate) use token_keys::KEY_CHANGE_TERM;
+pub use token_keys::{KeyChange, TokenKey, TokenKeys};
 
 /// Persistent collections: a copy takes constant time, and a change of the copy logarithmic time.
 type Map<K, V> = rpds::RedBlackTreeMapSync<K, V>;
@@ -60,8 +64,8 @@ pub const ROOT: &str = "root";
 /// The auth revision of a store in which nothing was ever changed.
 const FIRST_REVISION: u64 = 1;
 
-/// The key of a cluster with which its members sign tokens. It is new each time that authentication
-/// is turned on.
+/// The key with which all members sign tokens until they use [`TokenKeys`]. It is new each time that
+/// authentication is turned on. All zeros means that there is none.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Secret(pub [u8; 32]);
 
@@ -87,6 +91,7 @@ pub struct Auth {
     is_enabled: bool,
     revision: u64,
     secret: Secret,
+    token_keys: TokenKeys,
     users: Map<Arc<str>, User>,
     roles: Map<Arc<str>, Role>,
     /// (role, user) for each role of each user.
@@ -126,6 +131,7 @@ impl Default for Auth {
             is_enabled: false,
             revision: FIRST_REVISION,
             secret: Secret::default(),
+            token_keys: TokenKeys::default(),
             users: Map::default(),
             roles: Map::default(),
             holders: Set::default(),
@@ -205,8 +211,8 @@ impl Auth {
         &self.secret
     }
 
-    /// Whether there is a key for tokens. A cluster that got its users from elsewhere has none
-    /// until [`Change::Enable`] brings one.
+    /// Whether there is a shared secret for tokens. A cluster that uses [`TokenKeys`], or got its
+    /// users from elsewhere, has none until [`Change::Enable`] brings one.
     #[must_use]
     pub fn has_secret(&self) -> bool {
         self.secret != Secret::default()

@@ -2,7 +2,7 @@
 //!
 //! | key (main, sub, kind) | value |
 //! |---|---|
-//! | (0, 0, 0) | protobuf {1: enabled, 2: auth revision, 3: secret, 4: revision of the key space} |
+//! | (0, 0, 0) | protobuf {1: enabled, 2: auth revision, 3: secret, 4: revision of the key space, 5: uses token keys, 6: their epoch, repeated 7: token key} |
 //! | (number, auth revision, 1) | protobuf {1: `User` of etcd's authpb.proto, 2: password since} |
 //! | (number, auth revision, 2) | protobuf `Role` of etcd's authpb.proto |
 //! | (number, auth revision, 3) | empty: the user or role is gone |
@@ -25,7 +25,7 @@ use revd_btree::{Growth, Key, Table};
 use revd_mvcc::{Fatal, Store};
 
 use super::change::{Change, Refused};
-use super::{Auth, Map, PasswordHash, Role, Secret, Set, User};
+use super::{Auth, KeyChange, Map, PasswordHash, Role, Secret, Set, TokenKey, TokenKeys, User};
 
 /// The table of users and roles.
 pub const AUTH: Table = Table(11);
@@ -106,6 +106,46 @@ struct StateRow {
     secret: Vec<u8>,
     #[prost(int64, tag = "4")]
     since: i64,
+    #[prost(bool, tag = "5")]
+    uses_token_keys: bool,
+    #[prost(uint64, tag = "6")]
+    token_key_epoch: u64,
+    #[prost(message, repeated, tag = "7")]
+    token_keys: Vec<KeyRow>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct KeyRow {
+    #[prost(bytes = "vec", tag = "1")]
+    public: Vec<u8>,
+    #[prost(uint64, tag = "2")]
+    member: u64,
+    #[prost(uint64, tag = "3")]
+    created_unix_ms: u64,
+    #[prost(uint64, tag = "4")]
+    lifetime_ms: u64,
+}
+
+impl StateRow {
+    /// The row for a new cluster: it must accept no token of another one.
+    fn without_keys(is_enabled: bool, revision: u64) -> Self {
+        Self { is_enabled, revision, secret: Secret::default().0.to_vec(), ..Self::default() }
+    }
+
+    fn read_token_keys(&self) -> Option<TokenKeys> {
+        let keys = self.token_keys.iter().map(|key| {
+            let public = key.public[..].try_into().ok()?;
+            Some(TokenKey::new(public, key.member, key.created_unix_ms, key.lifetime_ms))
+        });
+        let keys = keys.collect::<Option<_>>()?;
+        Some(TokenKeys { is_in_use: self.uses_token_keys, epoch: self.token_key_epoch, keys })
+    }
+}
+
+impl From<&TokenKey> for KeyRow {
+    fn from(&TokenKey { public, member, created_unix_ms, lifetime_ms }: &TokenKey) -> Self {
+        Self { public: public.to_vec(), member, created_unix_ms, lifetime_ms }
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -135,8 +175,7 @@ impl Accounts {
         let Self { is_enabled, revision, users, roles } = self;
         // Each user and each role has a number of its own, which is no later revision.
         let revision = revision.max(1 + (users.len() + roles.len()) as u64);
-        let secret = Secret::default().0.to_vec();
-        let state = StateRow { is_enabled, revision, secret, since: 0 };
+        let state = StateRow::without_keys(is_enabled, revision);
         let users = users.into_iter().map(move |user| {
             let row = UserRow { user: Some(user), password_since: revision };
             (USER, row.encode_to_vec())
@@ -149,11 +188,11 @@ impl Accounts {
     }
 }
 
-/// A row as a backup has it: without the secret.
+/// A row as a backup has it: without the secret and the token keys.
 pub(crate) fn without_secret(key: Key, value: &[u8]) -> Vec<u8> {
     match StateRow::decode(value) {
         Ok(row) if key == STATE_ROW => {
-            StateRow { secret: Secret::default().0.to_vec(), since: 0, ..row }.encode_to_vec()
+            StateRow::without_keys(row.is_enabled, row.revision).encode_to_vec()
         }
         _ => value.to_vec(),
     }
@@ -207,6 +246,7 @@ impl Auth {
             return Ok(Self::default());
         };
         let state = StateRow::decode(&state[..]).map_err(|_| unreadable("the auth state"))?;
+        let token_keys = state.read_token_keys().ok_or_else(|| unreadable("a token key"))?;
         let secret = state.secret.try_into().map_err(|_| unreadable("the secret for tokens"))?;
         // The rows come in the order of their numbers and revisions, so the last one counts.
         let counting = rows.filter(|(key, _)| key.sub <= state.revision);
@@ -216,6 +256,7 @@ impl Auth {
             is_enabled: state.is_enabled,
             revision: state.revision,
             secret: Secret(secret),
+            token_keys,
             since: state.since,
             ..Self::default()
         };
@@ -287,6 +328,17 @@ impl Auth {
         Ok(Ok(next))
     }
 
+    /// As [`Auth::apply`], for a change of the token keys.
+    pub(crate) fn apply_key_change(
+        &self,
+        store: &mut Store,
+        change: &KeyChange,
+    ) -> Result<Self, Fatal> {
+        let next = self.after_key_change(change);
+        next.write(store, &[])?;
+        Ok(next)
+    }
+
     /// Writes the rows that wait. Must be called before each checkpoint and export of the store.
     ///
     /// # Errors
@@ -347,6 +399,9 @@ impl Auth {
             revision: self.revision,
             secret: self.secret.0.to_vec(),
             since: self.since,
+            uses_token_keys: self.token_keys.is_in_use,
+            token_key_epoch: self.token_keys.epoch,
+            token_keys: self.token_keys.iter().map(KeyRow::from).collect(),
         };
         store.put_record(AUTH, STATE_ROW, &state.encode_to_vec())?;
         for row in rows {

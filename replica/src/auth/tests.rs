@@ -522,3 +522,60 @@ fn long_rows_reach_the_tree_when_they_are_saved() {
     }
     assert!(outdated > 3, "only {outdated} saves had rows to write");
 }
+
+fn register(number: u64) -> KeyChange {
+    let mut public: [u8; 32] = std::array::from_fn(|at| 255 - at as u8);
+    public[..8].copy_from_slice(&number.to_le_bytes());
+    KeyChange::Register(TokenKey::new(public, u64::MAX, 2, 3))
+}
+
+#[test]
+fn key_changes_survive_the_log_and_the_tree_but_not_a_backup() {
+    let mut store = store(&Sim::new(1));
+    let mut auth = Auth::default();
+    for change in &beginning() {
+        auth = auth.apply(&mut store, change).unwrap().unwrap();
+    }
+    let (revision, KeyChange::Register(first)) = (auth.revision(), register(1)) else { panic!() };
+    for (change, keys, has_secret) in [
+        (KeyChange::RetireSecret, 0, true),
+        (register(1), 1, true),
+        (register(1), 1, true),
+        (register(2), 2, true),
+        (KeyChange::Expire(first.public), 1, true),
+        (KeyChange::RetireSecret, 1, false),
+        (KeyChange::Rotate, 0, false),
+        (register(3), 1, false),
+    ] {
+        let bytes = entry::encode(&change.into(), RequestId(1), &Author::default());
+        let command = entry::decode(&bytes).unwrap().command;
+        let Command::LeaseCheckpoint { remaining, term: 0 } = command else { panic!() };
+        assert_eq!(KeyChange::decode(&remaining), Some(change));
+        auth = auth.apply_key_change(&mut store, &change).unwrap();
+        let found = (auth.token_keys().iter().len(), auth.has_secret(), auth.revision());
+        assert_eq!(found, (keys, has_secret, revision), "{change:?}");
+        assert_eq!(Auth::load(&store).unwrap().token_keys(), auth.token_keys());
+    }
+    let key = revd_btree::Key::MIN;
+    let row = without_secret(key, &store.get(AUTH, key).unwrap().unwrap());
+    assert_eq!(Auth::from_rows(vec![(key, row)]).unwrap().token_keys(), &TokenKeys::default());
+}
+
+#[test]
+fn the_oldest_of_256_keys_is_replaced_by_the_next_one() {
+    let auth = Auth::default().after_all(&beginning());
+    let auth = (0..=256).fold(auth, |auth, number| auth.after_key_change(&register(number)));
+    let keys = auth.token_keys().iter().map(|key| KeyChange::Register(*key));
+    assert!(keys.eq((1..=256).map(register)));
+}
+
+#[test]
+fn a_secret_from_a_member_without_key_support_ends_the_use_of_keys() {
+    let auth = Auth::default().after_all(&beginning()).after_key_change(&KeyChange::Rotate);
+    let auth = auth.after_key_change(&register(1));
+    let enable = |byte| auth.after(&Change::Enable { secret: Secret([byte; 32]) }).unwrap();
+    assert_eq!(enable(0).token_keys(), auth.token_keys());
+    let reverted = enable(1);
+    assert!(reverted.has_secret() && !reverted.token_keys().is_in_use());
+    assert!(reverted.token_keys().epoch() > auth.token_keys().epoch());
+}

@@ -1,0 +1,181 @@
+//! The public keys with which members verify each other's tokens.
+//!
+//! Private keys exist only in the memory of the member that signs, so nothing in a data directory,
+//! a snapshot or the Raft log is enough to make a token.
+//!
+//! A [`KeyChange`] is proposed as a [`Command::LeaseCheckpoint`] for term 0. No leader has that
+//! term, so a release without token keys applies the entry as a no-op, with the same outcome and
+//! state hash, and can still replay the log after a rollback. The pairs of the checkpoint are:
+//!
+//! | change | first pair | further pairs |
+//! |---|---|---|
+//! | `Register` | (1, member) | (creation time, lifetime), then the public key in two pairs |
+//! | `Expire` | (2, 0) | the public key in two pairs |
+//! | `RetireSecret` | (3, 0) | |
+//! | `Rotate` | (4, 0) | |
+
+use std::sync::Arc;
+
+use super::{Auth, Secret};
+use crate::command::Command;
+
+/// The maximum number of keys. At the limit, a new key replaces the oldest one.
+const KEYS_MAX: usize = 256;
+
+/// The term that marks a lease checkpoint as a [`KeyChange`].
+pub(crate) const KEY_CHANGE_TERM: u64 = 0;
+
+/// The public half of a signing key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TokenKey {
+    /// The Ed25519 public key.
+    pub public: [u8; 32],
+    /// The member that has the private key.
+    pub member: u64,
+    /// When the key was made, by the wall clock of `member`. Only that member may interpret it.
+    pub created_unix_ms: u64,
+    /// The age at which no unused token of this key is valid any more.
+    pub lifetime_ms: u64,
+}
+
+impl TokenKey {
+    /// A key with these fields.
+    #[must_use]
+    pub const fn new(
+        public: [u8; 32],
+        member: u64,
+        created_unix_ms: u64,
+        lifetime_ms: u64,
+    ) -> Self {
+        Self { public, member, created_unix_ms, lifetime_ms }
+    }
+}
+
+/// The registered keys of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TokenKeys {
+    pub(super) is_in_use: bool,
+    pub(super) epoch: u64,
+    /// Oldest first.
+    pub(super) keys: Arc<[TokenKey]>,
+}
+
+impl TokenKeys {
+    /// Whether members sign with their own keys. Otherwise they sign with the shared [`Secret`].
+    #[must_use]
+    pub const fn is_in_use(&self) -> bool {
+        self.is_in_use
+    }
+
+    /// A number that rises whenever all tokens are revoked.
+    #[must_use]
+    pub const fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// The keys, oldest first.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &TokenKey> {
+        self.keys.iter()
+    }
+
+    /// Revokes all keys. A cluster that has never used keys keeps the state of earlier releases.
+    pub(super) fn revoke_all(&mut self) {
+        self.epoch += u64::from(self.is_in_use);
+        self.keys = Arc::default();
+    }
+}
+
+/// A change of the [`TokenKeys`]. It has no effect while authentication is off, and never changes
+/// the auth revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyChange {
+    /// Adds a key. The first one must wait until all members support token keys.
+    Register(TokenKey),
+    /// Removes a public key whose lifetime is over. Tokens that are in use stay valid.
+    Expire([u8; 32]),
+    /// Removes the shared secret, once the cluster signs with keys.
+    RetireSecret,
+    /// Removes all keys and the shared secret, which revokes every token.
+    Rotate,
+}
+
+impl From<KeyChange> for Command {
+    fn from(change: KeyChange) -> Self {
+        let key = |public: [u8; 32]| {
+            let word = |at: usize| i64::from_le_bytes(public.as_chunks().0[at]);
+            [(word(0), word(1)), (word(2), word(3))]
+        };
+        let remaining = match change {
+            KeyChange::Register(TokenKey { public, member, created_unix_ms, lifetime_ms }) => {
+                let head = [(1, member as i64), (created_unix_ms as i64, lifetime_ms as i64)];
+                [head, key(public)].concat()
+            }
+            KeyChange::Expire(public) => [&[(2, 0)], &key(public)[..]].concat(),
+            KeyChange::RetireSecret => vec![(3, 0)],
+            KeyChange::Rotate => vec![(4, 0)],
+        };
+        Self::LeaseCheckpoint { remaining, term: KEY_CHANGE_TERM }
+    }
+}
+
+impl KeyChange {
+    /// Decodes the pairs of a lease checkpoint; `None` if they are no change of this release.
+    pub(crate) fn decode(pairs: &[(i64, i64)]) -> Option<Self> {
+        let key = |(a, b), (c, d)| {
+            let words: [i64; 4] = [a, b, c, d];
+            words.map(i64::to_le_bytes).as_flattened().try_into().ok()
+        };
+        Some(match *pairs {
+            [(1, member), (created, lifetime), low, high] => {
+                let public = key(low, high)?;
+                Self::Register(TokenKey::new(
+                    public,
+                    member as u64,
+                    created as u64,
+                    lifetime as u64,
+                ))
+            }
+            [(2, 0), low, high] => Self::Expire(key(low, high)?),
+            [(3, 0)] => Self::RetireSecret,
+            [(4, 0)] => Self::Rotate,
+            _ => return None,
+        })
+    }
+}
+
+impl Auth {
+    /// The public keys for tokens.
+    #[must_use]
+    pub const fn token_keys(&self) -> &TokenKeys {
+        &self.token_keys
+    }
+
+    /// The state after a change of the token keys.
+    #[must_use]
+    pub fn after_key_change(&self, change: &KeyChange) -> Self {
+        let mut next = self.clone();
+        let TokenKeys { is_in_use, keys, .. } = &mut next.token_keys;
+        match change {
+            _ if !self.is_enabled => {}
+            KeyChange::Register(key) if keys.iter().any(|held| held.public == key.public) => {}
+            KeyChange::Register(key) => {
+                let evicted = (keys.len() + 1).saturating_sub(KEYS_MAX);
+                *keys = keys.iter().skip(evicted).chain([key]).copied().collect();
+                *is_in_use = true;
+            }
+            KeyChange::Expire(public) => {
+                *keys = keys.iter().filter(|key| key.public != *public).copied().collect();
+            }
+            KeyChange::RetireSecret if !*is_in_use => {}
+            KeyChange::RetireSecret => next.secret = Secret::default(),
+            KeyChange::Rotate => {
+                *is_in_use = true;
+                next.token_keys.revoke_all();
+                next.secret = Secret::default();
+            }
+        }
+        next
+    }
+}
