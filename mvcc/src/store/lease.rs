@@ -50,7 +50,7 @@ impl Store {
         &self,
         id: LeaseId,
         from: (u64, u64),
-        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+        each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) -> Result<(), Fatal> {
         visit_leased(&self.leases, &self.reading().records, id, from, each)
     }

@@ -231,7 +231,7 @@ impl View {
         &self,
         id: LeaseId,
         from: (u64, u64),
-        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+        each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) -> Result<(), ReadError> {
         let (snapshot, pin) = self.pinned();
         let done = visit_leased(&snapshot.leases, &Records::new(pin, &[]), id, from, each);
@@ -288,7 +288,7 @@ pub(crate) fn visit_leased(
     records: &Records<'_>,
     id: LeaseId,
     from: (u64, u64),
-    each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
+    mut each: impl FnMut((u64, u64), &[u8]) -> bool,
 ) -> Result<(), Fatal> {
     for place in leases.attached_from(id, from) {
         if !each((place.main, place.sub()), &records.load_key(place)?) {

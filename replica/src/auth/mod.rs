@@ -45,7 +45,7 @@ use permissions::Permissions;
 use rows::Unsaved;
 
 pub use change::{Change, NAME_BYTES_MAX, Refused};
-pub use needs::{LeaseKeys, Need, Needs};
+pub use needs::{LeaseKeys, LeaseVisitor, Need, Needs};
 pub(crate) use payload::Payload;
 pub use rights::{Pass, Rights};
 pub(crate) use rows::without_secret;

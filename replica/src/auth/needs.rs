@@ -38,6 +38,9 @@ pub trait Needs {
     fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool;
 }
 
+/// Gets the position and the name of each key of a lease, and returns whether to continue.
+pub type LeaseVisitor<'a> = &'a mut dyn FnMut((u64, u64), &[u8]) -> bool;
+
 /// Finds the keys of a lease; none if there is no such lease.
 pub trait LeaseKeys {
     /// Why the keys cannot be read.
@@ -55,12 +58,7 @@ pub trait LeaseKeys {
     ///
     /// # Errors
     /// See [`LeaseKeys::Error`].
-    fn visit(
-        &self,
-        id: i64,
-        _from: (u64, u64),
-        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
-    ) -> Result<(), Self::Error> {
+    fn visit(&self, id: i64, _from: (u64, u64), each: LeaseVisitor<'_>) -> Result<(), Self::Error> {
         self.keys(id)?.iter().all(|key| each((0, 0), key));
         Ok(())
     }
@@ -73,12 +71,7 @@ impl LeaseKeys for Store {
         self.lease_keys(LeaseId(id))
     }
 
-    fn visit(
-        &self,
-        id: i64,
-        from: (u64, u64),
-        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
-    ) -> Result<(), Self::Error> {
+    fn visit(&self, id: i64, from: (u64, u64), each: LeaseVisitor<'_>) -> Result<(), Self::Error> {
         self.visit_lease_keys(LeaseId(id), from, each)
     }
 }
@@ -90,12 +83,7 @@ impl LeaseKeys for View {
         self.lease_keys(LeaseId(id))
     }
 
-    fn visit(
-        &self,
-        id: i64,
-        from: (u64, u64),
-        each: &mut dyn FnMut((u64, u64), &[u8]) -> bool,
-    ) -> Result<(), Self::Error> {
+    fn visit(&self, id: i64, from: (u64, u64), each: LeaseVisitor<'_>) -> Result<(), Self::Error> {
         self.visit_lease_keys(LeaseId(id), from, each)
     }
 }
