@@ -10,7 +10,7 @@ use std::{env, error, fs};
 use prost_types::FileDescriptorSet;
 use protox::Compiler;
 
-const PROTO_FILES: [&str; 13] = [
+const PROTO_FILES: [&str; 14] = [
     "authpb/auth.proto",
     "etcdserverpb/auth.proto",
     "etcdserverpb/cluster.proto",
@@ -22,6 +22,7 @@ const PROTO_FILES: [&str; 13] = [
     "grpc/health/v1/health.proto",
     "mvccpb/kv.proto",
     "revdpb/follow.proto",
+    "revdpb/tokens.proto",
     "v3electionpb/election.proto",
     "v3lockpb/lock.proto",
 ];

@@ -1,4 +1,5 @@
-//! The commands that ask a running cluster: `revd snapshot` and `revd take-over`.
+//! The commands that ask a running cluster: `revd snapshot`, `revd take-over` and
+//! `revd rotate-token-keys`.
 
 use std::error::Error;
 use std::ffi::OsString;
@@ -11,8 +12,9 @@ use std::time::Duration;
 use clap::Parser;
 use revd_api::etcdserverpb::SnapshotRequest;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use revd_api::revdpb::TakeOverRequest;
 use revd_api::revdpb::follow_client::FollowClient;
+use revd_api::revdpb::tokens_client::TokensClient;
+use revd_api::revdpb::{RotateKeysRequest, TakeOverRequest};
 use revd_client::{Connection, Options};
 use revd_server::fields::redact;
 use revd_server::member::tls::{Protocol, Settings, Side, Towards};
@@ -46,6 +48,11 @@ enum Command {
         #[command(flatten)]
         cluster: Cluster,
     },
+    /// Replace the keys that sign simple tokens; all clients must log in again
+    RotateTokenKeys {
+        #[command(flatten)]
+        cluster: Cluster,
+    },
 }
 
 /// How to reach the cluster, and who asks.
@@ -73,7 +80,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// Whether a command line is one of these, by its first word.
 #[must_use]
 pub fn is_named_by(word: &OsString) -> bool {
-    word == "snapshot" || word == "take-over"
+    word == "snapshot" || word == "take-over" || word == "rotate-token-keys"
 }
 
 /// Does what a command line asks. Returns what to print.
@@ -84,6 +91,7 @@ pub async fn run(arguments: impl IntoIterator<Item = OsString>) -> Result<String
     match Command::try_parse_from(arguments)? {
         Command::Snapshot { file, own_form, cluster } => snapshot(&file, own_form, &cluster).await,
         Command::TakeOver { cluster } => take_over(&cluster).await,
+        Command::RotateTokenKeys { cluster } => rotate_token_keys(&cluster).await,
     }
 }
 
@@ -171,6 +179,18 @@ async fn snapshot(path: &Path, own_form: bool, cluster: &Cluster) -> Result<Stri
     file.sync_all().map_err(|error| failed("write", &error))?;
     std::fs::rename(&partial, path).map_err(|error| failed("rename", &error))?;
     Ok(format!("Snapshot saved at {}\n", path.display()))
+}
+
+async fn rotate_token_keys(cluster: &Cluster) -> Result<String, Failure> {
+    let connection = cluster.connect(cluster.endpoints.clone()).await?;
+    match TokensClient::new(connection).rotate_keys(RotateKeysRequest {}).await {
+        Ok(_) => Ok("The token keys were rotated. All earlier tokens are revoked.\n".to_owned()),
+        Err(status) if status.code() == Code::Unimplemented => {
+            Err("the server cannot rotate token keys: it is etcd or an earlier release of revd"
+                .into())
+        }
+        Err(status) => Err(told(status)),
+    }
 }
 
 async fn take_over(cluster: &Cluster) -> Result<String, Failure> {

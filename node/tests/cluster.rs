@@ -3,7 +3,11 @@
 
 #![allow(unreachable_pub, reason = "the modules of a test are nobody else's")]
 
+#[path = "cluster/passwords.rs"]
+mod passwords;
 mod support;
+#[path = "cluster/tokens.rs"]
+mod tokens;
 
 use std::time::Duration;
 

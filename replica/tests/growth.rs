@@ -146,11 +146,11 @@ fn assert_linear(workload: impl Fn(&mut Member, usize)) {
     });
     let factors = [0, 1].map(|at| many[at] as f64 / few[at] as f64);
     println!("allocations and bytes: {few:?} for N, {many:?} for 10 N, factors {factors:.1?}");
-    assert!(factors.iter().all(|factor| *factor <= FACTOR_MAX), "{factors:.1?}");
+    assert!(factors.iter().all(|factor| *factor <= FACTOR_MAX), "superlinear: {factors:.1?}");
 }
 
 #[test]
-#[should_panic(expected = "[9")]
+#[should_panic(expected = "superlinear")]
 fn a_quadratic_workload_is_detected() {
     assert_linear(|member, count| {
         for n in 0..count / 3 {

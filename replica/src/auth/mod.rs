@@ -64,8 +64,8 @@ pub const ROOT: &str = "root";
 /// The auth revision of a store in which nothing was ever changed.
 const FIRST_REVISION: u64 = 1;
 
-/// The key with which all members sign tokens until they use [`TokenKeys`]. It is new each time that
-/// authentication is turned on. All zeros means that there is none.
+/// The key with which all members sign tokens until they use [`TokenKeys`]. It is new each time
+/// that authentication is turned on. All zeros means that there is none.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Secret(pub [u8; 32]);
 

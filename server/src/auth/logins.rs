@@ -1,5 +1,6 @@
 //! Who is calling: the one place that reads tokens and names of certificates.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use http::HeaderMap;
@@ -10,19 +11,20 @@ use super::jwt::{Claims, Jwt, JwtError};
 use super::passwords::Passwords;
 use super::tokens::{Tokens, Worth};
 use crate::config::AuthSettings;
+use crate::limits::Account;
 use crate::rpc::errors::Refusal;
 use crate::status::{Code, Status};
 
 /// Logs users in, and knows them again by what they show.
 pub(crate) struct Logins {
     rights: Rights,
-    issuer: Issuer,
+    issuer: Issuer<Arc<Tokens>>,
     pub(crate) passwords: Passwords,
 }
 
 /// Who issues the tokens.
-enum Issuer {
-    Simple(Tokens),
+enum Issuer<S> {
+    Simple(S),
     Signed(Box<Jwt>),
     /// Nobody: users show certificates.
     Nobody,
@@ -49,13 +51,17 @@ pub(crate) enum TokenError {
 /// Who a caller is; or why what it shows is worth nothing.
 type Identity = Result<Caller, Refusal>;
 
-impl Issuer {
-    fn open(settings: &AuthSettings) -> Result<Self, TokenError> {
+impl<S> Issuer<S> {
+    /// `simple` gets the time to live of simple tokens.
+    fn open(
+        settings: &AuthSettings,
+        simple: impl FnOnce(Duration) -> S,
+    ) -> Result<Self, TokenError> {
         let ttl = Duration::from_secs(settings.token_ttl.into());
         let (name, options) = settings.token.split_once(',').unwrap_or((&settings.token, ""));
         Ok(match name.trim() {
             "" => Self::Nobody,
-            "simple" => Self::Simple(Tokens::new(ttl)),
+            "simple" => Self::Simple(simple(ttl)),
             "jwt" => Self::Signed(Box::new(Jwt::open(options, ttl)?)),
             other => return Err(TokenError::Unknown(other.to_owned())),
         })
@@ -67,19 +73,28 @@ impl Issuer {
 /// # Errors
 /// [`TokenError`] says what is wrong.
 pub(crate) fn check(settings: &AuthSettings) -> Result<(), TokenError> {
-    Issuer::open(settings).map(drop)
+    Issuer::open(settings, drop).map(drop)
 }
 
 impl Logins {
     /// For the users of a member. Settings that cannot be used were refused at the start; here they
     /// mean that nobody gets a token.
     pub(crate) fn new(member: &Handle, settings: &AuthSettings) -> Self {
-        let issuer = Issuer::open(settings).unwrap_or_else(|error| {
+        let issuer = Issuer::open(settings, |ttl| Tokens::start(member, ttl));
+        let issuer = issuer.unwrap_or_else(|error| {
             tracing::error!(error = %error, "no user can log in");
             Issuer::Nobody
         });
         let passwords = Passwords::new(settings.bcrypt_cost);
         Self { rights: member.rights().clone(), issuer, passwords }
+    }
+
+    /// The simple tokens, if this member issues them.
+    pub(crate) fn simple_tokens(&self) -> Option<&Tokens> {
+        match &self.issuer {
+            Issuer::Simple(tokens) => Some(tokens),
+            Issuer::Signed(_) | Issuer::Nobody => None,
+        }
     }
 
     /// Who is calling, by the token among the header fields, or else by the name in the client's
@@ -108,7 +123,7 @@ impl Logins {
     fn user(&self, auth: &Auth, token: &str) -> Result<Identity, Behind> {
         let refused = Refusal::InvalidAuthToken;
         Ok(match &self.issuer {
-            Issuer::Simple(tokens) => match tokens.judge(auth, token) {
+            Issuer::Simple(tokens) => match tokens.verify(auth, token) {
                 Worth::Good(name) => Ok(Caller::User { name, auth_revision: auth.revision() }),
                 Worth::Nothing => Err(refused),
                 Worth::Later => return Err(Behind),
@@ -128,13 +143,21 @@ impl Logins {
     ///
     /// # Errors
     /// etcd's refusals, in its order.
-    pub(crate) async fn log_in(&self, name: &str, password: &str) -> Result<String, Status> {
+    pub(crate) async fn log_in(
+        &self,
+        account: &Account,
+        name: &str,
+        password: &str,
+    ) -> Result<String, Status> {
         let auth = self.rights.auth();
         if !auth.is_enabled() {
             return Err(Refusal::AuthNotEnabled.into());
         }
-        let done = self.check(&auth, name, password.as_bytes()).await;
-        let done = done.and_then(|()| self.issue(&auth, name));
+        let done = self.check(account, &auth, name, password.as_bytes()).await;
+        let done = match done {
+            Ok(()) => self.issue(&auth, name).await,
+            Err(status) => Err(status),
+        };
         if let Err(status) = &done {
             crate::rpc::audit::login_failed(name, "Authenticate", status);
         }
@@ -145,30 +168,47 @@ impl Logins {
     ///
     /// # Errors
     /// etcd's refusals, in its order.
-    pub(crate) async fn by_password(&self, name: &str, password: &str) -> Result<Caller, Status> {
+    pub(crate) async fn by_password(
+        &self,
+        account: &Account,
+        name: &str,
+        password: &str,
+    ) -> Result<Caller, Status> {
         let auth = self.rights.auth();
-        self.check(&auth, name, password.as_bytes()).await?;
+        self.check(account, &auth, name, password.as_bytes()).await?;
         Ok(Caller::User { name: name.to_owned(), auth_revision: auth.revision() })
     }
 
-    async fn check(&self, auth: &Auth, name: &str, password: &[u8]) -> Result<(), Status> {
+    async fn check(
+        &self,
+        account: &Account,
+        auth: &Auth,
+        name: &str,
+        password: &[u8],
+    ) -> Result<(), Status> {
+        let connection = account.id();
         let busy = |_| Status::from(Refusal::TooManyRequests);
         let Some(user) = auth.user(name) else {
-            self.passwords.check_nobody(password).await.map_err(busy)?;
+            self.passwords.check_nobody(connection, name, password).await.map_err(busy)?;
             return Err(Refusal::AuthFailed.into());
         };
         if user.has_no_password() {
             return Err(Refusal::NoPasswordUser.into());
         }
-        match self.passwords.check(name, password, &user.hash().0).await.map_err(busy)? {
+        match self
+            .passwords
+            .check(connection, name, password, &user.hash().0)
+            .await
+            .map_err(busy)?
+        {
             true => Ok(()),
             false => Err(Refusal::AuthFailed.into()),
         }
     }
 
-    fn issue(&self, auth: &Auth, name: &str) -> Result<String, Status> {
+    async fn issue(&self, auth: &Auth, name: &str) -> Result<String, Status> {
         match &self.issuer {
-            Issuer::Simple(tokens) => Ok(tokens.issue(auth, name)),
+            Issuer::Simple(tokens) => tokens.issue(auth, name).await,
             Issuer::Signed(jwt) => {
                 let signed = jwt.sign(name, auth.revision(), SystemTime::now());
                 signed.map_err(|error| Status::new(Code::Unknown, error.to_string()))

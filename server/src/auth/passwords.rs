@@ -1,12 +1,13 @@
 //! The hashing and checking of passwords.
 //!
 //! A check is meant to be dear: it takes tens of milliseconds of a processor. So checks run beside
-//! everything else, a few at a time, at a low priority, behind a queue that has an end. And a
+//! everything else, a few at a time, at a low priority, behind a bounded, fair queue. And a
 //! client that logs in for each of its streams, as those in Go do, costs one check: calls with the
 //! same password share it, and a right password is remembered for a while.
 
 mod attempts;
 mod pool;
+mod queue;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use aws_lc_rs::rand::SystemRandom;
 use bcrypt::{BcryptError, HashParts, Version};
 use parking_lot::Mutex;
 use pool::Pool;
+use queue::Requester;
 use zeroize::Zeroizing;
 
 /// How many bytes of a password count. A new one may have no more.
@@ -86,12 +88,13 @@ impl Passwords {
     ///
     /// # Errors
     /// [`HashError`].
-    pub(crate) async fn hash(&self, password: &[u8]) -> Result<String, HashError> {
+    pub(crate) async fn hash(&self, connection: u64, password: &[u8]) -> Result<String, HashError> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(HashError::TooLong);
         }
         let (password, cost) = (Zeroizing::new(password.to_vec()), self.cost);
-        let hash = self.pool.run(move || bcrypt::hash_with_result(&*password, cost)).await?;
+        let work = move || bcrypt::hash_with_result(&*password, cost);
+        let hash = self.pool.run(self.requester(connection, ""), work).await?;
         Ok(hash?.format_for_version(Version::TwoA))
     }
 
@@ -102,6 +105,7 @@ impl Passwords {
     /// [`Busy`].
     pub(crate) async fn check(
         &self,
+        connection: u64,
         user: &str,
         password: &[u8],
         hash: &str,
@@ -112,7 +116,7 @@ impl Passwords {
             return Ok(true);
         };
         let check = async {
-            let is_right = self.compare(password, hash).await?;
+            let is_right = self.compare(self.requester(connection, user), password, hash).await?;
             if is_right {
                 self.attempts.lock().remember(proof, Instant::now());
             }
@@ -126,16 +130,31 @@ impl Passwords {
     ///
     /// # Errors
     /// [`Busy`], as for others.
-    pub(crate) async fn check_nobody(&self, password: &[u8]) -> Result<(), Busy> {
-        self.check("", password, &self.nobody).await.map(|_| ())
+    pub(crate) async fn check_nobody(
+        &self,
+        connection: u64,
+        user: &str,
+        password: &[u8],
+    ) -> Result<(), Busy> {
+        self.check(connection, user, password, &self.nobody).await.map(|_| ())
     }
 
     /// Compares a password with a hash, on the pool.
-    async fn compare(&self, password: &[u8], hash: &str) -> Result<bool, Busy> {
+    async fn compare(
+        &self,
+        requester: Requester,
+        password: &[u8],
+        hash: &str,
+    ) -> Result<bool, Busy> {
         let is_whole = hash.parse::<HashParts>().is_ok();
         let hash = if is_whole { hash } else { &self.nobody }.to_owned();
         let password = Zeroizing::new(password.to_vec());
-        self.pool.run(move || bcrypt::verify(&*password, &hash).unwrap_or(false)).await
+        self.pool.run(requester, move || bcrypt::verify(&*password, &hash).unwrap_or(false)).await
+    }
+
+    fn requester(&self, connection: u64, user: &str) -> Requester {
+        let name = self.proof([user.as_bytes(), b"", b""]);
+        Requester { connection, name: u64::from_le_bytes(name.as_chunks().0[0]) }
     }
 
     /// What stands for these values in memory.

@@ -1,57 +1,70 @@
-//! Simple tokens: who has logged in, signed with a key that all members of the cluster have.
+//! Simple tokens: signed statements that a user has logged in.
 //!
-//! ```text
-//! base64url( issued, 8 | auth revision, 8 | password since, 8 | chance, 4 | name | signature, 32 )
-//! ```
+//! Each member signs with a key that exists only in its memory, and registers the public half in
+//! the replicated state (`issuer`). So a token is valid at every member, also after a restart, and
+//! a copy of the data cannot make one. Until all members support that, they sign with a shared
+//! secret instead (`format`).
 //!
-//! A member needs nothing but the auth state to judge a token. So a log-in writes no entry, and its
-//! token is good at every member, also after a restart.
-//!
-//! A token lives for some time from its issue, and as long from each use, as far as this member
-//! knows: a member does not tell the others about uses. It dies at once when its user is deleted or
-//! gets another password, and when authentication is turned off.
+//! A token lives for some time from its issue (`ages`), and as long from each use, as far as this
+//! member knows: a member does not tell the others about uses. It dies at once when its user is
+//! deleted or gets another password, when the keys are rotated, and when authentication is turned
+//! off.
+
+mod ages;
+mod format;
+mod issuer;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use aws_lc_rs::hmac;
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use revd_replica::Auth;
-use revd_replica::auth::{NAME_BYTES_MAX, Secret};
+use revd_replica::auth::Secret;
+
+use ages::{KeyAges, Now};
+use format::{Claims, Envelope};
+pub(crate) use issuer::Tokens;
 
 /// How many tokens a member remembers. The uses of further ones do not count.
 const REMEMBERED: usize = 65_536;
 
-const NUMBERS: usize = 28;
-const SIGNATURE: usize = 32;
+/// The minimum time between two scans of a full cache for expired tokens.
+const SWEEP_INTERVAL_MS: i64 = 1_000;
 
-/// The longest token.
-const BYTES_MAX: usize = (NUMBERS + NAME_BYTES_MAX + SIGNATURE) * 4 / 3 + 4;
-
-/// Issues tokens, and judges them.
+/// Verifies tokens, and remembers those in use.
 #[derive(Debug)]
-pub(super) struct Tokens {
-    life: Duration,
+struct Verifier {
+    ttl_ms: i64,
+    ages: Mutex<KeyAges>,
     used: Mutex<Used>,
 }
 
-/// The tokens that were used here, for the key with which they were signed.
+/// The tokens that were used at this member.
 #[derive(Debug, Default)]
 struct Used {
-    secret: Secret,
     tokens: HashMap<String, Token>,
+    next_sweep_ms: i64,
 }
 
 /// A token whose signature is right.
 #[derive(Clone, Debug)]
 struct Token {
-    user: String,
-    auth_revision: u64,
-    password_since: u64,
-    /// When it dies if nobody uses it.
-    until: Instant,
+    claims: Claims,
+    signer: Signer,
+    /// When it expires if it is not used.
+    until_ms: i64,
+}
+
+/// What must not change for a verified signature to stay valid.
+#[derive(Clone, Copy, Debug)]
+enum Signer {
+    Secret(Secret),
+    /// The key itself may expire: a token that is in use outlives it.
+    Key {
+        epoch: u64,
+    },
 }
 
 /// What a token is worth.
@@ -61,107 +74,80 @@ pub(super) enum Worth {
     Good(String),
     /// It is wrong, or its time is over.
     Nothing,
-    /// It was issued by a member that has applied more than this one. Only that can tell.
+    /// It may come from a member that has applied more than this one. Only that can tell.
     Later,
 }
 
-impl Tokens {
-    pub(super) fn new(life: Duration) -> Self {
-        Self { life, used: Mutex::default() }
+impl Verifier {
+    fn new(member: u64, ttl: Duration) -> Self {
+        let ttl_ms = ttl.as_millis() as i64;
+        Self { ttl_ms, ages: Mutex::new(KeyAges::new(member)), used: Mutex::default() }
     }
 
-    /// A token for a user who has shown the right password.
-    pub(super) fn issue(&self, auth: &Auth, user: &str) -> String {
-        let since = auth.user(user).map_or(0, |user| user.password_since());
-        let mut token = Vec::with_capacity(NUMBERS + user.len() + SIGNATURE);
-        for number in [unix_seconds(), auth.revision(), since] {
-            token.extend_from_slice(&number.to_le_bytes());
+    fn verify(&self, auth: &Auth, text: &str, now: Now) -> Worth {
+        if let Some(token) = self.used.lock().tokens.get_mut(text) {
+            return self.accept(auth, token, now);
         }
-        token.extend_from_slice(&super::chance::<4>());
-        token.extend_from_slice(user.as_bytes());
-        let signature = hmac::sign(&key(auth.secret()), &token);
-        token.extend_from_slice(signature.as_ref());
-        URL_SAFE_NO_PAD.encode(token)
-    }
-
-    pub(super) fn judge(&self, auth: &Auth, text: &str) -> Worth {
-        if !auth.has_secret() {
-            // Anybody could have signed it.
-            return Worth::Nothing;
-        }
-        let now = Instant::now();
-        let mut used = self.used.lock();
-        if used.secret != *auth.secret() {
-            *used = Used { secret: *auth.secret(), tokens: HashMap::new() };
-        }
-        let token = match used.tokens.get_mut(text) {
-            Some(token) => {
-                if token.until > now {
-                    token.until = now + self.life;
-                }
-                token.clone()
-            }
-            None => {
-                drop(used);
-                let Some(token) = self.read(auth.secret(), text, now) else {
-                    return Worth::Nothing;
-                };
-                self.remember(auth.secret(), text, token.clone(), now);
-                token
-            }
+        let mut token = match self.read(auth, text, now) {
+            Ok(token) => token,
+            Err(worth) => return worth,
         };
-        if token.auth_revision > auth.revision() {
+        let worth = self.accept(auth, &mut token, now);
+        if matches!(worth, Worth::Good(_)) {
+            self.used.lock().remember(text, token, now);
+        }
+        worth
+    }
+
+    /// Checks a token against the present state, and extends its life if it is valid.
+    fn accept(&self, auth: &Auth, token: &mut Token, now: Now) -> Worth {
+        let Claims { user, auth_revision, password_since, .. } = &token.claims;
+        if *auth_revision > auth.revision() {
             return Worth::Later;
         }
-        let is_current = |user: &revd_replica::auth::User| {
-            user.password_since() == token.password_since && token.until > now
+        let is_signer_valid = match token.signer {
+            Signer::Secret(secret) => secret == *auth.secret(),
+            Signer::Key { epoch } => epoch == auth.token_keys().epoch(),
         };
-        match auth.user(&token.user).is_some_and(is_current) {
-            true => Worth::Good(token.user),
-            false => Worth::Nothing,
+        let is_current = auth.user(user).is_some_and(|it| it.password_since() == *password_since);
+        if !is_signer_valid || !is_current || token.until_ms <= now.monotonic_ms {
+            return Worth::Nothing;
         }
+        token.until_ms = now.monotonic_ms + self.ttl_ms;
+        Worth::Good(user.clone())
     }
 
-    /// Reads a token that was not used here.
-    fn read(&self, secret: &Secret, text: &str, now: Instant) -> Option<Token> {
-        if text.len() > BYTES_MAX {
-            return None;
-        }
-        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (signed, signature) = bytes.split_at_checked(bytes.len().checked_sub(SIGNATURE)?)?;
-        hmac::verify(&key(secret), signed, signature).ok()?;
-        let (numbers, user) = signed.split_at_checked(NUMBERS)?;
-        let number =
-            |at: usize| u64::from_le_bytes(numbers[at..at + 8].try_into().expect("eight bytes"));
-        // Clocks of members differ a little, so a token may come from the future.
-        let age = Duration::from_secs(unix_seconds().saturating_sub(number(0)));
-        Some(Token {
-            user: std::str::from_utf8(user).ok()?.to_owned(),
-            auth_revision: number(8),
-            password_since: number(16),
-            until: now + self.life.checked_sub(age)?,
-        })
-    }
-
-    fn remember(&self, secret: &Secret, text: &str, token: Token, now: Instant) {
-        let mut used = self.used.lock();
-        if used.secret != *secret {
-            return;
-        }
-        if used.tokens.len() >= REMEMBERED {
-            used.tokens.retain(|_, token| token.until > now);
-        }
-        if used.tokens.len() < REMEMBERED {
-            let token = Token { until: now + self.life, ..token };
-            used.tokens.insert(text.to_owned(), token);
-        }
+    /// Checks the signature of a token that was not used here, and determines its age.
+    fn read(&self, auth: &Auth, text: &str, now: Now) -> Result<Token, Worth> {
+        let envelope = Envelope::parse(text).ok_or(Worth::Nothing)?;
+        let (claims, signer, age_ms) = match envelope.key_id() {
+            Some(id) => {
+                let keys = auth.token_keys();
+                let key = keys.iter().find(|key| key.public.starts_with(id)).ok_or(Worth::Later)?;
+                let claims = envelope.open_with_key(&key.public).ok_or(Worth::Nothing)?;
+                let age_ms = self.ages.lock().token_age_ms(key, claims.issued, now);
+                (claims, Signer::Key { epoch: keys.epoch() }, age_ms)
+            }
+            // The absent secret is all zeros, with which any client could sign.
+            None if !auth.has_secret() => return Err(Worth::Nothing),
+            None => {
+                let claims = envelope.open_with_secret(auth.secret()).ok_or(Worth::Nothing)?;
+                let age_seconds = (now.unix_ms / 1_000).saturating_sub(claims.issued);
+                (claims, Signer::Secret(*auth.secret()), age_seconds as i64 * 1_000)
+            }
+        };
+        Ok(Token { claims, signer, until_ms: now.monotonic_ms + self.ttl_ms - age_ms })
     }
 }
 
-fn key(secret: &Secret) -> hmac::Key {
-    hmac::Key::new(hmac::HMAC_SHA256, &secret.0)
-}
-
-fn unix_seconds() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+impl Used {
+    fn remember(&mut self, text: &str, token: Token, now: Now) {
+        if self.tokens.len() >= REMEMBERED && now.monotonic_ms >= self.next_sweep_ms {
+            self.tokens.retain(|_, token| token.until_ms > now.monotonic_ms);
+            self.next_sweep_ms = now.monotonic_ms + SWEEP_INTERVAL_MS;
+        }
+        if self.tokens.len() < REMEMBERED {
+            self.tokens.insert(text.to_owned(), token);
+        }
+    }
 }

@@ -154,6 +154,9 @@ services! {
         "Progress" => Unary Anybody progress;
         "TakeOver" => Unary Anybody take_over;
     }
+    "revdpb.Tokens" auth {
+        "RotateKeys" => Unary Admin rotate_keys;
+    }
     "grpc.health.v1.Health" health {
         "Check" => Unary Anybody check;
         "Watch" => ServerStream Anybody watch;

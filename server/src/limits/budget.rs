@@ -108,6 +108,11 @@ impl Account {
         Budget::unlimited().open().expect("an unlimited budget has room for an account")
     }
 
+    /// Identifies the connection among those that are open.
+    pub(crate) fn id(&self) -> u64 {
+        Arc::as_ptr(&self.0).addr() as u64
+    }
+
     fn take(&self, bytes: i64) -> Result<(), Exhausted> {
         let pool = &self.0.budget.0;
         // The counters briefly include a charge that fails. One that is far too large would make

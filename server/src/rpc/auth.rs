@@ -1,11 +1,13 @@
 //! `etcdserverpb.Auth`: users and roles, and the log-in.
 //!
 //! Changes go through the log, which also judges their caller. The questions are answered from the
-//! published state, after a barrier. Logging in writes nothing: see `auth/tokens.rs`.
+//! published state, after a barrier. A login writes an entry only when the member needs a new
+//! signing key: see `auth/tokens.rs`.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use revd_api::etcdserverpb as pb;
+use revd_api::revdpb;
 use revd_member::questions::entries;
 use revd_replica::auth::{Change, PasswordHash, ROOT, Secret};
 use revd_replica::entry::Kind;
@@ -16,6 +18,7 @@ use super::checks::Door;
 use super::errors::{self, Refusal};
 use crate::auth::HashError;
 use crate::call::Call;
+use crate::limits::Account;
 use crate::status::{Code, Status};
 
 /// The service.
@@ -62,19 +65,8 @@ impl AuthService {
         Ok(self.door.header.at(applied.revision, applied.term))
     }
 
-    /// Sees to a key for tokens. Users that came from elsewhere, as in a snapshot, came without.
-    async fn have_secret(&self) -> Result<(), Status> {
-        let auth = self.door.member.rights().auth();
-        if auth.is_enabled() && !auth.has_secret() {
-            let enable = Change::Enable { secret: Secret(crate::auth::chance()) };
-            let proposed = self.door.member.propose_for(&Caller::Internal, Command::Auth(enable));
-            proposed.await.map_err(errors::call_failed)?;
-        }
-        Ok(())
-    }
-
-    async fn hash(&self, password: &str) -> Result<PasswordHash, Status> {
-        let hash = self.door.logins.passwords.hash(password.as_bytes()).await;
+    async fn hash(&self, account: &Account, password: &str) -> Result<PasswordHash, Status> {
+        let hash = self.door.logins.passwords.hash(account.id(), password.as_bytes()).await;
         hash.map(PasswordHash).map_err(|error| match error {
             HashError::TooLong => Refusal::PasswordTooLong.into(),
             HashError::Busy(_) => Refusal::TooManyRequests.into(),
@@ -109,7 +101,11 @@ impl AuthService {
         call: Call<pb::AuthEnableRequest>,
     ) -> Result<pb::AuthEnableResponse, Status> {
         let caller = self.door.admit(&call)?;
-        let enable = Change::Enable { secret: Secret(crate::auth::chance()) };
+        let secret = match self.door.logins.simple_tokens() {
+            Some(tokens) => tokens.initial_secret().await,
+            None => Secret::default(),
+        };
+        let enable = Change::Enable { secret };
         let header = self.change(("AuthEnable", ""), &caller, enable).await?;
         Ok(pb::AuthEnableResponse { header })
     }
@@ -140,10 +136,27 @@ impl AuthService {
     ) -> Result<pb::AuthenticateResponse, Status> {
         self.door.admit(&call)?;
         self.newest().await?;
-        self.have_secret().await?;
         let pb::AuthenticateRequest { name, password } = call.message;
-        let token = self.door.logins.log_in(&name, &password).await?;
+        let token = self.door.logins.log_in(&call.account, &name, &password).await?;
         Ok(pb::AuthenticateResponse { header: self.header(), token })
+    }
+
+    /// `revdpb.Tokens/RotateKeys`.
+    pub(crate) async fn rotate_keys(
+        &self,
+        call: Call<revdpb::RotateKeysRequest>,
+    ) -> Result<revdpb::RotateKeysResponse, Status> {
+        let caller = self.door.admit(&call)?;
+        // The entry is not authorized again when it is applied, so use the newest state here.
+        self.newest().await?;
+        self.door.check_admin(&self.door.caller_now(&call), call.method.name)?;
+        let Some(tokens) = self.door.logins.simple_tokens() else {
+            let text = "revd: cannot rotate token keys: this member does not issue simple tokens; \
+                        with --auth-token=jwt, replace its key files instead";
+            return Err(Status::new(Code::FailedPrecondition, text));
+        };
+        audit::recorded(&caller, call.method.name, "", tokens.rotate()).await?;
+        Ok(revdpb::RotateKeysResponse {})
     }
 
     pub(crate) async fn user_add(
@@ -155,7 +168,7 @@ impl AuthService {
         let no_password = options.is_some_and(|options| options.no_password);
         let hash = match no_password {
             true => PasswordHash::default(),
-            false => self.hash(&password).await?,
+            false => self.hash(&call.account, &password).await?,
         };
         let add = Change::AddUser { name: name.clone(), hash, no_password };
         let header = self.change(("UserAdd", &name), &caller, add).await?;
@@ -203,7 +216,7 @@ impl AuthService {
         let pb::AuthUserChangePasswordRequest { name, password, hashed_password } = call.message;
         let hash = match password.is_empty() {
             true => read_hash(&hashed_password)?,
-            false => self.hash(&password).await?,
+            false => self.hash(&call.account, &password).await?,
         };
         let set = Change::SetPassword { name: name.clone(), hash };
         let header = self.change(("UserChangePassword", &name), &caller, set).await?;

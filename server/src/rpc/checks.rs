@@ -130,7 +130,7 @@ impl Door {
     /// # Errors
     /// [`Refusal::UserEmpty`], or what it has shown is worth nothing.
     pub fn check_identity(&self, caller: &Visitor, method: &'static str) -> Result<(), Refusal> {
-        let caller = caller.known()?;
+        let caller = known(caller, method)?;
         let checked = self.member.rights().auth().check_identity(caller);
         checked.map_err(|refused| refuse(caller, method, refused))
     }
@@ -156,7 +156,7 @@ impl Door {
     /// # Errors
     /// etcd's refusals.
     pub fn check_admin(&self, caller: &Visitor, method: &'static str) -> Result<(), Refusal> {
-        let caller = caller.known()?;
+        let caller = known(caller, method)?;
         let checked = self.member.rights().auth().check_admin(caller);
         checked.map_err(|refused| refuse(caller, method, refused))
     }
@@ -174,7 +174,7 @@ impl Door {
     ) -> Result<Pass, Status> {
         let pass = self.member.rights().pass();
         if let Some(auth) = pass.auth() {
-            let caller = caller.known()?;
+            let caller = known(caller, method)?;
             let checked = auth.check(caller, request, self.member.view());
             let checked = checked.map_err(|why| errors::read_failed(&self.member, why))?;
             checked.map_err(|refused| refuse(caller, method, refused))?;
@@ -214,7 +214,7 @@ impl Door {
                 return Ok(done);
             }
         }
-        Err(Refusal::AuthOldRevision.into())
+        Err(refuse(caller, method, Refused::OldRevision).into())
     }
 
     /// Checks the metadata of a call, and counts the call. Returns whether it needs a leader.
@@ -240,6 +240,11 @@ impl Door {
             Err(Refusal::NoSpace.into())
         }
     }
+}
+
+/// The caller, unless its token is invalid or has expired, which is audited.
+fn known<'a>(visitor: &'a Visitor, method: &'static str) -> Result<&'a Caller, Refusal> {
+    visitor.known().inspect_err(|why| audit::refused(&Caller::Anonymous, method, *why))
 }
 
 fn refuse(caller: &Caller, method: &'static str, why: Refused) -> Refusal {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
 use revd_member::CallError;
 use revd_mvcc::LeaseId;
-use revd_replica::auth::Need;
+use revd_replica::auth::{Need, Needs};
 use revd_replica::{Answer, Command};
 use tokio_stream::Stream;
 
@@ -25,7 +25,8 @@ use crate::call::{Call, Messages};
 use crate::limits::Account;
 use crate::status::Status;
 
-/// The name of a method, for the audit trail.
+/// The names of methods, for the audit trail.
+const TIME_TO_LIVE: &str = "LeaseTimeToLive";
 const KEEP_ALIVE: &str = "LeaseKeepAlive";
 
 /// The service.
@@ -81,6 +82,15 @@ impl LeaseIds {
     }
 }
 
+/// Needs the permission to read each of these keys.
+struct ReadKeys<'a>(&'a [Bytes]);
+
+impl Needs for ReadKeys<'_> {
+    fn each(&self, check: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+        self.0.iter().all(|key| check(Need::Read { key, range_end: b"" }))
+    }
+}
+
 impl LeaseService {
     /// The keys of a lease, for a caller who may read them.
     async fn keys(
@@ -91,11 +101,13 @@ impl LeaseService {
     ) -> Result<Vec<Bytes>, Status> {
         let door = self.door.clone();
         apart(account, self.door.member.view(), move |view| {
-            door.read(&caller, "LeaseTimeToLive", &Need::ReadLeased(id), || {
-                // Keys that come later than this revision do no harm: they are judged, too.
+            let keys = door.read(&caller, TIME_TO_LIVE, &Need::ReadLeased(id), || {
                 let revision = view.revision().0;
                 Ok((view.lease_keys(LeaseId(id))?, revision))
-            })
+            })?;
+            // A key may have joined the lease between the authorization and the read.
+            door.judge(&caller, TIME_TO_LIVE, &ReadKeys(&keys))?;
+            Ok(keys)
         })
         .await
     }
@@ -150,7 +162,7 @@ impl LeaseService {
         let caller = self.door.admit(&call)?;
         let pb::LeaseTimeToLiveRequest { id, keys } = call.message;
         if keys {
-            self.door.judge(&caller, "LeaseTimeToLive", &Need::ReadLeased(id))?;
+            self.door.judge(&caller, TIME_TO_LIVE, &Need::ReadLeased(id))?;
         }
         let handle = &self.door.member;
         let found = handle.time_to_live(id).await.map_err(errors::call_failed)?;

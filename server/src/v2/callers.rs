@@ -12,6 +12,7 @@ use revd_replica::{Auth, Caller};
 use super::{Answer, message, not_allowed, not_found};
 use crate::http::body::AnswerBody;
 use crate::http::door::PageRequest;
+use crate::limits::Account;
 use crate::rpc::audit;
 use crate::rpc::checks::Door;
 use crate::rpc::errors::{self, Refusal};
@@ -29,6 +30,7 @@ pub(super) const INSUFFICIENT: &str = "Insufficient credentials";
 /// Finds out who calls, and judges the caller with these users and roles.
 pub(super) async fn judge(
     door: &Door,
+    account: &Account,
     headers: &HeaderMap,
     auth: &Auth,
 ) -> Result<Caller, Unknown> {
@@ -42,7 +44,7 @@ pub(super) async fn judge(
     let credentials = headers.get(AUTHORIZATION).and_then(credentials);
     let (name, password) =
         credentials.ok_or_else(|| deny(&Caller::Anonymous, Refusal::UserEmpty))?;
-    let caller = door.logins.by_password(&name, &password).await;
+    let caller = door.logins.by_password(account, &name, &password).await;
     let caller = caller.inspect_err(|status| audit::login_failed(&name, AUDIT_METHOD, status));
     let caller = caller.map_err(|_| Unknown)?;
     auth.check_admin(&caller).map_err(|why| deny(&caller, errors::refused(why)))?;
@@ -50,9 +52,13 @@ pub(super) async fn judge(
 }
 
 /// The same for what is not about keys.
-pub(super) async fn admit(door: &Door, headers: &HeaderMap) -> Result<Caller, Answer> {
+pub(super) async fn admit(
+    door: &Door,
+    account: &Account,
+    headers: &HeaderMap,
+) -> Result<Caller, Answer> {
     let auth = door.member.rights().auth();
-    let judged = judge(door, headers, &auth).await;
+    let judged = judge(door, account, headers, &auth).await;
     judged.map_err(|Unknown| message(StatusCode::UNAUTHORIZED, INSUFFICIENT))
 }
 

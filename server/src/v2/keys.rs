@@ -68,7 +68,7 @@ pub(super) async fn answer(door: &Door, request: PageRequest, key: &[u8]) -> Ans
     }
     // Callers are judged with the users and roles that belong to the keys that are read.
     let shown = door.member.v2().read();
-    let Ok(caller) = callers::judge(door, &head.headers, &shown.auth).await else {
+    let Ok(caller) = callers::judge(door, &account, &head.headers, &shown.auth).await else {
         return unauthorized();
     };
     let path = Path::read(key);

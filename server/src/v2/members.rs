@@ -31,7 +31,7 @@ pub(super) async fn machines(door: &Door, request: &PageRequest) -> Answer {
     if !matches!(request.head.method, Method::GET | Method::HEAD) {
         return not_allowed("GET,HEAD");
     }
-    if let Err(refused) = callers::admit(door, &request.head.headers).await {
+    if let Err(refused) = callers::admit(door, &request.account, &request.head.headers).await {
         return refused;
     }
     let members = door.member.members();
@@ -43,7 +43,7 @@ pub(super) async fn machines(door: &Door, request: &PageRequest) -> Answer {
 
 pub(super) async fn answer(all: &All, request: PageRequest, id: &[u8]) -> Answer {
     let (door, method) = (&all.door, request.head.method.clone());
-    let caller = match callers::admit(door, &request.head.headers).await {
+    let caller = match callers::admit(door, &request.account, &request.head.headers).await {
         Ok(caller) => caller,
         Err(refused) => return refused,
     };

@@ -38,7 +38,7 @@ pub(super) async fn answer(door: &Door, request: PageRequest) -> Answer {
         return reply::failure(StatusCode::BAD_REQUEST, &text).map(AnswerBody::from);
     }
     let shown = door.member.v2().read();
-    let caller = match callers::admit(door, &request.head.headers).await {
+    let caller = match callers::admit(door, &request.account, &request.head.headers).await {
         Ok(caller) => caller,
         Err(refused) => return refused,
     };

@@ -30,7 +30,7 @@ pub(super) async fn answer(door: &Door, request: &PageRequest, name: &[u8]) -> A
     if request.head.method != Method::GET {
         return not_allowed("GET");
     }
-    if let Err(refused) = callers::admit(door, &request.head.headers).await {
+    if let Err(refused) = callers::admit(door, &request.account, &request.head.headers).await {
         return refused;
     }
     let status = door.member.status();

@@ -51,7 +51,7 @@ const KEYS: [&str; 15] = [
 ];
 
 /// Calls that would change what the next ones see, if they were allowed.
-const HARMFUL: [&str; 3] = ["AuthDisable", "MoveLeader", "Defragment"];
+const HARMFUL: [&str; 4] = ["AuthDisable", "MoveLeader", "Defragment", "RotateKeys"];
 
 fn is_any(names: &[&str], service: &str, method: &str) -> bool {
     names.contains(&method) || names.contains(&&*format!("{service}.{method}"))

@@ -10,5 +10,6 @@ mod levels;
 mod queues;
 mod responses;
 mod revocation;
+mod token_keys;
 mod tokens;
 mod world;

@@ -6,7 +6,7 @@ use super::world::World;
 
 const INVALID: &str = "etcdserver: invalid auth token";
 
-async fn is_good(world: &World, token: &str) -> bool {
+pub async fn is_good(world: &World, token: &str) -> bool {
     let list = pb::MemberListRequest::default();
     match world.outcome("/etcdserverpb.Cluster/MemberList", &list, Some(token)).await {
         Ok(()) => true,

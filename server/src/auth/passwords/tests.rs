@@ -35,10 +35,14 @@ async fn rule_15_5_a_password_that_go_has_hashed_is_right_and_no_other_one() {
     for (row, (password, hash)) in FROM_GO.into_iter().enumerate() {
         for version in ["$2a$", "$2b$", "$2y$"] {
             let hash = hash.replace("$2a$", version);
-            assert_eq!(passwords.check("u", password.as_bytes(), &hash).await, Ok(true), "{hash}");
+            assert_eq!(
+                passwords.check(1, "u", password.as_bytes(), &hash).await,
+                Ok(true),
+                "{hash}"
+            );
         }
         for (other, (wrong, _)) in FROM_GO.into_iter().enumerate().filter(|(at, _)| *at != row) {
-            let is_right = passwords.check("u", wrong.as_bytes(), hash).await;
+            let is_right = passwords.check(1, "u", wrong.as_bytes(), hash).await;
             assert_eq!(is_right, Ok(false), "password {other} against hash {row}");
         }
     }
@@ -49,21 +53,21 @@ async fn rule_15_6_the_first_72_bytes_decide_and_zero_bytes_count() {
     let passwords = strict();
     let longer = format!("{LONG}!");
     let (_, of_long) = FROM_GO[3];
-    assert_eq!(passwords.check("u", longer.as_bytes(), of_long).await, Ok(true));
+    assert_eq!(passwords.check(1, "u", longer.as_bytes(), of_long).await, Ok(true));
     let (_, of_zero_inside) = FROM_GO[4];
-    assert_eq!(passwords.check("u", b"a", of_zero_inside).await, Ok(false));
-    assert_eq!(passwords.check("u", b"a\0c", of_zero_inside).await, Ok(false));
+    assert_eq!(passwords.check(1, "u", b"a", of_zero_inside).await, Ok(false));
+    assert_eq!(passwords.check(1, "u", b"a\0c", of_zero_inside).await, Ok(false));
 }
 
 #[tokio::test]
 async fn a_new_password_has_72_bytes_at_most_and_its_hash_has_etcds_form() {
     let passwords = strict();
     for password in ["", "a\0b", LONG] {
-        let hash = passwords.hash(password.as_bytes()).await.unwrap();
+        let hash = passwords.hash(1, password.as_bytes()).await.unwrap();
         assert!(hash.starts_with("$2a$04$") && hash.len() == 60, "{hash}");
-        assert_eq!(passwords.check("u", password.as_bytes(), &hash).await, Ok(true));
+        assert_eq!(passwords.check(1, "u", password.as_bytes(), &hash).await, Ok(true));
     }
-    let error = passwords.hash(format!("{LONG}!").as_bytes()).await.unwrap_err();
+    let error = passwords.hash(1, format!("{LONG}!").as_bytes()).await.unwrap_err();
     assert_eq!(error.to_string(), "bcrypt: password length exceeds 72 bytes");
 }
 
@@ -84,11 +88,11 @@ async fn a_hundred_logins_at_once_cost_one_check() {
     let mut logins = JoinSet::new();
     for _ in 0..100 {
         let passwords = Arc::clone(&passwords);
-        logins.spawn(async move { passwords.check("u", password.as_bytes(), hash).await });
+        logins.spawn(async move { passwords.check(1, "u", password.as_bytes(), hash).await });
     }
     assert_eq!(logins.join_all().await, vec![Ok(true); 100]);
     assert_eq!(passwords.checks(), 1);
-    assert_eq!(passwords.check("u", password.as_bytes(), hash).await, Ok(true));
+    assert_eq!(passwords.check(1, "u", password.as_bytes(), hash).await, Ok(true));
     assert_eq!(passwords.checks(), 1, "a right password is remembered");
 }
 
@@ -97,11 +101,11 @@ async fn a_wrong_password_is_never_remembered_and_a_right_one_only_with_its_hash
     let passwords = strict();
     let [(password, hash), (_, other_hash), ..] = FROM_GO;
     for checks in 1..4 {
-        assert_eq!(passwords.check("u", b"wrong", hash).await, Ok(false));
+        assert_eq!(passwords.check(1, "u", b"wrong", hash).await, Ok(false));
         assert_eq!(passwords.checks(), checks);
     }
-    assert_eq!(passwords.check("u", password.as_bytes(), hash).await, Ok(true));
-    assert_eq!(passwords.check("u", password.as_bytes(), other_hash).await, Ok(false));
+    assert_eq!(passwords.check(1, "u", password.as_bytes(), hash).await, Ok(true));
+    assert_eq!(passwords.check(1, "u", password.as_bytes(), other_hash).await, Ok(false));
     assert_eq!(passwords.checks(), 5);
 }
 
@@ -110,9 +114,9 @@ async fn a_login_goes_on_when_the_one_whose_check_it_shares_gives_up() {
     let passwords = Passwords::with_pool(4, Pool::new(1, 1));
     let (password, hash) = FROM_GO[1];
     let mut context = Context::from_waker(Waker::noop());
-    let mut first = Box::pin(passwords.check("u", password.as_bytes(), hash));
+    let mut first = Box::pin(passwords.check(1, "u", password.as_bytes(), hash));
     assert!(first.as_mut().poll(&mut context).is_pending());
-    let mut second = Box::pin(passwords.check("u", password.as_bytes(), hash));
+    let mut second = Box::pin(passwords.check(1, "u", password.as_bytes(), hash));
     assert!(second.as_mut().poll(&mut context).is_pending());
     drop(first);
     assert_eq!(second.await, Ok(true));
@@ -121,10 +125,10 @@ async fn a_login_goes_on_when_the_one_whose_check_it_shares_gives_up() {
 #[tokio::test]
 async fn rule_15_8_unknown_users_and_users_without_a_password_cost_a_check_too() {
     let passwords = strict();
-    assert_eq!(passwords.check_nobody(b"secret").await, Ok(()));
+    assert_eq!(passwords.check_nobody(1, "u", b"secret").await, Ok(()));
     assert_eq!(passwords.checks(), 1);
     for hash in ["", "$2a$04$short", "not a hash", &"é".repeat(30)] {
-        assert_eq!(passwords.check("u", b"", hash).await, Ok(false), "{hash}");
+        assert_eq!(passwords.check(1, "u", b"", hash).await, Ok(false), "{hash}");
     }
     assert_eq!(passwords.checks(), 5);
 }
@@ -132,7 +136,26 @@ async fn rule_15_8_unknown_users_and_users_without_a_password_cost_a_check_too()
 #[tokio::test]
 async fn a_full_queue_refuses_known_and_unknown_users_alike() {
     let passwords = Passwords::with_pool(4, Pool::new(0, 0));
-    assert_eq!(passwords.check("u", b"secret", FROM_GO[0].1).await, Err(Busy));
-    assert_eq!(passwords.check_nobody(b"secret").await, Err(Busy));
-    assert!(matches!(passwords.hash(b"secret").await, Err(HashError::Busy(Busy))));
+    assert_eq!(passwords.check(1, "u", b"secret", FROM_GO[0].1).await, Err(Busy));
+    assert_eq!(passwords.check_nobody(1, "u", b"secret").await, Err(Busy));
+    assert!(matches!(passwords.hash(1, b"secret").await, Err(HashError::Busy(Busy))));
+}
+
+#[tokio::test]
+async fn a_login_passes_a_full_queue_of_wrong_passwords_from_another_connection() {
+    let passwords = Passwords::with_pool(4, Pool::new(1, 8));
+    let (password, hash) = FROM_GO[1];
+    let mut context = Context::from_waker(Waker::noop());
+    let (release, held) = std::sync::mpsc::channel::<()>();
+    let mut running = Box::pin(passwords.pool.run(passwords.requester(1, ""), move || held.recv()));
+    assert!(running.as_mut().poll(&mut context).is_pending());
+    let guesses = [0, 1, 2, 3, 4, 5, 6, 7].map(|byte| [byte]);
+    let mut flood = guesses.each_ref().map(|guess| Box::pin(passwords.check(1, "u", guess, hash)));
+    assert!(flood.iter_mut().all(|check| check.as_mut().poll(&mut context).is_pending()));
+    let mut login = Box::pin(passwords.check(2, "u", password.as_bytes(), hash));
+    assert!(login.as_mut().poll(&mut context).is_pending());
+    drop(release);
+    let [first, .., last] = flood;
+    assert_eq!(last.await, Err(Busy), "the flood has lost its newest check");
+    assert_eq!(tokio::join!(first, login), (Ok(false), Ok(true)));
 }

@@ -1,0 +1,201 @@
+//! Issues simple tokens, and maintains the keys in the replicated state.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
+use revd_member::Handle;
+use revd_member::questions::entries::{self, Unready};
+use revd_replica::auth::{Change, KeyChange, Secret, TokenKey};
+use revd_replica::{Auth, Caller, Command};
+use tokio::task::JoinSet;
+
+use super::ages::Now;
+use super::format::Claims;
+use super::{Verifier, Worth};
+use crate::rpc::errors::{self, Refusal};
+use crate::status::{Code, Status};
+
+/// How often a member looks for new and expired keys. A token can outlive its TTL by this much.
+const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The pause after background work that has failed, or has found a member of an earlier release.
+const RETRY_BACKOFF: Duration = Duration::from_secs(5);
+
+/// How long a client's request waits for the other members to say whether they support keys.
+const SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The shortest time for which a key signs, which limits the rate of registrations.
+const SIGNING_PERIOD_MS_MIN: i64 = 1_000;
+
+/// The simple tokens of one member.
+pub(crate) struct Tokens {
+    member: Handle,
+    start: Instant,
+    verifier: Verifier,
+    /// Locked during a registration, so that concurrent logins share it.
+    key: tokio::sync::Mutex<Option<SigningKey>>,
+    /// Set once a member has not confirmed support for keys. Only the background task asks again.
+    is_support_missing: AtomicBool,
+}
+
+struct SigningKey {
+    pair: Ed25519KeyPair,
+    registration: TokenKey,
+    created_ms: i64,
+    epoch: u64,
+}
+
+impl Tokens {
+    /// Must be called in a runtime, because it starts the task that maintains the keys.
+    pub(in crate::auth) fn start(member: &Handle, ttl: Duration) -> Arc<Self> {
+        let tokens = Arc::new(Self {
+            member: member.clone(),
+            start: Instant::now(),
+            verifier: Verifier::new(member.status().member_id, ttl),
+            key: tokio::sync::Mutex::default(),
+            is_support_missing: AtomicBool::new(false),
+        });
+        tokio::spawn(maintain(Arc::downgrade(&tokens)));
+        tokens
+    }
+
+    pub(in crate::auth) fn verify(&self, auth: &Auth, text: &str) -> Worth {
+        self.verifier.verify(auth, text, self.now())
+    }
+
+    /// A token for a user whose password was checked against `auth`.
+    pub(in crate::auth) async fn issue(&self, auth: &Auth, user: &str) -> Result<String, Status> {
+        let uses_keys = auth.token_keys().is_in_use()
+            || (!self.is_support_missing.load(Relaxed) && self.check_support().await.is_ok());
+        if !uses_keys {
+            let claims = Claims::new(auth, user, self.now().unix_ms / 1_000);
+            if let Some(secret) = self.shared_secret().await? {
+                return Ok(claims.sign_with_secret(&secret));
+            }
+        }
+        let mut slot = self.key.lock().await;
+        let key = self.registered(&mut slot).await?;
+        let issued = (self.now().monotonic_ms - key.created_ms).unsigned_abs();
+        Ok(Claims::new(auth, user, issued).sign_with_key(&key.pair))
+    }
+
+    /// The secret with which to turn authentication on: none, unless a member may need one.
+    pub(crate) async fn initial_secret(&self) -> Secret {
+        let auth = self.member.rights().auth();
+        let is_needed = !auth.is_enabled()
+            && match self.check_support().await {
+                Ok(()) => false,
+                Err(Some(Unready::Earlier(_))) => true,
+                Err(_) => !auth.token_keys().is_in_use(),
+            };
+        if is_needed { Secret(crate::auth::chance()) } else { Secret::default() }
+    }
+
+    /// Revokes all keys and the shared secret. The caller must have been authorized.
+    pub(crate) async fn rotate(&self) -> Result<(), Status> {
+        let auth = self.member.rights().auth();
+        if !auth.is_enabled() {
+            return Err(Refusal::AuthNotEnabled.into());
+        }
+        match entries::check_token_keys(&self.member).await {
+            Ok(()) => {}
+            // A member that is down has confirmed its support before, and will apply the entry.
+            Err(Unready::Silent { .. }) if auth.token_keys().is_in_use() => {}
+            Err(unready) => {
+                let text = format!("{}: {unready}", Refusal::NotCapable.text());
+                return Err(Status::new(Code::FailedPrecondition, text));
+            }
+        }
+        self.propose(KeyChange::Rotate).await
+    }
+
+    fn now(&self) -> Now {
+        Now::since(self.start)
+    }
+
+    async fn propose(&self, command: impl Into<Command>) -> Result<(), Status> {
+        let applied = self.member.propose_for(&Caller::Internal, command.into()).await;
+        applied.map(drop).map_err(errors::call_failed)
+    }
+
+    /// Checks that all members support keys. The error is `None` after a timeout.
+    async fn check_support(&self) -> Result<(), Option<Unready>> {
+        let check = tokio::time::timeout(SUPPORT_TIMEOUT, entries::check_token_keys(&self.member));
+        let result = check.await.map_or(Err(None), |checked| checked.map_err(Some));
+        self.is_support_missing.store(result.is_err(), Relaxed);
+        result
+    }
+
+    /// The shared secret, which is made if it is missing, as after a restore. `None` if the cluster
+    /// has begun to use keys meanwhile.
+    async fn shared_secret(&self) -> Result<Option<Secret>, Status> {
+        let auth = self.member.rights().auth();
+        if auth.is_enabled() && !auth.has_secret() && !auth.token_keys().is_in_use() {
+            let secret = Secret(crate::auth::chance());
+            self.propose(Command::Auth(Change::Enable { secret })).await?;
+        }
+        let auth = self.member.rights().auth();
+        Ok((auth.has_secret() && !auth.token_keys().is_in_use()).then(|| *auth.secret()))
+    }
+
+    /// This member's current key, which is made and registered if necessary.
+    async fn registered<'a>(
+        &self,
+        slot: &'a mut Option<SigningKey>,
+    ) -> Result<&'a SigningKey, Status> {
+        let (auth, now) = (self.member.rights().auth(), self.now());
+        let (keys, ttl_ms) = (auth.token_keys(), self.verifier.ttl_ms);
+        let period_ms = (ttl_ms / 2).max(SIGNING_PERIOD_MS_MIN);
+        slot.take_if(|key| {
+            key.epoch != keys.epoch() || now.monotonic_ms - key.created_ms >= period_ms
+        });
+        // The key is stored before it is proposed, so that cancelled logins do not add more keys.
+        let key = slot.get_or_insert_with(|| {
+            let pair = Ed25519KeyPair::generate().expect("the system has random numbers");
+            let public = pair.public_key().as_ref().try_into().expect("Ed25519 keys have 32 bytes");
+            let (member, lifetime_ms) = (self.member.status().member_id, period_ms + ttl_ms);
+            let registration = TokenKey::new(public, member, now.unix_ms, lifetime_ms as u64);
+            SigningKey { pair, registration, created_ms: now.monotonic_ms, epoch: keys.epoch() }
+        });
+        if !keys.iter().any(|registered| *registered == key.registration) {
+            self.propose(KeyChange::Register(key.registration)).await?;
+        }
+        Ok(key)
+    }
+
+    /// Moves a cluster from the shared secret to keys. Returns whether that has happened.
+    async fn adopt_keys(&self) -> bool {
+        self.check_support().await.is_ok()
+            && self.registered(&mut *self.key.lock().await).await.is_ok()
+    }
+}
+
+/// Removes expired keys, and ends the use of the shared secret without waiting for a login.
+async fn maintain(tokens: Weak<Tokens>) {
+    // Proposals run in a task of their own, so that waiting for a quorum delays no observation.
+    let mut work = JoinSet::new();
+    while let Some(tokens) = tokens.upgrade() {
+        let auth = tokens.member.rights().auth();
+        let Verifier { ages, ttl_ms, .. } = &tokens.verifier;
+        let due = ages.lock().observe(&auth, *ttl_ms, tokens.now());
+        let needs_keys = auth.is_enabled() && auth.has_secret() && !auth.token_keys().is_in_use();
+        work.try_join_next();
+        if work.is_empty() && (needs_keys || due.is_some()) {
+            let tokens = Arc::clone(&tokens);
+            work.spawn(async move {
+                let is_done = match due {
+                    Some(change) => tokens.propose(change).await.is_ok(),
+                    None => tokens.adopt_keys().await,
+                };
+                drop(tokens);
+                if !is_done {
+                    tokio::time::sleep(RETRY_BACKOFF).await;
+                }
+            });
+        }
+        drop((auth, tokens));
+        tokio::time::sleep(OBSERVE_INTERVAL).await;
+    }
+}
