@@ -237,3 +237,29 @@ async fn monitoring_sees_the_servers_and_the_proxy() {
     let refused = refused.unwrap_err();
     assert!(refused.code() == Code::Unavailable && refused.message().contains(&cluster.address));
 }
+
+#[tokio::test]
+async fn the_header_fields_of_open_calls_are_limited_for_each_connection() {
+    let cluster = Cluster::start().await;
+    let proxy = cluster.proxy().await;
+    let mut watch = WatchClient::new(connect(proxy.address()).await);
+    let mut open = async || {
+        let mut request = tonic::Request::new(tokio_stream::empty::<pb::WatchRequest>());
+        for _ in 0..1_800 {
+            request.metadata_mut().append("a", tonic::metadata::MetadataValue::from_static("b"));
+        }
+        watch.watch(request).await
+    };
+    let mut streams = Vec::new();
+    let rejected = loop {
+        match open().await {
+            Ok(stream) => streams.push(stream),
+            Err(status) => break status,
+        }
+        assert!(streams.len() < 500, "no call was rejected");
+    };
+    assert_eq!(rejected.code(), Code::ResourceExhausted, "{rejected}");
+    put(&connect(proxy.address()).await, "other", "connection").await;
+    streams.clear();
+    until("the memory is released", async || open().await.is_ok()).await;
+}
