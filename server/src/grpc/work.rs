@@ -10,6 +10,7 @@ use tokio_stream::{Stream, StreamExt};
 
 use super::exchange::{Asked, Messages as Together, Sent, Work};
 use super::wire;
+use crate::auth::Level;
 use crate::call::{Call, Long, Messages};
 use crate::limits::Account;
 use crate::rpc::errors;
@@ -19,7 +20,12 @@ use crate::status::Status;
 fn only<Q: Message + Default + 'static>(call: Call<Asked>) -> Result<Call<Q>, Status> {
     let (call, asked) = call.take();
     let Asked::One(message) = asked else { unreachable!("the table knows the shape of a method") };
-    let message = wire::decode::<Q>(message)?;
+    // Administrative requests are decoded into copies: a slice that is stored, such as the key of a
+    // permission, would keep its whole message in memory.
+    let message = match call.method.level {
+        Level::Admin => wire::decode::<Q>(&message[..])?,
+        _ => wire::decode::<Q>(message)?,
+    };
     if let Some(note) = &call.note {
         note.write(&message);
     }

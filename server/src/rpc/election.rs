@@ -1,15 +1,21 @@
 //! `v3electionpb.Election`: elections for clients that have no recipe of their own.
 
+use prost::Message;
 use revd_api::v3electionpb as pb;
 use revd_client::election::{self, Observation};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::errors::Refusal;
+use super::errors::{self, Refusal};
 use super::queues::{Access, Queues, status};
 use crate::call::Call;
 use crate::grpc::Inner;
+use crate::limits::Reservation;
 use crate::status::Status;
+
+/// How often an observer keeps the largest record: in its queue, waiting for that queue, and in the
+/// buffer of its watch, which grows by doubling and never shrinks.
+const OBSERVER_COPIES: usize = 4;
 
 /// What an observer is told.
 type Told = Result<pb::LeaderResponse, Status>;
@@ -71,13 +77,14 @@ impl ElectionService {
         let name = &call.message.name;
         let observation = self.queues.client(&call, Access::Queue, name)?.observe(name);
         let (told, stream) = mpsc::channel(1);
+        let reservation = Reservation::new(&call.account);
         tokio::spawn(async move {
             tokio::select! {
                 biased;
                 () = told.closed() => {}
                 // An error means that the client has gone.
                 () = loss => drop(told.send(Err(Refusal::NoLeader.into())).await),
-                () = tell(observation, &told) => {}
+                () = tell(observation, reservation, &told) => {}
             }
         });
         Ok(ReceiverStream::new(stream))
@@ -97,10 +104,20 @@ impl ElectionService {
 }
 
 /// Tells all that happens in an election, until the client has gone or the reason why that ends.
-async fn tell(mut observation: Observation<Inner>, told: &mpsc::Sender<Told>) {
+async fn tell(
+    mut observation: Observation<Inner>,
+    mut reservation: Reservation,
+    told: &mpsc::Sender<Told>,
+) {
+    let mut largest = 0;
     loop {
         let next = observation.next().await;
         let next = next.map_err(|error| status(&error, Refusal::ElectionNoLeader));
+        let next = next.and_then(|leader| {
+            largest = leader.encoded_len().max(largest);
+            reservation.resize(OBSERVER_COPIES * largest).map_err(errors::exhausted)?;
+            Ok(leader)
+        });
         let is_over = next.is_err();
         if told.send(next).await.is_err() || is_over {
             return;

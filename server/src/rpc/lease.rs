@@ -181,6 +181,8 @@ impl LeaseService {
         call: Call<pb::LeaseLeasesRequest>,
     ) -> Result<pb::LeaseLeasesResponse, Status> {
         let caller = self.door.admit(&call)?;
+        // Each call has a list of all leases, which is charged only as its response.
+        let _permit = call.account.long_read().await;
         let ids = self.door.member.lease_ids().await.map_err(errors::call_failed)?;
         for id in &ids {
             self.door.judge(&caller, "LeaseLeases", &Need::ReadLeased(*id))?;
