@@ -111,7 +111,7 @@ fn others(service: &str, method: &str) -> Option<Value> {
         ("Maintenance", "Snapshot") => json!({}),
         ("Maintenance", "MoveLeader") => json!({"targetID": 1}),
         ("Maintenance", "Downgrade") => json!({"version": "3"}),
-        ("Follow", "Progress" | "TakeOver") => json!({}),
+        ("Follow", "Progress" | "TakeOver") | ("Tokens", "RotateKeys") => json!({}),
         ("Health", "Check" | "Watch") => json!({"service": ""}),
         _ => return None,
     })
