@@ -250,11 +250,19 @@ impl V2 {
     }
 }
 
+/// A value as the text of an error shows it.
+fn truncated(value: &str) -> String {
+    match value.split_at_checked(4096) {
+        Some((shown, rest)) if !rest.is_empty() => format!("{shown}..."),
+        _ => value.to_owned(),
+    }
+}
+
 fn check(node: &Known, expected: &Expected) -> Result<(), (Reason, String)> {
     let (wanted, value) = (text(&expected.value), node.value.clone().unwrap_or_default());
     let mut different = Vec::new();
     if !wanted.is_empty() && wanted != value {
-        different.push(format!("[{wanted} != {value}]"));
+        different.push(format!("[{} != {}]", truncated(&wanted), truncated(&value)));
     }
     if expected.index != 0 && expected.index != node.modified {
         different.push(format!("[{} != {}]", expected.index, node.modified));
