@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::callers::{Credential, DELETED, PASSWORD};
 use super::messages;
-use super::operations::{SECRET, Step};
+use super::operations::{LOG_IN, SECRET, Step};
 use super::transport::{Client, Protocol, Request, Response};
 use crate::support::cluster::PATIENCE;
 use crate::support::http::Headers;
@@ -193,10 +193,12 @@ impl Admin {
     }
 
     pub async fn run(&self, steps: &[Step], variables: &mut Variables) {
-        for (name, body) in steps {
-            variables.update(&self.call(&variables.expand(name), &variables.expand(body)).await);
-            if *name == "Auth/AuthEnable" {
+        for &(name, body) in steps {
+            if (name, body) == LOG_IN {
                 self.log_all_in().await;
+            } else {
+                let response = self.call(&variables.expand(name), &variables.expand(body)).await;
+                variables.update(&response);
             }
         }
     }

@@ -246,6 +246,7 @@ impl Mode {
                 Expected::Error("no such lease")
             }
             "Maintenance/Snapshot" if self.is_before_copy() => Expected::Success(Some("blob")),
+            "Tokens/RotateKeys" if self == Self::Jwt => Expected::Error("replace its key files"),
             // The cutover waits for the copy.
             "Follow/TakeOver" if self.is_before_copy() => {
                 Expected::Unavailable { is_authorized: true }

@@ -121,7 +121,7 @@ impl Operation {
 
     /// Whether the source cluster serves this method during a live migration.
     pub fn is_forwarded(&self) -> bool {
-        let local = ["Cluster/", "Maintenance/", "Follow/", "Health/"];
+        let local = ["Cluster/", "Maintenance/", "Follow/", "Health/", "Tokens/"];
         self.route().is_none() && !local.iter().any(|service| self.name.starts_with(service))
     }
 
@@ -155,6 +155,8 @@ const GRANT_KEY: Step = ("Auth/RoleGrantPermission", "name: r$N, perm: {key: k}"
 const LEARNER: Step = ("Cluster/MemberAdd", "peerURLs: ['$URL'], isLearner: true");
 const REMOVE_LEARNER: Step = ("Cluster/MemberRemove", "ID: $ID");
 const DISARM: Step = ("Maintenance/Alarm", "action: DEACTIVATE, memberID: 1, alarm: NOSPACE");
+/// Stands for a new login of all users.
+pub const LOG_IN: Step = ("Auth/Authenticate", "");
 const V2_KEY: Step = ("PUT /v2/keys/$N", "value=confidential-value");
 
 /// Authorized requests are sent in this order. Rows that affect other rows come last.
@@ -294,8 +296,9 @@ pub static OPERATIONS: &[Operation] = &[
     http(PEER, "POST /members/remove/$ID", Peer).setup(&[LEARNER]),
     http(PEER, "POST /members/promote/$ID", Peer).setup(&[LEARNER]),
 
-    // This invalidates all tokens.
-    rpc("Auth/AuthDisable", Admin, "").cleanup(&[("Auth/AuthEnable", "")]),
+    // These invalidate all tokens.
+    rpc("Tokens/RotateKeys", Admin, "").cleanup(&[LOG_IN]),
+    rpc("Auth/AuthDisable", Admin, "").cleanup(&[("Auth/AuthEnable", ""), LOG_IN]),
 
     // Live migration. Without one, these methods do nothing and are public.
     rpc("Follow/Progress", Admin, "").returns("revision").needs(Files),
