@@ -121,7 +121,7 @@ impl Operation {
 
     /// Whether the source cluster serves this method during a live migration.
     pub fn is_forwarded(&self) -> bool {
-        let local = ["Cluster/", "Maintenance/", "Follow/", "Health/", "Tokens/"];
+        let local = ["Cluster/", "Maintenance/", "Follow/", "Health/"];
         self.route().is_none() && !local.iter().any(|service| self.name.starts_with(service))
     }
 

@@ -30,11 +30,12 @@ use crate::rpc::errors;
 use crate::status::{Code, Status};
 
 /// The services about what the other cluster has until this one takes its place.
-const ABOUT_CONTENT: [&str; 6] = [
+const ABOUT_CONTENT: [&str; 7] = [
     "etcdserverpb.KV",
     "etcdserverpb.Watch",
     "etcdserverpb.Lease",
     "etcdserverpb.Auth",
+    "revdpb.Tokens",
     "v3lockpb.Lock",
     "v3electionpb.Election",
 ];
