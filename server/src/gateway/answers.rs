@@ -119,7 +119,7 @@ pub(super) async fn stream(
 fn line(id: MessageId, message: &[u8], account: &Account) -> Result<Bytes, WriteError> {
     let mut json = Writer::within(id, b"{\"result\":").charged_to(account);
     json.add(&message[PREFIX..])?;
-    json.end();
+    json.end()?;
     let mut line = json.take();
     line.extend_from_slice(b"}\n");
     Ok(line.into())
@@ -212,12 +212,11 @@ async fn send(mut call: LocalCall, mut json: Writer, pieces: mpsc::Sender<Bytes>
         match call.next().await {
             Step::Begun => {}
             Step::Message(piece) if json.add(&piece).is_ok() => {}
-            Step::Done => break,
+            Step::Done if json.end().is_ok() => break,
             // The client sees that something is missing.
-            Step::Message(_) | Step::Failed(_) => return,
+            Step::Message(_) | Step::Done | Step::Failed(_) => return,
         }
     }
-    json.end();
     for last in [json.take().into(), Bytes::new()] {
         // An error means that nobody waits any more.
         let _ = pieces.send(last).await;

@@ -34,7 +34,7 @@ impl MessageType {
     pub fn to_json(self, message: &[u8]) -> Option<Vec<u8>> {
         let mut writer = Writer::new(self.0);
         writer.add(message).ok()?;
-        writer.end();
+        writer.end().ok()?;
         Some(writer.take())
     }
 }

@@ -241,7 +241,7 @@ async fn ask(
             return Ok(answers::long(call, json, held));
         }
     }
-    json.end();
+    json.end().map_err(unwritten)?;
     // The transport pays for it from here on.
     Ok(answers::whole(json.take().into()))
 }

@@ -178,7 +178,7 @@ fn rule_21_9_answers_have_the_names_of_the_proto_files_and_no_zeros() {
     let write = |name: &str, message: Vec<u8>| {
         let mut json = Writer::new(id(name));
         json.add(&message).unwrap();
-        json.end();
+        json.end().unwrap();
         String::from_utf8(json.take()).unwrap()
     };
     let header = Some(pb::ResponseHeader { revision: 7, ..Default::default() });
@@ -220,15 +220,25 @@ fn a_long_answer_may_come_in_pieces_and_in_any_order() {
         json.add(&piece).unwrap();
         text.extend(json.take());
     }
-    json.end();
+    json.end().unwrap();
     text.extend(json.take());
     let expected = r#"{"count":"3","kvs":[{"key":"YQ=="},{"key":"Yg=="},{"key":"Yw=="}]}"#;
     assert_eq!(String::from_utf8(text).unwrap(), expected);
     let mut json = Writer::new(id("RangeResponse"));
     json.add(&[part(&["a"], 3), part(&["b"], 0)].concat()).unwrap();
-    json.end();
+    json.end().unwrap();
     let expected = r#"{"kvs":[{"key":"YQ=="},{"key":"Yg=="}],"count":"3"}"#;
     assert_eq!(String::from_utf8(json.take()).unwrap(), expected);
+}
+
+#[test]
+fn a_response_that_ends_inside_a_nested_message_is_an_error() {
+    let header = Some(pb::ResponseHeader { cluster_id: 1, revision: 7, ..Default::default() });
+    let message = pb::PutResponse { header, prev_kv: None }.encode_to_vec();
+    for length in 1..message.len() {
+        let mut json = Writer::new(id("PutResponse"));
+        assert!(json.add(&message[..length]).and_then(|()| json.end()).is_err(), "{length}");
+    }
 }
 
 /// Draws numbers, always the same ones for a seed (splitmix64).
@@ -296,7 +306,7 @@ fn random_messages_of_every_type_go_to_json_and_back_unchanged() {
         let message = Dice(seed).message(id, 4);
         let mut json = Writer::new(id);
         json.add(&message).unwrap();
-        json.end();
+        json.end().unwrap();
         let json = json.take();
         let name = &schema::SCHEMA.message(id).name;
         let is_json = serde_json::from_slice::<Value>(&json).is_ok();
@@ -316,7 +326,7 @@ fn mutated_json_and_arbitrary_bytes_never_panic() {
         let mut message = dice.message(id, 2);
         let mut json = Writer::new(id);
         json.add(&message).unwrap();
-        json.end();
+        json.end().unwrap();
         let mut json = json.take();
         for _ in 0..=dice.below(4) {
             for text in [&mut json, &mut message] {

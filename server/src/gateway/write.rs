@@ -174,7 +174,13 @@ impl Writer {
     }
 
     /// There is no further piece.
-    pub(super) fn end(&mut self) {
+    ///
+    /// # Errors
+    /// [`WriteError::Malformed`] if the last piece ended inside a nested message.
+    pub(super) fn end(&mut self) -> Result<(), WriteError> {
+        if !self.nested.is_empty() {
+            return Err(Malformed);
+        }
         if !std::mem::replace(&mut self.is_begun, true) {
             self.out.push(b'{');
         }
@@ -182,6 +188,7 @@ impl Writer {
             self.out.push(b']');
         }
         self.out.push(b'}');
+        Ok(())
     }
 
     fn message(&mut self, message: &'static Message, bytes: &[u8]) -> Result<(), WriteError> {
