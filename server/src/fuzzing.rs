@@ -1,5 +1,6 @@
 //! Entry points to private parsers for the targets in `tools/fuzz`. They are not a stable API.
 
+pub use crate::auth::fuzzing::*;
 pub use crate::gateway::fuzzing::*;
 pub use crate::grpc::fuzzing::*;
 pub use crate::http::http2::fuzzing::*;

@@ -9,6 +9,8 @@
 
 mod claims;
 mod files;
+#[cfg(feature = "fuzzing")]
+pub(super) mod fuzzing;
 mod keys;
 mod options;
 mod pem;

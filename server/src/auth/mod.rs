@@ -13,6 +13,12 @@ pub(crate) use level::{Called, Level, Visitor};
 pub(crate) use logins::{Behind, Logins, check};
 pub(crate) use passwords::HashError;
 
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing {
+    pub use super::jwt::fuzzing::*;
+    pub use super::tokens::fuzzing::*;
+}
+
 /// Bytes that nobody can guess.
 pub(crate) fn chance<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];

@@ -12,6 +12,8 @@
 
 mod ages;
 mod format;
+#[cfg(feature = "fuzzing")]
+pub(super) mod fuzzing;
 mod issuer;
 #[cfg(test)]
 mod tests;

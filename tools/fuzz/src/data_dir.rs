@@ -1,12 +1,15 @@
-//! A simulated disk for the targets that import files.
+//! Data directories on a simulated disk.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use revd_bolt::Layout;
 use revd_disk::{Access, Disk, File, Open, Sim};
-use revd_raft::{Config, NodeId};
-use revd_replica::{Identity, Member, Opened, Retention, Settings, recover};
+use revd_raft::{Config, Input, NodeId};
+use revd_replica::{
+    Author, Caller, Command, Decoded, Identity, Member, Opened, RequestId, Retention, Settings,
+    entry, recover,
+};
 
 /// The data directory of the imported member.
 pub(crate) const DIR: &str = "data";
@@ -60,4 +63,36 @@ pub(crate) fn open(disk: &Arc<dyn Disk>, identity: Identity) -> Option<Opened> {
         seed: 1,
     };
     recover::open(Arc::clone(disk), Path::new(DIR), settings).ok()
+}
+
+/// A new single-member cluster that has applied the commands.
+pub(crate) fn member_after(commands: impl Iterator<Item = Command>) -> Opened {
+    let identity = Identity { cluster: 1, member: 1 };
+    let mut member = open(&new_disk(), identity).expect("an empty disk gives a new member");
+    member.consensus.step(Input::Campaign).expect("the only voter may campaign");
+    run_until_idle(&mut member).expect("the simulated disk has no faults");
+    for command in commands {
+        let (request, author) = (RequestId(0), Author::from(&Caller::Internal));
+        let data = entry::encode(&command, request, &author);
+        member.consensus.propose(data, Decoded { request, author, command }).expect("it leads");
+        run_until_idle(&mut member).expect("the simulated disk has no faults");
+    }
+    member
+}
+
+fn run_until_idle(member: &mut Opened) -> Result<(), Box<dyn std::error::Error>> {
+    let Opened { consensus, machine, .. } = member;
+    loop {
+        let output = consensus.take();
+        if output.persist.is_none() && output.committed.is_empty() {
+            return Ok(());
+        }
+        if let Some(persist) = output.persist {
+            consensus.done(persist.run()?)?;
+        }
+        if !output.committed.is_empty() {
+            let application = machine.apply(output.committed)?;
+            consensus.applied(machine.applied().index, application.reconfigured)?;
+        }
+    }
 }

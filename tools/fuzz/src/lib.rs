@@ -14,6 +14,7 @@ mod grpc;
 mod input;
 mod json;
 mod peer;
+mod tokens;
 mod v2_form;
 
 use std::path::Path;
@@ -40,6 +41,7 @@ static TARGETS: &[Target] = &[
     Target { name: "v2_form", parse: v2_form::run, seeds: v2_form::seeds, peak_mib_max: 1 },
     Target { name: "json", parse: json::run, seeds: json::seeds, peak_mib_max: 8 },
     Target { name: "grpc", parse: grpc::run, seeds: grpc::seeds, peak_mib_max: 64 },
+    Target { name: "tokens", parse: tokens::run, seeds: tokens::seeds, peak_mib_max: 8 },
 ];
 
 impl Target {

@@ -54,6 +54,8 @@ fn fuzz(binary: &Path, name: &str, dir: &Path, length: Duration) -> Outcome {
         .args(LIMITS)
         // For libFuzzer, 0 means no time limit.
         .arg(format!("-max_total_time={}", length.as_secs().max(1)))
+        // By default, slow targets stay at inputs of a few hundred bytes for the whole run.
+        .arg("-len_control=10")
         .args(["-entropic_scale_per_exec_time=1", "-print_final_stats=1", "corpus"])
         .env("REVD_FUZZ_TARGET", name)
         .env("REVD_FUZZ_CORPUS", &corpus)
