@@ -137,7 +137,7 @@ pub(crate) fn client(data: &[u8]) -> Vec<u8> {
                 let at = before + choices.below(bytes.len() - before);
                 bytes[at] = choices.byte();
             }
-            5 => bytes.truncate(bytes.len() - choices.below(2)),
+            5 => bytes.truncate((bytes.len() - choices.below(2)).max(1)),
             6..24 => {
                 bytes.extend(begin(next, &mut choices));
                 next += 2;
