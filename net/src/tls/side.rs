@@ -140,6 +140,15 @@ impl Side {
         own.iter().chain(dialling).filter_map(end).collect()
     }
 
+    /// When the first CA in the CA file expires; `None` without such a file.
+    #[must_use]
+    pub fn ca_end(&self) -> Option<End> {
+        self.current();
+        let state = self.0.state.lock();
+        let file = state.files.roots.as_ref()?;
+        Some(End { file: file.path().to_owned(), at: file.value()?.first_expiry()? })
+    }
+
     /// The common name in the certificate that is shown to whom this side dials. Servers may take
     /// the caller for the user of this name.
     #[must_use]

@@ -6,6 +6,7 @@
 //! file could issue certificates for `root`.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
 use rustls::DistinguishedName;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
@@ -55,6 +56,18 @@ impl TrustStore {
             let key = &one.subject_public_key_info;
             other.anchors.iter().any(|other| other.subject_public_key_info == *key)
         })
+    }
+
+    /// The Unix time at which the first CA expires. Of the certificates with one key, the last
+    /// counts, because a renewed certificate validates the same chains.
+    pub(super) fn first_expiry(&self) -> Option<i64> {
+        let mut by_key = BTreeMap::new();
+        for (anchor, certificate) in self.anchors.iter().zip(&self.certificates) {
+            let Ok(certificate) = parse(certificate) else { continue };
+            let last = by_key.entry(&anchor.subject_public_key_info[..]).or_insert(i64::MIN);
+            *last = certificate.validity().not_after.timestamp().max(*last);
+        }
+        by_key.into_values().min()
     }
 
     /// Verifies everything about `leaf` except its names. Errors have Go's texts.
@@ -171,6 +184,20 @@ mod tests {
         let made = CertificateParams::default().self_signed(&KeyPair::generate().unwrap()).unwrap();
         for usage in [Usage::Client, Usage::Server] {
             assert_eq!(check_usable(&parse(made.der()).unwrap(), usage, UnixTime::now()), Ok(()));
+        }
+    }
+
+    #[test]
+    fn the_first_expiry_ignores_a_certificate_that_was_renewed() {
+        let keys = [(); 2].map(|()| KeyPair::generate().unwrap());
+        let mut store = TrustStore::default();
+        assert_eq!(store.first_expiry(), None);
+        for (key, year, first) in [(0, 2030, 2030), (1, 2035, 2030), (0, 2040, 2035)] {
+            let mut about = CertificateParams::default();
+            about.not_after = rcgen::date_time_ymd(year, 1, 1);
+            store.add(about.self_signed(&keys[key]).unwrap().der().clone()).unwrap();
+            let expected = rcgen::date_time_ymd(first, 1, 1).unix_timestamp();
+            assert_eq!(store.first_expiry(), Some(expected));
         }
     }
 

@@ -83,8 +83,8 @@ impl Security {
     fn days_left(&self) -> Vec<(String, i64)> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let now = i64::try_from(now).unwrap_or(i64::MAX);
-        let mut ends: Vec<End> =
-            self.clients.ends().into_iter().chain(self.members.ends()).collect();
+        let of_side = |side: &Side| side.ends().into_iter().chain(side.ca_end());
+        let mut ends: Vec<End> = of_side(&self.clients).chain(of_side(&self.members)).collect();
         ends.sort_by(|one, other| one.file.cmp(&other.file));
         // Both sides may have the same certificate.
         ends.dedup_by(|one, other| one.file == other.file);
