@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Parser;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use revd_api::etcdserverpb::SnapshotRequest;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::revdpb::follow_client::FollowClient;
@@ -61,9 +62,12 @@ struct Cluster {
     /// Client URLs of the members
     #[arg(long, default_value = "127.0.0.1:2379", value_delimiter = ',')]
     endpoints: Vec<String>,
-    /// User and password, with a colon between them
+    /// User name, or NAME:PASSWORD
     #[arg(long)]
     user: Option<String>,
+    /// File with the password of --user; keeps it out of the process list
+    #[arg(long, requires = "user")]
+    password_file: Option<PathBuf>,
     /// Certificates that those of the members must come from; else the system's
     #[arg(long)]
     cacert: Option<PathBuf>,
@@ -88,14 +92,46 @@ pub fn is_named_by(word: &OsString) -> bool {
 /// # Errors
 /// Why it was not done, or the help that was asked for.
 pub async fn run(arguments: impl IntoIterator<Item = OsString>) -> Result<String, Failure> {
-    match Command::try_parse_from(arguments)? {
+    match Command::try_parse_from(arguments).map_err(hide_stray_word)? {
         Command::Snapshot { file, own_form, cluster } => snapshot(&file, own_form, &cluster).await,
         Command::TakeOver { cluster } => take_over(&cluster).await,
         Command::RotateTokenKeys { cluster } => rotate_token_keys(&cluster).await,
     }
 }
 
+/// Keeps an unexpected word out of the error, because it is often a password after `--user NAME`.
+fn hide_stray_word(mut error: clap::Error) -> clap::Error {
+    let is_word = |value: &ContextValue| !value.to_string().starts_with('-');
+    if error.kind() == ErrorKind::UnknownArgument
+        && error.get(ContextKind::InvalidArg).is_some_and(is_word)
+    {
+        error.insert(ContextKind::InvalidArg, ContextValue::String("***".to_owned()));
+    }
+    error
+}
+
 impl Cluster {
+    /// The name and the password.
+    fn credentials(&self, user: &str) -> Result<(String, String), Failure> {
+        match (user.split_once(':'), &self.password_file) {
+            (Some((name, password)), None) => Ok((name.to_owned(), password.to_owned())),
+            (None, Some(path)) => {
+                let failed =
+                    |error| format!("cannot read --password-file {}: {error}", path.display());
+                let password = std::fs::read_to_string(path).map_err(failed)?;
+                // Editors add a line ending, and some a byte order mark.
+                let password =
+                    password.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+                Ok((user.to_owned(), password.to_owned()))
+            }
+            _ => {
+                Err("--user needs a name and a password: either --user NAME with --password-file, \
+                      or --user NAME:PASSWORD"
+                    .into())
+            }
+        }
+    }
+
     async fn connect(&self, endpoints: Vec<String>) -> Result<Connection, Failure> {
         let path = |path: &Option<PathBuf>| {
             path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
@@ -111,12 +147,7 @@ impl Cluster {
         let scheme = if dialler.has_options() { "https" } else { "http" };
         let endpoints = redact::addresses(&endpoints.join(",")).into_owned();
         let mut options = Options::new(endpoints.split(',').map(|text| dial_url(text, scheme)));
-        if let Some(user) = &self.user {
-            let named = user
-                .split_once(':')
-                .ok_or("--user needs a name and a password, as in ada:secret")?;
-            options.user = Some((named.0.to_owned(), named.1.to_owned()));
-        }
+        options.user = self.user.as_deref().map(|user| self.credentials(user)).transpose()?;
         let dial = move |url: String| {
             let dialler = dialler.clone();
             async move { dialler.dial(&url).await }
@@ -232,6 +263,34 @@ async fn take_over(cluster: &Cluster) -> Result<String, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn credentials(flags: &[&str]) -> Result<(String, String), String> {
+        let parsed = Command::try_parse_from([&["revd", "take-over"], flags].concat());
+        let parsed = parsed.map_err(|error| hide_stray_word(error).to_string())?;
+        let Command::TakeOver { cluster } = parsed else { unreachable!("it is named above") };
+        cluster.credentials(cluster.user.as_ref().unwrap()).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_password_comes_from_a_file_or_the_flag_and_is_never_echoed() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = file.path().to_str().unwrap();
+        let expected = Ok(("root".to_owned(), "a:b ".to_owned()));
+        for saved in ["a:b ", "a:b \n", "\u{feff}a:b \r\n"] {
+            std::fs::write(path, saved).unwrap();
+            assert_eq!(credentials(&["--user=root", "--password-file", path]), expected);
+        }
+        assert_eq!(credentials(&["--user=root:a:b "]), expected);
+        for (flags, said) in [
+            (&["--user=root"][..], "--password-file"),
+            (&["--user=root:hunter2", "--password-file", path], "either"),
+            (&["--user=root", "--password-file=/missing"], "/missing"),
+            (&["--user", "root", "hunter2"], "unexpected argument"),
+        ] {
+            let error = credentials(flags).unwrap_err();
+            assert!(error.contains(said) && !error.contains("hunter2"), "{error}");
+        }
+    }
 
     #[test]
     fn endpoints_get_a_scheme_and_a_port() {
