@@ -23,8 +23,8 @@ const CONNECTION_BYTES: i64 = 32 * 1024;
 /// The connection gets no more memory now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "too much memory is held for this connection; read the waiting answers, or end streams, and \
-     try again"
+    "too much memory is held for this connection; read pending responses or close streams and \
+     retry, send a smaller request, or raise --experimental-max-client-bytes"
 )]
 pub struct Exhausted;
 

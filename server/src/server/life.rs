@@ -174,6 +174,7 @@ impl Life {
         let limit = limit.ok_or_else(too_few_descriptors)?;
         let security = Security::open(&config, &directory)?;
         exposure::warn_of_shared_ca(&config, &security);
+        report::small_budget(&config);
         let dialler = security.members.dialler();
         let ports = Ports::open(&config, security.clone(), limit).await?;
         report::config(&config, &directory);

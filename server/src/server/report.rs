@@ -113,3 +113,16 @@ pub(super) fn ends(config: &Config, message: &'static str) {
         "{message}"
     );
 }
+
+/// Warns if the client memory budget cannot hold the largest request (see docs/limits.md).
+pub(super) fn small_budget(config: &Config) {
+    let needed = 8 * u64::from(config.max_request_bytes);
+    if let Some(budget) = config.client_bytes().filter(|budget| *budget < needed) {
+        tracing::warn!(
+            budget,
+            needed,
+            "--experimental-max-client-bytes is less than 8 times --max-request-bytes, so large \
+             requests or all connections will be rejected; raise it"
+        );
+    }
+}
