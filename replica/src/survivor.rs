@@ -24,6 +24,7 @@ use revd_raft::{
     Configuration, Entry, EntryKind, HardState, Index, NodeId, Persist, PersistNumber, Term,
 };
 
+use crate::caller::Caller;
 use crate::command::{Command, Membership, RequestId};
 use crate::consensus::Committed;
 use crate::entry::{self, Author};
@@ -105,7 +106,8 @@ fn remove_others(
 ) -> Result<Index, OpenError> {
     let index = machine.applied().index.next();
     let survive = Command::Membership(Membership::Survive(itself));
-    let data = entry::encode(&survive, RequestId(0), &Author::default());
+    // An anonymous entry would be rejected while authentication is on.
+    let data = entry::encode(&survive, RequestId(0), &Author::from(&Caller::Internal));
     let entry = Entry { term, index, kind: EntryKind::Configuration, data };
     log.persist(&Persist {
         number: PersistNumber(0),

@@ -202,3 +202,16 @@ async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollbac
     start_release(&mut cluster, 0, &last);
     log_in_everywhere(&mut cluster).await;
 }
+
+#[tokio::test]
+async fn a_survivor_forms_a_new_cluster_while_authentication_is_on() {
+    let mut cluster = Cluster::start_with(2, &[CHEAP]);
+    let survivor = cluster.leader().await;
+    enable(cluster.server(survivor)).await;
+    (0..2).for_each(|n| cluster.kill(n));
+    cluster.bring_up_with(survivor, &["--force-new-cluster"]);
+    // A login needs a quorum.
+    let token = log_in(cluster.server(survivor)).await;
+    assert!(accepts(cluster.server(survivor), &token).await);
+    assert!(!accepts(cluster.server(survivor), "invalid").await, "authentication stays on");
+}
