@@ -10,8 +10,15 @@ use super::Connection;
 use crate::error::OVERTAKEN;
 
 /// What servers say to a token that is worth nothing any more. They have done nothing then.
-const REFUSALS: [&str; 3] =
-    ["etcdserver: user name is empty", "etcdserver: invalid auth token", OVERTAKEN];
+const REFUSALS: [&str; 6] = [
+    "etcdserver: user name is empty",
+    "etcdserver: invalid auth token",
+    OVERTAKEN,
+    // The Maintenance service of etcd 3.4 passes on its internal errors.
+    "auth: user name is empty",
+    "auth: invalid auth token",
+    "auth: revision in header is old",
+];
 
 /// Where authentication is off, users need no token.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";

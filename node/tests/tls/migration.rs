@@ -9,6 +9,7 @@ use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::auth_client::AuthClient;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::revdpb::TakeOverRequest;
 use revd_api::revdpb::follow_client::FollowClient;
 use revd_server::member::tls::{Protocol, Settings, Side, Towards};
@@ -168,6 +169,7 @@ async fn callers_keep_their_identity(command: Command) {
         wait_or_fail(start, &status).await;
     }
     assert_eq!(read(&by_certificate, None, false).await.unwrap(), 1);
+    member.server.logs(r#""user":"root","method":"TakeOver""#).await;
 }
 
 #[tokio::test]
@@ -182,4 +184,25 @@ async fn callers_keep_their_identity_while_migrating_from_etcd() {
             callers_keep_their_identity(Command::new(release.program("etcd"))).await;
         }
     }
+}
+
+/// Only replication uses the token of `--follow-user`, so it expires between two snapshots.
+#[tokio::test]
+async fn a_client_logs_in_again_when_old_etcd_rejects_its_token_for_a_snapshot() {
+    if !Release::Debian.has(&["etcd"]) {
+        return;
+    }
+    let dir = scratch();
+    let command = Command::new(Release::Debian.program("etcd"));
+    let mut source = Server::start_with(command, dir.path(), &["--bcrypt-cost=4"]);
+    add_users(source.connect().await, "ada", "a").await.unwrap();
+    let mut options = revd_client::Options::new([source.client_url.clone()]);
+    options.user = Some(("root".to_owned(), PASSWORD.to_owned()));
+    let connection = revd_client::Connection::open(options).await.unwrap();
+    // Setting the password revokes the user's tokens.
+    let (name, password) = ("root".to_owned(), PASSWORD.to_owned());
+    let change = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
+    AuthClient::new(connection.clone()).user_change_password(change).await.unwrap();
+    let snapshot = MaintenanceClient::new(connection).snapshot(pb::SnapshotRequest {}).await;
+    assert!(snapshot.unwrap().into_inner().message().await.unwrap().is_some());
 }
