@@ -217,7 +217,8 @@ async fn rotate_token_keys(cluster: &Cluster) -> Result<String, Failure> {
     match TokensClient::new(connection).rotate_keys(RotateKeysRequest {}).await {
         Ok(_) => Ok("The token keys were rotated. All earlier tokens are revoked.\n".to_owned()),
         Err(status) if status.code() == Code::Unimplemented => {
-            Err("the server cannot rotate token keys: it is etcd or an earlier release of revd"
+            Err("the server cannot rotate token keys: it is etcd, an earlier release of revd, or \
+                 migrating from one of these"
                 .into())
         }
         Err(status) => Err(told(status)),

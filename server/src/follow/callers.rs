@@ -89,12 +89,12 @@ fn has_token(headers: &HeaderMap) -> bool {
 /// Rejects a caller without a token.
 fn reject_without_token<T>(call: &Call<T>) -> Status {
     let name = match call.voucher.as_deref() {
-        Some(Voucher::Certificate(name)) if !name.is_empty() => name.clone(),
+        Some(Voucher::Certificate(name)) if !name.is_empty() => name,
         _ => return reject(&Caller::Anonymous, call, Refusal::UserEmpty),
     };
-    reject(&Caller::User { name, auth_revision: 0 }, call, Refusal::UserEmpty);
     let text = "a client certificate cannot identify the caller to the source cluster of this live \
                 migration: log in with a password, or use the source cluster until cutover";
+    revd_member::audit::deny(name, call.method.name, text);
     Status::new(Code::Unauthenticated, text)
 }
 

@@ -302,7 +302,9 @@ impl AuthService {
         let caller = self.door.admit(&call)?;
         let pb::AuthRoleGrantPermissionRequest { name: role, perm } = call.message;
         let permission = perm.ok_or(Refusal::PermissionNotGiven)?;
-        let subject = role.clone();
+        let access = permission.perm_type().as_str_name();
+        let keys = permission_subject(&role, &permission.key, &permission.range_end);
+        let subject = format!("{keys} {access}");
         let grant = Change::Grant { role, permission };
         let header = self.change(("RoleGrantPermission", &subject), &caller, grant).await?;
         Ok(pb::AuthRoleGrantPermissionResponse { header })
@@ -314,10 +316,19 @@ impl AuthService {
     ) -> Result<pb::AuthRoleRevokePermissionResponse, Status> {
         let caller = self.door.admit(&call)?;
         let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = call.message;
-        let subject = role.clone();
+        let subject = permission_subject(&role, &key, &range_end);
         let revoke = Change::Revoke { role, key, range_end };
         let header = self.change(("RoleRevokePermission", &subject), &caller, revoke).await?;
         Ok(pb::AuthRoleRevokePermissionResponse { header })
+    }
+}
+
+/// A role and the start of a permission's keys, for the audit log.
+fn permission_subject(role: &str, key: &[u8], range_end: &[u8]) -> String {
+    let shown = |key: &[u8]| key[..key.len().min(128)].escape_ascii().to_string();
+    match range_end.is_empty() {
+        true => format!("{role}: {}", shown(key)),
+        false => format!("{role}: [{}, {})", shown(key), shown(range_end)),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use revd_api::revdpb as pb;
 
+use super::audit;
 use super::checks::Door;
 use crate::call::Call;
 use crate::follow::{FollowError, Following, Privilege};
@@ -57,10 +58,11 @@ impl FollowService {
     ) -> Result<pb::TakeOverResponse, Status> {
         let changed = match self.source() {
             Some(following) => {
-                following.authorize(&self.door, &call, Privilege::Admin).await?;
-                following.take_over().await
+                let caller = following.authorize(&self.door, &call, Privilege::Admin).await?;
+                let cutover = async { following.take_over().await.map_err(|why| failed(&why)) };
+                audit::recorded(&caller, "TakeOver", &following.endpoints(), cutover).await
             }
-            None => Err(FollowError::NotFollowing),
+            None => Err(failed(&FollowError::NotFollowing)),
         };
         match changed {
             Ok(changed) => {
@@ -69,7 +71,7 @@ impl FollowService {
             }
             // It was done for a caller who has lost the answer, or for another one.
             Err(_) if self.door.member.has_followed() => Ok(pb::TakeOverResponse::default()),
-            Err(error) => Err(failed(&error)),
+            Err(status) => Err(status),
         }
     }
 }
