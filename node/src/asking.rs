@@ -101,7 +101,11 @@ pub async fn run(arguments: impl IntoIterator<Item = OsString>) -> Result<String
 
 /// Keeps an unexpected word out of the error, because it is often a password after `--user NAME`.
 fn hide_stray_word(mut error: clap::Error) -> clap::Error {
-    let is_word = |value: &ContextValue| !value.to_string().starts_with('-');
+    let is_word = |value: &ContextValue| {
+        let text = value.to_string();
+        // The caller hides the password in a URL.
+        !text.starts_with('-') && !text.contains("://")
+    };
     if error.kind() == ErrorKind::UnknownArgument
         && error.get(ContextKind::InvalidArg).is_some_and(is_word)
     {
