@@ -74,36 +74,44 @@ fn peak_memory_stays_within_the_budget_and_a_constant() {
 fn run(seed: u64) {
     println!("replay with SEED={seed}");
     let pool = DescriptorPool::decode(revd_api::FILE_DESCRIPTOR_SET).unwrap();
-    let mut run = Run { cluster: Cluster::start(), rng: Chance::new(seed), peaks: Vec::new() };
-    let idle = HEAP.current_usage();
+    let mut run = Run { cluster: Cluster::start(), rng: Chance::new(seed), cases: Vec::new() };
+    run.settle();
     for service in pool.services() {
         service.methods().for_each(|method| run.method(&method));
     }
     run.pages();
     run.slow_watchers();
     run.websocket_pings();
-    let Run { cluster, mut peaks, .. } = run;
+    let Run { cluster, mut cases, .. } = run;
     cluster.stop();
 
-    peaks.sort();
-    let shown = |(peak, case): &(usize, String)| {
-        format!("{:5.1} MiB: {case}\n", peak.saturating_sub(idle) as f64 / MIB as f64)
+    // The lowest level, because what earlier requests leave behind is freed at varying times.
+    let idle = cases.iter().map(|case| case.before).min().unwrap();
+    cases.sort_by_key(|case| case.peak);
+    let shown = |case: &Case| {
+        format!("{:5.1} MiB: {}\n", case.peak.saturating_sub(idle) as f64 / MIB as f64, case.name)
     };
-    let highest: String = peaks.iter().rev().take(10).map(shown).collect();
-    println!("{} cases, with these highest peaks:\n{highest}", peaks.len());
-    let above = |bytes| peaks.iter().filter(|(peak, _)| *peak > idle + bytes).count();
+    let highest: String = cases.iter().rev().take(10).map(shown).collect();
+    println!("{} cases, with these highest peaks:\n{highest}", cases.len());
     let limit = BUDGET + overhead();
-    assert_eq!(above(limit), 0, "cases have exceeded {} MiB with SEED={seed}", limit / MIB);
-    let costly = above(BUDGET / 4);
+    let exceeding = cases.iter().filter(|case| case.peak > idle + limit).count();
+    assert_eq!(exceeding, 0, "cases have exceeded {} MiB with SEED={seed}", limit / MIB);
+    let costly = cases.iter().filter(|case| case.peak > case.before + BUDGET / 4).count();
     println!("{costly} cases took more than a quarter of the budget");
-    assert!(costly > peaks.len() / 20, "the generator is too weak");
+    assert!(costly > cases.len() / 20, "the generator is too weak");
+}
+
+struct Case {
+    name: String,
+    /// The size of the heap before the case and its peak, without the client's own request.
+    before: usize,
+    peak: usize,
 }
 
 struct Run {
     cluster: Cluster,
     rng: Chance,
-    /// The peak of the heap in each case, without the client's own request.
-    peaks: Vec<(usize, String)>,
+    cases: Vec<Case>,
 }
 
 /// How often a request is sent, and where.
@@ -116,12 +124,18 @@ struct Load {
 }
 
 impl Run {
-    fn measure(&mut self, case: String, client_bytes: usize, act: impl FnOnce(&Cluster)) {
+    fn measure(&mut self, name: String, client_bytes: usize, act: impl FnOnce(&Cluster)) {
+        let before = HEAP.current_usage() - client_bytes;
         HEAP.reset_peak_usage();
         act(&self.cluster);
+        self.settle();
+        self.cases.push(Case { name, before, peak: HEAP.peak_usage() - client_bytes });
+    }
+
+    /// Waits until the healthy server has applied and written everything that it has accepted.
+    fn settle(&self) {
         self.cluster.put("barrier", 0);
         self.cluster.await_checkpoint();
-        self.peaks.push((HEAP.peak_usage() - client_bytes, case));
     }
 
     /// Each request of a method in each of its shapes over gRPC, and in one of them over JSON.
