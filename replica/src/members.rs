@@ -13,9 +13,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_btree::{Key, Table};
-use revd_mvcc::{Fatal, Store};
+use revd_mvcc::{Fatal, Growth, Store};
 
 use crate::planted::{Bug, planted};
+use crate::v2::LONG_BYTES;
 
 /// The table of members.
 pub const MEMBERS: Table = Table(8);
@@ -193,6 +194,16 @@ impl Members {
     pub fn version(&self) -> Option<&str> {
         self.version.as_deref()
     }
+}
+
+/// Reserves the space for writing these members, and for writing or removing `small_rows` more.
+pub(crate) fn reserve(store: &mut Store, members: &[Member], small_rows: u64) -> Result<(), Fatal> {
+    let mut growth = Growth { records: small_rows, ..Growth::default() };
+    for member in members {
+        let bytes = pb::Member::from(member.clone()).encoded_len();
+        growth.add(Growth { records: 1, bytes: bytes as u64, long: u64::from(bytes > LONG_BYTES) });
+    }
+    store.reserve_rows(growth)
 }
 
 /// The rows of members, and of removed ones, for a new tree.

@@ -100,6 +100,24 @@ impl Store {
         })
     }
 
+    /// Takes the space that [`Store::set_remaining`] needs for these leases. If it is called for
+    /// them right after this, either the first call fails on a full disk, or none does. Unknown
+    /// leases are skipped.
+    ///
+    /// # Errors
+    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must not be used
+    /// any more.
+    pub fn reserve_leases(&mut self, ids: impl IntoIterator<Item = LeaseId>) -> Result<(), Fatal> {
+        // Writing a row again as it is copies exactly the pages that the change needs. An estimate
+        // could exceed the reserve, and the change would then block the deletions after it.
+        self.writing(|store| {
+            ids.into_iter().try_for_each(|id| match store.leases.get(id) {
+                Some(lease) => store.put_lease(id, lease),
+                None => Ok(()),
+            })
+        })
+    }
+
     /// Removes a lease and deletes its keys, in ascending order and in one revision. If the lease
     /// has no keys, the revision does not change (rule 6.7). Returns the store's revision
     /// afterwards.

@@ -5,7 +5,7 @@
 
 use revd_btree::{Growth, Reserve};
 
-use super::room::record;
+use super::room::{PAGE_BYTES, record};
 use super::{Outcome, Store};
 use crate::error::{Fatal, Rejected};
 use crate::events::Change;
@@ -13,6 +13,10 @@ use crate::index::Place;
 use crate::key_value::LeaseId;
 use crate::leases::{LEASE_TTL_MAX, Lease};
 use crate::record::check_given;
+
+/// A lower bound for the average number of entries in a page of the table of leases. A full page
+/// has over 100, and the tree merges pages that are less than a quarter full.
+const PAGE_ENTRIES_MIN: u64 = 16;
 
 /// What another store has done since the state that this one has.
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,31 +78,59 @@ impl Store {
             if !store.fits(repeat) {
                 return Ok(Err(Rejected::OutOfPlace));
             }
-            let growth = repeat.growth();
-            if growth.records > 0 {
-                let reserve = if repeat.frees_room() { Reserve::None } else { Reserve::Half };
-                store.admit(growth, reserve)?;
-            }
-            let mut leases = Vec::new();
-            for &(id, ttl) in repeat.granted {
-                store.repeat_grant(id, ttl, &mut leases)?;
-            }
-            for change in repeat.changes {
-                store.repeat_change(change, &mut leases)?;
-            }
-            for &id in repeat.gone {
-                let exists = store.leases.get(id).is_some();
-                if exists && store.leases.attached_to(id).next().is_none() {
-                    store.remove_lease(id)?;
-                    leases.push(LeaseRepeated::Gone(id));
+            store.admit_repeat(repeat)?;
+            // A retry would find a part of the changes done, and end with another result than on
+            // other replicas. So the store must stop if the estimate was too low.
+            store.repeat_admitted(repeat).map(Ok).map_err(|fatal| match fatal {
+                Fatal::Full { free_bytes, needed_bytes } => {
+                    Fatal::Tree(revd_btree::Error::Full { free_bytes, needed_bytes })
                 }
-            }
-            if let Some(floor) = repeat.compacted.filter(|floor| *floor > store.compacted()) {
-                store.revision = store.revision.max(floor);
-                store.compact(floor)?.expect("the floor rises, and not above the revision");
-            }
-            Ok(Ok(leases))
+                fatal => fatal,
+            })
         })
+    }
+
+    fn admit_repeat(&mut self, repeat: &Repeat<'_>) -> Result<(), Fatal> {
+        let growth = repeat.growth();
+        if growth.records == 0 {
+            return Ok(());
+        }
+        if !repeat.frees_room() {
+            self.admit(growth, Reserve::Half)?;
+        }
+        // The rows of leases may lie on as many pages as there are rows, but on no more than the
+        // table has. The same holds for the inner pages above them.
+        let is_new = |id: &LeaseId| id.0 != 0 && self.leases.get(*id).is_none();
+        let implied = repeat.changes.iter().map(|change| LeaseId(change.kv.lease)).filter(is_new);
+        let rows = (repeat.granted.len() + implied.count()) as u64;
+        let table = (self.leases.count() + rows) / PAGE_ENTRIES_MIN + 1;
+        let lease_pages = (2 * rows).min(table) + (3 * rows).min(table / PAGE_ENTRIES_MIN + 2);
+        // The changes may begin a block before the row of the compaction is written.
+        let bytes = growth.bytes + (lease_pages + 1) * PAGE_BYTES;
+        self.admit(Growth { bytes, ..growth }, Reserve::None)
+    }
+
+    fn repeat_admitted(&mut self, repeat: &Repeat<'_>) -> Result<Vec<LeaseRepeated>, Fatal> {
+        let mut leases = Vec::new();
+        for &(id, ttl) in repeat.granted {
+            self.repeat_grant(id, ttl, &mut leases)?;
+        }
+        for change in repeat.changes {
+            self.repeat_change(change, &mut leases)?;
+        }
+        if let Some(floor) = repeat.compacted.filter(|floor| *floor > self.compacted()) {
+            self.revision = self.revision.max(floor);
+            self.compact(floor)?.expect("the floor rises, and not above the revision");
+        }
+        // Removals come last: they cannot fail, but take space that was not reserved.
+        for &id in repeat.gone {
+            let exists = self.leases.get(id).is_some();
+            if exists && self.leases.attached_to(id).next().is_none() {
+                self.remove_lease(id)?;
+                leases.push(LeaseRepeated::Gone(id));
+            }
+        }
+        Ok(leases)
     }
 
     fn fits(&self, repeat: &Repeat<'_>) -> bool {

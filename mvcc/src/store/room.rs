@@ -29,6 +29,9 @@ const HEAD_BYTES: usize = 40;
 /// Longer values have blocks of their own in the tree.
 const LONG_BYTES: usize = 4096;
 
+/// The size of a page of a table. Changing a row copies its page, once for each checkpoint.
+pub(super) const PAGE_BYTES: u64 = revd_disk::BLOCK as u64;
+
 /// The space for one record.
 pub(super) fn record(key: usize, value: usize) -> Growth {
     let bytes = (HEAD_BYTES + key + value) as u64;

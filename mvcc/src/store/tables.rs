@@ -3,6 +3,7 @@
 use revd_btree::{Growth, Key, Reserve, Table, Tree};
 
 use super::Store;
+use super::room::PAGE_BYTES;
 use crate::error::Fatal;
 
 /// The store's own settings and progress.
@@ -72,6 +73,20 @@ impl Store {
     /// any more.
     pub fn admit_records(&mut self, growth: Growth) -> Result<(), Fatal> {
         self.writing(|store| store.admit(growth, Reserve::Half))
+    }
+
+    /// Reserves the space for a few rows that are written or removed right after this, so that none
+    /// of the writes fails. Unlike [`Store::admit_records`], this may use the whole reserve, and
+    /// assumes that each row is on another page.
+    ///
+    /// # Errors
+    /// [`Fatal::Full`]; nothing was changed. After any other [`Fatal`] the store must not be used
+    /// any more.
+    pub fn reserve_rows(&mut self, growth: Growth) -> Result<(), Fatal> {
+        // A row may copy its page, split it, and round its value up to a block. The inner pages are
+        // shared by the rows.
+        let bytes = growth.bytes + (3 * growth.records + 4) * PAGE_BYTES;
+        self.writing(|store| store.admit(Growth { bytes, ..growth }, Reserve::None))
     }
 
     /// Removes a row; false if there was none.

@@ -8,6 +8,7 @@ use crate::error::Fatal;
 use crate::follow::{self, Batch, Follow};
 use crate::machine::{Application, LeaseChange, Machine};
 use crate::planted::{Bug, planted};
+use crate::v2::LONG_BYTES;
 
 type Done = Result<Result<Answer, Rejected>, Fatal>;
 
@@ -35,7 +36,7 @@ pub(super) fn step(
     match step {
         Follow::Begin { source: new } => match source {
             None => {
-                give_whole_time(machine, result)?;
+                give_whole_time(machine, new, result)?;
                 machine.members.follow(&mut machine.store, Some(new.clone()))?;
                 result.leases.push(LeaseChange::Stopped);
                 result.facts_changed = true;
@@ -62,12 +63,18 @@ pub(super) fn step(
 }
 
 /// Forgets how long leases had left at their last checkpoints, for a leader after the end.
-fn give_whole_time(machine: &mut Machine, result: &mut Application) -> Result<(), Fatal> {
+fn give_whole_time(
+    machine: &mut Machine,
+    source: &str,
+    result: &mut Application,
+) -> Result<(), Fatal> {
     let leases = machine.store.leases().filter(|(_, lease)| lease.remaining > 0);
     let leases: Vec<_> = leases.map(|(id, _)| id).collect();
+    let long = u64::from(source.len() > LONG_BYTES);
     // All of them change or none does: the state hash counts them.
-    let records = leases.len() as u64 + 1;
-    machine.store.admit_records(Growth { records, ..Growth::default() })?;
+    machine.store.reserve_leases(leases.iter().copied())?;
+    // For the row that names the source.
+    machine.store.admit_records(Growth { records: 1, bytes: source.len() as u64, long })?;
     for id in leases {
         if machine.store.set_remaining(id, 0)?.is_ok() {
             result.leases.push(LeaseChange::Checkpointed { id: id.0, remaining: 0 });

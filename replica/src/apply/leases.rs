@@ -52,6 +52,7 @@ pub(super) fn checkpoint(
     if !in_its_term {
         return Ok(Ok(Answer::Done));
     }
+    machine.store.reserve_leases(remaining.iter().map(|&(id, _)| LeaseId(id)))?;
     for &(id, remaining) in remaining {
         if machine.store.set_remaining(LeaseId(id), remaining)?.is_ok() {
             result.leases.push(LeaseChange::Checkpointed { id, remaining });

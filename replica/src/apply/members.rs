@@ -9,7 +9,7 @@ use revd_raft::{Configuration, NodeId, Position};
 use crate::command::{Answer, Membership, Rejected};
 use crate::error::Fatal;
 use crate::machine::{Application, Machine};
-use crate::members::Member;
+use crate::members::{self, Member};
 use crate::planted::{Bug, planted};
 
 type Done = Result<Result<Answer, Rejected>, Fatal>;
@@ -51,6 +51,7 @@ pub(super) fn change(machine: &mut Machine, change: &Membership, result: &mut Ap
     };
     match change {
         Membership::Found(founders) => {
+            members::reserve(&mut machine.store, founders, 0)?;
             for founder in founders {
                 machine.members.put(&mut machine.store, founder.clone())?;
             }
@@ -64,11 +65,15 @@ pub(super) fn change(machine: &mut Machine, change: &Membership, result: &mut Ap
         }
         Membership::Survive(own) => {
             let others = machine.members.iter().map(|member| member.id).filter(|id| *id != own.id);
-            for id in others.collect::<Vec<u64>>() {
-                machine.members.remove(&mut machine.store, id)?;
-            }
+            let others: Vec<u64> = others.collect();
             let own = machine.members.get(own.id).unwrap_or(own).clone();
             let own = Member { is_learner: false, ..own };
+            // Two rows for each removal, and one for the generation.
+            let small_rows = 2 * others.len() as u64 + 1;
+            members::reserve(&mut machine.store, std::slice::from_ref(&own), small_rows)?;
+            for id in others {
+                machine.members.remove(&mut machine.store, id)?;
+            }
             machine.members.put(&mut machine.store, own)?;
             machine.members.begin_generation(&mut machine.store)?;
         }
