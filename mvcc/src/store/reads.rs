@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::Store;
 use super::write::Writing;
+use super::{Outcome, Store};
 use crate::answer::OpDone;
-use crate::error::Fatal;
+use crate::error::Rejected;
 use crate::index::Recent;
 use crate::request::Range;
 use crate::view::{self, DeferredReads, Read, Scope, Snapshot, Source};
@@ -76,12 +76,22 @@ impl Store {
             .then(|| DeferredReads::new(reads, Arc::clone(self.next_pin.get_or_insert_default())))
     }
 
-    /// Carries out reads now, with the unpublished records.
-    pub(super) fn complete(&mut self, reads: &[Read], mut done: OpDone) -> Result<OpDone, Fatal> {
+    /// Carries out the reads of a request now, with the unpublished records, and returns its full
+    /// response. `wrap` and `unwrap` convert between the response and its variant of [`OpDone`].
+    pub(super) fn complete<T>(
+        &mut self,
+        ran: Result<(T, Vec<Read>), Rejected>,
+        wrap: fn(T) -> OpDone,
+        unwrap: fn(OpDone) -> Option<T>,
+    ) -> Outcome<T> {
+        let (mut done, reads) = match ran {
+            Ok((done, reads)) => (wrap(done), reads),
+            Err(rejected) => return Ok(Err(rejected)),
+        };
         if !reads.is_empty() {
-            self.writing(|store| view::complete(reads, &store.reading().records, &mut done))?;
+            self.writing(|store| view::complete(&reads, &store.reading().records, &mut done))?;
         }
-        Ok(done)
+        Ok(Ok(unwrap(done).expect("a response keeps its kind")))
     }
 
     /// Gives the published tree to the reads that wait for it.

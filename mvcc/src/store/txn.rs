@@ -26,14 +26,12 @@ impl Store {
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
     /// store must not be used any more.
     pub fn txn(&mut self, txn: &Txn) -> Outcome<TxnDone> {
-        let (done, reads) = match self.run_txn(txn)? {
-            Ok(ran) => ran,
-            Err(rejected) => return Ok(Err(rejected)),
-        };
-        match self.complete(&reads, OpDone::Txn(done))? {
-            OpDone::Txn(done) => Ok(Ok(done)),
-            _ => unreachable!("a response keeps its kind"),
-        }
+        let ran = self.run_txn(txn)?;
+        self.complete(
+            ran,
+            OpDone::Txn,
+            |op| if let OpDone::Txn(done) = op { Some(done) } else { None },
+        )
     }
 
     /// As [`Store::txn`], but does not read ranges and previous versions yet. Time and memory do

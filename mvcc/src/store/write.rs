@@ -44,14 +44,12 @@ impl Store {
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
     /// store must not be used any more.
     pub fn put(&mut self, put: &Put) -> Outcome<PutDone> {
-        let (done, reads) = match self.run_put(put)? {
-            Ok(ran) => ran,
-            Err(rejected) => return Ok(Err(rejected)),
-        };
-        match self.complete(&reads, OpDone::Put(done))? {
-            OpDone::Put(done) => Ok(Ok(done)),
-            _ => unreachable!("a response keeps its kind"),
-        }
+        let ran = self.run_put(put)?;
+        self.complete(
+            ran,
+            OpDone::Put,
+            |op| if let OpDone::Put(done) = op { Some(done) } else { None },
+        )
     }
 
     /// As [`Store::put`], but does not read the previous version yet.
@@ -84,14 +82,10 @@ impl Store {
     /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
     /// [`Fatal`] the store must not be used any more.
     pub fn delete_range(&mut self, delete: &DeleteRange) -> Outcome<Deleted> {
-        let (done, reads) = match self.run_delete(delete)? {
-            Ok(ran) => ran,
-            Err(rejected) => return Ok(Err(rejected)),
-        };
-        match self.complete(&reads, OpDone::Deleted(done))? {
-            OpDone::Deleted(done) => Ok(Ok(done)),
-            _ => unreachable!("a response keeps its kind"),
-        }
+        let ran = self.run_delete(delete)?;
+        self.complete(ran, OpDone::Deleted, |op| {
+            if let OpDone::Deleted(done) = op { Some(done) } else { None }
+        })
     }
 
     /// As [`Store::delete_range`], but does not read the previous versions yet.
