@@ -22,6 +22,10 @@ pub enum Bug {
     ForgetToWake,
     /// Reads below the compaction floor are answered with the remaining records.
     ReadBelowFloor,
+    /// A compaction raises the floor before its row is written.
+    FloorBeforeWrite,
+    /// A revoke removes its lease's row before it has reserved the space for the tombstones.
+    RevokeBeforeReserve,
 }
 
 #[cfg(any(test, feature = "planted-bugs"))]

@@ -97,6 +97,9 @@ impl Members {
     /// Errors of the store.
     pub fn put(&mut self, store: &mut Store, member: Member) -> Result<(), Fatal> {
         let key = Key { main: member.id, sub: 0, kind: 0 };
+        if planted(Bug::MemberBeforeWrite) {
+            self.by_id.insert(member.id, member.clone());
+        }
         store.put_record(MEMBERS, key, &pb::Member::from(member.clone()).encode_to_vec())?;
         self.by_id.insert(member.id, member);
         Ok(())
@@ -148,6 +151,9 @@ impl Members {
     /// Errors of the store.
     pub fn follow(&mut self, store: &mut Store, source: Option<String>) -> Result<(), Fatal> {
         let source = source.unwrap_or_default();
+        if source.is_empty() && planted(Bug::CutoverBeforeWrite) {
+            self.source = Some(String::new());
+        }
         store.put_record(CLUSTER, SOURCE_KEY, source.as_bytes())?;
         self.source = Some(source);
         Ok(())

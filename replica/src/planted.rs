@@ -79,6 +79,22 @@ pub enum Bug {
     TakeOvertaken,
     /// A caller who was identified before the last change of users and roles is not refused.
     PassOldRevision,
+    /// An alarm is raised in memory before its row is written.
+    AlarmBeforeWrite,
+    /// A member is changed in memory before its row is written.
+    MemberBeforeWrite,
+    /// The Lessor is told of a lease before its row is written.
+    GrantBeforeWrite,
+    /// A lease checkpoint changes some leases before it has the space for all.
+    CheckpointBeforeReserve,
+    /// Users and roles are changed in memory before their rows are written.
+    AuthBeforeWrite,
+    /// The row with the new auth revision is written before the rows of users and roles.
+    AuthRevisionBeforeRows,
+    /// The index of the v2 store rises in memory before the rows of a change are written.
+    V2IndexBeforeWrite,
+    /// A live migration ends in memory before its row is written.
+    CutoverBeforeWrite,
 }
 
 #[cfg(feature = "planted-bugs")]

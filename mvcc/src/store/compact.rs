@@ -27,6 +27,7 @@ use crate::error::{Fatal, Rejected};
 use crate::index::{Entries, Map, Trimmed};
 use crate::key_value::Revision;
 use crate::options::Options;
+use crate::planted::{Bug, planted};
 use crate::record::{self, Name};
 use crate::view::{HashBound, Hashed, Hashing, Snapshot, View, remember};
 
@@ -226,6 +227,9 @@ impl Store {
             }
             if revision > store.revision {
                 return Ok(Err(Rejected::FutureRevision));
+            }
+            if planted(Bug::FloorBeforeWrite) {
+                store.compaction.scheduled = revision;
             }
             let row = revision.to_le_bytes();
             let put = store.tree.put_from_reserve(META, SCHEDULED_ROW, &row);

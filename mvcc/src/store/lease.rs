@@ -8,6 +8,7 @@ use super::{Outcome, Store};
 use crate::error::{Fatal, Rejected};
 use crate::key_value::{LeaseId, Revision};
 use crate::leases::{LEASE_TTL_MAX, Lease};
+use crate::planted::{Bug, planted};
 use crate::view::{leased_keys, visit_leased};
 
 /// The row of a lease in the tree.
@@ -133,6 +134,9 @@ impl Store {
                 return Ok(Err(Rejected::LeaseNotFound));
             }
             let keys = leased_keys(&store.leases, &store.reading().records, id)?;
+            if planted(Bug::RevokeBeforeReserve) {
+                store.tree.delete(LEASES, row(id))?;
+            }
             store.admit_tombstones(&keys)?;
             let mut writing = store.begin();
             for key in &keys {

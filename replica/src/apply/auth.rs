@@ -8,6 +8,7 @@ use crate::command::{AlarmAction, Answer, Command, Rejected};
 use crate::entry::Author;
 use crate::error::Fatal;
 use crate::machine::Machine;
+use crate::planted::{Bug, planted};
 
 /// Whether the author of a command may have it carried out.
 pub(super) fn judge(
@@ -47,7 +48,13 @@ pub(super) fn change(
     machine: &mut Machine,
     change: &Change,
 ) -> Result<Result<Answer, Rejected>, Fatal> {
-    let changed = machine.auth.apply(&mut machine.store, change)?;
+    let before = Arc::clone(&machine.auth);
+    if planted(Bug::AuthBeforeWrite)
+        && let Ok(next) = before.after(change)
+    {
+        machine.auth = Arc::new(next);
+    }
+    let changed = before.apply(&mut machine.store, change)?;
     Ok(changed.map_err(Rejected::Auth).map(|auth| {
         machine.auth = Arc::new(auth);
         machine.is_auth_new = true;

@@ -4,6 +4,7 @@ use crate::command::{Alarm, AlarmAction, AlarmType, Answer, Rejected};
 use crate::error::Fatal;
 use crate::machine::{Application, Machine, alarm_key};
 use crate::members::{ALARMS, Member};
+use crate::planted::{Bug, planted};
 
 type Done = Result<Result<Answer, Rejected>, Fatal>;
 
@@ -27,6 +28,9 @@ pub(super) fn alarm(
         AlarmAction::Activate if kind == AlarmType::None => Vec::new(),
         AlarmAction::Activate => {
             if !machine.alarms.contains(&alarm) {
+                if planted(Bug::AlarmBeforeWrite) {
+                    machine.alarms.insert(alarm);
+                }
                 // The store comes first: if the disk is full, this command is tried again from the
                 // start.
                 machine.store.put_record(ALARMS, alarm_key(alarm), &[])?;

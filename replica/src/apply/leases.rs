@@ -5,12 +5,16 @@ use revd_mvcc::{self as mvcc, LeaseId};
 use crate::command::{Answer, Rejected};
 use crate::error::Fatal;
 use crate::machine::{Application, LeaseChange, Machine};
+use crate::planted::{Bug, planted};
 
 type Done = Result<Result<Answer, Rejected>, Fatal>;
 
 pub(super) fn grant(machine: &mut Machine, id: i64, ttl: i64, result: &mut Application) -> Done {
+    if planted(Bug::GrantBeforeWrite) {
+        result.leases.push(LeaseChange::Granted { id, ttl });
+    }
     let done = machine.store.grant(LeaseId(id), ttl)?;
-    if done.is_ok() {
+    if done.is_ok() && !planted(Bug::GrantBeforeWrite) {
         result.leases.push(LeaseChange::Granted { id, ttl });
     }
     Ok(done.map(|_| Answer::Granted { id, ttl }).map_err(Rejected::KeySpace))
@@ -52,7 +56,9 @@ pub(super) fn checkpoint(
     if !in_its_term {
         return Ok(Ok(Answer::Done));
     }
-    machine.store.reserve_leases(remaining.iter().map(|&(id, _)| LeaseId(id)))?;
+    if !planted(Bug::CheckpointBeforeReserve) {
+        machine.store.reserve_leases(remaining.iter().map(|&(id, _)| LeaseId(id)))?;
+    }
     for &(id, remaining) in remaining {
         if machine.store.set_remaining(LeaseId(id), remaining)?.is_ok() {
             result.leases.push(LeaseChange::Checkpointed { id, remaining });

@@ -26,6 +26,7 @@ use revd_mvcc::{Fatal, Store};
 
 use super::change::{Change, Refused};
 use super::{Auth, KeyChange, Map, PasswordHash, Role, Secret, Set, TokenKey, TokenKeys, User};
+use crate::planted::{Bug, planted};
 
 /// The table of users and roles.
 pub const AUTH: Table = Table(11);
@@ -324,6 +325,9 @@ impl Auth {
             }
         }
         next.since = store.revision().0;
+        if planted(Bug::AuthRevisionBeforeRows) {
+            next.write(store, &[])?;
+        }
         next.write(store, &rows)?;
         Ok(Ok(next))
     }

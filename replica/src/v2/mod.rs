@@ -39,6 +39,7 @@ use parking_lot::{Mutex, RwLock};
 use revd_mvcc::{self as mvcc, Fatal};
 
 use crate::auth::Auth;
+use crate::planted::{Bug, planted};
 use change::Plan;
 use nodes::{Nodes, Place};
 use rows::{Rows, StateRow, Stored};
@@ -290,6 +291,9 @@ impl Store {
         let cleared = forgotten.last().copied().unwrap_or(self.cleared);
         let row = StateRow { index, cleared, is_inherited: self.is_inherited };
         let rows = Rows { nodes: &added, events: &events };
+        if planted(Bug::V2IndexBeforeWrite) {
+            Arc::make_mut(&mut self.state).index = index;
+        }
         self.effect = rows.write(store, row, &removed, &forgotten, grows)?;
         self.cleared = cleared;
         self.history.extend(&lengths);
