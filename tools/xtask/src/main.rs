@@ -1,6 +1,7 @@
 //! The longer commands for contributors, one of which checks the house rules: `cargo xtask
 //! <command>`.
 
+mod api;
 mod check;
 mod cluster;
 mod fuzz;
@@ -22,6 +23,7 @@ usage: cargo xtask <command>
   check             everything that must pass before a change is merged
   tidy              the house rules that no other tool knows
   package           packs all crates, and uses them from their packages outside of the checkout
+  api [<commit>]    compares the public API of all crates with the last release, or with <commit>
   soak --hours <n>  all simulations with new seeds on all cores (or --minutes <n>)
   fuzz [<target>]   one fuzz target, or all, for 10 minutes each (or --minutes <n>)
   rules             which test holds which rule of etcd's behaviour, and the gaps
@@ -38,6 +40,8 @@ fn main() -> ExitCode {
         ["check"] => check::run(root()),
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),
+        ["api"] => api::run(root(), api::LAST_RELEASE),
+        ["api", commit] => api::run(root(), commit),
         ["rules"] => rules::run(root()),
         ["soak", unit @ ("--hours" | "--minutes"), count] => {
             duration(unit, count).and_then(|length| soak::run(root(), length))

@@ -1,0 +1,91 @@
+//! Finds the entries of an old API that a new API no longer satisfies.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::render::MARK;
+use super::surface::{Entry, Surface};
+
+/// One message for each breaking change.
+pub(super) fn breaks(old: &Surface, new: &Surface) -> Vec<String> {
+    let moves = Moves::between(old, new);
+    let mut messages = Vec::new();
+    for (old_key, before) in &old.entries {
+        let key = moves.apply(old_key);
+        let changes = match new.entries.get(&key) {
+            Some(after) => changes(before, after, &moves),
+            None => {
+                // A removed module or type is reported once, not with all of its contents.
+                let is_implied = moves.mentions_removed(old_key)
+                    || (before.parent.as_ref())
+                        .is_some_and(|parent| !new.entries.contains_key(&moves.apply(parent)));
+                if is_implied { Vec::new() } else { vec!["removed".to_owned()] }
+            }
+        };
+        messages.extend(changes.iter().map(|change| format!("{key}: {change}").replace(MARK, "")));
+    }
+    messages
+}
+
+fn changes(before: &Entry, after: &Entry, moves: &Moves) -> Vec<String> {
+    let moved = |set: &BTreeSet<String>| set.iter().map(|text| moves.apply(text)).collect();
+    let (properties, bounds): (BTreeSet<_>, BTreeSet<_>) =
+        (moved(&before.properties), moved(&before.bounds));
+    let mut changes = Vec::new();
+    let signature = moves.apply(&before.signature);
+    if signature != after.signature {
+        changes.push(format!("changed\n    was: {signature}\n    now: {}", after.signature));
+    } else {
+        changes.extend(after.bounds.difference(&bounds).map(|bound| format!("new bound {bound}")));
+    }
+    changes.extend(properties.difference(&after.properties).map(|it| format!("no longer {it}")));
+    match (&before.members, &after.members) {
+        (Some(before), Some(after)) => {
+            changes.extend(after.difference(before).map(|member| format!("new {member}")));
+        }
+        (Some(_), None) => {
+            changes.push("now #[non_exhaustive], or has a private field".to_owned());
+        }
+        (None, _) => {}
+    }
+    changes
+}
+
+/// For each old definition path of a type or trait, the new one, or `None` if it was removed.
+struct Moves<'a>(HashMap<&'a str, Option<&'a str>>);
+
+impl<'a> Moves<'a> {
+    fn between(old: &'a Surface, new: &'a Surface) -> Self {
+        // What the importable paths of each old definition resolve to now.
+        let mut targets: HashMap<&str, Vec<&str>> = HashMap::new();
+        let is_type = |key: &str| key.starts_with("type ") || key.starts_with("trait ");
+        for (key, before) in old.entries.iter().filter(|(key, _)| is_type(key)) {
+            if let Some(definition) = leading_path(&before.signature) {
+                let after = new.entries.get(key).and_then(|after| leading_path(&after.signature));
+                targets.entry(definition).or_default().extend(after);
+            }
+        }
+        let moves = targets.into_iter().map(|(path, targets)| {
+            let remains = new.definitions.get(&format!("{MARK}{path}{MARK}"));
+            // If the paths now lead to several types, the one that has not moved is the original.
+            let moved = targets.first().copied().filter(|_| !targets.contains(&path));
+            (path, moved.or(remains.map(|_| path)))
+        });
+        Self(moves.collect())
+    }
+
+    /// Rewrites text of the old API with the new definition paths.
+    fn apply(&self, text: &str) -> String {
+        let parts =
+            text.split(MARK).map(|part| self.0.get(part).copied().flatten().unwrap_or(part));
+        parts.collect::<Vec<_>>().join(&MARK.to_string())
+    }
+
+    fn mentions_removed(&self, text: &str) -> bool {
+        text.split(MARK).any(|part| self.0.get(part) == Some(&None))
+    }
+}
+
+/// The definition path with which `text` starts, if it belongs to the workspace.
+fn leading_path(text: &str) -> Option<&str> {
+    text.strip_prefix(MARK)?.split(MARK).next()
+}

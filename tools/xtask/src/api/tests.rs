@@ -1,0 +1,157 @@
+//! Runs the real rustdoc on a workspace of two small crates: `top` depends on `base`.
+
+use std::fs;
+
+use super::docs::Docs;
+use super::surface::Surface;
+use super::{compare, release};
+
+const RELEASED: &str = "
+    pub mod store {
+        pub struct Options { pub size: u32 }
+        pub struct Id(pub u64);
+        pub struct Store<T> { items: Vec<T> }
+        pub enum Mode { Read, Write { sync: bool } }
+        #[non_exhaustive] pub enum Error { Full }
+        #[non_exhaustive] #[derive(Clone)] pub struct Stats { pub keys: u64 }
+        pub trait Sink { fn write(&self, bytes: &[u8]); }
+        impl<T: Clone> Store<T> {
+            pub fn open(options: &Options, mode: Mode) -> Result<Self, Error> { Err(Error::Full) }
+            pub const fn get(&self, id: Id) -> Option<&T> { None }
+        }
+        pub fn remove(name: &str) {}
+        pub fn resize(size: u32) -> u32 { size }
+    }
+    pub mod names { pub use crate::store::Id; }";
+
+const FEATURES: &str = "default = ['fast']\nfast = []\ntls = []";
+
+/// The API of `RELEASED`, moved to another crate, renamed, respelled and extended.
+const MOVED: &str = "
+    mod inner {
+        pub type Bytes = u32;
+        pub type Result<T, E = Failure> = std::result::Result<T, E>;
+        pub struct Settings { pub size: Bytes }
+        pub struct Key(pub u64);
+        pub struct Table<V> { items: Vec<V>, count: usize }
+        pub enum Access { Read, Write { sync: bool } }
+        #[non_exhaustive] pub enum Failure { Full, Closed }
+        #[non_exhaustive] #[derive(Clone, Debug)] pub struct Stats { pub keys: u64, pub bytes: u64 }
+        pub trait Output { fn write(&self, data: &[u8]); fn flush(&self) {} }
+        impl<V> Table<V> where V: Clone {
+            pub fn open(settings: &Settings, _: Access) -> Result<Table<V>> { Err(Failure::Full) }
+        }
+        impl<V> Table<V> { pub const fn get(&self, key: Key) -> Option<&V> { None } }
+        pub fn delete(name: &str) {}
+        pub fn resize(size: Bytes) -> Bytes { size }
+    }
+    pub use inner::*;";
+
+const OLD_NAMES: &str = "
+    #[doc(hidden)]
+    pub mod store {
+        pub use base::*;
+        #[doc(hidden)] pub use base::{Access as Mode, Failure as Error, Key as Id, Output as Sink};
+        #[deprecated] pub type Options = base::Settings;
+        #[deprecated] pub type Store<T> = base::Table<T>;
+        #[deprecated] pub fn remove(name: &str) { delete(name) }
+    }
+    pub use store as names;";
+
+fn surface(base: &str, top: &str, features: &str) -> Surface {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    fs::write(root.join("Cargo.toml"), "[workspace]\nresolver = '3'\nmembers = ['top']").unwrap();
+    let top_manifest = format!("[dependencies]\nbase.path = '../base'\n[features]\n{features}");
+    for (name, source, manifest) in [("base", base, ""), ("top", top, &top_manifest)] {
+        let package = format!("[package]\nname = '{name}'\nversion = '1.0.0'\nedition = '2024'");
+        fs::create_dir_all(root.join(name).join("src")).unwrap();
+        fs::write(root.join(name).join("Cargo.toml"), format!("{package}\n{manifest}")).unwrap();
+        fs::write(root.join(name).join("src/lib.rs"), format!("#![allow(unused)]{source}"))
+            .unwrap();
+    }
+    Surface::of(&Docs::build(root, &root.join("build"), &root.join("output")).unwrap()).unwrap()
+}
+
+fn breaks(base: &str, top: &str, features: &str) -> Vec<String> {
+    compare::breaks(&surface("", RELEASED, FEATURES), &surface(base, top, features))
+}
+
+fn edit(source: &str, edits: &[(&str, &str)]) -> String {
+    edits.iter().fold(source.to_owned(), |source, (from, to)| {
+        assert!(source.contains(from), "the fixture has no `{from}`");
+        source.replace(from, to)
+    })
+}
+
+#[test]
+fn moved_renamed_hidden_and_added_items_are_compatible() {
+    assert_eq!(breaks(MOVED, OLD_NAMES, &format!("{FEATURES}\nnew = []")), [""; 0]);
+}
+
+#[test]
+fn each_breaking_change_is_reported_once() {
+    let edits = [
+        ("pub fn remove(name: &str) {}", ""),
+        ("pub mod names", "mod names"),
+        ("resize(size: u32) -> u32 { size }", "resize(size: u64) -> u32 { 0 }"),
+        ("Read,", "Read, Append,"),
+        ("sync: bool", "sync: bool, direct: bool"),
+        ("pub size: u32", "pub size: u32, pub cache: u32"),
+        ("pub keys: u64", "pub keys: u32"),
+        ("#[derive(Clone)]", ""),
+        ("pub struct Id", "#[non_exhaustive] pub struct Id"),
+        ("items: Vec<T>", "items: Vec<T>, cell: std::sync::mpsc::Receiver<u8>"),
+        ("bytes: &[u8]);", "bytes: &[u8]); fn flush(&self);"),
+        ("pub const fn get", "pub fn get"),
+        ("Result<Self, Error> {", "Result<Self, Error> where T: Send {"),
+    ];
+    let expected = [
+        "definition of trait top::store::Sink: new required item flush",
+        "enum top::store::Mode: new variant Append",
+        "feature top/fast: no longer a default feature",
+        "feature top/tls: removed",
+        "field top::store::Stats::keys: changed\n    was: u64\n    now: u32",
+        "fn top::store::remove: removed",
+        "fn top::store::resize: changed\n    was: fn(u32) -> u32\n    now: fn(u64) -> u32",
+        "impl core::clone::Clone for top::store::Stats: removed",
+        "impl core::marker::Sync for top::store::Store<T0>: removed",
+        "item top::store::Store<T0>::get: no longer const",
+        "item top::store::Store<T0>::open: new bound T0: core::marker::Send",
+        "mod top::names: removed",
+        "struct top::store::Id: now #[non_exhaustive], or has a private field",
+        "struct top::store::Options: new field cache",
+        "type top::store::Id: no longer usable as a constructor",
+        "variant top::store::Mode::Write: new field direct",
+    ];
+    assert_eq!(breaks("", &edit(RELEASED, &edits), "fast = []"), expected);
+}
+
+#[test]
+fn a_move_does_not_hide_a_breaking_change() {
+    let base = [("Read,", "Read, Append,"), ("pub keys: u64,", ""), ("Bytes = u32", "Bytes = u8")];
+    let top = [
+        ("Failure as Error, ", ""),
+        ("#[deprecated] pub fn", "pub type Error = base::Failure; pub fn"),
+        ("pub use store as names;", "pub mod names { pub struct Id(pub u64); }"),
+    ];
+    let expected = [
+        "enum base::inner::Access: new variant Append",
+        "field base::inner::Settings::size: changed\n    was: u32\n    now: u8",
+        "field base::inner::Stats::keys: removed",
+        "fn top::store::resize: changed\n    was: fn(u32) -> u32\n    now: fn(u8) -> u8",
+        "type top::store::Error: no longer a path for importing variants",
+    ];
+    let found = breaks(&edit(MOVED, &base), &edit(OLD_NAMES, &top), FEATURES);
+    // Two paths of one type have become two types, so one of them no longer fits `get`.
+    let (split, others): (Vec<_>, Vec<_>) = found.iter().partition(|line| line.contains("::Id"));
+    assert_eq!(others, expected);
+    assert!(split.iter().any(|line| line.starts_with("type top::store::Id: changed")), "{split:?}");
+}
+
+#[test]
+fn a_copy_without_history_is_an_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let error = release::resolve(directory.path(), super::LAST_RELEASE).unwrap_err();
+    assert!(error.to_string().starts_with("the API was not compared"), "{error}");
+}
