@@ -184,6 +184,10 @@ pub struct Written {
     dropped: Arc<Mutex<Option<Dropped>>>,
 }
 
+// The mutex guards a single assignment, so a panic cannot leave its value half changed.
+impl std::panic::UnwindSafe for Written {}
+impl std::panic::RefUnwindSafe for Written {}
+
 impl Drop for Written {
     fn drop(&mut self) {
         *self.dropped.lock() = Some(Dropped::Written);

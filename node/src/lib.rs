@@ -13,46 +13,14 @@
 
 pub mod asking;
 pub mod config;
+mod first_release;
 pub mod log;
 pub mod proxies;
 pub mod readiness;
 pub mod restore;
 
+pub use first_release::{http, peer, rpc};
 #[doc(no_inline)]
 pub use revd_server::member::{comparing, driver};
 #[doc(no_inline)]
 pub use revd_server::{ETCD_VERSION, bootstrap, limits, server};
-
-/// The streams between members, and the questions that members ask each other.
-pub mod peer {
-    #[doc(no_inline)]
-    pub use revd_server::member::peer::*;
-
-    /// Questions to another member.
-    pub mod call {
-        #[doc(no_inline)]
-        pub use revd_server::member::questions::{AskError as CallError, Calls};
-    }
-}
-
-/// The listeners, and the endpoints for HTTP/1.1.
-pub mod http {
-    #[doc(no_inline)]
-    pub use revd_server::http::*;
-    #[doc(no_inline)]
-    pub use revd_server::member::questions::{change, hashes, lease, members as peer};
-}
-
-/// The services behind gRPC.
-pub mod rpc {
-    /// A name of the first release: the future of a call whose errors have etcd's words. All calls
-    /// have them.
-    pub type Wording<F> = F;
-
-    #[doc(no_inline)]
-    pub use revd_server::grpc::{Answer, Served, Services, traffic};
-    #[doc(no_inline)]
-    pub use revd_server::member::membership;
-    #[doc(no_inline)]
-    pub use revd_server::rpc::*;
-}

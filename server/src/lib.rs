@@ -41,6 +41,8 @@ mod auth;
 pub mod bootstrap;
 pub mod call;
 pub mod config;
+#[doc(hidden)]
+pub mod first_release;
 mod follow;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

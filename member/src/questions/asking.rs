@@ -43,13 +43,14 @@ pub enum AskError {
 }
 
 /// Asks other members; cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Calls {
     /// Unused connections, by the way that they have taken.
     idle: Arc<Mutex<BTreeMap<String, Vec<Kept>>>>,
     ways: Ways,
-    /// Connections run on this runtime, not on the caller's, which may end before them.
-    runtime: Runtime,
+    /// Connections run on this runtime, not on the caller's, which may end before them. The default
+    /// has none, and uses the caller's.
+    runtime: Option<Runtime>,
     pub(super) forwarding: InFlight,
 }
 
@@ -59,12 +60,7 @@ impl Calls {
     /// Runs the connections on `runtime`.
     #[must_use]
     pub fn new(runtime: Runtime) -> Self {
-        Self {
-            idle: Arc::default(),
-            ways: Ways::default(),
-            runtime,
-            forwarding: InFlight::default(),
-        }
+        Self { runtime: Some(runtime), ..Self::default() }
     }
 
     /// Reaches members over the connections that they lend, too.
@@ -121,7 +117,8 @@ impl Calls {
             let (url, mut connection) = match kept {
                 Some(kept) => kept,
                 None => {
-                    let connecting = self.runtime.spawn(connect(self.ways.attempts(urls.to_vec())));
+                    let runtime = self.runtime.clone().unwrap_or_else(Runtime::current);
+                    let connecting = runtime.spawn(connect(self.ways.attempts(urls.to_vec())));
                     connecting.await.map_err(|error| unreachable(&error))??
                 }
             };

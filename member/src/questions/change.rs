@@ -117,7 +117,8 @@ impl Calls {
 }
 
 /// The path and the body of a request for a change; `None` for a change that is never asked for.
-pub(super) fn write(change: &Membership) -> Option<(String, Bytes)> {
+#[doc(hidden)] // Public for `revd::http`.
+pub fn write(change: &Membership) -> Option<(String, Bytes)> {
     match change {
         Membership::Add(member) => {
             Some((ADD.to_owned(), members::write(member).to_string().into()))
@@ -199,7 +200,8 @@ pub(super) fn read_refusal(answer: &Response<Bytes>) -> CallError {
 }
 
 /// Whether a request asks for a change of members, or for the confirmation of one.
-pub(super) fn is_meant<B>(request: &Request<B>) -> bool {
+#[doc(hidden)] // Public for `revd::http`.
+pub fn is_meant<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
     let path = path.strip_prefix(confirm::PREFIX).unwrap_or(path);
     let is_change = path == ADD || path.starts_with(REMOVE) || path.starts_with(PROMOTE);
@@ -207,7 +209,8 @@ pub(super) fn is_meant<B>(request: &Request<B>) -> bool {
 }
 
 /// Answers a request for a change of members.
-pub(super) async fn answer<B: Body>(handle: &Handle, request: Request<B>) -> Reply
+#[doc(hidden)] // Public for `revd::http`.
+pub async fn answer<B: Body>(handle: &Handle, request: Request<B>) -> Reply
 where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {

@@ -42,7 +42,8 @@ fn write(hashes: &[HashAt]) -> Value {
 }
 
 /// Answers the question for the state hashes; `None` if the request is a different one.
-pub(super) async fn answer<B>(handle: &Handle, request: &Request<B>) -> Option<Reply> {
+#[doc(hidden)] // Public for `revd::http`.
+pub async fn answer<B>(handle: &Handle, request: &Request<B>) -> Option<Reply> {
     if request.uri().path() != HASHES || request.method() != Method::POST {
         return None;
     }

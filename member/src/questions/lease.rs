@@ -46,7 +46,8 @@ impl Calls {
 }
 
 /// Answers a question about a lease; `None` if the request is a different one.
-pub(super) async fn answer<B>(handle: &Handle, request: &Request<B>) -> Option<Reply> {
+#[doc(hidden)] // Public for `revd::http`.
+pub async fn answer<B>(handle: &Handle, request: &Request<B>) -> Option<Reply> {
     let path = request.uri().path();
     if ![RENEW, REMAINING].contains(&path) || request.method() != Method::POST {
         return None;

@@ -76,7 +76,8 @@ pub(super) fn write_list(members: &[Member]) -> String {
 }
 
 /// Reads a list of members.
-pub(super) fn read_list(text: &[u8]) -> Option<Vec<Member>> {
+#[doc(hidden)] // Public for `revd::http`.
+pub fn read_list(text: &[u8]) -> Option<Vec<Member>> {
     serde_json::from_slice::<Vec<Value>>(text).ok()?.iter().map(read).collect()
 }
 

@@ -19,6 +19,8 @@ mod asking;
 pub mod change;
 mod confirm;
 pub mod entries;
+#[doc(hidden)]
+pub mod first_release;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

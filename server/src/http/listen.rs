@@ -188,7 +188,11 @@ impl Sockets {
         address.ip().is_unspecified() && is_free
     }
 
-    fn open(&self, address: SocketAddr, is_of_one_family: bool) -> io::Result<TcpListener> {
+    pub(crate) fn open(
+        &self,
+        address: SocketAddr,
+        is_of_one_family: bool,
+    ) -> io::Result<TcpListener> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         if address.is_ipv6() {
             sockopt::set_ipv6_v6only(&socket, is_of_one_family)?;

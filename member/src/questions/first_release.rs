@@ -1,0 +1,52 @@
+//! Peer RPC functions of the first release, which `revd` re-exports under their original paths.
+
+use bytes::Bytes;
+use http::{HeaderMap, Response, StatusCode};
+
+use super::members::{PATH, Roll, read_roll};
+use super::{AskError, asking};
+use crate::driver::{CallError, Handle};
+use crate::tls::Dialler;
+
+/// Sends `GET /members` to a peer URL without TLS.
+///
+/// # Errors
+/// [`AskError`], unless the response has status 200.
+#[deprecated(note = "use `revd_member::questions::members::ask`")]
+pub async fn members(url: &str) -> Result<Response<Bytes>, AskError> {
+    asking::get(&Dialler::default(), url, PATH).await
+}
+
+/// Parses the response to `GET /members`; `None` if it does not come from a revd member.
+#[deprecated(note = "use `revd_member::questions::members::ask`")]
+pub fn read_members(response: &Response<Bytes>) -> Option<Roll> {
+    read_roll(response)
+}
+
+impl Handle {
+    /// Sends a membership change to the leader as an anonymous caller. Returns the status and the
+    /// body of the response.
+    ///
+    /// # Errors
+    /// [`CallError::NotPrimary`] if the member is unreachable or is not the leader; then nothing
+    /// has changed. After any other error the change may have been made.
+    #[deprecated(note = "use `Handle::calls` and `Calls::change`")]
+    pub async fn change_at(
+        &self,
+        urls: &[String],
+        path: &str,
+        body: Bytes,
+    ) -> Result<(StatusCode, Bytes), CallError> {
+        let headers = HeaderMap::new();
+        let request = self.calls().post(urls, path, &headers, body);
+        match tokio::time::timeout(self.request_timeout(), request).await {
+            Ok(Ok(response)) if response.status() == StatusCode::CONFLICT => {
+                Err(CallError::NotPrimary)
+            }
+            Ok(Ok(response)) => Ok((response.status(), response.into_body())),
+            Ok(Err(AskError::Unanswered(_))) => Err(CallError::Unanswered),
+            Ok(Err(error)) => Err(error.into()),
+            Err(_) => Err(CallError::Timeout),
+        }
+    }
+}
