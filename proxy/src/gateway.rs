@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
 use revd_net::tls::{Dialler, Protocol, Settings, Side, TlsError, Towards};
@@ -93,6 +94,16 @@ impl Gateway {
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: Options) -> Result<Self, StartError> {
+        Self::start_boxed(options).await
+    }
+
+    /// The trait object keeps this code from being compiled again in each crate that awaits it.
+    #[inline(never)]
+    fn start_boxed(options: Options) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::listen(options))
+    }
+
+    async fn listen(options: Options) -> Result<Self, StartError> {
         let servers = options.places.find("http").await?;
         let checks = checks(&options)?;
         let (listener, address) = listener::listen(&options.listen_addr, "--listen-addr").await?;

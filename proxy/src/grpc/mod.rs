@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use revd_client::{ConnectError, Connection};
 use revd_net::tls::{Acceptor, Protocol, Settings, Side, TlsError, Towards, self_made};
 use revd_net::url::{Url, UrlError, Urls};
@@ -180,6 +181,16 @@ impl Proxy {
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: Options) -> Result<Self, StartError> {
+        Self::start_boxed(options).await
+    }
+
+    /// The trait object keeps this code from being compiled again in each crate that awaits it.
+    #[inline(never)]
+    fn start_boxed(options: Options) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::listen(options))
+    }
+
+    async fn listen(options: Options) -> Result<Self, StartError> {
         let Registration { resolver_prefix, resolver_ttl, .. } = &options.registration;
         if !resolver_prefix.is_empty() && *resolver_ttl == 0 {
             return Err(StartError::Ttl);

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use hyper::body::Body as HttpBody;
 use parking_lot::RwLock;
@@ -90,7 +91,20 @@ impl Server {
         disk: Arc<dyn Disk>,
         config: impl Into<Config>,
     ) -> Result<Self, StartError> {
-        let config = config.into();
+        Self::start_boxed(disk, config.into()).await
+    }
+
+    /// An `async fn`, with every task that it spawns, is compiled in the crate that awaits it. As a
+    /// trait object it is compiled once, in this crate and with this crate's optimization.
+    #[inline(never)]
+    fn start_boxed(
+        disk: Arc<dyn Disk>,
+        config: Config,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::start_member(disk, config))
+    }
+
+    async fn start_member(disk: Arc<dyn Disk>, config: Config) -> Result<Self, StartError> {
         config.validate()?;
         let home = Worker::start("revd-net")?;
         let mut lives = Lives { disk, config, begun: 0 };
