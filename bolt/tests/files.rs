@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use revd_bolt::{Database, Error, HASH, Layout};
 use revd_disk::{Access, Disk, File, Open, Sim};
+use revd_requires::requires;
 use revd_sim::Chance;
 use revd_sim::runs::{Seeds, each};
 
@@ -137,7 +138,7 @@ fn no_damage_is_taken_for_data() {
     let content = small();
     let bytes = write(&content);
     // Each run damages a thousand single bytes, one after the other.
-    each(Seeds::wanted(100), |seed| {
+    each(Seeds::wanted(100 / revd_sim::sample(4)), |seed| {
         let (file, mut chance) = (store(&bytes), Chance::new(seed));
         for _ in 0..1000 {
             let (at, to) = (chance.place(bytes.len()), chance.next() as u8);
@@ -168,14 +169,9 @@ fn a_file_that_was_cut_is_refused() {
     }
 }
 
+#[requires(etcd)]
 #[test]
 fn etcdctl_finds_the_same_in_a_file_of_ours() {
-    let Ok(version) = Command::new("etcdctl").arg("version").env("ETCDCTL_API", "3").output()
-    else {
-        assert!(std::env::var_os("CI").is_none(), "etcdctl is missing");
-        return;
-    };
-    assert!(version.status.success());
     // A record as etcd keeps it: revision, then a `KeyValue` with key, revisions, version, value.
     let record = |n: u8| {
         let revision = [&[0; 7][..], &[n], b"_", &[0; 8]].concat();

@@ -22,7 +22,7 @@ use crate::{
     Watch, WatchOptions, WatchResponse, WatchStream,
 };
 
-const SCHEDULES: usize = 2_000;
+const SCHEDULES: u64 = 2_000;
 /// How often the priorities of the threads change in one schedule.
 const CHANGES: usize = 3;
 /// The size of a value. Four values fill a leaf, and only full leaves are swept.
@@ -36,7 +36,7 @@ fn number(name: &str) -> Option<u64> {
 
 /// Runs `threads` in many orders.
 fn explore(threads: impl Fn() + Send + Sync + 'static) {
-    let schedules = number("SCHEDULES").map_or(SCHEDULES, |count| count as usize);
+    let schedules = number("SCHEDULES").unwrap_or(SCHEDULES / revd_sim::sample(4)) as usize;
     let seed = number("SEED").unwrap_or(1);
     println!("SEED={seed}, {schedules} schedules");
     let mut config = Config::new();

@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../tests/hostile/frames.rs"]
+#[path = "../../tests/scenarios/hostile/frames.rs"]
 mod frames;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,15 +1,16 @@
 //! Whole clusters under faults of every kind. Each run follows from one seed, and an oracle outside
 //! the core judges every step.
 //!
-//! - `cargo test -p revd-raft --release --test simulation` runs what CI runs.
+//! - `cargo test -p revd-raft --test simulation` runs a sample, and with `REVD_LONG=1` all runs.
 //! - `REVD_SOAK_SECONDS=n` runs new seeds for that time, as `cargo xtask soak` does.
 //! - `SEED=n` repeats one run. A failed run is reduced to the calls and faults that it needs to
 //!   fail. It prints them as `ONLY=…`, which repeats the run with these alone.
-//! - `--features planted-bugs` plants bugs into the core, which the oracle must find (`planted`).
+//! - `planted` plants bugs into the core, which the oracle must find.
 //!
 //! Start to read at `world`: its queue of events drives members (`member`) with disks (`disk`) and
 //! state machines (`machine`) over a network. `plan` has the settings of a run. `client` makes
 //! calls, `faults` causes faults, `heal` ends them, and `oracle` checks the rules.
+//! `lone_voter` is a separate simulation, of a cluster of one.
 
 // Functions that the tests share may unwrap, like the tests.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
@@ -19,6 +20,7 @@ mod disk;
 mod event;
 mod faults;
 mod heal;
+mod lone_voter;
 mod machine;
 mod member;
 mod oracle;
@@ -34,19 +36,20 @@ use revd_sim::runs::{Seeds, World as _, run_all};
 use totals::Totals;
 use world::World;
 
-/// The number of runs in CI. One run has about 20,000 steps.
+/// The number of runs in the long tier. One run has about 20,000 steps.
 const RUNS: u64 = 2_000;
 
 #[test]
 fn every_rule_holds_under_every_fault() {
-    let (seeds, started) = (Seeds::wanted(RUNS), Instant::now());
+    let one_in = revd_sim::sample(8);
+    let (seeds, started) = (Seeds::wanted(RUNS / one_in), Instant::now());
     let all = run_all::<World>(seeds);
     let seconds = started.elapsed().as_secs_f64();
     let rate = all.totals.steps as f64 / seconds;
     println!("{} runs in {seconds:.1} s, {rate:.0} steps a second", all.runs);
     println!("{}", all.totals);
     if seeds.are_fixed() {
-        check_minima(&all.totals);
+        check_minima(&all.totals, one_in);
     }
 }
 
@@ -56,7 +59,7 @@ fn every_rule_holds_under_every_fault() {
 /// show how high they must be. The rarest one, which counts the answer to an old heartbeat for a
 /// new round, shows in one of 75 runs, and every run has at least one event of each kind below. So
 /// a bug that any such event could show has more than 25 chances of that size.
-fn check_minima(totals: &Totals) {
+fn check_minima(totals: &Totals, one_in: u64) {
     let minima = [
         (totals.steps, 10_000_000, "steps"),
         (totals.messages, 10_000_000, "messages"),
@@ -88,7 +91,7 @@ fn check_minima(totals: &Totals) {
         (totals.healed + totals.stood_still, RUNS, "runs brought to an end"),
         (totals.healed, RUNS * 99 / 100, "runs healed"),
     ];
-    revd_sim::check_minima(&minima);
+    revd_sim::check_minima(&minima.map(|(count, least, what)| (count, least / one_in, what)));
 }
 
 /// A digest of all outputs of a run.

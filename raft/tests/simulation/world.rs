@@ -13,7 +13,6 @@ use crate::machine::{self, Effect, State, mix};
 use crate::member::Member;
 use crate::oracle::Oracle;
 use crate::plan::Plan;
-use crate::planted::Bug;
 use crate::totals::Totals;
 
 /// The latest time at which the faults end. This matters when little happens, for example because
@@ -250,7 +249,7 @@ impl World {
         let raft = Raft::new(member.config.clone(), restart, seed).map_err(failed)?;
         member.raft = Some(raft);
         if let Some(bug) = self.bug {
-            crate::planted::plant(member.core_mut(), bug);
+            member.core_mut().plant(bug);
         }
         let skew = if self.healing { 0 } else { self.plan.skew };
         member.tick = TICK * self.chance.between(1_000 - skew, 1_000 + skew) / 1_000;

@@ -1,12 +1,11 @@
 //! Simulates whole clusters with faults of every kind. Each run follows from one seed. An oracle
 //! outside of the cluster checks the answers to clients and the state of the members.
 //!
-//! - `cargo test -p revd-replica --test simulation` runs what CI runs.
+//! - `cargo test -p revd-replica --test simulation` runs a sample, and with `REVD_LONG=1` all runs.
 //! - `REVD_SOAK_SECONDS=n` runs new seeds for n seconds, as `cargo xtask soak` does.
 //! - `SEED=n` repeats the run of one seed. A failing run is reduced to the calls and faults that it
 //!   needs. It prints `ONLY=…`, which repeats the run with these alone.
-//! - `--features planted-bugs` adds deliberate bugs to members, which the oracle must find
-//!   (`planted`).
+//! - `planted` adds deliberate bugs to members, which the oracle must find.
 //!
 //! Begin reading with `world`. Its queue of events drives the members (`member`, `driver`, `room`)
 //! and the network between them, with the settings in `plan`. `client` and `watcher` use the
@@ -16,7 +15,7 @@
 //! `heal` ends all faults and checks that every call is answered. `oracle` has the rules, and
 //! `compare` checks the members' state against them.
 //! `slow_disk` is a separate experiment: which member leads, and how long writes take, if slow
-//! disks are the only fault.
+//! disks are the only fault. `power_loss` is another, with a single member.
 
 // Code that tests share may unwrap, as tests may.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
@@ -34,6 +33,7 @@ mod operate;
 mod oracle;
 mod plan;
 mod planted;
+mod power_loss;
 mod reading;
 mod room;
 mod rot;
@@ -52,12 +52,13 @@ use revd_sim::runs::{Seeds, World as _, run_all};
 use totals::Totals;
 use world::World;
 
-/// The number of runs in CI: over seven hours of simulated time.
+/// The number of runs in the long tier: over seven hours of simulated time.
 const RUNS: u64 = 400;
 
 #[test]
 fn every_promise_holds_under_every_fault() {
-    let (seeds, started) = (Seeds::wanted(RUNS), Instant::now());
+    let one_in = revd_sim::sample(8);
+    let (seeds, started) = (Seeds::wanted(RUNS / one_in), Instant::now());
     let all = run_all::<World>(seeds);
     let simulated = all.totals.milliseconds as f64 / 1_000.0;
     println!(
@@ -69,13 +70,13 @@ fn every_promise_holds_under_every_fault() {
     );
     println!("{}", all.totals);
     if seeds.are_fixed() {
-        check_minima(&all.totals);
+        check_minima(&all.totals, one_in);
     }
 }
 
 /// Each kind of event must happen often enough for its checks to mean something. Each minimum is
 /// about half of what these seeds gave when the minimum was set.
-fn check_minima(totals: &Totals) {
+fn check_minima(totals: &Totals, one_in: u64) {
     let minima = [
         (totals.milliseconds, 5 * 3_600_000, "simulated milliseconds"),
         (totals.acknowledged, 500_000, "client operations acknowledged"),
@@ -155,7 +156,9 @@ fn check_minima(totals: &Totals) {
         (totals.hashed, 4_000, "hashes compared"),
         (totals.state_hashes, 1_000_000, "state hashes compared"),
     ];
-    revd_sim::check_minima(&minima);
+    // Some events happen in few runs, so their share in a sample varies widely.
+    let scale = |least: u64| if one_in == 1 { least } else { (least / one_in / 3).max(1) };
+    revd_sim::check_minima(&minima.map(|(count, least, what)| (count, scale(least), what)));
 }
 
 /// A hash of all messages in a run.

@@ -1,13 +1,19 @@
 //! Adds deliberate bugs to members, to show that the oracle finds them. Assertions in consensus are
 //! turned off for this.
-//!
-//! This needs the feature `planted-bugs`: `cargo test -p revd-replica --features planted-bugs
-//! --test simulation planted`.
 
-use crate::driver::Driver;
+use std::fmt::Write;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use revd_mvcc::Bug::*;
+use revd_raft::{Bug::*, without_asserts};
+use revd_replica::Bug::*;
+use revd_sim::Violation;
+use revd_sim::runs::{Failed, What, attempt};
+
+use self::Bug::{Consensus, KeySpace, Replica};
+use crate::world::World;
 
 /// A bug, and the crate that has it.
-#[cfg(feature = "planted-bugs")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
     Replica(revd_replica::Bug),
@@ -15,139 +21,110 @@ pub(crate) enum Bug {
     Consensus(revd_raft::Bug),
 }
 
-/// Without the feature there are no bugs.
-#[cfg(not(feature = "planted-bugs"))]
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Bug {}
+/// Each bug, the number of seeds within which it must be found, and why the oracle must notice
+/// it. To add a bug, add a line to `Bug` in its crate, call `planted(…)` there, and add a line
+/// here.
+const PLANTED: [(Bug, u64, &str); 37] = [
+    (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
+    (Replica(CheckpointAheadOfLog), 600, "a tree that is ahead of its log"),
+    (Replica(ForgetVote), 20, "a forgotten vote"),
+    (Replica(ExpireDeposed), 60, "a lease ended by a deposed leader"),
+    (Replica(RenewDeposed), 60, "a lease that runs out before its time"),
+    (Replica(DoubtAgain), 60, "a renewal that is never answered"),
+    (Replica(RenewBehindCheckpoint), 60, "a lease that runs out before its time"),
+    (Replica(CountFromGrant), 60, "a lease that runs out before its time"),
+    (Replica(ForgetLeases), 20, "a lease that exists and cannot be renewed"),
+    (Replica(KeepAcrossTerms), 60, "a member with a command that was never committed"),
+    (Replica(ProposeTwice), 5, "a request applied twice"),
+    (Replica(ProposeAgainTooEarly), 20, "a request applied twice"),
+    (Replica(CountRemoved), 20, "a configuration with a member that was removed"),
+    (Replica(InstallWithoutMembers), 60, "a member that does not know the others"),
+    (Replica(ForgetAlarms), 60, "a member without an alarm that stands"),
+    (Replica(ForgetLeaseOfOwn), 20, "a state hash that differs from the others"),
+    (Replica(ForgetRejected), 5, "a call without an answer in a healthy cluster"),
+    (Replica(GiveUpRootBefore), 20, "a member that does not recover from the older root"),
+    (Replica(ForgetRefill), 20, "a vote or acknowledgement by a member that has lost data"),
+    (Replica(InstallWithoutUsers), 60, "a member that judges by users from before a snapshot"),
+    (Replica(InstallWithoutV2), 60, "a member that lacks v2 nodes after a snapshot"),
+    (Replica(HoldOlderKeys), 60, "a read of what was out of reach as long as it was there"),
+    (Replica(HoldOlderRights), 60, "a read after its permission was revoked"),
+    (Replica(ShowKeysFirst), 60, "new keys with rights from before"),
+    (Replica(SkipNested), 20, "a nested write without a permission"),
+    (Replica(KeepGrants), 20, "a write with a revoked permission"),
+    (Replica(PassOldRevision), 20, "a write by a caller of an old auth revision"),
+    (Replica(ForgetSource), 60, "a write that is up to the source"),
+    (Replica(TakeOvertaken), 20, "a batch that was proposed twice"),
+    (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
+    (KeySpace(DropWhenQueueIsFull), 20, "a watch that misses a revision"),
+    (KeySpace(ProgressWhileBehind), 20, "a progress notification before the events"),
+    (KeySpace(ForgetToWake), 5, "a watch that sleeps although there are events"),
+    (KeySpace(ReadBelowFloor), 20, "a read of a compacted revision"),
+    (Consensus(ReadWithoutRound), 60, "a stale read at a leader that was paused or disconnected"),
+    (Replica(ReadBeforeApplied), 10, "a read older than a write before it"),
+    (Replica(ReadByOwnCommit), 10, "a read older than a write before it"),
+];
 
-#[cfg(feature = "planted-bugs")]
-pub(crate) fn plant(driver: &mut Driver, bug: Option<Bug>) {
+/// Seeds that find the rare bugs, to be tried first. If a change of the simulation outdates one,
+/// the search only takes longer, and prints the new seed.
+const KNOWN_SEEDS: [(Bug, u64); 4] = [
+    (Replica(CheckpointAheadOfLog), 47),
+    (Replica(DoubtAgain), 29),
+    (Replica(HoldOlderKeys), 10),
+    (Consensus(ReadWithoutRound), 36),
+];
+
+fn attempt_with(seed: u64, bug: Bug) -> Option<Box<Failed>> {
+    let run = || without_asserts(|| attempt::<World>(seed, Some(bug), false)).err();
     match bug {
-        Some(Bug::Consensus(bug)) => driver.consensus.plant(bug),
-        Some(Bug::Replica(_) | Bug::KeySpace(_)) | None => {}
+        Replica(bug) => revd_replica::with_bug(bug, run),
+        KeySpace(bug) => revd_mvcc::with_bug(bug, run),
+        Consensus(_) => run(),
     }
 }
 
-#[cfg(not(feature = "planted-bugs"))]
-pub(crate) fn plant(_: &mut Driver, bug: Option<Bug>) {
-    if let Some(bug) = bug {
-        match bug {}
+/// Looks for a bug. Returns a line about the result, and whether the bug was found.
+fn search((bug, seeds, why): (Bug, u64, &str)) -> (String, bool) {
+    let mut others = 0;
+    let known = KNOWN_SEEDS.iter().find(|(known, _)| *known == bug).map(|(_, seed)| *seed);
+    for seed in known.into_iter().chain(0..seeds) {
+        match attempt_with(seed, bug).map(|failed| (failed.what, failed.age)) {
+            // A member has stopped, or the healed cluster made no progress, before the oracle
+            // could tell why. This does not count.
+            Some((What::Violation(Violation(what)), age)) if !what.starts_with("no pro") => {
+                let what: String = what.chars().take(160).collect();
+                return (
+                    format!("{bug:?}: seed {seed} after {age}: {what} ({others} others)"),
+                    true,
+                );
+            }
+            Some(_) => others += 1,
+            None => {}
+        }
     }
+    (format!("{bug:?}: MISSED in {seeds} seeds ({others} others), expected {why}"), false)
 }
 
-#[cfg(feature = "planted-bugs")]
-mod table {
-    use std::fmt::Write;
-    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-
-    use revd_mvcc::Bug::*;
-    use revd_raft::{Bug::*, without_asserts};
-    use revd_replica::Bug::*;
-    use revd_sim::Violation;
-    use revd_sim::runs::{Failed, What, attempt};
-
-    use super::Bug::{self, Consensus, KeySpace, Replica};
-    use crate::world::World;
-
-    /// Each bug, the number of seeds within which it must be found, and why the oracle must notice
-    /// it. To add a bug, add a line to `Bug` in its crate, call `planted(…)` there, and add a line
-    /// here.
-    const PLANTED: [(Bug, u64, &str); 37] = [
-        (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
-        (Replica(CheckpointAheadOfLog), 600, "a tree that is ahead of its log"),
-        (Replica(ForgetVote), 20, "a forgotten vote"),
-        (Replica(ExpireDeposed), 60, "a lease ended by a deposed leader"),
-        (Replica(RenewDeposed), 60, "a lease that runs out before its time"),
-        (Replica(DoubtAgain), 60, "a renewal that is never answered"),
-        (Replica(RenewBehindCheckpoint), 60, "a lease that runs out before its time"),
-        (Replica(CountFromGrant), 60, "a lease that runs out before its time"),
-        (Replica(ForgetLeases), 20, "a lease that exists and cannot be renewed"),
-        (Replica(KeepAcrossTerms), 60, "a member with a command that was never committed"),
-        (Replica(ProposeTwice), 5, "a request applied twice"),
-        (Replica(ProposeAgainTooEarly), 20, "a request applied twice"),
-        (Replica(CountRemoved), 20, "a configuration with a member that was removed"),
-        (Replica(InstallWithoutMembers), 60, "a member that does not know the others"),
-        (Replica(ForgetAlarms), 60, "a member without an alarm that stands"),
-        (Replica(ForgetLeaseOfOwn), 20, "a state hash that differs from the others"),
-        (Replica(ForgetRejected), 5, "a call without an answer in a healthy cluster"),
-        (Replica(GiveUpRootBefore), 20, "a member that does not recover from the older root"),
-        (Replica(ForgetRefill), 20, "a vote or acknowledgement by a member that has lost data"),
-        (Replica(InstallWithoutUsers), 60, "a member that judges by users from before a snapshot"),
-        (Replica(InstallWithoutV2), 60, "a member that lacks v2 nodes after a snapshot"),
-        (Replica(HoldOlderKeys), 60, "a read of what was out of reach as long as it was there"),
-        (Replica(HoldOlderRights), 60, "a read after its permission was revoked"),
-        (Replica(ShowKeysFirst), 60, "new keys with rights from before"),
-        (Replica(SkipNested), 20, "a nested write without a permission"),
-        (Replica(KeepGrants), 20, "a write with a revoked permission"),
-        (Replica(PassOldRevision), 20, "a write by a caller of an old auth revision"),
-        (Replica(ForgetSource), 60, "a write that is up to the source"),
-        (Replica(TakeOvertaken), 20, "a batch that was proposed twice"),
-        (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
-        (KeySpace(DropWhenQueueIsFull), 20, "a watch that misses a revision"),
-        (KeySpace(ProgressWhileBehind), 20, "a progress notification before the events"),
-        (KeySpace(ForgetToWake), 5, "a watch that sleeps although there are events"),
-        (KeySpace(ReadBelowFloor), 20, "a read of a compacted revision"),
-        (
-            Consensus(ReadWithoutRound),
-            60,
-            "a stale read at a leader that was paused or disconnected",
-        ),
-        (Replica(ReadBeforeApplied), 10, "a read older than a write before it"),
-        (Replica(ReadByOwnCommit), 10, "a read older than a write before it"),
-    ];
-
-    fn attempt_with(seed: u64, bug: Bug) -> Option<Box<Failed>> {
-        let run = || without_asserts(|| attempt::<World>(seed, Some(bug), false)).err();
-        match bug {
-            Replica(bug) => revd_replica::with_bug(bug, run),
-            KeySpace(bug) => revd_mvcc::with_bug(bug, run),
-            Consensus(_) => run(),
+/// `REVD_SIM_BUG=…` looks only for bugs whose name contains this text.
+#[test]
+fn planted_bugs_are_found() {
+    let wanted = std::env::var("REVD_SIM_BUG").unwrap_or_default();
+    let is_wanted = |(bug, ..): &&(Bug, u64, &str)| format!("{bug:?}").contains(&wanted);
+    let planted: Vec<_> = PLANTED.iter().filter(is_wanted).copied().collect();
+    let (next, mut report) = (AtomicUsize::new(0), String::new());
+    let work = || {
+        let mut found = Vec::new();
+        while let Some(&planted) = planted.get(next.fetch_add(1, Relaxed)) {
+            found.push(search(planted));
         }
+        found
+    };
+    let found: Vec<(String, bool)> = std::thread::scope(|scope| {
+        let threads = [scope.spawn(work), scope.spawn(work)];
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    });
+    for (line, _) in &found {
+        writeln!(report, "{line}").unwrap();
     }
-
-    /// Looks for a bug. Returns a line about the result, and whether the bug was found.
-    fn search((bug, seeds, why): (Bug, u64, &str)) -> (String, bool) {
-        let mut others = 0;
-        for seed in 0..seeds {
-            match attempt_with(seed, bug).map(|failed| (failed.what, failed.age)) {
-                // A member has stopped, or the healed cluster made no progress, before the oracle
-                // could tell why. This does not count.
-                Some((What::Violation(Violation(what)), age)) if !what.starts_with("no pro") => {
-                    let what: String = what.chars().take(160).collect();
-                    return (
-                        format!("{bug:?}: seed {seed} after {age}: {what} ({others} others)"),
-                        true,
-                    );
-                }
-                Some(_) => others += 1,
-                None => {}
-            }
-        }
-        (format!("{bug:?}: MISSED in {seeds} seeds ({others} others), expected {why}"), false)
-    }
-
-    /// `REVD_SIM_BUG=…` looks only for bugs whose name contains this text.
-    #[test]
-    fn planted_bugs_are_found() {
-        let wanted = std::env::var("REVD_SIM_BUG").unwrap_or_default();
-        let is_wanted = |(bug, ..): &&(Bug, u64, &str)| format!("{bug:?}").contains(&wanted);
-        let planted: Vec<_> = PLANTED.iter().filter(is_wanted).copied().collect();
-        let (next, mut report) = (AtomicUsize::new(0), String::new());
-        let work = || {
-            let mut found = Vec::new();
-            while let Some(&planted) = planted.get(next.fetch_add(1, Relaxed)) {
-                found.push(search(planted));
-            }
-            found
-        };
-        let found: Vec<(String, bool)> = std::thread::scope(|scope| {
-            let threads = [scope.spawn(work), scope.spawn(work)];
-            threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
-        });
-        for (line, _) in &found {
-            writeln!(report, "{line}").unwrap();
-        }
-        println!("{report}");
-        assert!(found.iter().all(|(_, is_found)| *is_found), "{report}");
-    }
+    println!("{report}");
+    assert!(found.iter().all(|(_, is_found)| *is_found), "{report}");
 }

@@ -89,7 +89,7 @@ fn run(seed: u64, slow: &[usize], options: slow_disk::Options) -> Seen {
 #[test]
 fn a_leader_with_a_slow_disk_hands_over_once() {
     let mut sums = [[0; 2]; 2];
-    for seed in 0..4 {
+    for seed in 0..4 / revd_sim::sample(2) {
         let never = slow_disk::Options { patience: u64::MAX, ..IMPATIENT };
         let kept = run(seed, &[0], never);
         assert!(kept.stays && kept.handed_over == 0, "seed {seed}: {kept:?}");
@@ -111,7 +111,7 @@ fn a_leader_with_a_slow_disk_hands_over_once() {
 
 #[test]
 fn nobody_hands_over_where_it_is_no_better_elsewhere() {
-    for seed in 0..2 {
+    for seed in 0..2 / revd_sim::sample(2) {
         for slow in [&[0, 1, 2][..], &[0, 1], &[0, 2], &[1], &[1, 2]] {
             let seen = run(seed, slow, IMPATIENT);
             assert!(seen.stays, "seed {seed}, slow {slow:?}: {seen:?}");

@@ -427,7 +427,9 @@ impl World {
         }
         member.is_refilled |= opened.report.is_refilled;
         let mut driver = crate::driver::Driver::new(opened, self.plan.pace.clone(), now);
-        crate::planted::plant(&mut driver, self.bug);
+        if let Some(Bug::Consensus(bug)) = self.bug {
+            driver.consensus.plant(bug);
+        }
         if driver.consensus.is_lone() {
             driver.input(Input::Campaign);
         }

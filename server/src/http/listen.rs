@@ -251,6 +251,8 @@ pub fn client_limit() -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    use revd_requires::requires;
+
     use super::*;
     use revd_member::connection::Connection;
     use tokio::net::TcpStream;
@@ -278,12 +280,9 @@ mod tests {
         assert_eq!(sockets.listen(&same).await.unwrap()[0].url(), first[0].url());
     }
 
+    #[requires(ipv6)]
     #[tokio::test]
     async fn all_addresses_are_those_of_both_families() {
-        if std::net::TcpListener::bind("[::1]:0").is_err() {
-            println!("SKIPPED: this machine has no IPv6");
-            return;
-        }
         for all in ["http://0.0.0.0:0", "http://[::]:0"] {
             let listeners = listen(all).await.unwrap();
             let port = listeners[0].url().port();

@@ -7,7 +7,7 @@
 //! | `f` | HTTP/2 frames as parts: type, flags, stream ID (one byte each) and payload |
 //! | `c` | the choices of the generated client in the tests of `revd-http2` |
 
-#[path = "../../../http2/tests/hostile/frames.rs"]
+#[path = "../../../http2/tests/scenarios/hostile/frames.rs"]
 mod frames;
 
 use std::io::Write;

@@ -10,7 +10,7 @@
 //!   needs to fail, and prints its last events ([`Trace`]) and how to repeat it;
 //! - [`totals!`] counts events, to show that the runs have tested enough.
 //!
-//! Tests with seeds but without a cluster use [`runs::each`].
+//! Tests with seeds but without a cluster use [`runs::each`]. Large tests run a [`sample`].
 
 mod chance;
 mod choices;
@@ -18,6 +18,7 @@ mod network;
 mod queue;
 mod reduce;
 pub mod runs;
+mod sample;
 mod totals;
 mod trace;
 mod violation;
@@ -26,6 +27,7 @@ pub use chance::{Chance, Replay};
 pub use choices::{Choice, Choices};
 pub use network::{Conditions, Cut, Network};
 pub use queue::{Life, Queue, Time};
+pub use sample::sample;
 pub use totals::{Counts, check_minima};
 pub use trace::Trace;
 pub use violation::{Checked, Violation};

@@ -21,7 +21,7 @@ use crate::tidy::workspace::Workspace;
 const LIST: &str = include_str!("../rules.txt");
 
 /// The folder with the scripts that are also run against etcd.
-const SCRIPTS: &str = "node/tests/etcdctl/scripts";
+const SCRIPTS: &str = "node/tests/system/etcdctl/scripts";
 
 /// The groups from the first to this one are about the key space, and must be complete.
 const COMPLETE_GROUPS: u32 = 7;

@@ -4,7 +4,7 @@ use super::Finding;
 use super::workspace::{Crate, Workspace};
 
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
-const ARROWS: [(&str, &[&str]); 19] = [
+const ARROWS: [(&str, &[&str]); 20] = [
     ("disk", &[]),
     ("raft", &[]),
     ("api", &[]),
@@ -25,7 +25,8 @@ const ARROWS: [(&str, &[&str]); 19] = [
     // The client and its messages are for the commands that ask a running cluster.
     ("node", &["server", "proxy", "client", "api"]),
     ("ctl", &["api", "client", "replica", "bolt"]),
-    // Other crates use this one only in tests.
+    // Other crates use these two only in tests.
+    ("tools/requires", &[]),
     ("tools/sim", &[]),
     // xtask writes the descriptor set of the interface.
     ("tools/xtask", &["api"]),

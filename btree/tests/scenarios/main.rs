@@ -1,0 +1,8 @@
+//! Short tests of the public API. They are part of the quick tier.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod golden;
+mod pins;
+mod surplus;
+mod twice;

@@ -1,0 +1,116 @@
+//! The promises of [`Disk`] and [`File`], tested on the real disk and on the simulated one, with
+//! direct writes and without, and the plain way, as on systems other than Linux.
+
+#![cfg_attr(not(miri), expect(unsafe_code, reason = "looks at slices of mappings"))]
+
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use revd_disk::{Access, BLOCK, Buffer, Disk, Error, File, Kind, Open, Real, Sim};
+
+/// Makes a test of each claim for each disk. The claims `beyond_plain` need holes or marks, which
+/// the plain way does not have.
+macro_rules! conformance {
+    ($($claim:ident),* $(,)? $(; beyond_plain: $($more:ident),* $(,)?)?) => {
+        #[cfg(not(miri))]
+        mod of_real_plain {
+            $(#[test] fn $claim() { super::$claim(&crate::conformance::real_plain()); })*
+        }
+        conformance!(@all $($claim,)* $($($more,)*)?);
+    };
+    (@all $($claim:ident,)*) => {
+        #[cfg(not(miri))]
+        mod of_real {
+            $(#[test] fn $claim() { super::$claim(&crate::conformance::real()); })*
+        }
+        #[cfg(not(miri))]
+        mod of_real_without_direct {
+            $(#[test] fn $claim() { super::$claim(&crate::conformance::real_without_direct()); })*
+        }
+        mod of_sim {
+            $(#[test] fn $claim() { super::$claim(&crate::conformance::simulated()); })*
+        }
+        mod of_sim_without_direct {
+            use crate::conformance::simulated_without_direct;
+            $(#[test] fn $claim() { super::$claim(&simulated_without_direct()); })*
+        }
+    };
+}
+
+// Miri does not support files in memory, and needs minutes for millions of bytes.
+#[cfg(not(miri))]
+mod content;
+mod errors;
+mod held;
+#[cfg(not(miri))]
+mod mapped;
+mod names;
+#[cfg(not(miri))]
+mod random;
+
+/// A disk, and a directory on it that is removed when the test ends.
+struct Place {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    knows_direct: bool,
+    _dir_guard: Option<tempfile::TempDir>,
+}
+
+/// Uses the target directory, because /tmp is often not on a real disk.
+fn real_place(disk: Real, knows_direct: bool) -> Place {
+    let guard = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let dir = guard.path().join("store");
+    Place { disk: Arc::new(disk), dir, knows_direct, _dir_guard: Some(guard) }
+}
+
+fn real() -> Place {
+    real_place(Real::new(), true)
+}
+
+fn real_without_direct() -> Place {
+    real_place(Real::without_direct(), false)
+}
+
+fn real_plain() -> Place {
+    real_place(Real::plain(), false)
+}
+
+fn simulated() -> Place {
+    let disk = Arc::new(Sim::new(7));
+    Place { disk, dir: PathBuf::from("/data/store"), knows_direct: true, _dir_guard: None }
+}
+
+fn simulated_without_direct() -> Place {
+    let disk = Sim::new(7);
+    disk.refuse_direct();
+    let dir = PathBuf::from("/data/store");
+    Place { disk: Arc::new(disk), dir, knows_direct: false, _dir_guard: None }
+}
+
+impl Place {
+    fn with_dir(&self) -> &Path {
+        self.disk.create_dir(&self.dir).unwrap();
+        &self.dir
+    }
+
+    fn file(&self, name: &str, access: Access) -> Arc<dyn File> {
+        self.disk.open(&self.with_dir().join(name), Open::either(access)).unwrap()
+    }
+}
+
+fn content(file: &Arc<dyn File>) -> Vec<u8> {
+    let mut content = vec![0; file.len().unwrap() as usize];
+    file.read_exact_at(&mut content, 0).unwrap();
+    content
+}
+
+fn aligned(byte: u8, blocks: usize) -> Buffer {
+    let mut buffer = Buffer::zeroed(blocks * BLOCK);
+    buffer.fill(byte);
+    buffer
+}
+
+fn kind<T: Debug>(result: Result<T, Error>) -> Kind {
+    result.unwrap_err().kind()
+}

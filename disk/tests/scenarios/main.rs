@@ -1,0 +1,7 @@
+//! Short tests of the public API. They are part of the quick tier.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod conformance;
+mod faults;
+mod loss;

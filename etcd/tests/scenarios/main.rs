@@ -1,0 +1,6 @@
+//! Short tests of the public API. They are part of the quick tier.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod follow;
+mod member;

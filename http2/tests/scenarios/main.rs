@@ -1,0 +1,10 @@
+//! Short tests of the public API. They are part of the quick tier.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod allocations;
+mod client;
+mod flow;
+mod hostile;
+mod rules;
+mod support;

@@ -1,0 +1,451 @@
+//! The rules of HTTP/2 for a server, and the limits: what a client sends, and what happens then.
+
+use bytes::Bytes;
+use revd_http2::{Code, Connection, Event, Field, Fields, Head, Limits, PREFACE};
+
+use crate::support::{POST, Path, call, drain, events, frame, open};
+
+/// How a connection or a call ends after these frames.
+#[derive(Debug, PartialEq)]
+enum End {
+    Connection(Code),
+    Call(u32, Code),
+    No,
+}
+
+fn end_after(connection: &mut Connection<Path>, frames: &[Vec<u8>]) -> End {
+    frames.iter().for_each(|frame| connection.receive(frame));
+    let fatal = events(connection).err().map(|fatal| fatal.code);
+    let sent = drain(connection);
+    if let Some(code) = fatal {
+        let told = sent.iter().find(|frame| frame.0 == 7).unwrap();
+        assert_eq!(told.3[4..8], code.0.to_be_bytes());
+        assert!(connection.is_over() && !connection.wants_input());
+        return End::Connection(code);
+    }
+    let reset = sent.iter().find(|frame| frame.0 == 3);
+    reset.map_or(End::No, |(_, _, call, code)| {
+        End::Call(*call, Code(u32::from_be_bytes(code[..].try_into().unwrap())))
+    })
+}
+
+#[test]
+fn frames_that_break_a_rule_end_the_call_or_the_connection() {
+    let connection = End::Connection;
+    let call_ends = |code| End::Call(1, code);
+    let window = |stream, more: u32| frame(8, 0, stream, &more.to_be_bytes());
+    let setting =
+        |name: u8, value: u32| frame(4, 0, 0, &[&[0, name][..], &value.to_be_bytes()].concat());
+    let priority =
+        |stream: u32, parent: u32| frame(2, 0, stream, &[&parent.to_be_bytes()[..], &[7]].concat());
+    let long = frame(0, 0, 1, &[0; 16_385]);
+    let cases: Vec<(&str, Vec<Vec<u8>>, End)> = vec![
+        ("nothing wrong", vec![call(1, true)], End::No),
+        ("data for all", vec![frame(0, 0, 0, b"a")], connection(Code::PROTOCOL_ERROR)),
+        ("data before a call", vec![frame(0, 0, 1, b"a")], connection(Code::PROTOCOL_ERROR)),
+        ("an even number", vec![call(2, true)], connection(Code::PROTOCOL_ERROR)),
+        ("a lower number", vec![call(5, true), call(3, true)], connection(Code::PROTOCOL_ERROR)),
+        (
+            "data after the end",
+            vec![call(1, true), frame(0, 0, 1, b"a")],
+            call_ends(Code::STREAM_CLOSED),
+        ),
+        (
+            "fields after the end",
+            vec![call(1, true), call(1, true)],
+            call_ends(Code::STREAM_CLOSED),
+        ),
+        (
+            "fields in the middle",
+            vec![call(1, false), call(1, false)],
+            call_ends(Code::PROTOCOL_ERROR),
+        ),
+        ("a frame too long", vec![call(1, false), long], connection(Code::FRAME_SIZE_ERROR)),
+        (
+            "too much padding",
+            vec![call(1, false), frame(0, 8, 1, &[2, 0])],
+            connection(Code::PROTOCOL_ERROR),
+        ),
+        (
+            "fields interrupted",
+            vec![frame(1, 0, 1, POST), frame(6, 0, 0, &[0; 8])],
+            connection(Code::PROTOCOL_ERROR),
+        ),
+        (
+            "fields of two calls",
+            vec![frame(1, 0, 1, POST), frame(9, 4, 3, &[])],
+            connection(Code::PROTOCOL_ERROR),
+        ),
+        ("fields go on", vec![frame(9, 4, 1, POST)], connection(Code::PROTOCOL_ERROR)),
+        ("unreadable fields", vec![frame(1, 5, 1, &[0x80])], connection(Code::COMPRESSION_ERROR)),
+        ("no path", vec![frame(1, 5, 1, &[0x83, 0x86])], call_ends(Code::PROTOCOL_ERROR)),
+        ("a push", vec![frame(5, 4, 1, &[0; 4])], connection(Code::PROTOCOL_ERROR)),
+        ("a short ping", vec![frame(6, 0, 0, &[0; 7])], connection(Code::FRAME_SIZE_ERROR)),
+        ("a ping for a call", vec![frame(6, 0, 1, &[0; 8])], connection(Code::PROTOCOL_ERROR)),
+        ("settings for a call", vec![frame(4, 0, 1, &[])], connection(Code::PROTOCOL_ERROR)),
+        ("cut settings", vec![frame(4, 0, 0, &[0; 5])], connection(Code::FRAME_SIZE_ERROR)),
+        (
+            "an answer with settings",
+            vec![frame(4, 1, 0, &[0; 6])],
+            connection(Code::FRAME_SIZE_ERROR),
+        ),
+        ("half a push", vec![setting(2, 2)], connection(Code::PROTOCOL_ERROR)),
+        ("a huge window", vec![setting(4, 1 << 31)], connection(Code::FLOW_CONTROL_ERROR)),
+        ("a tiny frame", vec![setting(5, 16_383)], connection(Code::PROTOCOL_ERROR)),
+        ("an unknown setting", vec![setting(77, 1)], End::No),
+        ("an unknown frame", vec![frame(77, 9, 5, b"abc")], End::No),
+        ("a window of nothing", vec![window(0, 0)], connection(Code::PROTOCOL_ERROR)),
+        (
+            "a call's window of nothing",
+            vec![call(1, false), window(1, 0)],
+            call_ends(Code::PROTOCOL_ERROR),
+        ),
+        ("an overflow", vec![window(0, u32::MAX >> 1)], connection(Code::FLOW_CONTROL_ERROR)),
+        (
+            "a call's overflow",
+            vec![call(1, false), window(1, u32::MAX >> 1)],
+            call_ends(Code::FLOW_CONTROL_ERROR),
+        ),
+        ("a window before a call", vec![window(1, 1)], connection(Code::PROTOCOL_ERROR)),
+        ("an end before a call", vec![frame(3, 0, 1, &[0; 4])], connection(Code::PROTOCOL_ERROR)),
+        (
+            "a short end",
+            vec![call(1, false), frame(3, 0, 1, &[0; 3])],
+            connection(Code::FRAME_SIZE_ERROR),
+        ),
+        ("a circle", vec![call(1, false), priority(1, 1)], call_ends(Code::PROTOCOL_ERROR)),
+        ("a short priority", vec![frame(2, 0, 1, &[0; 4])], call_ends(Code::FRAME_SIZE_ERROR)),
+        ("a priority for all", vec![priority(0, 1)], connection(Code::PROTOCOL_ERROR)),
+        ("a priority before its call", vec![priority(1, 0)], End::No),
+    ];
+    for (what, frames, expected) in cases {
+        let found = end_after(&mut open(Limits::default()), &frames);
+        assert_eq!(found, expected, "{what}");
+    }
+}
+
+#[test]
+fn a_client_that_speaks_another_protocol_is_told() {
+    for first in [&b"GET / HTTP/1.1\r\n"[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\rx"] {
+        let mut connection = Connection::<Path>::new(Limits::default());
+        connection.receive(first);
+        assert_eq!(connection.next_event().unwrap_err().code, Code::PROTOCOL_ERROR);
+        assert_eq!(connection.next_event(), Ok(None));
+    }
+    let mut connection = Connection::<Path>::new(Limits::default());
+    connection.receive(PREFACE);
+    connection.receive(&frame(6, 0, 0, &[0; 8]));
+    assert_eq!(connection.next_event().unwrap_err().reason, "the first frame has no settings");
+}
+
+#[test]
+fn a_body_is_as_long_as_announced() {
+    // POST / with "content-length: 3".
+    let fields = [POST, b"\x0f\x0d\x013"].concat();
+    let with = |data: &[u8]| {
+        let mut connection = open(Limits::default());
+        end_after(&mut connection, &[frame(1, 4, 1, &fields), frame(0, 1, 1, data)])
+    };
+    assert_eq!(with(b"abc"), End::No);
+    assert_eq!(with(b"abcd"), End::Call(1, Code::PROTOCOL_ERROR));
+    let none = end_after(&mut open(Limits::default()), &[frame(1, 5, 1, &fields)]);
+    assert_eq!(none, End::Call(1, Code::PROTOCOL_ERROR));
+}
+
+#[test]
+fn padding_priorities_and_pieces_change_nothing() {
+    let mut connection = open(Limits::default());
+    let padded = [&[2, 0, 0, 0, 9, 1][..], POST, &[0, 0]].concat();
+    connection.receive(&frame(1, 4 | 8 | 0x20, 1, &padded));
+    connection.receive(&frame(1, 0, 3, &POST[..1]));
+    connection.receive(&frame(9, 0, 3, &POST[1..2]));
+    connection.receive(&frame(9, 4, 3, &POST[2..]));
+    connection.receive(&frame(0, 9, 1, b"\x03hi\0\0\0"));
+    let begun = |call| Event::Call { call, head: Path("/".into()), ends: false };
+    let data = Event::Data { call: 1, data: Bytes::from("hi"), ends: true };
+    assert_eq!(events(&mut connection), Ok(vec![begun(1), begun(3), data]));
+}
+
+#[test]
+fn each_limit_has_its_end() {
+    let calm = End::Connection(Code::ENHANCE_YOUR_CALM);
+    let limits = Limits { calls: Some(2), cancelled: 3, idle_frames: 5, ..Limits::default() };
+    let calls = [call(1, true), call(3, true), call(5, true)];
+    assert_eq!(end_after(&mut open(limits), &calls), End::Call(5, Code::REFUSED_STREAM));
+    let cancel = |n: u32| [call(n, false), frame(3, 0, n, &[0, 0, 0, 8])].concat();
+    let cancelled: Vec<_> = (0..4).map(|n| cancel(2 * n + 1)).collect();
+    assert_eq!(end_after(&mut open(limits), &cancelled[..3]), End::No);
+    assert_eq!(end_after(&mut open(limits), &cancelled), calm);
+    // Calls that end by a mistake have cost as much.
+    let wrong = |n: u32| [call(n, false), frame(8, 0, n, &[0; 4])].concat();
+    let wrong: Vec<_> = (0..4).map(|n| wrong(2 * n + 1)).collect();
+    assert_eq!(end_after(&mut open(limits), &wrong[..3]), End::Call(1, Code::PROTOCOL_ERROR));
+    assert_eq!(end_after(&mut open(limits), &wrong), calm);
+    for idle in
+        [frame(0, 0, 1, &[]), frame(2, 0, 1, &[0; 5]), frame(77, 0, 0, &[]), frame(4, 1, 0, &[])]
+    {
+        let frames = [vec![call(1, false)], vec![idle; 6]].concat();
+        assert_eq!(end_after(&mut open(limits), &frames[..6]), End::No);
+        assert_eq!(end_after(&mut open(limits), &frames), calm, "{:?}", frames[1]);
+    }
+    let endless = [vec![frame(1, 0, 1, POST)], vec![frame(9, 0, 1, &[7; 16_000]); 5]].concat();
+    assert_eq!(end_after(&mut open(limits), &endless), calm);
+}
+
+#[test]
+fn too_many_header_fields_are_answered_with_431() {
+    let limits = Limits { header_bytes: 300, ..Limits::default() };
+    let mut connection = open(limits);
+    let field = [b"\x00\x01a\x7f\x01".as_slice(), &[b'x'; 128]].concat();
+    connection.receive(&frame(1, 5, 1, &[POST, &field, &field].concat()));
+    connection.receive(&call(3, true));
+    assert_eq!(events(&mut connection).unwrap().len(), 1, "the next call is served");
+    let sent = drain(&mut connection);
+    assert_eq!((sent[0].0, sent[0].1, sent[0].2), (1, 5, 1));
+    assert!(sent[0].3.ends_with(b"0") && sent[0].3.windows(3).any(|status| status == b"431"));
+}
+
+#[test]
+fn a_client_that_takes_no_answers_is_not_read() {
+    let limits = Limits { owed_frames: 10, ..Limits::default() };
+    let mut connection = open(limits);
+    let ping = frame(6, 0, 0, &[1; 8]);
+    let mut taken = 0;
+    while connection.wants_input() {
+        connection.receive(&ping);
+        taken += events(&mut connection).unwrap().len();
+    }
+    assert_eq!(taken, 11);
+    assert!(connection.unsent() < 1_000);
+    drain(&mut connection);
+    assert_eq!(events(&mut connection).unwrap().len(), 11, "it goes on when answers are taken");
+}
+
+#[test]
+fn a_client_that_reads_slowly_is_read_as_long_as_it_takes_its_answers() {
+    let mut connection = open(Limits { owed_frames: 10, ..Limits::default() });
+    connection.receive(&[call(1, true), frame(8, 0, 0, &[1, 0, 0, 0])].concat());
+    events(&mut connection).unwrap();
+    connection.answer(1, 200, &[], false);
+    for _ in 0..100 {
+        // There is always something more to send.
+        connection.receive(&[frame(8, 0, 1, &[0, 0, 4, 0]), frame(6, 0, 0, &[1; 8])].concat());
+        connection.send(1, Bytes::from_static(&[7; 1_000]));
+        assert_eq!(events(&mut connection), Ok(vec![Event::Ping]));
+        connection.sent(connection.unsent() - 100);
+    }
+}
+
+#[test]
+fn new_windows_count_for_more_while_many_calls_are_open() {
+    let answered = |calls: u32| {
+        let mut connection = open(Limits::default());
+        (0..calls).for_each(|n| connection.receive(&call(2 * n + 1, true)));
+        events(&mut connection).unwrap();
+        let windows = [0, 1].map(|size| frame(4, 0, 0, &[0, 4, 0, 0, 0, size]));
+        connection.receive(&windows.concat().repeat(1_000));
+        events(&mut connection).unwrap();
+        drain(&mut connection).len()
+    };
+    assert_eq!((answered(1), answered(800)), (1_001, 10));
+}
+
+#[test]
+fn more_data_than_the_window_ends_the_call_and_released_data_open_it() {
+    let limits = Limits { call_window: 65_535, connection_window: 200_000, ..Limits::default() };
+    let piece = frame(0, 0, 1, &[0; 16_000]);
+    let frames = [vec![call(1, false)], vec![piece.clone(); 5]].concat();
+    assert_eq!(end_after(&mut open(limits), &frames[..5]), End::No);
+    assert_eq!(end_after(&mut open(limits), &frames), End::Call(1, Code::FLOW_CONTROL_ERROR));
+    let mut connection = open(limits);
+    connection.receive(&call(1, false));
+    for _ in 0..50 {
+        connection.receive(&piece);
+        for event in events(&mut connection).unwrap() {
+            if let Event::Data { call, data, .. } = event {
+                connection.release(call, data.len());
+            }
+        }
+    }
+    let told = |stream| {
+        let sent = drain_windows(&mut connection.output().flatten().copied().collect::<Vec<_>>());
+        sent.iter().filter(|window| window.0 == stream).map(|window| window.1).sum::<u32>()
+    };
+    assert!((800_000 - 65_535..=800_000).contains(&told(1)), "{}", told(1));
+    assert!((800_000 - 200_000..=800_000).contains(&told(0)), "{}", told(0));
+}
+
+/// The windows that the client is told of: stream and bytes.
+fn drain_windows(bytes: &mut [u8]) -> Vec<(u32, u32)> {
+    let number = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap());
+    let windows = bytes.chunks_exact(13);
+    assert!(windows.remainder().is_empty() && windows.clone().all(|frame| frame[3] == 8));
+    windows.map(|frame| (number(&frame[5..9]), number(&frame[9..]))).collect()
+}
+
+#[test]
+fn answers_wait_for_the_client_and_take_turns() {
+    let mut connection = open(Limits::default());
+    for number in [1, 3] {
+        connection.receive(&call(number, true));
+    }
+    events(&mut connection).unwrap();
+    for number in [1, 3] {
+        assert!(connection.answer(number, 200, &[], false));
+        assert!(connection.send(number, Bytes::from(vec![number as u8; 100_000])));
+    }
+    assert!(connection.end(1, &[Field::usual("grpc-status", "0")]));
+    let sent = |frames: &[(u8, u8, u32, Vec<u8>)], call| -> usize {
+        frames.iter().filter(|f| f.0 == 0 && f.2 == call).map(|f| f.3.len()).sum()
+    };
+    let first = drain(&mut connection);
+    assert_eq!((sent(&first, 1), sent(&first, 3)), (65_535, 0));
+    // Each call counts for 512 bytes.
+    assert_eq!((connection.held(), connection.is_waiting(3)), (200_000 - 65_535 + 1_024, true));
+    assert!(connection.take_answered() && !connection.take_answered());
+    // Both get more room, and the connection some.
+    for (stream, more) in [(1, 100_000_u32), (3, 100_000), (0, 60_000)] {
+        connection.receive(&frame(8, 0, stream, &more.to_be_bytes()));
+    }
+    assert_eq!(events(&mut connection), Ok(vec![]));
+    let second = drain(&mut connection);
+    assert!(sent(&second, 1) >= 20_000 && sent(&second, 3) >= 20_000, "{}", sent(&second, 1));
+    connection.receive(&frame(8, 0, 0, &200_000_u32.to_be_bytes()));
+    assert_eq!(events(&mut connection), Ok(vec![Event::Room { call: 3 }]));
+    let third = drain(&mut connection);
+    let total = |call| sent(&first, call) + sent(&second, call) + sent(&third, call);
+    assert_eq!((total(1), total(3)), (100_000, 100_000));
+    let end = third.iter().position(|f| f.0 == 1).unwrap();
+    assert_eq!((third[end].1, third[end].2), (5, 1), "the trailers come behind the data");
+    assert!(connection.take_answered() && !connection.is_waiting(3));
+    assert!(!connection.send(1, Bytes::from("late")), "the call is over");
+    assert!(connection.send(3, Bytes::from(vec![3; 200_000])) && connection.held() > 0);
+    connection.receive(&frame(3, 0, 3, &[0; 4]));
+    assert_eq!(events(&mut connection), Ok(vec![Event::Cancelled { call: 3 }]));
+    drain(&mut connection);
+    assert_eq!((connection.held(), connection.calls()), (0, 0), "nothing of it is kept");
+}
+
+#[test]
+fn an_answer_before_the_end_of_the_question_spares_the_rest() {
+    let mut connection = open(Limits::default());
+    connection.receive(&call(1, false));
+    events(&mut connection).unwrap();
+    connection.answer(1, 200, &[Field::new("grpc-status", "8")], true);
+    let sent = drain(&mut connection);
+    assert_eq!((sent[0].0, sent[1].0, &sent[1].3[..]), (1, 3, &[0; 4][..]));
+    // What was under way is no mistake.
+    let late = [frame(0, 0, 1, b"late"), frame(0, 1, 1, b"r")];
+    assert_eq!(end_after(&mut connection, &late), End::No);
+}
+
+#[test]
+fn a_connection_is_left_without_losing_a_call() {
+    let mut connection = open(Limits::default());
+    connection.receive(&call(1, true));
+    events(&mut connection).unwrap();
+    connection.leave();
+    let sent = drain(&mut connection);
+    assert_eq!((sent[0].0, &sent[0].3[..4]), (7, &[0x7f, 0xff, 0xff, 0xff][..]));
+    // This call was made before the client heard of it.
+    connection.receive(&call(3, true));
+    connection.receive(&frame(6, 1, 0, &sent[1].3));
+    connection.receive(&call(5, true));
+    connection.receive(&frame(0, 1, 5, b"ignored"));
+    assert_eq!(events(&mut connection).unwrap().len(), 1);
+    assert_eq!(drain(&mut connection)[0].3[..4], [0, 0, 0, 3]);
+    for number in [1, 3] {
+        assert!(!connection.is_over());
+        connection.answer(number, 204, &[], true);
+    }
+    assert!(connection.is_over());
+}
+
+#[test]
+fn repeated_fields_take_few_bytes_and_mean_the_same() {
+    let mut connection = open(Limits::default());
+    // POST with a path that goes into the table, then the same by its number.
+    let first = b"\x83\x86\x44\x02/a";
+    let again = b"\x83\x86\xbe";
+    for (number, block) in
+        [(1, &first[..]), (3, again), (5, again), (7, b"\x83\x86\x44\x02/b"), (9, again)]
+    {
+        connection.receive(&frame(1, 5, number, block));
+    }
+    let paths: Vec<String> = events(&mut connection)
+        .unwrap()
+        .into_iter()
+        .map(|event| match event {
+            Event::Call { head, .. } => head.0,
+            other => panic!("{other:?}"),
+        })
+        .collect();
+    assert_eq!(paths, ["/a", "/a", "/a", "/b", "/b"]);
+    let size = |connection: &mut Connection<Path>, number| {
+        let fields = [Field::usual("content-type", "application/grpc")];
+        connection.answer(number, 200, &fields, true);
+        drain(connection)[0].3.len()
+    };
+    assert!(size(&mut connection, 1) > 15);
+    assert_eq!(size(&mut connection, 3), 2);
+}
+
+#[test]
+fn a_head_may_be_made_from_the_last_one() {
+    /// Counts the heads of a connection.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    struct Nth(u32);
+
+    impl Head for Nth {
+        fn read(_: &Fields) -> Self {
+            Self(0)
+        }
+
+        fn read_after(_: &Fields, last: &Self) -> Self {
+            Self(last.0 + 1)
+        }
+    }
+
+    let mut connection = Connection::<Nth>::new(Limits::default());
+    connection.receive(&[PREFACE, &frame(4, 0, 0, &[])].concat());
+    // The last call repeats the fields of the first, which are known.
+    for (call, value, head) in [(1, b'a', 0), (3, b'b', 1), (5, b'c', 2), (7, b'a', 0)] {
+        let field = [0, 1, b'n', 1, value];
+        connection.receive(&frame(1, 5, call, &[POST, &field].concat()));
+        let event = connection.next_event().unwrap();
+        assert_eq!(event, Some(Event::Call { call, head: Nth(head), ends: true }));
+    }
+}
+
+#[test]
+fn a_buffer_counts_in_full_until_its_last_byte_is_sent() {
+    const BUFFER: usize = 65_535 + 5_000;
+    let mut connection = open(Limits::default());
+    connection.receive(&call(1, true));
+    events(&mut connection).unwrap();
+    assert!(connection.answer(1, 200, &[], false));
+    assert!(connection.send(1, Bytes::from(vec![7; BUFFER])) && connection.end(1, &[]));
+    drain(&mut connection);
+    assert_eq!((connection.held(), connection.retained()), (5_000 + 512, BUFFER + 512));
+    // The rest goes to the output, where it still is a part of the buffer.
+    for stream in [0, 1] {
+        connection.receive(&frame(8, 0, stream, &5_000_u32.to_be_bytes()));
+    }
+    events(&mut connection).unwrap();
+    assert_eq!((connection.calls(), connection.retained()), (0, BUFFER));
+    drain(&mut connection);
+    assert_eq!(connection.retained(), 0);
+}
+
+#[test]
+fn the_limit_for_header_fields_can_be_lowered_and_raised_again() {
+    let mut connection = open(Limits::default());
+    let fields = [POST, &[0, 1, b'n', 100], &[b'v'; 100]].concat();
+    for (number, limit, calls) in [(1, 200, 0), (3, usize::MAX, 1)] {
+        connection.set_header_bytes_max(limit);
+        connection.receive(&frame(1, 5, number, &fields));
+        assert_eq!(events(&mut connection).unwrap().len(), calls);
+        let is_rejected = drain(&mut connection).iter().any(|frame| frame.0 == 1);
+        assert_eq!(is_rejected, calls == 0);
+    }
+}

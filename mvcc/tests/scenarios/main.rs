@@ -1,0 +1,12 @@
+//! Short tests of the public API. They are part of the quick tier.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod outlived;
+mod repeat;
+mod room;
+mod rules;
+mod values;
+mod waiting;
+mod watch;
+mod wire;

@@ -1,0 +1,87 @@
+//! Compares the store with a list of all versions ever written, during random requests, watches,
+//! compactions, checkpoints, scrubs, snapshots and power cuts.
+//!
+//! A run takes over a million steps, from a fixed set of seeds. `SEED=n cargo test -p revd-mvcc
+//! --test simulation model::` repeats one of them.
+
+mod copying;
+mod watching;
+mod world;
+
+use revd_sim::Counts;
+use revd_sim::runs::{self, All, Seeds};
+use world::World;
+
+/// The steps of one seed. They are enough for a store with some thousand revisions.
+const STEPS: u64 = 4_000;
+const SEEDS: u64 = 260;
+
+/// How often a whole run must take each kind of step, at least. The numbers are about two thirds of
+/// the actual ones, so a change of the probabilities cannot silently remove a kind of step.
+const MINIMA: [(&str, u64); 40] = [
+    ("step", 1_000_000),
+    ("put", 120_000),
+    ("put refused", 40_000),
+    ("delete", 20_000),
+    ("txn", 50_000),
+    ("txn that nests", 6_000),
+    ("txn refused", 30_000),
+    ("txn that reads", 12_000),
+    ("range", 60_000),
+    ("range of the past", 25_000),
+    ("range refused", 25_000),
+    ("hash", 1_200),
+    ("hash remembered", 120),
+    ("grant", 3_000),
+    ("revoke", 3_000),
+    ("remaining time", 3_000),
+    ("row", 8_000),
+    ("row deleted", 4_000),
+    ("compact", 5_000),
+    ("compact refused", 5_000),
+    ("sweep", 10_000),
+    ("swept", 8_500),
+    ("scrubbed", 380),
+    ("scrubbed to the end", 2_700),
+    ("snapshot resumed", 120),
+    ("snapshot installed", 500),
+    ("checkpoint", 13_000),
+    ("publish", 40_000),
+    ("crash", 200),
+    ("kill", 200),
+    ("crash in a checkpoint", 280),
+    ("reopen", 400),
+    ("watch", 11_000),
+    ("stream dropped", 3_000),
+    ("created", 10_000),
+    ("events", 30_000),
+    ("fragment", 1_200),
+    ("progress", 250),
+    ("progress of all", 1_400),
+    ("compacted", 2_500),
+];
+
+/// Runs one seed, and returns how often it took each kind of step.
+fn run(seed: u64) -> Counts {
+    let mut world = World::new(seed);
+    (0..STEPS).for_each(|_| world.step());
+    world.publish();
+    world.verify();
+    let mut counts = Counts::default();
+    counts.add("step", STEPS);
+    world.counts.into_iter().for_each(|(kind, count)| counts.add(kind, count));
+    counts
+}
+
+#[test]
+fn the_store_answers_like_a_list_of_all_versions() {
+    let one_in = revd_sim::sample(2);
+    let seeds = Seeds::wanted(SEEDS / one_in);
+    let All { totals: counts, .. } = runs::each(seeds, run);
+    println!("{counts}");
+    if seeds.are_fixed() {
+        let minima: Vec<_> =
+            MINIMA.iter().map(|&(kind, least)| (counts.of(kind), least / one_in, kind)).collect();
+        revd_sim::check_minima(&minima);
+    }
+}

@@ -1,0 +1,357 @@
+//! Patroni keeps one of two PostgreSQL servers the primary, by a key in a cluster of three members.
+//!
+//! PostgreSQL refuses root. If root runs the test, the user `postgres` of Debian's packages takes
+//! its place. The server that these packages may have started is left alone.
+
+use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb::StatusRequest;
+use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use revd_requires::requires;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use crate::clients::{Running, answers};
+use crate::support::cluster::PATIENCE;
+use crate::support::etcds::Release;
+use crate::support::http::{Client, Request};
+use crate::support::{Server, free_port, scratch};
+
+/// The seconds after which a primary that is not heard of has lost its place.
+const TTL: u32 = 16;
+
+/// How long Patroni may take to say how it is.
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+
+/// The programs of the newest PostgreSQL that is installed.
+fn programs() -> PathBuf {
+    let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap().flatten();
+    let folders = versions.map(|version| version.path().join("bin"));
+    folders.filter(|folder| folder.join("postgres").exists()).max().unwrap()
+}
+
+/// The user and the group that PostgreSQL runs as, if it cannot be those of the test.
+fn other_user() -> Option<(u32, u32)> {
+    if !rustix::process::geteuid().is_root() {
+        return None;
+    }
+    let users = std::fs::read_to_string("/etc/passwd").unwrap();
+    let user = users.lines().find_map(|line| line.strip_prefix("postgres:"));
+    let user = user.expect("Debian's package has made the user postgres");
+    let ids: Vec<u32> = user.split(':').skip(1).take(2).map(|id| id.parse().unwrap()).collect();
+    Some((ids[0], ids[1]))
+}
+
+fn signal(id: u32, signal: Signal) {
+    let id = Pid::from_raw(id.cast_signed()).expect("the id of a process");
+    // It may have ended by itself.
+    let _ = kill_process(id, signal);
+}
+
+/// The members of the cluster that Patroni asks.
+struct Members {
+    servers: Vec<Server>,
+    ports: Vec<(u16, u16)>,
+    dirs: Vec<TempDir>,
+}
+
+impl Members {
+    async fn start(program: &Path) -> Self {
+        let ports = (0..3).map(|_| (free_port(), free_port())).collect();
+        let dirs = (0..3).map(|_| scratch()).collect();
+        let mut members = Self { servers: Vec::new(), ports, dirs };
+        members.run(program).await;
+        members
+    }
+
+    /// Runs a program on the directories of all members, in place of the one that runs now.
+    async fn run(&mut self, program: &Path) {
+        for server in std::mem::take(&mut self.servers) {
+            server.terminate();
+        }
+        let entry = |(n, ports): (usize, &(u16, u16))| format!("m{n}=http://127.0.0.1:{}", ports.1);
+        let all = self.ports.iter().enumerate().map(entry).collect::<Vec<_>>().join(",");
+        for (n, (ports, dir)) in self.ports.iter().zip(&self.dirs).enumerate() {
+            let flags = [format!("--name=m{n}"), format!("--initial-cluster={all}")];
+            let flags = flags.each_ref().map(String::as_str);
+            let server = Server::start_on(*ports, Command::new(program), dir.path(), &flags);
+            self.servers.push(server);
+        }
+        for server in &mut self.servers {
+            answers(server).await;
+        }
+    }
+
+    /// The process that leads.
+    async fn leader(&mut self) -> u32 {
+        for server in &mut self.servers {
+            let mut client = MaintenanceClient::new(server.connect().await);
+            let status = client.status(StatusRequest {}).await.unwrap().into_inner();
+            if status.header.unwrap().member_id == status.leader {
+                return server.id();
+            }
+        }
+        panic!("nobody leads");
+    }
+}
+
+/// A PostgreSQL server with the Patroni that looks after it.
+struct Node {
+    name: &'static str,
+    folder: PathBuf,
+    rest: Client,
+    patroni: Option<Running>,
+    _writer: Running,
+}
+
+impl Node {
+    fn start(name: &'static str, dir: &Path, members: &Members, programs: &Path) -> Self {
+        let (folder, rest, postgres) = (dir.join(name), free_port(), free_port().to_string());
+        std::fs::create_dir(&folder).unwrap();
+        let address = |server: &Server| server.client_url.replace("http://", "");
+        let text = include_str!("patroni/node.yml")
+            .replace("NAME", name)
+            .replace("REST", &rest.to_string())
+            .replace("MEMBERS", &members.servers.iter().map(address).collect::<Vec<_>>().join(","))
+            .replace("TTL", &TTL.to_string())
+            .replace("POSTGRES", &postgres)
+            .replace("FOLDER", folder.to_str().unwrap())
+            .replace("PROGRAMS", programs.to_str().unwrap());
+        std::fs::write(folder.join("node.yml"), text).unwrap();
+        if let Some((user, group)) = other_user() {
+            std::os::unix::fs::chown(&folder, Some(user), Some(group)).unwrap();
+        }
+
+        let writer =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/clients/patroni/writer.py");
+        // Debian's Python has what Patroni needs.
+        let mut command = Command::new("/usr/bin/python3");
+        command.arg(writer).arg(postgres).stdin(Stdio::null());
+        command.stdout(std::fs::File::create(folder.join("written")).unwrap());
+        command.stderr(std::fs::File::create(folder.join("writer.log")).unwrap());
+        let writer = Running(command.spawn().unwrap());
+        let rest = Client::new(&format!("127.0.0.1:{rest}"));
+        let mut node = Self { name, folder, rest, patroni: None, _writer: writer };
+        node.bring_up();
+        node
+    }
+
+    fn bring_up(&mut self) {
+        let log = self.folder.join("patroni.log");
+        let log = std::fs::OpenOptions::new().create(true).append(true).open(log).unwrap();
+        let mut command = Command::new("patroni");
+        command.arg(self.folder.join("node.yml")).env("HOME", &self.folder).stdin(Stdio::null());
+        command.stdout(log.try_clone().unwrap()).stderr(log).current_dir(&self.folder);
+        if let Some((user, group)) = other_user() {
+            command.uid(user).gid(group);
+        }
+        self.patroni = Some(Running(command.spawn().unwrap()));
+    }
+
+    /// Ends Patroni and PostgreSQL at once.
+    fn kill(&mut self) {
+        self.patroni = None;
+        let file = std::fs::read_to_string(self.folder.join("data/postmaster.pid"));
+        let Some(id) = file.ok().and_then(|text| text.lines().next()?.parse().ok()) else { return };
+        // PostgreSQL ends the processes that it has started, and then itself.
+        signal(id, Signal::QUIT);
+        let start = Instant::now();
+        let runs = || {
+            let status = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
+            !status.is_empty() && !status.contains(") Z ")
+        };
+        while runs() && start.elapsed() < PATIENCE {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    /// The times and timelines of the acknowledged writes.
+    fn written(&self) -> Vec<(f64, u32)> {
+        let text = std::fs::read_to_string(self.folder.join("written")).unwrap();
+        let whole = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+        let write = |line: &str| {
+            let (time, timeline) = line.split_once(' ').unwrap();
+            (time.parse().unwrap(), timeline.parse().unwrap())
+        };
+        whole.map(write).collect()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// Both nodes.
+struct Nodes {
+    nodes: [Node; 2],
+    _dir: TempDir,
+}
+
+impl Nodes {
+    fn start(members: &Members, programs: &Path) -> Self {
+        // Other users may not enter the folder of the build.
+        let dir = tempfile::tempdir().unwrap();
+        if let Some((user, group)) = other_user() {
+            std::os::unix::fs::chown(dir.path(), Some(user), Some(group)).unwrap();
+        }
+        let nodes = ["a", "b"].map(|name| Node::start(name, dir.path(), members, programs));
+        Self { nodes, _dir: dir }
+    }
+
+    /// Waits until Patroni says that one node leads and the other one follows. Returns the number
+    /// of the first.
+    async fn leader(&self) -> usize {
+        let start = Instant::now();
+        loop {
+            for node in &self.nodes {
+                let roles = roles(&node.rest).await;
+                let has = |n: usize, role: &str| {
+                    roles.get(self.nodes[n].name).is_some_and(|found| found == role)
+                };
+                if let Some(n) = (0..2).find(|n| has(*n, "leader") && has(1 - n, "replica")) {
+                    return n;
+                }
+            }
+            assert!(start.elapsed() < PATIENCE, "no leader with a replica:\n{}", self.logs());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Waits until a node has acknowledged a write on a later timeline than this one, or the same
+    /// one `later` seconds from now. Returns the timeline.
+    async fn writes(&self, n: usize, after: u32, later: u32) -> u32 {
+        let start = Instant::now();
+        let last = || self.nodes[n].written().last().copied().unwrap_or_default();
+        let (begun, _) = last();
+        loop {
+            let (time, timeline) = last();
+            if timeline > after && time >= begun + f64::from(later) {
+                return timeline;
+            }
+            let name = self.nodes[n].name;
+            assert!(start.elapsed() < PATIENCE, "{name} takes no writes:\n{}", self.logs());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// As `patronictl pause --wait` and `resume --wait` do. Without a pause, a primary that reaches
+    /// no member steps down.
+    async fn pause(&self, wish: bool) {
+        let body = json!({ "pause": wish }).to_string();
+        let ask = Request { method: "PATCH".to_owned(), ..Request::post("/config", body) };
+        let (head, said) = self.nodes[0].rest.ask(&ask).await.unwrap();
+        assert_eq!(head.status, 200, "{}\n{}", said.escape_ascii(), self.logs());
+        let start = Instant::now();
+        for node in &self.nodes {
+            let pauses = |state: Value| {
+                // Patroni leaves the word out when there is no pause.
+                state.is_object() && state["pause"].as_bool().unwrap_or(false) == wish
+            };
+            while !pauses(get(&node.rest, "/patroni").await) {
+                assert!(start.elapsed() < PATIENCE, "no pause of {wish}:\n{}", self.logs());
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+
+    fn logs(&self) -> String {
+        let log = |node: &Node| {
+            let log = std::fs::read_to_string(node.folder.join("patroni.log")).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            format!("{}:\n{}\n", node.name, lines[lines.len().saturating_sub(40)..].join("\n"))
+        };
+        self.nodes.iter().map(log).collect()
+    }
+
+    /// Panics if a node has acknowledged a write after another one has been promoted. Returns the
+    /// nodes that were primaries, in order.
+    fn primaries(&self) -> Vec<&'static str> {
+        let mut all: Vec<(f64, u32, &str)> = Vec::new();
+        for node in &self.nodes {
+            let written = node.written().into_iter();
+            all.extend(written.map(|(time, timeline)| (time, timeline, node.name)));
+        }
+        all.sort_by(|a, b| a.0.total_cmp(&b.0));
+        all.dedup_by_key(|(_, timeline, name)| (*timeline, *name));
+        assert!(all.is_sorted_by(|a, b| a.1 < b.1), "two primaries at once: {all:?}");
+        all.into_iter().map(|(_, _, name)| name).collect()
+    }
+}
+
+/// What Patroni says of itself, or null if it says nothing.
+async fn get(rest: &Client, path: &str) -> Value {
+    let ask = Request { method: "GET".to_owned(), body: None, ..Request::post(path, "") };
+    match timeout(ANSWER_LIMIT, rest.ask(&ask)).await {
+        Ok(Ok((_, body))) => serde_json::from_slice(&body).unwrap_or_default(),
+        _ => Value::Null,
+    }
+}
+
+/// The roles of the nodes that run, as Patroni has them.
+async fn roles(rest: &Client) -> BTreeMap<String, String> {
+    let cluster = get(rest, "/cluster").await;
+    let members = cluster["members"].as_array().cloned().unwrap_or_default();
+    let runs = |member: &&Value| ["running", "streaming"].iter().any(|s| member["state"] == *s);
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    members.iter().filter(runs).map(|m| (text(&m["name"]), text(&m["role"]))).collect()
+}
+
+/// Bootstrap, another program in the members' place, switchover, failover, and a leader of the
+/// members that stands still.
+async fn play(from: &Path, to: &Path, programs: &Path) {
+    let mut members = Members::start(from).await;
+    let mut nodes = Nodes::start(&members, programs);
+    let first = nodes.leader().await;
+    let timeline = nodes.writes(first, 0, 0).await;
+    nodes.pause(true).await;
+    members.run(to).await;
+    nodes.pause(false).await;
+    let after = nodes.writes(first, timeline - 1, TTL + 1).await;
+    assert_eq!(after, timeline, "the primary has changed:\n{}", nodes.logs());
+
+    let second = 1 - first;
+    let [from, to] = [first, second].map(|n| nodes.nodes[n].name);
+    let wish = json!({"leader": from, "candidate": to}).to_string();
+    let (head, said) =
+        nodes.nodes[first].rest.ask(&Request::post("/switchover", wish)).await.unwrap();
+    assert_eq!(head.status, 200, "{}\n{}", said.escape_ascii(), nodes.logs());
+    let timeline = nodes.writes(second, timeline, 0).await;
+    assert_eq!(nodes.leader().await, second, "{}", nodes.logs());
+
+    nodes.nodes[second].kill();
+    let timeline = nodes.writes(first, timeline, 0).await;
+    nodes.nodes[second].bring_up();
+    assert_eq!(nodes.leader().await, first, "{}", nodes.logs());
+
+    let leader = members.leader().await;
+    signal(leader, Signal::STOP);
+    let during = nodes.writes(first, timeline - 1, TTL + 1).await;
+    signal(leader, Signal::CONT);
+    assert_eq!(during, timeline, "the primary has changed:\n{}", nodes.logs());
+    assert_eq!(nodes.leader().await, first, "{}", nodes.logs());
+    assert_eq!(nodes.primaries(), [from, to, from]);
+}
+
+#[requires(patroni, newest_etcd)]
+#[tokio::test]
+#[ignore = "long tier: cargo xtask long clients"]
+async fn patroni_never_has_two_primaries() {
+    play(&Release::Newest.program("etcd"), env!("CARGO_BIN_EXE_revd").as_ref(), &programs()).await;
+}
+
+/// Shows that what the other test expects is what etcd does.
+#[requires(patroni, newest_etcd)]
+#[tokio::test]
+#[ignore = "long tier: cargo xtask long clients"]
+async fn patroni_sees_the_same_at_etcd() {
+    let etcd = Release::Newest.program("etcd");
+    play(&etcd, &etcd, &programs()).await;
+}

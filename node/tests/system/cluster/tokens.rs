@@ -1,0 +1,216 @@
+//! Simple tokens between real processes: copied directories, expiry, rotation, and upgrades.
+
+use std::path::Path;
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::auth_client::AuthClient;
+use revd_requires::requires;
+use tonic::Request;
+
+use crate::support::cluster::{Cluster, PATIENCE, put_at_last, wait_or_fail};
+use crate::support::etcds::last_release;
+use crate::support::users::{PASSWORD, add_users};
+use crate::support::{Server, scratch};
+
+const REVD: &str = env!("CARGO_BIN_EXE_revd");
+const CHEAP: &str = "--bcrypt-cost=4";
+
+/// The prefix of a token that is signed with the key of a member.
+const WITH_KEY: &str = "k.";
+
+async fn enable(server: &mut Server) {
+    let channel = server.connect().await;
+    put_at_last(&mut pb::kv_client::KvClient::new(channel.clone()), "ready", "").await;
+    add_users(channel, "ada", "a").await.expect("authentication is enabled");
+}
+
+async fn log_in(server: &mut Server) -> String {
+    let (mut client, start) = (AuthClient::new(server.connect().await), Instant::now());
+    loop {
+        let request = pb::AuthenticateRequest { name: "root".into(), password: PASSWORD.into() };
+        match client.authenticate(request).await {
+            Ok(response) => return response.into_inner().token,
+            Err(status) => wait_or_fail(start, &status).await,
+        }
+    }
+}
+
+/// Logs in until the server has had the other members confirm their support for keys.
+async fn log_in_with_key(server: &mut Server) -> String {
+    let start = Instant::now();
+    loop {
+        let token = log_in(server).await;
+        if token.starts_with(WITH_KEY) {
+            return token;
+        }
+        assert!(start.elapsed() < PATIENCE, "the server still signs with the shared secret");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Whether a server accepts a token, once it has applied all acknowledged changes.
+async fn accepts(server: &mut Server, token: &str) -> bool {
+    let (mut client, start) = (AuthClient::new(server.connect().await), Instant::now());
+    loop {
+        let mut request = Request::new(pb::AuthUserListRequest {});
+        request.metadata_mut().insert("token", token.parse().expect("a token is ASCII"));
+        let result = match client.auth_status(pb::AuthStatusRequest {}).await {
+            Ok(_) => client.user_list(request).await,
+            Err(status) => Err(status),
+        };
+        match result {
+            Ok(_) => return true,
+            Err(status) if status.message() == "etcdserver: invalid auth token" => return false,
+            Err(status) => wait_or_fail(start, &status).await,
+        }
+    }
+}
+
+fn run_as_root(server: &Server, arguments: &[&str]) -> Output {
+    let flags = [format!("--endpoints={}", server.client_url), format!("--user=root:{PASSWORD}")];
+    Command::new(REVD).args(arguments).args(flags).output().expect("revd runs")
+}
+
+fn copy(from: &Path, to: &Path) {
+    let status = Command::new("cp").arg("-a").arg(from.join("data")).arg(to).status();
+    assert!(status.expect("cp runs").success());
+}
+
+#[tokio::test]
+async fn the_original_rejects_the_tokens_of_a_copy_and_of_a_restored_snapshot() {
+    let start = |dir: &Path, flags: &[&str]| Server::start_with(Command::new(REVD), dir, flags);
+    let [dir, plain, forced, restored] = [(); 4].map(|()| scratch());
+    let mut original = start(dir.path(), &[CHEAP]);
+    enable(&mut original).await;
+    let earlier = log_in(&mut original).await;
+    let snapshot = restored.path().join("snapshot").display().to_string();
+    assert!(run_as_root(&original, &["snapshot", "--own-form", &snapshot]).status.success());
+    original.terminate();
+    copy(dir.path(), plain.path());
+    copy(dir.path(), forced.path());
+    let mut restore = Command::new(REVD);
+    restore
+        .args(["restore", &snapshot, "--name=m0", "--data-dir"])
+        .arg(restored.path().join("data"));
+    let output = restore.output().expect("revd runs");
+    assert!(output.status.success(), "{output:?}");
+
+    let mut original = start(dir.path(), &[]);
+    assert!(accepts(&mut original, &earlier).await);
+    for (dir, flags) in [(&plain, &[][..]), (&forced, &["--force-new-cluster"]), (&restored, &[])] {
+        let mut other = start(dir.path(), flags);
+        let token = log_in(&mut other).await;
+        assert!(accepts(&mut other, &token).await);
+        assert!(!accepts(&mut original, &token).await, "{flags:?}");
+    }
+    original.logs(r#""method":"UserList","subject":"","outcome":"refused""#).await;
+}
+
+#[tokio::test]
+async fn tokens_outlive_their_issuer_and_a_rotation_reaches_a_member_that_was_down() {
+    let mut cluster = Cluster::start_with(3, &[CHEAP]);
+    cluster.leader().await;
+    for n in 0..3 {
+        put_at_last(&mut cluster.kv(n).await, "ready", "").await;
+    }
+    enable(cluster.server(0)).await;
+    let mut tokens = Vec::new();
+    for n in 0..3 {
+        tokens.push(log_in_with_key(cluster.server(n)).await);
+    }
+    cluster.kill(2);
+    for token in &tokens {
+        assert!(accepts(cluster.server(1), token).await);
+    }
+    let output = run_as_root(cluster.server(1), &["rotate-token-keys"]);
+    assert!(output.status.success(), "{output:?}");
+    let fresh = log_in(cluster.server(0)).await;
+    cluster.bring_up(2);
+    for n in 0..3 {
+        assert!(accepts(cluster.server(n), &fresh).await);
+        for token in &tokens {
+            assert!(!accepts(cluster.server(n), token).await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_unused_token_expires_at_a_member_that_has_never_seen_it() {
+    let mut cluster = Cluster::start_with(2, &[CHEAP, "--auth-token-ttl=1"]);
+    enable(cluster.server(0)).await;
+    let mut unused = Vec::new();
+    for _ in 0..PATIENCE.as_secs() {
+        unused.push(log_in(cluster.server(0)).await);
+    }
+    // Each token is presented once, because a use would extend its life.
+    for token in unused {
+        if !accepts(cluster.server(1), &token).await {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    panic!("no token has expired");
+}
+
+fn start_release(cluster: &mut Cluster, n: usize, binary: &Path) {
+    let member = &mut cluster.members[n];
+    let flags: Vec<&str> = member.flags.iter().map(String::as_str).chain([CHEAP]).collect();
+    let server = Server::start_on(member.ports, Command::new(binary), member.dir.path(), &flags);
+    member.server = Some(server);
+}
+
+/// Logs in at each member, and checks that all members accept the token.
+async fn log_in_everywhere(cluster: &mut Cluster) {
+    for issuer in 0..cluster.members.len() {
+        let token = log_in(cluster.server(issuer)).await;
+        for n in 0..cluster.members.len() {
+            assert!(accepts(cluster.server(n), &token).await, "from {issuer} at {n}");
+        }
+    }
+}
+
+#[requires(last_release)]
+#[tokio::test]
+async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollback() {
+    let (last, mut cluster) = (last_release(), Cluster::found(2, "http", &[CHEAP]));
+    (0..2).for_each(|n| start_release(&mut cluster, n, &last));
+    enable(cluster.server(0)).await;
+    let oldest = log_in(cluster.server(0)).await;
+    for n in 0..2 {
+        cluster.kill(n);
+        cluster.bring_up(n);
+        log_in_everywhere(&mut cluster).await;
+        assert!(accepts(cluster.server(n), &oldest).await);
+        // A last release that supports keys permits the rotation at once.
+        if n == 0 && !oldest.starts_with(WITH_KEY) {
+            let output = run_as_root(cluster.server(0), &["rotate-token-keys"]);
+            let error = String::from_utf8_lossy(&output.stderr);
+            assert!(error.contains("runs an earlier release"), "{output:?}");
+        }
+    }
+    log_in_with_key(cluster.server(1)).await;
+    log_in_everywhere(&mut cluster).await;
+    assert!(run_as_root(cluster.server(0), &["rotate-token-keys"]).status.success());
+    assert!(!accepts(cluster.server(1), &oldest).await);
+    log_in_everywhere(&mut cluster).await;
+
+    // A clean stop checkpoints the rotation, so the earlier release starts without a secret.
+    cluster.members[0].server.take().expect("it runs").terminate();
+    start_release(&mut cluster, 0, &last);
+    log_in_everywhere(&mut cluster).await;
+}
+
+#[tokio::test]
+async fn a_survivor_forms_a_new_cluster_while_authentication_is_on() {
+    let mut cluster = Cluster::start_with(2, &[CHEAP]);
+    let survivor = cluster.leader().await;
+    enable(cluster.server(survivor)).await;
+    (0..2).for_each(|n| cluster.kill(n));
+    cluster.bring_up_with(survivor, &["--force-new-cluster"]);
+    // A login needs a quorum.
+    let token = log_in(cluster.server(survivor)).await;
+    assert!(accepts(cluster.server(survivor), &token).await);
+    assert!(!accepts(cluster.server(survivor), "invalid").await, "authentication stays on");
+}

@@ -1,0 +1,242 @@
+//! Random requests to the key space, on few keys, so that they often concern each other.
+
+use std::hash::{BuildHasher, RandomState};
+
+use revd_api::etcdserverpb as pb;
+
+use crate::differential::requests::{
+    CompareResult, REST, TargetUnion, compact, compare_range, create, delete, grant, put, range,
+    revoke, txn, value, watch, with,
+};
+use crate::differential::trial::Trial;
+use crate::ops;
+
+/// The number of requests, unless `REVD_RANDOM_STEPS` says another.
+const STEPS: u64 = 1000;
+/// At most twelve: sorted by anything but its key, a longer range has no defined order in etcd.
+const KEYS: [&str; 8] = ["q/a", "q/b", "q/b\0", "q/ba", "q/c", "q/d", "q/\u{7f}", "q/é"];
+const PREFIX_END: &str = "q0";
+const LEASES: [i64; 2] = [801, 802];
+
+/// Makes random requests, and compares the history that they leave.
+pub async fn run(t: &mut Trial) {
+    let floor = write(t).await;
+    finish(t, floor).await;
+}
+
+/// Makes the requests that follow from a seed: from the variable `SEED`, or any other. Returns the
+/// compacted revision.
+pub async fn write(t: &mut Trial) -> i64 {
+    let seed = number("SEED").unwrap_or_else(|| RandomState::new().hash_one(0));
+    let steps = number("REVD_RANDOM_STEPS").unwrap_or(STEPS);
+    t.call("random: no other keys", delete("\0", REST)).await;
+    for lease in LEASES {
+        t.call("random: a lease", grant(lease, 600)).await;
+    }
+    let mut chance = Chance { state: seed, revision: 1 };
+    let first = t.call("random: the first key", put(KEYS[0], "first")).await.revision();
+    t.call("random: no earlier history", compact(first)).await;
+    chance.revision = first;
+    let mut floor = first;
+    for step in 0..steps {
+        let case = |request: &dyn std::fmt::Debug| format!("SEED={seed} step {step} {request:?}");
+        let both = match chance.below(100) {
+            0 => {
+                floor = floor.max(chance.earlier());
+                t.call(&case(&floor), compact(floor)).await
+            }
+            1 => {
+                let lease = chance.pick(&LEASES);
+                t.call(&case(&lease), revoke(lease)).await;
+                t.call(&case(&lease), grant(lease, 600)).await
+            }
+            2..30 => {
+                let request = chance.put();
+                t.call(&case(&request), request).await
+            }
+            30..40 => {
+                let request = chance.delete();
+                t.call(&case(&request), request).await
+            }
+            40..70 => {
+                let request = chance.range();
+                t.call(&case(&request), request).await
+            }
+            _ => {
+                let request = chance.txn(2);
+                t.call(&case(&request), request).await
+            }
+        };
+        chance.revision = chance.revision.max(both.revision());
+    }
+    floor
+}
+
+/// Compares the history, and removes what [`write`] has left.
+pub async fn finish(t: &mut Trial, floor: i64) {
+    history(t, floor + 1).await;
+    for lease in LEASES {
+        t.call("random: done with a lease", revoke(lease)).await;
+    }
+    t.call("random: done with the keys", delete("q/", PREFIX_END)).await;
+}
+
+fn number(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable}={text} is not a number")))
+}
+
+/// Compares all events from a revision on, and the hash of all that is stored.
+async fn history(t: &mut Trial, start: i64) {
+    let last = t.call("random: the last key", put(KEYS[0], "last")).await.revision();
+    t.call("7.15 random: the hash", pb::HashKvRequest { revision: last }).await;
+    let mut stream = t.open("etcdserverpb.Watch/Watch", &[]);
+    let request = create(watch("q/", PREFIX_END), |r| {
+        r.start_revision = start;
+        r.prev_kv = true;
+    });
+    stream.send(request).await;
+    t.next("random: a watch", &mut stream).await;
+    loop {
+        let both = t.next("random: the history", &mut stream).await;
+        let is_last = |(path, value): (&String, &String)| {
+            path.ends_with("kv.mod_revision") && *value == last.to_string()
+        };
+        if both.revd.fields().contains_key("status") || both.revd.fields().iter().any(is_last) {
+            return;
+        }
+    }
+}
+
+/// Draws requests.
+struct Chance {
+    state: u64,
+    /// The last revision that is known.
+    revision: i64,
+}
+
+impl Chance {
+    /// The generator SplitMix64.
+    fn next(&mut self) -> u64 {
+        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.next() % bound
+    }
+
+    fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len() as u64) as usize]
+    }
+
+    /// A revision of the recent past, or the present one.
+    fn earlier(&mut self) -> i64 {
+        (self.revision - self.below(30) as i64).max(1)
+    }
+
+    /// A key, and the end of a range that begins there. Some ranges are empty.
+    fn interval(&mut self) -> (&'static str, &'static str) {
+        let end = match self.below(6) {
+            0..3 => "",
+            3 => self.pick(&KEYS),
+            4 => PREFIX_END,
+            _ => REST,
+        };
+        (self.pick(&KEYS), end)
+    }
+
+    fn range(&mut self) -> pb::RangeRequest {
+        let (key, end) = self.interval();
+        with(range(key, end), |r| {
+            r.limit = self.pick(&[0, 0, 1, 2, 5]);
+            r.revision = match self.below(8) {
+                0..5 => 0,
+                5 | 6 => self.earlier(),
+                _ => self.revision + 1,
+            };
+            if self.one_in(2) {
+                r.sort_order = self.below(3) as i32;
+                r.sort_target = self.below(5) as i32;
+            }
+            r.serializable = self.one_in(4);
+            r.count_only = self.one_in(8);
+            if self.one_in(4) {
+                r.min_mod_revision = self.earlier();
+                r.max_create_revision = self.earlier();
+            }
+            if self.one_in(4) {
+                r.max_mod_revision = self.earlier();
+                r.min_create_revision = self.earlier();
+            }
+        })
+    }
+
+    fn put(&mut self) -> pb::PutRequest {
+        let value = self.pick(&["", "1", "2", "3"]);
+        with(put(self.pick(&KEYS), value), |r| {
+            r.lease = self.pick(&[0, 0, LEASES[0], LEASES[1], 899]);
+            r.prev_kv = self.one_in(2);
+            r.ignore_value = self.one_in(8);
+            r.ignore_lease = self.one_in(8);
+        })
+    }
+
+    fn delete(&mut self) -> pb::DeleteRangeRequest {
+        let (key, end) = self.interval();
+        with(delete(key, end), |r| r.prev_kv = self.one_in(2))
+    }
+
+    fn condition(&mut self) -> pb::Compare {
+        let (key, end) = self.interval();
+        let end = if self.one_in(2) { "" } else { end };
+        let operand = match self.below(5) {
+            0 => TargetUnion::Version(self.below(4) as i64),
+            1 => TargetUnion::CreateRevision(self.earlier()),
+            2 => TargetUnion::ModRevision(self.earlier()),
+            3 => value(self.pick(&["", "1", "2"])),
+            _ => TargetUnion::Lease(self.pick(&[0, LEASES[0]])),
+        };
+        let results = [
+            CompareResult::Equal,
+            CompareResult::Greater,
+            CompareResult::Less,
+            CompareResult::NotEqual,
+        ];
+        compare_range(key, end, self.pick(&results), operand)
+    }
+
+    /// A transaction, with others inside to this depth.
+    fn txn(&mut self, depth: usize) -> pb::TxnRequest {
+        let conditions = (0..self.below(3)).map(|_| self.condition()).collect();
+        let [success, failure] = [(); 2].map(|()| {
+            let count = self.below(4);
+            (0..count).flat_map(|_| self.operation(depth)).collect()
+        });
+        txn(conditions, success, failure)
+    }
+
+    fn operation(&mut self, depth: usize) -> Vec<pb::RequestOp> {
+        match self.below(8) {
+            0..3 => ops![self.put()],
+            3 | 4 => {
+                // etcd does not see that a deletion of all further keys covers a later put, and
+                // crashes if that one needs the key.
+                let delete = with(self.delete(), |r| {
+                    if r.range_end == REST {
+                        r.range_end = PREFIX_END.into();
+                    }
+                });
+                ops![delete]
+            }
+            5 if depth > 0 => ops![self.txn(depth - 1)],
+            _ => ops![self.range()],
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! The client port, frame by frame: unusual clients get answers, and greedy clients get no more
+//! than their share.
+
+mod abuse;
+mod authority;
+mod beside;
+mod bounds;
+mod calls;
+pub mod frames;

@@ -1,0 +1,197 @@
+//! From etcd to revd: a member goes on with the data directory of etcd, and a new cluster begins
+//! with a snapshot.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use revd_client::{Client, Keys};
+use revd_requires::requires;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::backup::{assert_same, etcdctl, fill, run, state};
+use crate::support::etcds::Release;
+use crate::support::{Server, free_port, scratch};
+
+/// For `etcdctl`, once authentication is on.
+const ROOT: &str = " --user=root:pw";
+
+pub fn revd() -> Command {
+    Command::new(env!("CARGO_BIN_EXE_revd"))
+}
+
+/// The revision in the header of an answer.
+fn revision(answer: &str) -> i64 {
+    let answer: Value = serde_json::from_str(answer).expect(answer);
+    answer["header"]["revision"].as_i64().expect("a number")
+}
+
+async fn revd_goes_on_where_etcd_was_killed(release: Release) {
+    let (dir, ports) = (scratch(), (free_port(), free_port()));
+    let start = |program: Command| Server::start_on(ports, program, dir.path(), &[]);
+    let mut etcd = start(Command::new(release.program("etcd")));
+    etcd.connect().await;
+    let url = etcd.client_url.clone();
+    let ask = |line: &str| etcdctl(release, &url, line);
+    let lease = fill(release, &url);
+    for line in ["user add root:pw", "user grant-role root root", "auth enable"] {
+        ask(line);
+    }
+    let last = revision(&ask(&format!("put last word{ROOT} --write-out=json")));
+    let expected = state(release, &url, &lease, ROOT);
+    let members = ask(&format!("member list{ROOT}"));
+    etcd.kill();
+
+    let mut revd_member = start(revd());
+    revd_member.connect().await;
+    assert_same(&state(release, &url, &lease, ROOT), &expected);
+    assert_eq!(ask(&format!("member list{ROOT}")), members);
+    assert_eq!(ask("get k --user=ada:secret"), "", "she may read this key, which is not there");
+    let next = revision(&ask(&format!("put after that{ROOT} --write-out=json")));
+    assert_eq!(next, last + 1);
+    revd_member.terminate();
+
+    let mut revd_member = start(revd());
+    revd_member.connect().await;
+    assert_eq!(ask(&format!("get after --print-value-only{ROOT}")), "that\n", "at the next start");
+    revd_member.terminate();
+
+    // The files of etcd are as it left them, and it can go on. Then revd's state is an old one.
+    let mut etcd = start(Command::new(release.program("etcd")));
+    etcd.connect().await;
+    assert_same(&state(release, &url, &lease, ROOT), &expected);
+    ask(&format!("put k5 etcds{ROOT}"));
+    etcd.kill();
+    let (status, log) = start(revd()).ended().await;
+    assert!(!status.success() && log.contains("etcd has written to"), "{log}");
+}
+
+#[requires(etcd)]
+#[tokio::test]
+async fn a_member_of_debians_etcd_goes_on_as_revd() {
+    revd_goes_on_where_etcd_was_killed(Release::Debian).await;
+}
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn a_member_of_the_newest_etcd_goes_on_as_revd() {
+    revd_goes_on_where_etcd_was_killed(Release::Newest).await;
+}
+
+/// Three members, each with ports and a directory that stay the same.
+pub struct Trio {
+    ports: Vec<(u16, u16)>,
+    dirs: Vec<TempDir>,
+}
+
+impl Trio {
+    pub fn new() -> Self {
+        let ports = (0..3).map(|_| (free_port(), free_port())).collect();
+        Self { ports, dirs: (0..3).map(|_| scratch()).collect() }
+    }
+
+    fn initial_cluster(&self) -> String {
+        let entry = |(n, ports): (usize, &(u16, u16))| format!("m{n}=http://127.0.0.1:{}", ports.1);
+        self.ports.iter().enumerate().map(entry).collect::<Vec<_>>().join(",")
+    }
+
+    /// Starts one member.
+    pub fn start_one(&self, n: usize, program: &Path, more: &[&str]) -> Server {
+        let all = format!("--initial-cluster={}", self.initial_cluster());
+        let name = format!("--name=m{n}");
+        let flags = [&[&*name, &all], more].concat();
+        Server::start_on(self.ports[n], Command::new(program), self.dirs[n].path(), &flags)
+    }
+
+    pub async fn start(&self, program: &Path, more: &[&str]) -> Vec<Server> {
+        let mut servers: Vec<Server> = (0..3).map(|n| self.start_one(n, program, more)).collect();
+        for server in &mut servers {
+            server.connect().await;
+        }
+        servers
+    }
+}
+
+/// All members are killed while clients write. None of the acknowledged writes is missing
+/// afterwards, wherever each member's log has ended.
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn a_killed_cluster_of_etcd_goes_on_with_every_acknowledged_write() {
+    let release = Release::Newest;
+    let trio = Trio::new();
+    let mut servers = trio.start(&release.program("etcd"), &[]).await;
+    let ends = Arc::new(AtomicBool::new(false));
+    let mut writers = Vec::new();
+    for n in 0..12 {
+        let (client, ends) = (Client::new(servers[n % 3].connect().await), Arc::clone(&ends));
+        writers.push(tokio::spawn(async move {
+            let mut written = 0;
+            while !ends.load(Ordering::Relaxed) {
+                match client.put(format!("w{n}"), written.to_string()).await {
+                    Ok(_) => written += 1,
+                    Err(_) => break,
+                }
+            }
+            written
+        }));
+    }
+    let client = Client::new(servers[0].connect().await);
+    while client.list(Keys::prefix("w")).await.unwrap().revision < 3_000 {
+        tokio::task::yield_now().await;
+    }
+    servers.into_iter().for_each(Server::kill);
+    ends.store(true, Ordering::Relaxed);
+    let mut written: Vec<u32> = Vec::new();
+    for writer in writers {
+        written.push(writer.await.unwrap());
+    }
+
+    let mut servers = trio.start(env!("CARGO_BIN_EXE_revd").as_ref(), &[]).await;
+    let client = Client::new(servers[1].connect().await);
+    for (n, written) in written.into_iter().enumerate() {
+        let found = client.get(format!("w{n}")).await.unwrap().expect("it was written");
+        let found: u32 = String::from_utf8(found.value.to_vec()).unwrap().parse().unwrap();
+        assert!(found + 1 >= written, "w{n} is {found} after {written} writes");
+    }
+}
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn a_cluster_begins_with_a_snapshot_of_etcd_and_one_of_revd() {
+    let release = Release::Newest;
+    let (here, ports) = (scratch(), (free_port(), free_port()));
+    let mut source =
+        Server::start_on(ports, Command::new(release.program("etcd")), here.path(), &[]);
+    source.connect().await;
+    let lease = fill(release, &source.client_url);
+    let expected = state(release, &source.client_url, &lease, "");
+    for in_own_form in [false, false, true] {
+        let file = here.path().join("backup.db");
+        if in_own_form {
+            let endpoint = format!("--endpoints={}", source.client_url);
+            run(revd().arg("snapshot").arg(&file).args(["--own-form", &endpoint]));
+        } else {
+            let save = format!("snapshot save {}", file.display());
+            etcdctl(release, &source.client_url, &save);
+        }
+        let trio = Trio::new();
+        for (n, dir) in trio.dirs.iter().enumerate() {
+            run(revd()
+                .arg("restore")
+                .arg(&file)
+                .arg(format!("--name=m{n}"))
+                .arg(format!("--data-dir={}", dir.path().join("data").display()))
+                .arg(format!("--initial-cluster={}", trio.initial_cluster()))
+                .arg(format!(
+                    "--initial-advertise-peer-urls=http://127.0.0.1:{}",
+                    trio.ports[n].1
+                )));
+        }
+        let mut servers = trio.start(env!("CARGO_BIN_EXE_revd").as_ref(), &[]).await;
+        assert_same(&state(release, &servers[2].client_url, &lease, ""), &expected);
+        // The next snapshot is one of revd.
+        source = servers.remove(0);
+    }
+}

@@ -1,0 +1,104 @@
+//! The real server on a small file system that fills up, and is emptied again.
+
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use revd_requires::requires;
+use tonic::Code;
+use tonic::transport::Channel;
+
+use crate::support::disk::SmallDisk;
+use crate::support::{Server, scratch};
+
+/// How long it may take until there is room again.
+const LIMIT: Duration = Duration::from_secs(60);
+
+async fn put(kv: &mut KvClient<Channel>, key: String, len: usize) -> Result<(), tonic::Status> {
+    let value = vec![b'v'; len].into();
+    let put = pb::PutRequest { key: key.into_bytes().into(), value, ..Default::default() };
+    kv.put(put).await.map(drop)
+}
+
+async fn alarms(channel: &Channel) -> Vec<pb::AlarmMember> {
+    let get = pb::AlarmRequest::default();
+    MaintenanceClient::new(channel.clone()).alarm(get).await.unwrap().into_inner().alarms
+}
+
+fn everything() -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() }
+}
+
+#[requires(ext4, loop_devices)]
+#[tokio::test]
+async fn a_full_disk_refuses_growth_and_nothing_else() {
+    let dir = scratch();
+    let disk = SmallDisk::new(dir.path(), 300);
+    let mut server = Server::start(disk.path());
+    let channel = server.connect().await;
+    let mut kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+
+    // Writes until the disk is full, which raises the alarm.
+    let mut written = 0;
+    let refusal = loop {
+        match put(&mut kv, format!("k{written:05}"), 300_000).await {
+            Ok(()) => written += 1,
+            Err(status) => break status,
+        }
+        assert!(written < 3_000, "300 MB are never full");
+    };
+    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
+    assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
+    let standing = alarms(&channel).await;
+    assert_eq!(standing.len(), 1, "{standing:?}");
+    assert_eq!(standing[0].alarm, pb::AlarmType::Nospace as i32);
+    assert!(server.is_alive());
+
+    // Reads, deletions and compaction still work, even after a restart.
+    let count = pb::RangeRequest {
+        key: "k".into(),
+        range_end: "l".into(),
+        count_only: true,
+        ..Default::default()
+    };
+    assert_eq!(kv.range(count.clone()).await.unwrap().into_inner().count, written);
+    server.kill();
+    let mut server = Server::start(disk.path());
+    let channel = server.connect().await;
+    let mut kv = KvClient::new(channel.clone());
+    assert_eq!(kv.range(count.clone()).await.unwrap().into_inner().count, written);
+    let still = put(&mut kv, "k".to_owned(), 10).await.unwrap_err();
+    assert_eq!(still.code(), Code::ResourceExhausted, "the alarm stands after a restart");
+    let deleted = kv.delete_range(everything()).await.unwrap().into_inner();
+    assert_eq!(deleted.deleted, written);
+    let revision = deleted.header.unwrap().revision;
+    let compact = pb::CompactionRequest { revision, physical: true };
+    kv.compact(compact).await.unwrap();
+
+    // The member clears its alarm only after a minute, so the test does. Then there is room.
+    let disarm = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Deactivate as i32,
+        member_id: standing[0].member_id,
+        alarm: pb::AlarmType::Nospace as i32,
+    };
+    MaintenanceClient::new(channel.clone()).alarm(disarm).await.unwrap();
+    let start = Instant::now();
+    let mut again = 0;
+    // There is less room than before: the tree keeps a reserve for its largest checkpoint, and the
+    // last one was large.
+    while again < written / 3 {
+        match put(&mut kv, format!("k{again:05}"), 300_000).await {
+            Ok(()) => again += 1,
+            Err(status) => {
+                assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+                assert!(start.elapsed() < LIMIT, "room does not come back: {again} of {written}");
+                // The alarm is raised again if the deleted data is not freed yet.
+                MaintenanceClient::new(channel.clone()).alarm(disarm).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
+    assert_eq!(kv.range(count).await.unwrap().into_inner().count, again);
+    server.terminate();
+}

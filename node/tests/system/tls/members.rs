@@ -1,0 +1,162 @@
+//! TLS between members, who have it from the start, get it one after the other, or make their own
+//! certificates.
+
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_api::etcdserverpb::{PutRequest, RangeRequest};
+use revd_requires::requires;
+
+use crate::support::certificates::{Authority, channel, openssl, showing};
+use crate::support::cluster::{Cluster, PATIENCE, wait_or_fail};
+use crate::support::scratch;
+
+/// The flags of a member whose port for members is at https alone.
+fn secure(cluster: &Cluster, n: usize) -> [String; 2] {
+    let url = format!("https://127.0.0.1:{}", cluster.members[n].ports.1);
+    ["listen-peer-urls", "initial-advertise-peer-urls"].map(|name| format!("--{name}={url}"))
+}
+
+fn bring_up(cluster: &mut Cluster, n: usize, more: &[String]) {
+    let more: Vec<&str> = more.iter().map(String::as_str).collect();
+    cluster.bring_up_with(n, &more);
+}
+
+/// The flags for certificates of members from one authority, which are demanded.
+fn certified(authority: &Authority) -> Vec<String> {
+    let pair = authority.issue("member");
+    vec![
+        format!("--peer-cert-file={}", pair.cert),
+        format!("--peer-key-file={}", pair.key),
+        format!("--peer-trusted-ca-file={}", authority.file),
+        "--peer-client-cert-auth".to_owned(),
+    ]
+}
+
+/// Puts a value through a member, as soon as that works.
+async fn put(cluster: &mut Cluster, n: usize, value: &str) {
+    let start = Instant::now();
+    let mut kv = cluster.kv(n).await;
+    let request =
+        PutRequest { key: "k".into(), value: value.to_owned().into(), ..Default::default() };
+    while let Err(status) = kv.put(request.clone()).await {
+        wait_or_fail(start, &status).await;
+    }
+}
+
+/// Waits until a member has the value itself.
+async fn has(cluster: &mut Cluster, n: usize, value: &str) {
+    let start = Instant::now();
+    let mut kv = cluster.kv(n).await;
+    loop {
+        let request = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+        let found = kv.range(request).await.unwrap().into_inner().kvs.decode().unwrap();
+        if found.first().is_some_and(|kv| kv.value == value.as_bytes()) {
+            return;
+        }
+        assert!(start.elapsed() < PATIENCE, "member {n} has {found:?}, not {value:?}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[requires(openssl)]
+#[tokio::test]
+async fn members_work_over_tls_and_keep_strangers_out() {
+    let dir = scratch();
+    let authority = Authority::new(dir.path(), "ca");
+    let mut cluster = Cluster::found(3, "https", &[]);
+    let more = certified(&authority);
+    for n in 0..3 {
+        let flags = [&more[..], &secure(&cluster, n)].concat();
+        bring_up(&mut cluster, n, &flags);
+    }
+    put(&mut cluster, 0, "a").await;
+    for n in 0..3 {
+        has(&mut cluster, n, "a").await;
+    }
+    // More than a stream takes at once, and from whoever leads now.
+    let leader = cluster.leader().await;
+    cluster.kill(leader);
+    let large = "x".repeat(1 << 20);
+    let rest: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
+    put(&mut cluster, rest[0], &large).await;
+    has(&mut cluster, rest[1], &large).await;
+    let port = cluster.members[rest[0]].ports.1;
+    let other = dir.path().join("other");
+    std::fs::create_dir(&other).unwrap();
+    let stranger = Authority::new(&other, "other").issue("stranger");
+    let said = openssl(port, &showing(&stranger), "/members");
+    assert!(!said.contains("peerURLs"), "{said}");
+    let elsewhere = authority.issue_with("elsewhere", |about| {
+        about.subject_alt_names =
+            vec![rcgen::SanType::IpAddress(std::net::IpAddr::from([10, 9, 9, 9]))];
+    });
+    let said = openssl(port, &showing(&elsewhere), "/members");
+    assert!(!said.contains("peerURLs"), "{said}");
+    assert!(openssl(port, &showing(&authority.issue("known")), "/members").contains("peerURLs"));
+    for why in ["signed by unknown authority", "certificate is valid for 10.9.9.9, not 127.0.0.1"] {
+        let line = cluster.server(rest[0]).logs(why).await;
+        assert!(line.contains("rejected connection on peer endpoint"), "{line}");
+    }
+}
+
+/// Restarts a member with other URLs for clients, and with TLS between members.
+fn restart(cluster: &mut Cluster, n: usize, more: &[String], clients: &str) {
+    cluster.members[n].server.take().unwrap().terminate();
+    let port = cluster.members[n].ports.0;
+    let listen = format!("--listen-client-urls={}", clients.replace("PORT", &port.to_string()));
+    let flags = [more, &secure(cluster, n), &[listen]].concat();
+    bring_up(cluster, n, &flags);
+}
+
+#[tokio::test]
+async fn a_running_cluster_gets_tls_one_member_after_the_other() {
+    let dir = scratch();
+    let authority = Authority::new(dir.path(), "ca");
+    let client = authority.issue("client");
+    let mut more = certified(&authority);
+    more.push(format!("--cert-file={}", client.cert));
+    more.push(format!("--key-file={}", client.key));
+    let mut cluster = Cluster::start(3);
+    put(&mut cluster, 0, "before").await;
+    let both = "http://127.0.0.1:PORT,https://127.0.0.1:PORT";
+    for n in 0..3 {
+        restart(&mut cluster, n, &more, both);
+        put(&mut cluster, (n + 1) % 3, &format!("without {n}")).await;
+        let value = format!("with {n}");
+        put(&mut cluster, n, &value).await;
+        for n in 0..3 {
+            has(&mut cluster, n, &value).await;
+        }
+        let url = format!("https://127.0.0.1:{}", cluster.members[n].ports.0);
+        let channel = channel(&client.dialler(&authority.file), &url).await.unwrap();
+        let request = RangeRequest { key: "k".into(), ..Default::default() };
+        assert_eq!(KvClient::new(channel).range(request).await.unwrap().into_inner().count, 1);
+    }
+    // The cluster learns the new URLs by itself.
+    let start = Instant::now();
+    loop {
+        let members = cluster.list(0).await;
+        let urls: Vec<&String> = members.iter().flat_map(|member| &member.peer_urls).collect();
+        if urls.len() == 3 && urls.iter().all(|url| url.starts_with("https://")) {
+            return;
+        }
+        assert!(start.elapsed() < PATIENCE, "{urls:?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn rule_19_16_members_encrypt_with_certificates_of_their_own() {
+    let mut cluster = Cluster::found(3, "https", &["--peer-auto-tls"]);
+    for n in 0..3 {
+        let flags = secure(&cluster, n);
+        bring_up(&mut cluster, n, &flags);
+    }
+    put(&mut cluster, 0, "a").await;
+    for n in 0..3 {
+        has(&mut cluster, n, "a").await;
+        let fixtures = cluster.members[n].dir.path().join("data/fixtures/peer");
+        assert!(fixtures.join("cert.pem").exists() && fixtures.join("key.pem").exists());
+    }
+}

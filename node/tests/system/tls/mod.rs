@@ -1,0 +1,17 @@
+//! TLS on the ports of a real server, with openssl's client, etcdctl, and members among each other.
+
+mod clients;
+
+mod members;
+
+mod migration;
+
+mod peer_port;
+
+mod ports;
+
+mod proxies;
+
+mod trust;
+
+mod users;

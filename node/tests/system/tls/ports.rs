@@ -1,0 +1,277 @@
+//! The other ports, and certificates that a server makes itself.
+
+use std::io::Read;
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb::PutRequest;
+use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_requires::requires;
+use revd_server::member::connection::Connection;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::clients::{Secure, start};
+use crate::support::certificates::{Authority, channel, openssl, showing};
+use crate::support::cluster::PATIENCE;
+use crate::support::etcds::Release;
+use crate::support::{Server, free_port, scratch};
+
+/// What curl says to a URL, with the version of HTTP.
+fn curl(url: &str, ca: &str, more: &[&str]) -> String {
+    let output = Command::new("curl")
+        .args(["-sS", "--max-time", "20", "-w", "HTTP/%{http_version}", "--cacert", ca])
+        .args(more)
+        .arg(url)
+        .output()
+        .expect("curl runs");
+    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
+}
+
+#[requires(curl)]
+#[tokio::test]
+async fn rule_19_10_browsers_get_pages_by_http2_on_every_port() {
+    let (http, metrics) = (free_port(), free_port());
+    let more = [
+        format!("--listen-client-http-urls=https://127.0.0.1:{http}"),
+        format!("--listen-metrics-urls=https://127.0.0.1:{metrics}"),
+    ];
+    let secure = start(&more.each_ref().map(String::as_str)).await;
+    for (port, path, expected) in [
+        (http, "version", "etcdserver"),
+        (http, "health", "\"true\""),
+        (metrics, "health", "\"true\""),
+        (metrics, "metrics", "revd_certificate_days_left{file="),
+        (metrics, "version", "404"),
+        (secure.port, "health", "serves gRPC alone"),
+    ] {
+        let url = format!("https://127.0.0.1:{port}/{path}");
+        let said = curl(&url, &secure.authority.file, &[]);
+        assert!(said.contains(expected) && said.ends_with("HTTP/2"), "{url}: {said}");
+        let said = curl(&url, &secure.authority.file, &["--http1.1"]);
+        assert!(said.contains(expected) && said.ends_with("HTTP/1.1"), "{url}: {said}");
+    }
+}
+
+#[requires(openssl)]
+#[tokio::test]
+async fn rule_19_1_monitoring_alone_compares_a_clients_address_with_its_certificate() {
+    let metrics = free_port();
+    let listen = format!("--listen-metrics-urls=https://127.0.0.1:{metrics}");
+    let mut secure = start(&["--trusted-ca-file=DIR/ca.pem", &listen]).await;
+    let elsewhere = secure.authority.issue_with("elsewhere", |about| {
+        let address = std::net::IpAddr::from([10, 9, 9, 9]);
+        about.subject_alt_names = vec![rcgen::SanType::IpAddress(address)];
+    });
+    assert!(secure.answers(&showing(&elsewhere)));
+    let said = openssl(metrics, &showing(&elsewhere), "/health");
+    assert!(!said.contains("\"true\""), "{said}");
+    secure.server.logs("certificate is valid for 10.9.9.9, not 127.0.0.1").await;
+    let here = secure.authority.issue("here");
+    assert!(openssl(metrics, &showing(&here), "/health").contains("\"true\""));
+}
+
+#[requires(curl)]
+#[tokio::test]
+async fn rules_19_1_and_24_4_some_bounds_are_for_clients_without_tls() {
+    let both = "--listen-client-urls=http://127.0.0.1:PORT,https://127.0.0.1:PORT";
+    let secure = start(&[both, "--host-whitelist=a.example"]).await;
+    let url = |scheme| format!("{scheme}://127.0.0.1:{}/health", secure.port);
+    let [plain, with_tls] =
+        ["http", "https"].map(|scheme| curl(&url(scheme), &secure.authority.file, &[]));
+    assert!(plain.contains("--host-whitelist") && with_tls.contains("\"true\""), "{plain}");
+    let dialler = secure.authority.issue("client").dialler(&secure.authority.file);
+    for (scheme, is_closed) in [("http", true), ("https", false)] {
+        let url = format!("{scheme}://127.0.0.1:{}", secure.port);
+        assert_eq!(closes_for_pings(dialler.dial(&url).await.unwrap()).await, is_closed, "{url}");
+    }
+}
+
+/// Sends many pings at once by HTTP/2. Returns whether the server leaves before it has answered all
+/// of them.
+async fn closes_for_pings(mut stream: Connection) -> bool {
+    const PINGS: usize = 20;
+    let ping = b"\0\0\x08\x06\0\0\0\0\0revdrevd";
+    let settings = b"\0\0\0\x04\0\0\0\0\0";
+    let said = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &settings[..], &ping.repeat(PINGS)].concat();
+    stream.write_all(&said).await.unwrap();
+    stream.flush().await.unwrap();
+    let mut answers = 0;
+    while answers < PINGS {
+        let mut head = [0; 9];
+        stream.read_exact(&mut head).await.unwrap();
+        let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
+        stream.read_exact(&mut vec![0; length as usize]).await.unwrap();
+        match head[3] {
+            6 => answers += 1,
+            7 => return true,
+            _ => {}
+        }
+    }
+    false
+}
+
+#[tokio::test]
+async fn a_unix_socket_has_tls_too_and_a_certificate_that_ends_soon_is_told() {
+    let (dir, port) = (scratch(), free_port());
+    let authority = Authority::new(dir.path(), "ca");
+    let pair = authority.issue_with("server", |about| {
+        let soon = std::time::SystemTime::now() + Duration::from_secs(9 * 24 * 60 * 60 + 60);
+        about.not_after = soon.into();
+    });
+    let url = format!("unixs://{}/socket", dir.path().display());
+    let listen = format!("--listen-client-urls=http://127.0.0.1:{port},{url}");
+    let files = [format!("--cert-file={}", pair.cert), format!("--key-file={}", pair.key)];
+    let flags = [&*listen, &*files[0], &*files[1]];
+    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut server = Server::start_with(command, dir.path(), &flags);
+    server.logs("serving client traffic securely").await;
+    let line = server.logs("a certificate ends soon").await;
+    assert!(line.contains("server.crt") && line.contains("\"days-left\":9"), "{line}");
+    server.logs("ignoring key and cert files").await;
+    let channel = channel(&pair.dialler(&authority.file), &url).await.unwrap();
+    let request = PutRequest { key: "a".into(), ..PutRequest::default() };
+    KvClient::new(channel).put(request).await.unwrap();
+}
+
+/// Starts a server that makes its certificate itself.
+async fn self_made(dir: &Path) -> (Server, u16) {
+    let port = free_port();
+    let listen = format!("--listen-client-urls=https://127.0.0.1:{port}");
+    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut server = Server::start_with(command, dir, &["--auto-tls", &listen]);
+    server.logs("serving client traffic securely").await;
+    (server, port)
+}
+
+#[requires(curl)]
+#[tokio::test]
+async fn rule_19_16_a_server_makes_a_certificate() {
+    let dir = scratch();
+    let fixtures = dir.path().join("data/fixtures/client");
+    let ca = fixtures.join("cert.pem").display().to_string();
+    let (_server, port) = self_made(dir.path()).await;
+    let said = curl(&format!("https://127.0.0.1:{port}/health"), &ca, &[]);
+    assert!(said.contains("\"true\""), "{said}");
+}
+
+#[requires(etcd, openssl)]
+#[tokio::test]
+async fn rule_19_16_a_server_continues_with_the_certificate_that_etcd_made() {
+    let dir = scratch();
+    let fixtures = dir.path().join("data/fixtures/client");
+    let [client, peer] = [(); 2].map(|()| format!("https://127.0.0.1:{}", free_port()));
+    let mut etcd = Command::new(Release::Debian.program("etcd"))
+        .args(["--auto-tls", "--peer-auto-tls", "--data-dir"])
+        .arg(dir.path().join("data"))
+        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+        .args(["--initial-cluster", &format!("default={peer}")])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let start = Instant::now();
+    while !std::fs::read(fixtures.join("key.pem")).is_ok_and(|key| key.ends_with(b"-----\n")) {
+        assert!(start.elapsed() < PATIENCE, "etcd has made no certificate");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    etcd.kill().unwrap();
+    etcd.wait().unwrap();
+    // Only what it has made itself stays: revd cannot read its data.
+    std::fs::remove_dir_all(dir.path().join("data/member")).ok();
+    let made = std::fs::read_to_string(fixtures.join("cert.pem")).unwrap();
+    let (_server, port) = self_made(dir.path()).await;
+    let shown = openssl(port, &[], "/health");
+    assert!(shown.contains(made.trim()) && shown.contains("\"true\""), "{shown}");
+}
+
+#[tokio::test]
+async fn cve_2026_73500_silent_connections_are_closed_on_every_port() {
+    let (plain, both, metrics, peers) = (free_port(), free_port(), free_port(), free_port());
+    let more = [
+        format!(
+            "--listen-client-urls=https://127.0.0.1:PORT,http://127.0.0.1:{plain},\
+             http://127.0.0.1:{both},https://127.0.0.1:{both}"
+        ),
+        format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"),
+        format!("--listen-peer-urls=http://127.0.0.1:{peers}"),
+    ];
+    let Secure { port, server: _server, .. } = start(&more.each_ref().map(String::as_str)).await;
+    let ports = [port, plain, both, metrics, peers];
+    let silent = ports.into_iter().flat_map(|port| (0..20).map(move |_| port));
+    let silent: Vec<TcpStream> =
+        silent.map(|port| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
+    for mut stream in silent {
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        assert_eq!(stream.read(&mut [0]).unwrap(), 0, "{:?} says something", stream.peer_addr());
+    }
+}
+
+#[tokio::test]
+async fn cve_2020_15113_directories_that_others_can_read_are_named() {
+    use std::os::unix::fs::PermissionsExt;
+    let dir = scratch();
+    let fixtures = dir.path().join("data/fixtures/client");
+    std::fs::create_dir_all(&fixtures).unwrap();
+    let open = [dir.path().join("data"), fixtures];
+    for path in &open {
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let (mut server, _) = self_made(dir.path()).await;
+    for path in open {
+        let line = server.logs(&format!("{}\",\"permission\":\"755\"", path.display())).await;
+        assert!(line.contains("700 keeps them out"), "{line}");
+    }
+}
+
+/// The files below a directory that have a text.
+fn having(text: &str, directory: &Path, found: &mut Vec<String>) {
+    for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
+        let path = entry.path();
+        if path.is_dir() {
+            having(text, &path, found);
+        } else if std::fs::read_to_string(&path).is_ok_and(|source| source.contains(text)) {
+            found.push(path.file_name().unwrap().to_string_lossy().into_owned());
+        }
+    }
+}
+
+#[test]
+fn tob_17_one_place_decides_about_certificates() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    for text in ["ClientCertVerifier for", "ServerCertVerifier for", ".dangerous()"] {
+        let mut found = Vec::new();
+        for room in ["net", "client", "member", "server", "proxy", "node"] {
+            having(text, &root.join(room).join("src"), &mut found);
+        }
+        let expected = if text == ".dangerous()" { "side.rs" } else { "judge.rs" };
+        assert_eq!(found, [expected], "{text}");
+    }
+}
+
+#[tokio::test]
+async fn members_of_a_new_cluster_meet_in_one_with_tls() {
+    let secure = start(&["--client-cert-auth", "--trusted-ca-file=DIR/ca.pem"]).await;
+    let (client, url) =
+        (secure.authority.issue("client"), format!("https://127.0.0.1:{}", secure.port));
+    let channel = channel(&client.dialler(&secure.authority.file), &url).await.unwrap();
+    let (key, value) = ("/_etcd/registry/t/_config/size".into(), "1".into());
+    let size = PutRequest { key, value, ..PutRequest::default() };
+    KvClient::new(channel).put(size).await.unwrap();
+    let dir = scratch();
+    let flags = [
+        "--initial-cluster=".to_owned(),
+        "--discovery-token=t".to_owned(),
+        format!("--discovery-endpoints=127.0.0.1:{}", secure.port),
+        format!("--discovery-cacert={}", secure.authority.file),
+        format!("--discovery-cert={}", client.cert),
+        format!("--discovery-key={}", client.key),
+    ];
+    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut member = Server::start_with(command, dir.path(), &flags.each_ref().map(String::as_str));
+    member.logs("discovered the members of the cluster").await;
+    member.connect().await;
+}

@@ -1,0 +1,101 @@
+//! Tests when the machine of a member has a job, and what happens if a job is dropped.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::Sim;
+use revd_mvcc::Put;
+use revd_raft::{Config, Index, Input, NodeId};
+use revd_replica::{
+    Author, Command, Decoded, Identity, Job, JobDone, Machine, Member, Opened, RequestId,
+    Retention, Settings, entry, recover,
+};
+
+/// A single member that has put a key twice, and has compacted the first revision.
+fn open() -> Opened {
+    let identity = Identity { cluster: 7, member: 1 };
+    let settings = Settings {
+        identity,
+        founders: vec![Member { id: 1, ..Member::default() }],
+        raft: Config::new(NodeId(1)),
+        log: revd_wal::Options::default(),
+        store: revd_mvcc::Options::new(identity.owner()),
+        retention: Retention::default(),
+        seed: 1,
+    };
+    let mut member = recover::open(Arc::new(Sim::new(1)), Path::new("data"), settings).unwrap();
+    member.consensus.step(Input::Campaign).unwrap();
+    let put = || Command::Put(Put { key: "key".into(), ..Put::default() });
+    turn(&mut member);
+    for command in [put(), put(), Command::Compact { revision: 3, physical: true }] {
+        let (author, request) = (Author::default(), RequestId(1));
+        let bytes = entry::encode(&command, request, &author);
+        member.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        turn(&mut member);
+    }
+    member
+}
+
+/// Makes the proposals durable and applies them.
+fn turn(Opened { consensus, machine, .. }: &mut Opened) {
+    loop {
+        let output = consensus.take();
+        if output.persist.is_none() && output.committed.is_empty() {
+            break;
+        }
+        if let Some(persist) = output.persist {
+            consensus.done(persist.run().unwrap()).unwrap();
+        }
+        let application = machine.apply(output.committed).unwrap();
+        consensus.applied(machine.applied().index, application.reconfigured).unwrap();
+    }
+}
+
+fn hand_back(machine: &mut Machine, job: Job) {
+    let JobDone::Tree(done) = job.run().unwrap() else { panic!("a job on the tree") };
+    machine.done(done).unwrap();
+}
+
+#[test]
+fn no_checkpoint_is_ahead_of_the_log() {
+    let machine = &mut open().machine;
+    let applied = machine.applied().index;
+    assert!(!machine.can_checkpoint(applied.previous()));
+    assert!(machine.checkpoint(applied.previous()).unwrap().is_none());
+    assert!(machine.can_checkpoint(applied));
+    let checkpoint = machine.checkpoint(applied).unwrap().expect("there is news");
+    assert!(!machine.can_checkpoint(applied), "one is under way");
+    hand_back(machine, checkpoint);
+    assert!(machine.can_checkpoint(applied));
+    assert!(machine.checkpoint(applied).unwrap().is_none(), "nothing is left to write");
+    assert_eq!(machine.checkpointed(), applied);
+}
+
+#[test]
+fn a_dropped_job_does_not_block_the_next() {
+    let machine = &mut open().machine;
+    let durable = Index(u64::MAX);
+    for is_run in [false, true, false] {
+        // A dropped result is treated like a dropped job.
+        let dispose = |job: Job| if is_run { drop(job.run().unwrap()) } else { drop(job) };
+        machine.renew_checkpoint().unwrap();
+        let checkpoint = machine.checkpoint(durable).unwrap().expect("there is news");
+        assert!(machine.is_checkpointing() && machine.checkpoint(durable).unwrap().is_none());
+        dispose(checkpoint);
+        assert!(!machine.is_checkpointing());
+        let sweep = machine.sweep().unwrap().expect("there is a compaction");
+        assert!(machine.is_sweeping() && machine.sweep().unwrap().is_none());
+        dispose(sweep);
+        assert!(!machine.is_sweeping());
+        let scrub = machine.scrub(1).expect("none is under way");
+        assert!(machine.scrub(1).is_none());
+        dispose(scrub);
+    }
+    while machine.is_compacting() {
+        let sweep = machine.sweep().unwrap().expect("there is a compaction");
+        hand_back(machine, sweep);
+    }
+    let checkpoint = machine.checkpoint(durable).unwrap().expect("there is news");
+    hand_back(machine, checkpoint);
+    machine.store().verify().unwrap();
+}

@@ -1,0 +1,10 @@
+//! Tests of an embedded server through its public API.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+#![allow(unreachable_pub, reason = "a test binary has no public interface")]
+
+mod calls;
+mod log_dir;
+mod ports;
+mod power;
+mod users;

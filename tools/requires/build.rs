@@ -1,0 +1,66 @@
+//! Finds out which requirements this machine lacks. Cargo repeats this, and recompiles the tests
+//! that use the attribute, when a tool is installed or removed.
+
+#[allow(dead_code, reason = "the library uses the rest")]
+#[path = "src/table.rs"]
+mod table;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use table::{Probe, REQUIREMENTS};
+
+fn main() {
+    for variable in ["PATH", "USER", "CI"] {
+        println!("cargo::rerun-if-env-changed={variable}");
+    }
+    let missing = REQUIREMENTS.iter().filter(|one| !one.probes.iter().all(succeeds));
+    let missing: Vec<&str> = missing.map(|requirement| requirement.name).collect();
+    println!("cargo::rustc-env=REVD_MISSING={}", missing.join(","));
+    let in_ci = env::var("CI").is_ok_and(|value| value == "true");
+    println!("cargo::rustc-env=REVD_IN_CI={in_ci}");
+}
+
+fn succeeds(probe: &Probe) -> bool {
+    match *probe {
+        Probe::Program(name) => {
+            let path = env::var_os("PATH").unwrap_or_default();
+            let directories = env::split_paths(&path).filter(|directory| directory.is_absolute());
+            finds(&directories.map(|directory| directory.join(name)).collect::<Vec<_>>())
+        }
+        Probe::File(path) => finds(&[path.into()]),
+        Probe::Built(path) => {
+            let path = target_directory().join(path);
+            // Cargo can only watch a directory that exists.
+            if let Some(directory) = path.parent() {
+                fs::create_dir_all(directory).expect("the target directory is writable");
+            }
+            finds(&[path])
+        }
+        Probe::Shell(command) => {
+            let output = Command::new("sh").args(["-c", command]).output();
+            output.is_ok_and(|output| output.status.success())
+        }
+    }
+}
+
+/// Whether one of the files exists. Cargo then watches that file, and otherwise the directories in
+/// which it could appear. A path that does not exist would count as changed in every build.
+fn finds(candidates: &[PathBuf]) -> bool {
+    let found = candidates.iter().find(|path| path.is_file());
+    let watched: Vec<&Path> = match found {
+        Some(file) => vec![file],
+        None => candidates.iter().filter_map(|path| path.parent()).collect(),
+    };
+    for path in watched.into_iter().filter(|path| path.exists()) {
+        println!("cargo::rerun-if-changed={}", path.display());
+    }
+    found.is_some()
+}
+
+/// `OUT_DIR` is `TARGET/PROFILE/build/PACKAGE/out`.
+fn target_directory() -> PathBuf {
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
+    out.ancestors().nth(4).expect("OUT_DIR is in the target directory").to_owned()
+}

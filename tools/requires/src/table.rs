@@ -1,0 +1,89 @@
+//! What tests can require, how to detect it, and how to get it.
+
+/// A tool or a permission.
+pub(crate) struct Requirement {
+    /// The name in `#[requires(…)]`.
+    pub(crate) name: &'static str,
+    /// The requirement is met if all of these succeed.
+    pub(crate) probes: &'static [Probe],
+    pub(crate) remedy: &'static str,
+    /// CI installs tools, so a missing one is a failure there. It cannot install a permission.
+    pub(crate) is_mandatory_in_ci: bool,
+}
+
+/// A check without side effects.
+pub(crate) enum Probe {
+    /// A program is on the `PATH`.
+    Program(&'static str),
+    /// A file exists.
+    File(&'static str),
+    /// A file exists in the target directory.
+    Built(&'static str),
+    /// A shell command succeeds.
+    Shell(&'static str),
+}
+
+use Probe::{Built, File, Program, Shell};
+
+const fn tool(name: &'static str, probes: &'static [Probe], remedy: &'static str) -> Requirement {
+    Requirement { name, probes, remedy, is_mandatory_in_ci: true }
+}
+
+const fn optional(
+    name: &'static str,
+    probes: &'static [Probe],
+    remedy: &'static str,
+) -> Requirement {
+    Requirement { name, probes, remedy, is_mandatory_in_ci: false }
+}
+
+pub(crate) const REQUIREMENTS: &[Requirement] = &[
+    tool("etcd", &[Program("etcd"), Program("etcdctl")], "apt-get install etcd-server etcd-client"),
+    tool(
+        "etcd_service",
+        &[File("/lib/systemd/system/etcd.service"), File("/etc/init.d/etcd")],
+        "apt-get install etcd-server",
+    ),
+    tool(
+        "newest_etcd",
+        &[Built("newest-etcd/etcd"), Built("newest-etcd/etcdctl"), Built("newest-etcd/etcdutl")],
+        "run node/tests/etcds/build-newest, which needs Go 1.26",
+    ),
+    // A copy of the sources without their git history cannot build it.
+    optional("last_release", &[Built("last-release/revd")], "run node/tests/build-last-release"),
+    tool("curl", &[Program("curl")], "apt-get install curl"),
+    tool("openssl", &[Program("openssl")], "apt-get install openssl"),
+    tool("strace", &[Program("strace")], "apt-get install strace"),
+    tool("systemd", &[Program("systemd-analyze")], "apt-get install systemd"),
+    tool("ip", &[Program("ip")], "apt-get install iproute2"),
+    tool("ext4", &[Program("mkfs.ext4"), Program("mkfs.ext2")], "apt-get install e2fsprogs"),
+    tool("xfs", &[Program("mkfs.xfs")], "apt-get install xfsprogs"),
+    tool("btrfs", &[Program("mkfs.btrfs")], "apt-get install btrfs-progs"),
+    tool("go", &[Program("go")], "install Go 1.26"),
+    tool("java", &[Program("javac"), Program("mvn")], "apt-get install default-jdk-headless maven"),
+    tool("node", &[Program("node"), Program("npm")], "apt-get install npm"),
+    tool("python", &[Program("python3"), Program("pip3")], "apt-get install python3-pip"),
+    tool("nginx", &[Program("nginx")], "apt-get install nginx"),
+    tool("haproxy", &[Program("haproxy")], "apt-get install haproxy"),
+    tool(
+        "patroni",
+        &[Program("patroni"), Shell("ls /usr/lib/postgresql/*/bin/postgres")],
+        "apt-get install patroni postgresql",
+    ),
+    optional("mounts", &[Shell("unshare --mount mount -t tmpfs tmpfs /mnt")], "run as root"),
+    optional(
+        "loop_devices",
+        &[Shell("test -w /dev/loop-control && unshare --mount true")],
+        "run as root, on a machine that has /dev/loop-control",
+    ),
+    optional(
+        "network_namespaces",
+        &[Shell("unshare --net sh -c 'ip link add b type bridge && ip link add v type veth'")],
+        "run as root, on a kernel that has bridge and veth devices",
+    ),
+    optional(
+        "ipv6",
+        &[Shell("grep -q '^0*1 ' /proc/net/if_inet6")],
+        "enable IPv6 on the loopback interface",
+    ),
+];

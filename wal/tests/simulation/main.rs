@@ -1,0 +1,11 @@
+//! Simulations with many seeds or faults. The standard tier runs a sample of the large ones.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod crash;
+mod damage;
+mod faults;
+mod full;
+mod hostile;
+mod model;
+mod threads;
