@@ -10,7 +10,7 @@ use crate::process::is_in_memory;
 #[derive(Args, Debug)]
 pub struct Sides {
     /// The server to measure.
-    #[arg(long, default_value = "target/release/revd")]
+    #[arg(long, default_value = "target/dist/revd")]
     pub revd: PathBuf,
     /// The server to compare with; `none` leaves it out.
     #[arg(long, default_value = "etcd")]

@@ -1,7 +1,8 @@
 //! Runs revd and Debian's etcd alternately on this machine, and prints the ratios.
 //!
 //! ```text
-//! cargo build --release && cargo run --release -p benches
+//! cargo build --profile dist
+//! cargo run --release -p benches
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use clap::Parser;
 #[derive(Parser)]
 struct Arguments {
     /// The server to measure.
-    #[arg(long, default_value = "target/release/revd")]
+    #[arg(long, default_value = "target/dist/revd")]
     revd: PathBuf,
     /// The server to compare with.
     #[arg(long, default_value = "etcd")]

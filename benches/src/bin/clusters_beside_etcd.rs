@@ -1,7 +1,8 @@
 //! Runs clusters of revd and of Debian's etcd alternately on this machine, and prints the ratios.
 //!
 //! ```text
-//! cargo build --release && cargo run --release -p benches --bin clusters-beside-etcd
+//! cargo build --profile dist
+//! cargo run --release -p benches --bin clusters-beside-etcd
 //! ```
 //!
 //! The first of these commands measures one member while other programs keep two processors busy.
@@ -34,7 +35,7 @@ use tokio::task::LocalSet;
 #[derive(Parser)]
 struct Arguments {
     /// The server to measure.
-    #[arg(long, default_value = "target/release/revd")]
+    #[arg(long, default_value = "target/dist/revd")]
     revd: PathBuf,
     /// The server to compare with.
     #[arg(long, default_value = "etcd")]

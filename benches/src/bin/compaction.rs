@@ -1,7 +1,8 @@
 //! Compaction during puts: how much slower puts are while a server removes most of its history.
 //!
 //! ```text
-//! cargo build --release && cargo run --release -p benches --bin compaction
+//! cargo build --profile dist
+//! cargo run --release -p benches --bin compaction
 //! ```
 
 use std::cell::Cell;
@@ -25,7 +26,7 @@ use tokio::task::LocalSet;
 #[derive(Clone, Parser)]
 struct Arguments {
     /// The servers to measure, one after the other.
-    #[arg(long, default_value = "target/release/revd")]
+    #[arg(long, default_value = "target/dist/revd")]
     server: Vec<PathBuf>,
     /// The directory for the servers' data; must be on a real disk.
     #[arg(long, default_value = "target")]

@@ -3,7 +3,9 @@
 //! server was killed.
 //!
 //! ```text
-//! ulimit -n 20000; cargo build --release && cargo run --release -p benches --bin crowd-beside-etcd
+//! cargo build --profile dist
+//! ulimit -n 20000
+//! cargo run --release -p benches --bin crowd-beside-etcd
 //! ```
 
 use std::cell::{Cell, RefCell};

@@ -2,7 +2,8 @@
 //! lets many leases expire at the same time, each with a key.
 //!
 //! ```text
-//! cargo build --release && cargo run --release -p benches --bin leases-beside-etcd
+//! cargo build --profile dist
+//! cargo run --release -p benches --bin leases-beside-etcd
 //! ```
 
 use std::cell::Cell;

@@ -3,7 +3,8 @@
 //! to one client.
 //!
 //! ```text
-//! cargo build --release && cargo run --release -p benches --bin restart-beside-etcd
+//! cargo build --profile dist
+//! cargo run --release -p benches --bin restart-beside-etcd
 //! ```
 
 use std::path::Path;

@@ -2,7 +2,8 @@
 //! etcd.
 //!
 //! ```text
-//! cargo build --release && cargo run --release -p benches --bin scale-beside-etcd
+//! cargo build --profile dist
+//! cargo run --release -p benches --bin scale-beside-etcd
 //! cargo run --release -p benches --bin scale-beside-etcd -- --etcd none --keys 10000,10000000
 //! ```
 

@@ -1,7 +1,7 @@
 //! What TLS and log-ins cost, beside etcd on this machine.
 //!
 //! ```text
-//! cargo build --release
+//! cargo build --profile dist
 //! cargo run --release -p benches --bin secure-beside-etcd
 //! ```
 

@@ -1,7 +1,8 @@
 //! Runs revd and Debian's etcd alternately with many watchers, and prints the cost of watching.
 //!
 //! ```text
-//! cargo build --release && cargo run --release -p benches --bin watches-beside-etcd
+//! cargo build --profile dist
+//! cargo run --release -p benches --bin watches-beside-etcd
 //! ```
 
 use std::path::Path;
