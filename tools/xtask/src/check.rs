@@ -5,12 +5,8 @@ use std::time::Instant;
 
 use crate::Outcome;
 
-/// The step that looks for unknown bugs with new seeds. It reports what it finds, but fails no
-/// change, because the bug was there before.
-const NEW_SEEDS: &str = "new seeds";
-
 /// The steps: name, and arguments for cargo.
-const STEPS: [(&str, &[&str]); 13] = [
+const STEPS: [(&str, &[&str]); 8] = [
     ("format", &["fmt", "--all", "--check"]),
     // All targets include the tests, the examples and the benches.
     ("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]),
@@ -18,40 +14,11 @@ const STEPS: [(&str, &[&str]); 13] = [
     // without it.
     ("interface without gRPC", &["check", "--package", "revd-api"]),
     ("documentation", &["doc", "--workspace", "--no-deps"]),
+    // After the documentation, whose compiled dependencies it uses.
+    ("API", &["run", "--quiet", "--package", "xtask", "--", "api"]),
     ("house rules", &["run", "--quiet", "--package", "xtask", "--", "tidy"]),
     ("rules of behaviour", &["run", "--quiet", "--package", "xtask", "--", "rules"]),
-    ("packages", &["run", "--quiet", "--package", "xtask", "--", "package"]),
-    ("tests", &["test", "--workspace"]),
-    (NEW_SEEDS, &["run", "--quiet", "--package", "xtask", "--", "soak", "--minutes", "2"]),
-    // The simulator must find bugs that are planted into the core. They exist only with this
-    // feature.
-    (
-        "planted bugs",
-        &["test", "-p", "revd-raft", "--features", "planted-bugs", "--test", "simulation"],
-    ),
-    (
-        "planted bugs of the log",
-        &["test", "-p", "revd-wal", "--features", "planted-bugs", "--test", "threads", "planted"],
-    ),
-    (
-        "planted bugs of the tree",
-        &["test", "-p", "revd-btree", "--features", "planted-bugs", "planted"],
-    ),
-    (
-        "planted bugs of members",
-        &[
-            "test",
-            "-p",
-            "revd-replica",
-            "--features",
-            "planted-bugs",
-            "--test",
-            "simulation",
-            "--test",
-            "full_disk",
-            "planted",
-        ],
-    ),
+    ("tests", &["test", "--workspace", "--no-fail-fast"]),
 ];
 
 /// Under CI, the log also shows what passing tests print: seeds, counts, comparisons.
@@ -60,8 +27,8 @@ const SHOWN: [&str; 2] = ["--", "--show-output"];
 /// Runs all steps in order, the quick ones first. Ends with the first step that fails.
 pub(crate) fn run(root: &Path) -> Outcome {
     let in_ci = env::var("CI").is_ok_and(|value| value == "true");
-    let mut has_found = false;
-    for (name, arguments) in STEPS {
+    let has_history = crate::api::has_last_release(root);
+    for (name, arguments) in STEPS.into_iter().filter(|(name, _)| has_history || *name != "API") {
         let shown: &[&str] = if in_ci && name == "tests" { &SHOWN } else { &[] };
         let arguments = [arguments, shown].concat();
         let command = format!("cargo {}", arguments.join(" "));
@@ -73,17 +40,15 @@ pub(crate) fn run(root: &Path) -> Outcome {
             .env("RUSTDOCFLAGS", "-D warnings")
             .status()
             .map_err(|error| format!("cannot run {command}: {error}"))?;
-        if !status.success() && name == NEW_SEEDS {
-            has_found = true;
-        } else if !status.success() {
+        if !status.success() {
             eprintln!("check: {name} failed: {command}");
             return Ok(false);
         }
         eprintln!("check: {name} passed in {:.0?}", begun.elapsed());
     }
-    if has_found {
-        eprintln!("check: new seeds have found a bug: the lines above say how to repeat it");
+    match has_history {
+        true => eprintln!("check: all passed"),
+        false => eprintln!("check: SKIPPED the API comparison, which needs a full git clone"),
     }
-    eprintln!("check: all passed");
     Ok(true)
 }

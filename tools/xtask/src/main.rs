@@ -5,6 +5,7 @@ mod api;
 mod check;
 mod cluster;
 mod fuzz;
+mod long;
 mod package;
 mod rules;
 mod soak;
@@ -21,6 +22,7 @@ usage: cargo xtask <command>
 
   cluster           three members on loopback, until Ctrl-C
   check             everything that must pass before a change is merged
+  long [<part>...]  the long tier of the tests, or these parts of it
   tidy              the house rules that no other tool knows
   package           packs all crates, and uses them from their packages outside of the checkout
   api [<commit>]    compares the public API of all crates with the last release, or with <commit>
@@ -38,6 +40,7 @@ fn main() -> ExitCode {
     let outcome = match arguments[..] {
         ["cluster"] => cluster::run(root()),
         ["check"] => check::run(root()),
+        ["long", ref parts @ ..] => long::run(root(), parts),
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),
         ["api"] => api::run(root(), api::LAST_RELEASE),
@@ -52,7 +55,7 @@ fn main() -> ExitCode {
         ["fuzz", target, "--minutes", count] => fuzz(Some(target), count),
         ["descriptor", out] => write_descriptor(out),
         _ => {
-            eprintln!("{USAGE}");
+            eprintln!("{USAGE}\n\nparts of the long tier:\n\n{}", long::list());
             return ExitCode::from(2);
         }
     };

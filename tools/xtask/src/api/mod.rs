@@ -34,6 +34,11 @@ pub(crate) const LAST_RELEASE: &str = "fd2efc35702ec85e2ed9f7b42906b8c96540dac5"
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
+/// Whether this copy of the project has the history to compare with.
+pub(crate) fn has_last_release(root: &Path) -> bool {
+    release::resolve(root, LAST_RELEASE).is_ok()
+}
+
 pub(crate) fn run(root: &Path, revision: &str) -> Outcome {
     let commit = release::resolve(root, revision)?;
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;

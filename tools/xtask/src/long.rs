@@ -1,0 +1,115 @@
+//! The long tier: checks that take too long for every change, in parts that run by name.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use crate::Outcome;
+
+struct Part {
+    name: &'static str,
+    what: &'static str,
+    /// The arguments for cargo. Tests select the whole workspace, so that they reuse what the
+    /// standard tier has compiled.
+    cargo: &'static str,
+}
+
+const PARTS: [Part; 7] = [
+    Part {
+        name: "simulations",
+        what: "all seeds and faults of which the standard tier runs a sample",
+        cargo: "test --workspace --no-fail-fast --lib --test simulation --test scenarios \
+                --test files",
+    },
+    Part {
+        name: "system",
+        what: "all rounds of the system tests, with the tests of the standard tier",
+        cargo: "test --workspace --test system",
+    },
+    Part {
+        name: "clients",
+        what: "clients in Java, JavaScript and Python, nginx, HAProxy and Patroni",
+        cargo: "test --workspace --test system -- --ignored clients:: --skip ::clients::",
+    },
+    Part {
+        name: "file-systems",
+        what: "a member on ext2, XFS, Btrfs, tmpfs and overlayfs; needs root",
+        cargo: "test --workspace --test system -- --ignored file_systems::",
+    },
+    Part {
+        name: "large-data",
+        what: "Debian's package list: written, watched, listed, compacted, restarted",
+        cargo: "run --package revd --example packages",
+    },
+    Part {
+        name: "packages",
+        what: "every crate from its package, outside of the checkout",
+        cargo: "xtask package",
+    },
+    Part {
+        name: "soak",
+        what: "all simulations with new seeds, for ten minutes",
+        cargo: "xtask soak --minutes 10",
+    },
+];
+
+/// Runs the named parts, or all of them. A failure does not stop the remaining parts.
+pub(crate) fn run(root: &Path, names: &[&str]) -> Outcome {
+    let mut results = Vec::new();
+    for part in select(names)? {
+        eprintln!("long: {}: REVD_LONG=1 cargo {}", part.name, part.cargo);
+        let begun = Instant::now();
+        let status = Command::new("cargo")
+            .args(part.cargo.split(' '))
+            .env("REVD_LONG", "1")
+            .current_dir(root)
+            .status()
+            .map_err(|error| format!("cannot run cargo {}: {error}", part.cargo))?;
+        results.push((part.name, status.success(), begun.elapsed()));
+    }
+    eprintln!();
+    for (name, has_passed, time) in &results {
+        let result = if *has_passed { "passed" } else { "FAILED" };
+        eprintln!("long: {name}: {result} in {time:.0?}");
+    }
+    let all_passed = results.iter().all(|(_, has_passed, _)| *has_passed);
+    if !all_passed {
+        eprintln!("long: a test that lacks a tool fails here; `.ci/install long` installs them");
+    }
+    Ok(all_passed)
+}
+
+fn select(names: &[&str]) -> Result<Vec<&'static Part>, String> {
+    if names.is_empty() {
+        return Ok(PARTS.iter().collect());
+    }
+    let find = |name: &&str| {
+        let part = PARTS.iter().find(|part| part.name == *name);
+        part.ok_or_else(|| format!("the long tier has no part `{name}`. Its parts:\n{}", list()))
+    };
+    names.iter().map(find).collect()
+}
+
+/// The parts, one in each line.
+pub(crate) fn list() -> String {
+    PARTS.map(|part| format!("  {:<17} {}", part.name, part.what)).join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_part_is_an_error_before_any_part_runs() {
+        let error = select(&["soak", "client"]).err().expect("an error");
+        assert!(error.contains("no part `client`") && error.contains("\n  clients "), "{error}");
+    }
+
+    #[test]
+    fn the_manual_describes_every_part() {
+        let manual = std::fs::read_to_string(crate::root().join("docs/tests.md")).unwrap();
+        for part in select(&[]).unwrap() {
+            assert!(manual.contains(&format!("| `{}` |", part.name)), "{}", part.name);
+        }
+    }
+}
