@@ -78,7 +78,7 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     ),
     optional(
         "network_namespaces",
-        &[Shell("unshare --net sh -c 'ip link add b type bridge && ip link add v type veth'")],
+        &[Shell("unshare --net ip link add type bridge && unshare --net ip link add type veth")],
         "run as root, on a kernel that has bridge and veth devices",
     ),
     optional(
