@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use revd_requires::requires;
 use serde_json::Value;
 
-use crate::support::etcds::Release;
+use crate::support::etcds::{LONG_TIMEOUTS, Release};
 use crate::support::{Server, free_port, scratch};
 
 /// Runs a command, and returns what it prints.
@@ -21,7 +21,7 @@ pub fn run(command: &mut Command) -> String {
 
 pub fn etcdctl(release: Release, url: &str, line: &str) -> String {
     let program = release.program("etcdctl");
-    run(Command::new(program).args(["--endpoints", url]).args(line.split(' ')))
+    run(Command::new(program).args(LONG_TIMEOUTS).args(["--endpoints", url]).args(line.split(' ')))
 }
 
 /// An answer without its header, which tells who has answered.

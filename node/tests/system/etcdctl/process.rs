@@ -10,10 +10,10 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::support::etcds::Release;
+use crate::support::etcds::{LONG_TIMEOUTS, Release};
 
 /// How long a command may take to end.
-const END_LIMIT: Duration = Duration::from_secs(20);
+const END_LIMIT: Duration = Duration::from_secs(60);
 /// The pause between two checks while the test waits.
 const LOOK: Duration = Duration::from_millis(1);
 
@@ -55,7 +55,7 @@ impl Process {
         if !words.clone().any(|word| word.as_bytes().starts_with(b"--endpoints")) {
             command.args(["--endpoints", endpoint]);
         }
-        command.args(words);
+        command.args(LONG_TIMEOUTS).args(words);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("etcdctl starts");
         let output = Reader::start(child.stdout.take().expect("it is piped"));

@@ -5,6 +5,10 @@
 
 use std::path::{Path, PathBuf};
 
+/// Flags for `etcdctl`, whose default timeouts are too short on busy CPUs: it allows two seconds
+/// for connecting to a server that may still be starting, and for checking a password.
+pub const LONG_TIMEOUTS: [&str; 2] = ["--dial-timeout=20s", "--command-timeout=20s"];
+
 /// A release of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use revd_requires::requires;
 
 use crate::support::certificates::{Authority, Pair};
-use crate::support::etcds::Release;
+use crate::support::etcds::{LONG_TIMEOUTS, Release};
 use crate::support::proxies::Proxy;
 use crate::support::{Server, scratch};
 use rcgen::DistinguishedName;
@@ -25,7 +25,7 @@ impl Way {
 
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new(Release::Newest.program("etcdctl"));
-        command.args(&self.flags).args(["--command-timeout", "20s"]).args(line.split(' '));
+        command.args(&self.flags).args(LONG_TIMEOUTS).args(line.split(' '));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
