@@ -75,7 +75,7 @@ fn rule_6_7_a_revoke_deletes_in_key_order_and_one_revision() {
     space.compact(5).unwrap();
     assert_eq!(
         space.view.hash_kv(0).unwrap().hash,
-        crate::rules::compaction::hash_of(&stored[3..]),
+        super::compaction::hash_of(&stored[3..]),
         "keys of the revoke in ascending order"
     );
     let mut space = space.reopen();

@@ -168,7 +168,7 @@ fn rule_2_15_a_limit_without_order_cuts_before_sorting() {
         space.put(key, "");
     }
     let none = space.range(&sorted(SortOrder::None, SortTarget::Mod, 1));
-    assert_eq!((crate::rules::key_space::keys(&none), none.more), (vec!["b".to_owned()], true));
+    assert_eq!((super::key_space::keys(&none), none.more), (vec!["b".to_owned()], true));
     assert_eq!(space.keys(&sorted(SortOrder::Ascend, SortTarget::Mod, 1)), ["c"]);
     let filtered = Range { min_mod_revision: 1, ..sorted(SortOrder::None, SortTarget::Mod, 1) };
     assert_eq!(space.keys(&filtered), ["c"], "with a filter the whole range is read");

@@ -61,7 +61,7 @@ fn rule_1_4_subs_count_the_changes_in_order() {
         (4, 3, "y", None),
     ];
     let hash = space.view.hash_kv(0).unwrap();
-    assert_eq!(hash.hash, crate::rules::compaction::hash_of(&stored));
+    assert_eq!(hash.hash, super::compaction::hash_of(&stored));
 }
 
 #[test]

@@ -279,7 +279,7 @@ fn rule_4_14_a_nested_transaction_shares_the_revision() {
     assert_eq!((inner.revision, inner.succeeded), (Revision(0), true));
     assert_eq!(keys(ranged(inner, 1)), ["a", "b"]);
     let stored = [(2, 0, "a", Some((2, 1))), (2, 1, "b", Some((2, 1))), (2, 2, "c", Some((2, 1)))];
-    assert_eq!(space.view.hash_kv(0).unwrap().hash, crate::rules::compaction::hash_of(&stored));
+    assert_eq!(space.view.hash_kv(0).unwrap().hash, super::compaction::hash_of(&stored));
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn rule_4_19_one_nested_transaction_may_put_a_key_and_the_next_delete_it() {
     let OpDone::Txn(second) = &done.responses[1] else { panic!("{done:?}") };
     assert!(matches!(&second.responses[0], OpDone::Deleted(deleted) if deleted.deleted == 1));
     let stored = [(2, 0, "x", Some((2, 1))), (2, 1, "x", None)];
-    assert_eq!(space.view.hash_kv(0).unwrap().hash, crate::rules::compaction::hash_of(&stored));
+    assert_eq!(space.view.hash_kv(0).unwrap().hash, super::compaction::hash_of(&stored));
 }
 
 #[test]

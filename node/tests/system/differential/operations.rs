@@ -168,10 +168,8 @@ async fn before_any_handler(t: &mut Trial) {
 
 /// Messages that end a stream.
 pub async fn broken_streams(t: &mut Trial) {
-    let too_large =
-        crate::differential::requests::watch(vec![b'k'; (1_572_864 + 524_288) as usize], "");
-    let too_large =
-        prost::Message::encode_to_vec(&crate::differential::requests::create(too_large, |_| {}));
+    let too_large = super::requests::watch(vec![b'k'; (1_572_864 + 524_288) as usize], "");
+    let too_large = prost::Message::encode_to_vec(&super::requests::create(too_large, |_| {}));
     for method in ["etcdserverpb.Watch/Watch", "etcdserverpb.Lease/LeaseKeepAlive"] {
         for (case, message) in [
             ("bytes that are no message", vec![0xff; 9]),

@@ -10,8 +10,7 @@ use crate::differential::requests::{
 use crate::differential::trial::Trial;
 use crate::ops;
 
-const ANY_RESULT: [crate::differential::requests::CompareResult; 4] =
-    [Equal, Greater, Less, NotEqual];
+const ANY_RESULT: [super::requests::CompareResult; 4] = [Equal, Greater, Less, NotEqual];
 
 /// All cases of this file.
 pub async fn run(t: &mut Trial) {

@@ -95,8 +95,7 @@ pub struct Call {
 impl Call {
     /// The command as a person would write it.
     pub fn shown(&self) -> String {
-        let shown: Vec<String> =
-            self.words.iter().map(|word| crate::etcdctl::process::text(word)).collect();
+        let shown: Vec<String> = self.words.iter().map(|word| super::process::text(word)).collect();
         shown.join(" ")
     }
 }

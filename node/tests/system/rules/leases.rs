@@ -29,7 +29,7 @@ async fn a_lease_runs_out_without_a_call_that_wakes_the_core() {
     let member = Member::start().await;
     let grant = pb::LeaseGrantRequest { id: 5, ttl: 2 };
     member.lease().lease_grant(grant).await.unwrap();
-    let put = pb::PutRequest { lease: 5, ..crate::rules::ask::put("a", "1") };
+    let put = pb::PutRequest { lease: 5, ..super::ask::put("a", "1") };
     member.kv().put(put).await.unwrap();
     // Reads the published state, which does not wake the core.
     while member.handle.view().revision().0 < 3 {

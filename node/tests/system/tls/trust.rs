@@ -293,7 +293,7 @@ async fn dialling_applies_the_constraints_of_the_ca_file() {
 
 #[tokio::test]
 async fn a_snapshot_is_saved_over_mutual_tls() {
-    let secure = crate::tls::clients::start(&["--trusted-ca-file=DIR/ca.pem"]).await;
+    let secure = super::clients::start(&["--trusted-ca-file=DIR/ca.pem"]).await;
     let Pair { cert, key, .. } = secure.authority.issue("operator");
     let output = Command::new(env!("CARGO_BIN_EXE_revd"))
         .args(["snapshot", "saved.db", "--endpoints", &format!("127.0.0.1:{}", secure.port)])
