@@ -50,8 +50,8 @@ pub(super) struct Pull<'a> {
     pub(super) term: u64,
     pub(super) follower: Follower,
     pub(super) watch: Watch,
-    /// The auth revision of the source when its users were taken last; `None` if it does not tell.
-    accounts: Option<u64>,
+    /// The auth status of the source when its users were taken last; `None` if it does not tell.
+    accounts: Option<(u64, bool)>,
     /// How far the source has compacted its history (-1: not at all), and the task that finds out.
     compacted: watch::Receiver<i64>,
     _compactions: JoinSet<()>,
@@ -243,7 +243,7 @@ impl<'a> Pull<'a> {
 
     /// Takes the whole state of the source, and watches from there.
     async fn load(&mut self) -> Result<(), FollowError> {
-        let accounts = self.auth_revision().await?;
+        let accounts = self.auth_status().await?;
         let snapshot = self.snapshot().await?;
         let member = self.following.0.member.clone();
         let (following, runtime) = (self.following.clone(), tokio::runtime::Handle::current());
@@ -349,7 +349,7 @@ impl<'a> Pull<'a> {
         self.follower.compacted(*self.compacted.borrow());
         self.follower.listed(&leases, self.following.0.member.view());
         self.carry_out().await?;
-        let accounts = self.auth_revision().await?;
+        let accounts = self.auth_status().await?;
         if accounts != self.accounts {
             self.take_accounts().await?;
             self.accounts = accounts;
@@ -357,10 +357,11 @@ impl<'a> Pull<'a> {
         Ok(())
     }
 
-    /// The auth revision of the source; `None` if it is too old to tell.
-    async fn auth_revision(&self) -> Result<Option<u64>, FollowError> {
+    /// The auth revision of the source, and whether authentication is on: enabling it does not
+    /// change etcd's auth revision. `None` if the source is too old to tell.
+    async fn auth_status(&self) -> Result<Option<(u64, bool)>, FollowError> {
         match AuthClient::new(self.source.clone()).auth_status(AuthStatusRequest {}).await {
-            Ok(status) => Ok(Some(status.into_inner().auth_revision)),
+            Ok(status) => Ok(Some((status.get_ref().auth_revision, status.get_ref().enabled))),
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
             Err(status) => Err(refused("to tell of its users")(status)),
         }

@@ -173,6 +173,28 @@ async fn callers_keep_their_identity(command: Command) {
     member.server.logs(r#""user":"root","method":"TakeOver""#).await;
 }
 
+/// Enabling authentication does not change etcd's auth revision, unlike every change of a user.
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn authentication_that_the_source_enables_during_a_migration_stays_on_after_cutover() {
+    let dir = scratch();
+    let authority = Authority::new(dir.path(), "ca");
+    let mut source = Secure::start(Command::new(Release::Newest.program("etcd")), &authority, &[]);
+    let admin = source.connect(&authority, "root").await;
+    add_users(admin.clone(), "ada", "a").await.unwrap();
+    let mut auth = AuthClient::new(admin);
+    auth.auth_disable(pb::AuthDisableRequest {}).await.unwrap();
+    let (_member, anonymous) = migrating(&source, &authority, None).await;
+
+    auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
+    let root = log_in(&anonymous, "root").await;
+    let (mut follow, start) = (FollowClient::new(anonymous.clone()), Instant::now());
+    while let Err(status) = follow.take_over(with_token(TakeOverRequest {}, Some(&root))).await {
+        wait_or_fail(start, &status).await;
+    }
+    assert!(read(&anonymous, None, false).await.is_err(), "anyone can read after cutover");
+}
+
 #[tokio::test]
 async fn callers_keep_their_identity_while_migrating_from_revd() {
     callers_keep_their_identity(revd()).await;
