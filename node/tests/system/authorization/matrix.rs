@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -139,7 +139,7 @@ async fn send(
         None => Request::rpc(operation.name, cell.protocol, &path, &body, headers),
     };
     request.until = operation.returns.filter(|_| operation.is_endless);
-    let timeout = async {
+    let timeout = async || {
         let mut probes = target.probes.subscribe();
         let enough = *probes.borrow() + PROBES;
         match mode.expected(&cell) {
@@ -148,7 +148,23 @@ async fn send(
         }
     };
     let url = &target.urls[&cell.port][usize::from(cell.caller.certificate.is_some())];
-    let response = target.clients[&cell.caller.certificate].send(url, &request, timeout).await;
+    let begun = Instant::now();
+    let response = loop {
+        let response =
+            target.clients[&cell.caller.certificate].send(url, &request, timeout()).await;
+        // The row before has turned authentication off and on at the source of a migration. The
+        // member accepts certificates again once it has replicated that.
+        let is_behind = operation.name.starts_with("Follow/")
+            && matches!(mode.expected(&cell), Expected::Success(_))
+            && response
+                .error
+                .as_ref()
+                .is_some_and(|why| why.contains("cannot identify the caller"));
+        if !is_behind || begun.elapsed() > PATIENCE {
+            break response;
+        }
+        sleep(Duration::from_millis(20)).await;
+    };
     if let (None, Some(message)) = (shared, response.messages.first()) {
         let mut variables = Arc::unwrap_or_clone(variables);
         variables.update(message);

@@ -99,23 +99,15 @@ fn watcher((key, end): (&str, &str), start_revision: i64) -> pb::WatchRequest {
     })
 }
 
-/// The whole session, with the revisions and leases that a server has given so far.
-pub fn all(known: &Known) -> Vec<Step> {
-    let mut steps = before_compaction(known);
-    steps.extend(compaction(known));
-    steps.extend(expiry(known));
-    steps.extend(many_on_one_lease(known));
-    steps
-}
+/// A part of the session, with the revisions and leases that a server has given so far. It is built
+/// again for each step, so large parts stand alone: leases must not expire meanwhile.
+pub type Part = fn(&Known) -> Vec<Step>;
 
-/// The part in which only changes of the session itself matter, so that others may write, too.
-pub fn before_compaction(known: &Known) -> Vec<Step> {
-    let mut steps = start(known);
-    steps.extend(objects(known));
-    steps.extend(pods(known));
-    steps.extend(changes(known));
-    steps
-}
+/// The whole session.
+pub const ALL: &[Part] = &[start, objects, pods, changes, compaction, expiry, many_on_one_lease];
+
+/// The parts in which only changes of the session itself matter, so that others may write, too.
+pub const BEFORE_COMPACTION: &[Part] = &[start, objects, pods, changes];
 
 /// An API server starts, and the first objects are created.
 fn start(known: &Known) -> Vec<Step> {
@@ -349,7 +341,7 @@ fn many_on_one_lease(known: &Known) -> Vec<Step> {
     const EVENTS: (&str, &str) = ("/registry/events/busy/", "/registry/events/busy0");
     let event = |n| put_leased(&format!("{}{n:03}", EVENTS.0), "e", known.lease(2)).op();
     let hundred = |from| then((from..from + 100).map(event).collect());
-    let mut steps = vec![call("a lease for many events", grant(0, 5), "TTL=5")];
+    let mut steps = vec![call("a lease for many events", grant(0, 10), "TTL=10")];
     steps.extend((0..1000).step_by(100).map(|from| call("a hundred events", hundred(from), "")));
     steps.extend([
         on(

@@ -126,19 +126,19 @@ async fn revd_answers_as_the_newest_etcd_does() {
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kube_apiserver_finds_what_it_relies_on() {
-    session::play(kubernetes::all, Others::Read).await;
+    session::play(kubernetes::ALL, Others::Read).await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kube_apiserver_finds_it_beside_2000_puts_a_second() {
-    session::play(kubernetes::before_compaction, Others::Write).await;
+    session::play(kubernetes::BEFORE_COMPACTION, Others::Write).await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kube_apiserver_would_find_it_in_json_too() {
-    session::play_in_json(kubernetes::all, Others::Read).await;
+    session::play_in_json(kubernetes::ALL, Others::Read).await;
 }
 
 #[requires(newest_etcd)]

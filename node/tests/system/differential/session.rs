@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::differential::expected::KUBERNETES;
-use crate::differential::kubernetes::{Ask, Step};
+use crate::differential::kubernetes::{Ask, Part, Step};
 use crate::differential::requests::{Rpc, progress, put, range};
 use crate::differential::servers::Server;
 use crate::differential::trial::{Both, Report, element_of, merged};
@@ -232,20 +232,20 @@ async fn repeat<R: Rpc>(client: Client, request: R, at_once: usize) {
 }
 
 /// Plays a session to new servers, while others use them, too.
-pub async fn play(steps: fn(&Known) -> Vec<Step>, others: Others) {
+pub async fn play(parts: &[Part], others: Others) {
     let etcd = Server::start("etcd", &Release::Newest.program("etcd")).await;
     let revd = Server::start("revd", env!("CARGO_BIN_EXE_revd").as_ref()).await;
-    play_to(&etcd, &revd, steps, others).await;
+    play_to(&etcd, &revd, parts, others).await;
 }
 
 /// The same in JSON.
-pub async fn play_in_json(steps: fn(&Known) -> Vec<Step>, others: Others) {
+pub async fn play_in_json(parts: &[Part], others: Others) {
     let etcd = Server::start("etcd", &Release::Newest.program("etcd")).await.in_json();
     let revd = Server::start("revd", env!("CARGO_BIN_EXE_revd").as_ref()).await.in_json();
-    play_to(&etcd, &revd, steps, others).await;
+    play_to(&etcd, &revd, parts, others).await;
 }
 
-async fn play_to(etcd: &Server, revd: &Server, steps: fn(&Known) -> Vec<Step>, others: Others) {
+async fn play_to(etcd: &Server, revd: &Server, parts: &[Part], others: Others) {
     let mut clients = JoinSet::new();
     for server in [etcd, revd] {
         let client = server.client.clone();
@@ -256,10 +256,10 @@ async fn play_to(etcd: &Server, revd: &Server, steps: fn(&Known) -> Vec<Step>, o
     }
     let [mut etcd_player, mut revd_player] = [etcd, revd].map(|s| Player::new(s, others));
     let mut report = Report::new(KUBERNETES);
-    let count = steps(&revd_player.known).len();
-    for n in 0..count {
+    let steps = |part: &Part| (0..part(&revd_player.known).len()).zip(std::iter::repeat(*part));
+    for (n, part) in parts.iter().flat_map(steps).collect::<Vec<_>>() {
         let [for_etcd, for_revd] =
-            [&etcd_player, &revd_player].map(|player| steps(&player.known).swap_remove(n));
+            [&etcd_player, &revd_player].map(|player| part(&player.known).swap_remove(n));
         let name = for_revd.name;
         let (mut wrong, mut wrong_too) = (Vec::new(), Vec::new());
         let ((method, etcd), (_, revd)) = tokio::join!(

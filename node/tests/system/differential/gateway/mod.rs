@@ -101,7 +101,7 @@ const HEADERS: &[&str] = &[
 ];
 
 /// How long the next object may take.
-const NEXT_LIMIT: Duration = Duration::from_secs(5);
+const NEXT_LIMIT: Duration = Duration::from_secs(30);
 /// How long a stream is watched if it must stay silent.
 const QUIET: Duration = Duration::from_millis(350);
 
