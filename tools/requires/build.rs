@@ -5,9 +5,11 @@
 #[path = "src/table.rs"]
 mod table;
 
+use std::env;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
+use std::time::UNIX_EPOCH;
 
 use table::{Probe, REQUIREMENTS};
 
@@ -33,8 +35,10 @@ fn succeeds(probe: &Probe) -> bool {
         Probe::Built(path) => {
             let path = target_directory().join(path);
             // Cargo can only watch a directory that exists.
-            if let Some(directory) = path.parent() {
+            if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
                 fs::create_dir_all(directory).expect("the target directory is writable");
+                // Otherwise the new directory counts as a change in the next build.
+                let _ = File::open(directory).and_then(|file| file.set_modified(UNIX_EPOCH));
             }
             finds(&[path])
         }

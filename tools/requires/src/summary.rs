@@ -6,6 +6,8 @@ use std::{fs, io};
 
 use crate::table::Requirement;
 
+const ALL: &str = "On Debian, .ci/install sets up all tools.";
+
 /// A test that has requirements or belongs to the long tier.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Test {
@@ -63,7 +65,7 @@ pub(crate) fn render(tests: &[Test], missing: &[&Requirement]) -> String {
     let skipped = standard.iter().filter(|test| missing.iter().any(|one| needs(test, one)));
     let mut text = match skipped.count() {
         0 => "No test was skipped for lack of a tool or permission.\n".to_owned(),
-        count => format!("SKIPPED for lack of a tool or permission: {count} tests.\n"),
+        count => format!("SKIPPED for lack of a tool or permission: {count} tests. {ALL}\n"),
     };
     for one in missing {
         let affected: Vec<_> = standard.iter().filter(|test| needs(test, one)).collect();
@@ -95,7 +97,8 @@ mod tests {
     fn the_summary_counts_each_skipped_test_once_and_gives_the_remedies() {
         assert_eq!(
             summary(&["etcd", "curl", "java", "strace"]),
-            "SKIPPED for lack of a tool or permission: 2 tests.\n  \
+            "SKIPPED for lack of a tool or permission: 2 tests. \
+             On Debian, .ci/install sets up all tools.\n  \
              etcd: 1 in tls\n      apt-get install etcd-server etcd-client\n  \
              curl: 2 in tls\n      apt-get install curl\n\
              1 tests run only in the long tier: cargo xtask long"

@@ -70,16 +70,20 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         &[Program("patroni"), Shell("ls /usr/lib/postgresql/*/bin/postgres")],
         "apt-get install patroni postgresql",
     ),
-    optional("mounts", &[Shell("unshare --mount mount -t tmpfs tmpfs /mnt")], "run as root"),
+    optional(
+        "mounts",
+        &[Shell("unshare --mount mount -t tmpfs tmpfs /mnt")],
+        "run as root, with unshare and mount",
+    ),
     optional(
         "loop_devices",
         &[Shell("test -w /dev/loop-control && unshare --mount true")],
-        "run as root, on a machine that has /dev/loop-control",
+        "run as root, with unshare and /dev/loop-control",
     ),
     optional(
         "network_namespaces",
         &[Shell("unshare --net ip link add type bridge && unshare --net ip link add type veth")],
-        "run as root, on a kernel that has bridge and veth devices",
+        "run as root, with unshare, ip, and bridge and veth in the kernel",
     ),
     optional(
         "ipv6",
