@@ -156,10 +156,7 @@ async fn send(
         // member accepts certificates again once it has replicated that.
         let is_behind = operation.name.starts_with("Follow/")
             && matches!(mode.expected(&cell), Expected::Success(_))
-            && response
-                .error
-                .as_ref()
-                .is_some_and(|why| why.contains("cannot identify the caller"));
+            && response.error.as_ref().is_some_and(|why| why.contains("cannot identify"));
         if !is_behind || begun.elapsed() > PATIENCE {
             break response;
         }

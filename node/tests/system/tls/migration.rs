@@ -176,7 +176,7 @@ async fn callers_keep_their_identity(command: Command) {
 /// Enabling authentication does not change etcd's auth revision, unlike every change of a user.
 #[requires(newest_etcd)]
 #[tokio::test]
-async fn authentication_that_the_source_enables_during_a_migration_stays_on_after_cutover() {
+async fn authentication_enabled_during_a_migration_stays_on_after_cutover() {
     let dir = scratch();
     let authority = Authority::new(dir.path(), "ca");
     let mut source = Secure::start(Command::new(Release::Newest.program("etcd")), &authority, &[]);
