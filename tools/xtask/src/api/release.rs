@@ -12,8 +12,8 @@ pub(super) fn resolve(root: &Path, revision: &str) -> Result<String> {
     output(Command::new("git").current_dir(root).args(["rev-parse", "--short", &commit])).map_err(
         |error| {
             format!(
-                "the API was not compared: git cannot find {revision} in {}. Check the name of the \
-                 commit, and that the clone has the full history (`git fetch --unshallow`).\n{error}",
+                "the API was not compared: git cannot find {revision} in {}. Check the name of \
+                 the commit, and that the clone is complete (`git fetch --unshallow`).\n{error}",
                 root.display()
             )
             .into()
