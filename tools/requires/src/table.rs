@@ -50,7 +50,7 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         "run node/tests/etcds/build-newest, which needs Go 1.26",
     ),
     // A copy of the sources without their git history cannot build it.
-    optional("last_release", &[Built("last-release/revd")], "run node/tests/build-last-release"),
+    optional("last_release", &[Built("last-release/revd")], "run cargo xtask last-release"),
     tool("curl", &[Program("curl")], "apt-get install curl"),
     tool("openssl", &[Program("openssl")], "apt-get install openssl"),
     tool("strace", &[Program("strace")], "apt-get install strace"),

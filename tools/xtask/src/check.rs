@@ -3,7 +3,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::Outcome;
+use crate::{Outcome, release};
 
 /// The steps: name, and arguments for cargo.
 const STEPS: [(&str, &[&str]); 8] = [
@@ -27,7 +27,7 @@ const SHOWN: [&str; 2] = ["--", "--show-output"];
 /// Runs all steps in order, the quick ones first. Ends with the first step that fails.
 pub(crate) fn run(root: &Path) -> Outcome {
     let in_ci = env::var("CI").is_ok_and(|value| value == "true");
-    let has_history = crate::api::has_last_release(root);
+    let has_history = release::resolve(root, release::LAST).is_ok();
     for (name, arguments) in STEPS.into_iter().filter(|(name, _)| has_history || *name != "API") {
         let shown: &[&str] = if in_ci && name == "tests" { &SHOWN } else { &[] };
         let arguments = [arguments, shown].concat();

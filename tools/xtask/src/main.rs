@@ -7,6 +7,7 @@ mod cluster;
 mod fuzz;
 mod long;
 mod package;
+mod release;
 mod rules;
 mod soak;
 mod tidy;
@@ -26,6 +27,7 @@ usage: cargo xtask <command>
   tidy              the house rules that no other tool knows
   package           packs all crates, and uses them from their packages outside of the checkout
   api [<commit>]    compares the public API of all crates with the last release, or with <commit>
+  last-release      builds the last release, for the tests of mixed-version clusters
   soak --hours <n>  all simulations with new seeds on all cores (or --minutes <n>)
   fuzz [<target>]   one fuzz target, or all, for 10 minutes each (or --minutes <n>)
   rules             which test holds which rule of etcd's behaviour, and the gaps
@@ -37,14 +39,20 @@ type Outcome = Result<bool, Box<dyn Error>>;
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let usage = format!("{USAGE}\n\nparts of the long tier:\n\n{}", long::list());
+    if arguments.iter().any(|argument| ["--help", "-h"].contains(argument)) {
+        println!("{usage}");
+        return ExitCode::SUCCESS;
+    }
     let outcome = match arguments[..] {
         ["cluster"] => cluster::run(root()),
         ["check"] => check::run(root()),
         ["long", ref parts @ ..] => long::run(root(), parts),
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),
-        ["api"] => api::run(root(), api::LAST_RELEASE),
+        ["api"] => api::run(root(), release::LAST),
         ["api", commit] => api::run(root(), commit),
+        ["last-release"] => release::build_last(root()),
         ["rules"] => rules::run(root()),
         ["soak", unit @ ("--hours" | "--minutes"), count] => {
             duration(unit, count).and_then(|length| soak::run(root(), length))
@@ -55,7 +63,7 @@ fn main() -> ExitCode {
         ["fuzz", target, "--minutes", count] => fuzz(Some(target), count),
         ["descriptor", out] => write_descriptor(out),
         _ => {
-            eprintln!("{USAGE}\n\nparts of the long tier:\n\n{}", long::list());
+            eprintln!("{usage}");
             return ExitCode::from(2);
         }
     };

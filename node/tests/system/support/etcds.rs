@@ -1,7 +1,7 @@
 //! Other programs that revd is tested with: two releases of etcd, and the last release of revd.
 //!
 //! Debian's packages have etcd 3.4, which old installations run. `tests/etcds/build-newest` builds
-//! the current release, and `tests/build-last-release` that of revd, into the target directory.
+//! the current release, and `cargo xtask last-release` that of revd, into the target directory.
 
 use std::path::{Path, PathBuf};
 

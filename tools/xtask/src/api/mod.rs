@@ -6,7 +6,6 @@
 //! tools do not cover this: cargo-semver-checks does not compare types, and neither it nor
 //! cargo-public-api follows a re-export into another crate.
 //!
-//! - [`release`] exports the sources of a commit;
 //! - [`docs`] runs rustdoc and resolves re-exports;
 //! - [`render`] prints types in a form that does not depend on how the source spells them;
 //! - [`surface`] lists what a workspace promises;
@@ -14,7 +13,6 @@
 
 mod compare;
 mod docs;
-mod release;
 mod render;
 mod surface;
 #[cfg(test)]
@@ -27,17 +25,9 @@ use cargo_metadata::MetadataCommand;
 
 use self::docs::Docs;
 use self::surface::Surface;
-use crate::Outcome;
-
-/// The default baseline. docs/releases.md says when it moves.
-pub(crate) const LAST_RELEASE: &str = "fd2efc35702ec85e2ed9f7b42906b8c96540dac5";
+use crate::{Outcome, release};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
-
-/// Whether this copy of the project has the history to compare with.
-pub(crate) fn has_last_release(root: &Path) -> bool {
-    release::resolve(root, LAST_RELEASE).is_ok()
-}
 
 pub(crate) fn run(root: &Path, revision: &str) -> Outcome {
     let commit = release::resolve(root, revision)?;

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use super::compare;
 use super::docs::Docs;
 use super::surface::Surface;
-use super::{compare, release};
+use crate::release;
 
 const RELEASED: &str = "
     pub mod store {
@@ -152,6 +153,6 @@ fn a_move_does_not_hide_a_breaking_change() {
 #[test]
 fn a_copy_without_history_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
-    let error = release::resolve(directory.path(), super::LAST_RELEASE).unwrap_err();
-    assert!(error.to_string().starts_with("the API was not compared"), "{error}");
+    let error = release::resolve(directory.path(), release::LAST).unwrap_err();
+    assert!(error.to_string().starts_with("git cannot find"), "{error}");
 }

@@ -1,19 +1,45 @@
-//! Exports the sources of a commit so that they share the working tree's compiled dependencies.
+//! Exports and builds earlier releases so that they share the working tree's compiled dependencies.
 
+use std::error::Error;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::Result;
+use cargo_metadata::MetadataCommand;
+
+use crate::Outcome;
+
+/// The baseline of the API comparison and of mixed-version clusters. docs/releases.md says when it
+/// moves.
+pub(crate) const LAST: &str = "fd2efc35702ec85e2ed9f7b42906b8c96540dac5";
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// Builds the last release's `revd` into `last-release/` of the target directory, for the tests.
+pub(crate) fn build_last(root: &Path) -> Outcome {
+    let commit = resolve(root, LAST)?;
+    let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
+    let target = metadata.target_directory.as_std_path();
+    let directory = target.join("last-release");
+    let sources = directory.join("source");
+    export(root, &commit, &sources)?;
+    // A test is built, too, because it turns on the features that today's tests use.
+    let arguments = ["build", "--quiet", "--workspace", "--bin", "revd", "--test", "values"];
+    let variables = [("CARGO_INCREMENTAL", Path::new("0")), ("CARGO_TARGET_DIR", target)];
+    output(Command::new("cargo").args(arguments).envs(variables).current_dir(sources))?;
+    // If it stayed there, the old binary would be taken for today's.
+    fs::rename(target.join("debug/revd"), directory.join("revd"))?;
+    Ok(true)
+}
 
 /// The abbreviated hash of `revision`.
-pub(super) fn resolve(root: &Path, revision: &str) -> Result<String> {
+pub(crate) fn resolve(root: &Path, revision: &str) -> Result<String> {
     let commit = format!("{revision}^{{commit}}");
     output(Command::new("git").current_dir(root).args(["rev-parse", "--short", &commit])).map_err(
         |error| {
             format!(
-                "the API was not compared: git cannot find {revision} in {}. Check the name of \
-                 the commit, and that the clone is complete (`git fetch --unshallow`).\n{error}",
+                "git cannot find {revision} in {}. Check the name of the commit, and that the \
+                 clone is complete (`git fetch --unshallow`).\n{error}",
                 root.display()
             )
             .into()
@@ -22,7 +48,7 @@ pub(super) fn resolve(root: &Path, revision: &str) -> Result<String> {
 }
 
 /// Replaces the directory `to` with the sources of `commit`.
-pub(super) fn export(root: &Path, commit: &str, to: &Path) -> Result<()> {
+pub(crate) fn export(root: &Path, commit: &str, to: &Path) -> Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }
@@ -39,8 +65,10 @@ pub(super) fn export(root: &Path, commit: &str, to: &Path) -> Result<()> {
         manifest += &with_unique_version(line, commit);
         manifest += "\n";
     }
-    // cargo reuses a compiled dependency only under the same profile.
-    manifest += current.find("\n[profile").map_or("", |start| &current[start..]);
+    // cargo reuses a compiled dependency only under the same profile. The release's own crates are
+    // not optimized, which compiles faster.
+    let profiles = current.lines().skip_while(|line| !line.starts_with("[profile"));
+    manifest.extend(profiles.filter(|line| !line.starts_with("revd-")).flat_map(|l| [l, "\n"]));
     Ok(fs::write(to.join("Cargo.toml"), manifest)?)
 }
 
