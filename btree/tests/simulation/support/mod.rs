@@ -1,6 +1,5 @@
 //! A model of the tree, and workloads that change the tree and the model.
 
-#![allow(dead_code, reason = "each test uses its own part")]
 #![allow(missing_docs, unreachable_pub, reason = "the modules of a test are nobody else's")]
 
 pub mod forge;

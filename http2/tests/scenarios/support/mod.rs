@@ -1,6 +1,5 @@
 //! A client that writes frames by hand.
 
-#![allow(dead_code, reason = "each test uses its own part")]
 #![allow(unreachable_pub, reason = "the modules of a test are nobody else's")]
 
 use revd_http2::{Connection, Event, Fatal, Fields, Head, Limits, PREFACE};

@@ -3,7 +3,6 @@
 //! no term has two leaders.
 
 // Each test uses only some of this module. Its functions may unwrap, like the tests.
-#![allow(dead_code, unreachable_pub, reason = "shared by several tests")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,14 +12,14 @@ use revd_raft::*;
 
 /// The state of a state machine: what it has applied, and the members of the cluster.
 #[derive(Clone, Debug, Default)]
-pub struct State {
+pub(crate) struct State {
     pub applied: Position,
     pub configuration: Configuration,
     /// The payloads of normal entries.
     pub words: Vec<Bytes>,
 }
 
-pub struct Member {
+pub(crate) struct Member {
     pub id: NodeId,
     pub config: Config,
     /// None while the member is down.
@@ -46,7 +45,7 @@ pub struct Member {
 }
 
 #[derive(Default)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     pub members: BTreeMap<NodeId, Member>,
     pub wires: VecDeque<Message>,
     /// Pairs of sender and receiver between which no message arrives.
@@ -65,18 +64,18 @@ pub struct Cluster {
 
 /// The position at which a cluster is founded. No log has that entry, so a member that joins later
 /// needs a snapshot.
-pub const FOUNDED: Position = Position::new(Index(1), Term(1));
+pub(crate) const FOUNDED: Position = Position::new(Index(1), Term(1));
 
-pub fn id(number: u64) -> NodeId {
+pub(crate) fn id(number: u64) -> NodeId {
     NodeId(number)
 }
 
-pub fn ids(numbers: &[u64]) -> Vec<NodeId> {
+pub(crate) fn ids(numbers: &[u64]) -> Vec<NodeId> {
     numbers.iter().copied().map(NodeId).collect()
 }
 
 /// The change that an entry makes, according to the list of changes.
-pub fn change_of(changes: &[Change], entry: &Entry) -> Change {
+pub(crate) fn change_of(changes: &[Change], entry: &Entry) -> Change {
     if entry.is_leave() {
         return Change::Leave;
     }
@@ -110,7 +109,7 @@ impl Member {
     }
 
     /// Starts from the data on the disk.
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         self.state = self.checkpoint.clone();
         let (applied, configuration) = (self.state.applied, self.state.configuration.clone());
         let mut restart = Restart::new(&self.config, self.hard_state, applied, configuration);
@@ -127,7 +126,7 @@ impl Member {
     }
 
     /// Loses everything that is not on the disk. Of the current write, `kept` steps survive.
-    pub fn crash(&mut self, kept: usize) {
+    pub(crate) fn crash(&mut self, kept: usize) {
         self.raft = None;
         if let Some(persist) = self.persist.take()
             && kept > 0
@@ -145,7 +144,7 @@ impl Member {
 
     /// Removes the entries after `last` from the log of a member that is down, but none that the
     /// checkpoint contains.
-    pub fn damage(&mut self, last: Index) {
+    pub(crate) fn damage(&mut self, last: Index) {
         let last = last.max(self.checkpoint.applied.index);
         self.log.truncate((last.0 + 1).saturating_sub(self.log_first.0) as usize);
         self.damaged = true;
@@ -169,19 +168,19 @@ impl Member {
         }
     }
 
-    pub fn log_last(&self) -> Index {
+    pub(crate) fn log_last(&self) -> Index {
         Index(self.log_first.0 + self.log.len() as u64 - 1)
     }
 
-    pub fn raft(&mut self) -> &mut Raft {
+    pub(crate) fn raft(&mut self) -> &mut Raft {
         self.raft.as_mut().expect("the member is up")
     }
 
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.raft.is_some()
     }
 
-    pub fn finish_persist(&mut self) -> bool {
+    pub(crate) fn finish_persist(&mut self) -> bool {
         let Some(persist) = self.persist.take() else { return false };
         let (number, entries) = (persist.number, persist.entries.len());
         self.write(persist, entries);
@@ -189,7 +188,7 @@ impl Member {
         true
     }
 
-    pub fn finish_fetch(&mut self) -> bool {
+    pub(crate) fn finish_fetch(&mut self) -> bool {
         let Some(Fetch { number, first, last, max_bytes }) = self.fetches.pop_front() else {
             return false;
         };
@@ -210,7 +209,7 @@ impl Member {
     }
 
     /// Makes the applied state durable, and releases the log up to there except for `keep` entries.
-    pub fn checkpoint(&mut self, keep: u64) {
+    pub(crate) fn checkpoint(&mut self, keep: u64) {
         // A checkpoint does not get ahead of the durable log.
         let persisted = self.raft().status().persisted;
         if self.state.applied.index > persisted || self.install.is_some() {
@@ -228,11 +227,15 @@ impl Member {
 
 impl Cluster {
     /// A cluster of voters with empty logs.
-    pub fn new(voters: &[u64]) -> Cluster {
+    pub(crate) fn new(voters: &[u64]) -> Cluster {
         Cluster::with(voters, &[], None)
     }
 
-    pub fn with(voters: &[u64], learners: &[u64], settings: Option<fn(&mut Config)>) -> Cluster {
+    pub(crate) fn with(
+        voters: &[u64],
+        learners: &[u64],
+        settings: Option<fn(&mut Config)>,
+    ) -> Cluster {
         let mut cluster = Cluster { settings, ..Cluster::default() };
         let configuration = Configuration::new(ids(voters), ids(learners)).unwrap();
         let founded = State { applied: FOUNDED, configuration, words: Vec::new() };
@@ -243,7 +246,7 @@ impl Cluster {
     }
 
     /// Adds a member that starts for the first time, with the founders' state or with none.
-    pub fn add(&mut self, number: u64, state: State) {
+    pub(crate) fn add(&mut self, number: u64, state: State) {
         let mut config = Config::new(id(number));
         config.election_ticks = 10;
         config.heartbeat_ticks = 2;
@@ -253,33 +256,33 @@ impl Cluster {
         self.members.insert(id(number), Member::new(id(number), config, state));
     }
 
-    pub fn member(&mut self, number: u64) -> &mut Member {
+    pub(crate) fn member(&mut self, number: u64) -> &mut Member {
         self.members.get_mut(&id(number)).unwrap()
     }
 
-    pub fn raft(&mut self, number: u64) -> &mut Raft {
+    pub(crate) fn raft(&mut self, number: u64) -> &mut Raft {
         self.member(number).raft()
     }
 
-    pub fn status(&mut self, number: u64) -> Status {
+    pub(crate) fn status(&mut self, number: u64) -> Status {
         self.raft(number).status()
     }
 
-    pub fn role(&mut self, number: u64) -> Role {
+    pub(crate) fn role(&mut self, number: u64) -> Role {
         self.status(number).role
     }
 
-    pub fn words(&mut self, number: u64) -> Vec<String> {
+    pub(crate) fn words(&mut self, number: u64) -> Vec<String> {
         let words = &self.member(number).state.words;
         words.iter().map(|word| String::from_utf8(word.to_vec()).unwrap()).collect()
     }
 
-    pub fn ups(&self) -> Vec<NodeId> {
+    pub(crate) fn ups(&self) -> Vec<NodeId> {
         self.members.values().filter(|member| member.is_up()).map(|member| member.id).collect()
     }
 
     /// The leader of the latest term that has a running leader.
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         let ups = self.members.values().filter_map(|member| member.raft.as_ref());
         let leads = ups.map(Raft::status).filter(|status| status.role == Role::Leader);
         leads.max_by_key(|status| status.term).map(|status| status.id)
@@ -287,7 +290,7 @@ impl Cluster {
 
     /// Takes the output of `id`, and does all work that takes no time. Returns whether there was
     /// any.
-    pub fn take(&mut self, id: NodeId) -> bool {
+    pub(crate) fn take(&mut self, id: NodeId) -> bool {
         let Some(output) = self.output(id) else { return false };
         let busy = !output.is_empty();
         self.carry_out(id, output);
@@ -295,7 +298,7 @@ impl Cluster {
     }
 
     /// The output of `id`, if the member is up.
-    pub fn output(&mut self, id: NodeId) -> Option<Output> {
+    pub(crate) fn output(&mut self, id: NodeId) -> Option<Output> {
         let member = self.members.get_mut(&id)?;
         let raft = member.raft.as_mut()?;
         let output = raft.take();
@@ -304,7 +307,7 @@ impl Cluster {
     }
 
     /// Starts the work of `output`. Work that takes no time is finished at once.
-    pub fn carry_out(&mut self, id: NodeId, output: Output) {
+    pub(crate) fn carry_out(&mut self, id: NodeId, output: Output) {
         let member = self.members.get_mut(&id).expect("outputs come from members");
         if let Some(persist) = output.persist {
             assert!(member.persist.is_none(), "two persists at once");
@@ -341,13 +344,13 @@ impl Cluster {
     }
 
     /// Delivers the first message, unless its connection is cut.
-    pub fn deliver(&mut self) -> bool {
+    pub(crate) fn deliver(&mut self) -> bool {
         let Some(message) = self.wires.pop_front() else { return false };
         self.arrive(message);
         true
     }
 
-    pub fn arrive(&mut self, message: Message) {
+    pub(crate) fn arrive(&mut self, message: Message) {
         let (from, to) = (message.from, message.to);
         let snapshot = match &message.body {
             Body::Snapshot { position, .. } => Some(*position),
@@ -372,7 +375,7 @@ impl Cluster {
     }
 
     /// Applies one committed entry at `id`.
-    pub fn apply(&mut self, id: NodeId) -> bool {
+    pub(crate) fn apply(&mut self, id: NodeId) -> bool {
         let Some(member) = self.members.get_mut(&id) else { return false };
         let Some(entry) = member.committed.pop_front() else { return false };
         assert_eq!(
@@ -405,7 +408,7 @@ impl Cluster {
     }
 
     /// Finishes the installation of a snapshot at `id`.
-    pub fn finish_install(&mut self, id: NodeId) -> bool {
+    pub(crate) fn finish_install(&mut self, id: NodeId) -> bool {
         let Some(member) = self.members.get_mut(&id) else { return false };
         let Some(install) = member.install.take() else { return false };
         let state = self.snapshots[&install.position.index].clone();
@@ -420,7 +423,7 @@ impl Cluster {
     }
 
     /// Runs the cluster until no work is left. Slow disks finish nothing.
-    pub fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         for _ in 0..100_000 {
             let mut busy = self.deliver();
             for id in self.ups() {
@@ -441,7 +444,7 @@ impl Cluster {
     }
 
     /// Passes `ticks` ticks at every member, and does all work that follows.
-    pub fn tick(&mut self, ticks: u32) {
+    pub(crate) fn tick(&mut self, ticks: u32) {
         for _ in 0..ticks {
             for id in self.ups() {
                 self.members.get_mut(&id).unwrap().raft().step(Input::Tick).unwrap();
@@ -451,7 +454,7 @@ impl Cluster {
     }
 
     /// Passes `ticks` ticks at some members only.
-    pub fn tick_at(&mut self, numbers: &[u64], ticks: u32) {
+    pub(crate) fn tick_at(&mut self, numbers: &[u64], ticks: u32) {
         for _ in 0..ticks {
             for &number in numbers {
                 self.raft(number).step(Input::Tick).unwrap();
@@ -461,7 +464,7 @@ impl Cluster {
     }
 
     /// Passes ticks at some members only, until one of them leads.
-    pub fn elect_among(&mut self, numbers: &[u64]) -> u64 {
+    pub(crate) fn elect_among(&mut self, numbers: &[u64]) -> u64 {
         for _ in 0..200 {
             self.tick_at(numbers, 1);
             if let Some(&leader) = numbers.iter().find(|&&number| self.role(number) == Role::Leader)
@@ -473,29 +476,29 @@ impl Cluster {
     }
 
     /// Makes `number` campaign, and expects it to win.
-    pub fn elect(&mut self, number: u64) {
+    pub(crate) fn elect(&mut self, number: u64) {
         self.raft(number).step(Input::Campaign).unwrap();
         self.settle();
         assert_eq!(self.role(number), Role::Leader);
     }
 
-    pub fn propose(&mut self, number: u64, word: &str) -> Position {
+    pub(crate) fn propose(&mut self, number: u64, word: &str) -> Position {
         self.raft(number).propose(Bytes::from(word.to_owned())).unwrap()
     }
 
     /// Notes a change, and returns the data for its entry.
-    pub fn change_data(&mut self, change: &Change) -> Bytes {
+    pub(crate) fn change_data(&mut self, change: &Change) -> Bytes {
         self.changes.push(change.clone());
         Bytes::from((self.changes.len() - 1).to_string())
     }
 
-    pub fn change(&mut self, number: u64, change: &Change) -> Result<Position, Refused> {
+    pub(crate) fn change(&mut self, number: u64, change: &Change) -> Result<Position, Refused> {
         let data = self.change_data(change);
         self.raft(number).propose_configuration(change, data)
     }
 
     /// Cuts all connections between two groups of members.
-    pub fn part(&mut self, one: &[u64], other: &[u64]) {
+    pub(crate) fn part(&mut self, one: &[u64], other: &[u64]) {
         for &a in one {
             for &b in other {
                 self.cut.insert((id(a), id(b)));
@@ -504,27 +507,27 @@ impl Cluster {
         }
     }
 
-    pub fn heal(&mut self) {
+    pub(crate) fn heal(&mut self) {
         self.cut.clear();
     }
 
-    pub fn crash(&mut self, number: u64) {
+    pub(crate) fn crash(&mut self, number: u64) {
         self.member(number).crash(0);
     }
 
-    pub fn restart(&mut self, number: u64) {
+    pub(crate) fn restart(&mut self, number: u64) {
         self.member(number).start();
         self.settle();
     }
 
     /// Starts a read. Returns its read index if the answer needs no tick.
-    pub fn read(&mut self, number: u64, read: u64) -> Option<Index> {
+    pub(crate) fn read(&mut self, number: u64, read: u64) -> Option<Index> {
         self.raft(number).step(Input::Read(ReadId(read))).unwrap();
         self.settle();
         self.read_index(number, read)
     }
 
-    pub fn read_index(&mut self, number: u64, read: u64) -> Option<Index> {
+    pub(crate) fn read_index(&mut self, number: u64, read: u64) -> Option<Index> {
         let reads = &self.member(number).reads;
         reads.iter().find(|ready| ready.id == ReadId(read)).map(|ready| ready.index)
     }
