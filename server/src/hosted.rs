@@ -6,10 +6,10 @@ use std::sync::Arc;
 use revd_member::Handle;
 
 use crate::config::Config;
-use crate::follow::Following;
 use crate::grpc::Traffic;
 use crate::http::Verdicts;
 use crate::http::serve::Stopper;
+use crate::migration::Migration;
 use crate::server::Security;
 use crate::spans::Tracer;
 
@@ -29,7 +29,7 @@ pub struct Hosted {
     /// The certificates of the server, if it has ports.
     pub(crate) security: Option<Security>,
     /// The way to the cluster that this one follows, if the settings name one.
-    pub(crate) following: Option<Following>,
+    pub(crate) following: Option<Migration>,
 }
 
 impl Hosted {

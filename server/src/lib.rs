@@ -28,7 +28,7 @@
 //! - [`grpc`]: turns a request into a [`call::Call`] of a service;
 //! - `gateway`: makes such calls of JSON over HTTP;
 //! - [`rpc`]: the services, one file each;
-//! - `follow`: the cluster follows another one until it takes its place;
+//! - `migration`: live migration from another cluster;
 //! - `other_cluster`: connections to such a cluster, or to one through which members meet;
 //! - [`limits`]: how much of the machine clients may use;
 //! - `auth`: who is calling: passwords, tokens, certificates;
@@ -43,7 +43,6 @@ pub mod call;
 pub mod config;
 #[doc(hidden)]
 pub mod first_release;
-mod follow;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -52,6 +51,7 @@ pub mod grpc;
 pub mod hosted;
 pub mod http;
 pub mod limits;
+mod migration;
 mod other_cluster;
 pub mod restore;
 pub mod rpc;

@@ -48,7 +48,7 @@ const OURS: &[&str] = &[
     "refill.new",
     "damaged",
     revd_etcd::MARK,
-    crate::follow::SNAPSHOT,
+    crate::migration::SNAPSHOT,
 ];
 
 /// The folder of an etcd member's data.

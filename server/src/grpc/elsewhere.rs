@@ -25,7 +25,7 @@ use super::traffic::{Method, Shape};
 use super::wire;
 use crate::auth::Level;
 use crate::call::Call;
-use crate::follow::{Following, Privilege, forwarded_metadata, source_status};
+use crate::migration::{Migration, Privilege, forwarded_metadata, source_status};
 use crate::rpc::errors;
 use crate::status::{Code, Status};
 
@@ -52,7 +52,7 @@ const TURN: Duration = Duration::from_millis(250);
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Starts a call during a live migration.
-pub(super) fn start(following: &Following, waiting: Waiting, asked: Asked) -> Work {
+pub(super) fn start(following: &Migration, waiting: Waiting, asked: Asked) -> Work {
     let method = &waiting.method;
     if ABOUT_CONTENT.contains(&method.service) {
         return match is_serializable_range(method, &asked) && following.is_open_to_all() {
@@ -91,7 +91,7 @@ fn over() -> Status {
 }
 
 /// Passes a call on.
-fn pass_on(following: Following, waiting: Waiting, asked: Asked) -> Work {
+fn pass_on(following: Migration, waiting: Waiting, asked: Asked) -> Work {
     match (waiting.method.shape, asked) {
         (Shape::Unary, Asked::One(message)) => {
             Work::One(Box::pin(answer(following, waiting, message)))
@@ -122,7 +122,7 @@ fn path(method: &Method) -> PathAndQuery {
 }
 
 /// A client of the source for this call, unless the source could not tell who its caller is.
-async fn client(following: &Following, call: &Call<()>) -> Result<Grpc<Connection>, Status> {
+async fn client(following: &Migration, call: &Call<()>) -> Result<Grpc<Connection>, Status> {
     if call.method.level != Level::Anybody {
         following.check_forwarded(call).await?;
     }
@@ -134,13 +134,13 @@ async fn client(following: &Following, call: &Call<()>) -> Result<Grpc<Connectio
 }
 
 /// Whether the call still is for the other cluster.
-async fn is_for_source(following: &Following) -> Result<bool, Status> {
+async fn is_for_source(following: &Migration) -> Result<bool, Status> {
     following.is_on_everywhere().await.map_err(errors::call_failed)
 }
 
 /// A call with one answer. If the other cluster takes no changes any more, this one answers as soon
 /// as it has its place.
-async fn answer(following: Following, waiting: Waiting, message: Bytes) -> Result<Sent, Status> {
+async fn answer(following: Migration, waiting: Waiting, message: Bytes) -> Result<Sent, Status> {
     let mut stopped = None;
     // These wait for others, and find their places again.
     let waits = ["Lock", "Campaign"].contains(&waiting.method.name);
@@ -172,7 +172,7 @@ async fn answer(following: Following, waiting: Waiting, message: Bytes) -> Resul
 }
 
 async fn stream(
-    following: Following,
+    following: Migration,
     waiting: Waiting,
     requests: impl Stream<Item = Bytes> + Send + 'static,
 ) -> Result<super::exchange::Messages, Status> {

@@ -5,13 +5,13 @@ use revd_api::revdpb as pb;
 use super::audit;
 use super::checks::Door;
 use crate::call::Call;
-use crate::follow::{FollowError, Following, Privilege};
+use crate::migration::{FollowError, Migration, Privilege};
 use crate::status::{Code, Status};
 
 /// The service.
 pub(crate) struct FollowService {
     door: Door,
-    following: Option<Following>,
+    following: Option<Migration>,
 }
 
 fn failed(error: &FollowError) -> Status {
@@ -24,19 +24,19 @@ fn failed(error: &FollowError) -> Status {
 }
 
 impl FollowService {
-    pub(super) const fn new(door: Door, following: Option<Following>) -> Self {
+    pub(super) const fn new(door: Door, following: Option<Migration>) -> Self {
         Self { door, following }
     }
 
     /// The way to the source, if the cluster follows one.
-    pub(crate) fn source(&self) -> Option<&Following> {
+    pub(crate) fn source(&self) -> Option<&Migration> {
         self.following.as_ref().filter(|following| following.is_on())
     }
 
     /// Whether the v2 API may be served. It checks passwords against the local users, which are
     /// missing or stale until cutover.
     pub(crate) fn allows_v2(&self) -> bool {
-        self.source().is_none_or(Following::is_open_to_all)
+        self.source().is_none_or(Migration::is_open_to_all)
     }
 
     pub(crate) async fn progress(

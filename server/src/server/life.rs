@@ -35,8 +35,8 @@ use super::ports::Ports;
 use super::{Security, exposure, inherited, report};
 use crate::bootstrap::{self, DataDir, DirectoryError, DiscoveryError, JoinError};
 use crate::config::{ClusterError, ClusterState, Config, Invalid};
-use crate::follow::Following;
 use crate::http::listen::{self, ListenError};
+use crate::migration::Migration;
 use crate::{ETCD_VERSION, rpc};
 
 /// How long connections stay open after a stop, for the last bytes of finished calls and of streams
@@ -81,6 +81,17 @@ pub enum StartError {
     )]
     EtcdWentOn {
         /// The data directory.
+        path: PathBuf,
+    },
+    /// `--follow` is set, and the cluster has data that did not come from a live migration.
+    #[error(
+        "cannot begin a live migration: the cluster of the member in {} has keys, leases or users \
+         of its own. To migrate, start all members with --follow on empty data directories; to \
+         serve this data, remove --follow",
+        path.display()
+    )]
+    FollowWithOwnData {
+        /// The member's directory.
         path: PathBuf,
     },
     /// The settings describe no cluster that can start.
@@ -253,15 +264,16 @@ async fn bring_up(
     let is_joining = !birth.met.is_empty();
     ports.start_goes_on("it opens its files");
     let (member, mut driver, report) = open((config, dialler), disk, directory, birth).await?;
-    let following = config
-        .follow
-        .as_ref()
-        .zip(ports.source_side())
-        .map(|(source, side)| Following::new(&member, source, side, directory.path()));
-    if let Some(following) = following.clone() {
-        beside.spawn(following.run());
+    let migration = Migration::new(&member, config, ports.source_side(), directory.path());
+    let check_migration = || match migration.iter().any(Migration::conflicts_with_own_data) {
+        true => Err(StartError::FollowWithOwnData { path: directory.path().to_owned() }),
+        false => Ok(()),
+    };
+    check_migration()?;
+    if let Some(migration) = migration.clone() {
+        beside.spawn(migration.run());
     }
-    ports.lead_to(&member, following);
+    ports.lead_to(&member, migration.clone());
     report::serving(config, &member);
     // A member that joins its cluster or is being refilled has nothing to show yet.
     let is_whole = !is_joining && !report.is_refilled;
@@ -269,6 +281,8 @@ async fn bring_up(
         announced = publish(&member, &mut driver) => announced?,
         never = serve_alone(&member, ports), if is_whole => match never {},
     }
+    // Only now does the member have everything that its cluster has committed.
+    check_migration()?;
     Ok((member, driver))
 }
 

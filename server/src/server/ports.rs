@@ -22,7 +22,6 @@ use tokio::sync::Semaphore;
 use super::Security;
 use super::life::StartError;
 use crate::config::{Config, Url, Urls};
-use crate::follow::Following;
 use crate::gateway::Gateway;
 use crate::grpc::{Services, Traffic};
 use crate::hosted::Hosted;
@@ -36,6 +35,7 @@ use crate::http::serve::{Bounds, Keepalive, Place, Stopper, accept_all, serve};
 use crate::http::workers::Workers;
 use crate::http::{Access, Starting};
 use crate::limits::Budget;
+use crate::migration::Migration;
 use crate::rpc;
 
 /// Most connections from other members together. Each member needs a few.
@@ -121,7 +121,7 @@ impl Ports {
     }
 
     /// Puts the member behind the ports. gRPC clients still wait.
-    pub(super) fn lead_to(&self, member: &Handle, following: Option<Following>) {
+    pub(super) fn lead_to(&self, member: &Handle, following: Option<Migration>) {
         let Starting { verdicts, traffic, .. } = self.front.start().clone();
         let (member, config) = (member.clone(), Arc::clone(&self.config));
         let security = Some(self.security.clone());

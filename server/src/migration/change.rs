@@ -21,7 +21,7 @@ use revd_client::Connection;
 use revd_replica::Follow;
 
 use super::pull::{Pull, refused};
-use super::{FollowError, Following, LOOK};
+use super::{FollowError, LOOK, Migration};
 
 const CORRUPT: i32 = AlarmType::Corrupt as i32;
 
@@ -43,7 +43,7 @@ fn name(cluster: u64, term: u64, attempt: u8) -> u64 {
     cluster << 32 | (term & 0xff_ffff) << 8 | u64::from(attempt)
 }
 
-impl Following {
+impl Migration {
     /// Has the source go on, if attempts to take its place have stopped it. No step that ends the
     /// following may be under way from this term or an earlier one.
     pub(super) async fn let_go_on(

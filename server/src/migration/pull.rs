@@ -22,7 +22,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
-use super::{FollowError, Following, LOOK, Wish};
+use super::{FollowError, LOOK, Migration, Wish};
 
 /// How often the leases and the users of the source are compared with those here.
 const COMPARE: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ pub(crate) const SNAPSHOT: &str = "source.snapshot";
 
 /// The way to the source, and how far the cluster has followed it.
 pub(super) struct Pull<'a> {
-    pub(super) following: &'a Following,
+    pub(super) following: &'a Migration,
     pub(super) source: &'a Connection,
     /// The term in which this member leads.
     pub(super) term: u64,
@@ -129,7 +129,7 @@ pub(super) fn refused(what: &'static str) -> impl Fn(tonic::Status) -> FollowErr
     move |status| FollowError::Source { what, status }
 }
 
-impl Following {
+impl Migration {
     /// Follows the source while this member leads. Returns when the cluster goes on alone.
     pub(super) async fn replicate(&self) {
         let Some(mut wishes) = self.0.wished.lock().await.take() else { return };
@@ -215,7 +215,7 @@ impl Following {
 impl<'a> Pull<'a> {
     /// Goes on where the cluster is, which has applied everything that was under way.
     async fn begin(
-        following: &'a Following,
+        following: &'a Migration,
         source: &'a Connection,
         term: u64,
     ) -> Result<Self, FollowError> {

@@ -24,7 +24,7 @@ use revd_client::{ConnectError, Connection, Options};
 use revd_replica::Caller;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use super::{FollowError, Following};
+use super::{FollowError, Migration};
 use crate::auth::Visitor;
 use crate::call::{Call, Voucher};
 use crate::other_cluster;
@@ -103,7 +103,7 @@ fn reject<T>(caller: &Caller, call: &Call<T>, why: Refusal) -> Status {
     why.into()
 }
 
-impl Following {
+impl Migration {
     /// The connection for the calls of clients. It never logs in.
     pub(crate) async fn callers_connection(&self) -> Result<Connection, Status> {
         let shared = &*self.0;

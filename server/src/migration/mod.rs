@@ -35,7 +35,7 @@ use revd_member::questions::entries::Unready;
 use revd_member::tls::Side;
 use tokio::sync::{Mutex, OnceCell, mpsc, oneshot, watch};
 
-use crate::config::Source;
+use crate::config::{Config, Source};
 use crate::other_cluster;
 use change::Changed;
 
@@ -79,7 +79,7 @@ type Wish = oneshot::Sender<Result<Changed, FollowError>>;
 
 /// The way to the source. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Following(Arc<Shared>);
+pub(crate) struct Migration(Arc<Shared>);
 
 struct Shared {
     member: Handle,
@@ -98,12 +98,18 @@ struct Shared {
     wished: Mutex<Option<mpsc::Receiver<Wish>>>,
 }
 
-impl Following {
+impl Migration {
     /// The way to a source, over connections of `side`. Connects later. A snapshot of the source is
     /// kept in `dir` while it is read.
-    pub(crate) fn new(member: &Handle, source: &Source, side: Side, dir: &Path) -> Self {
+    pub(crate) fn new(
+        member: &Handle,
+        config: &Config,
+        side: Option<Side>,
+        dir: &Path,
+    ) -> Option<Self> {
+        let (source, side) = config.follow.as_ref().zip(side)?;
         let (wishes, wished) = mpsc::channel(WISHES);
-        Self(Arc::new(Shared {
+        Some(Self(Arc::new(Shared {
             member: member.clone(),
             source: source.clone(),
             side,
@@ -114,7 +120,13 @@ impl Following {
             is_over: watch::Sender::new(false),
             wishes,
             wished: Mutex::new(Some(wished)),
-        }))
+        })))
+    }
+
+    /// Whether the cluster has keys that did not come from a live migration.
+    pub(crate) fn conflicts_with_own_data(&self) -> bool {
+        let member = &self.0.member;
+        member.view().revision().0 > 1 && !member.is_following() && !member.has_followed()
     }
 
     /// Does this member's part of the live migration. Returns after cutover.
