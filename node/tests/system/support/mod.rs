@@ -13,7 +13,6 @@ pub mod users;
 pub mod v2;
 pub mod writers;
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -57,11 +56,19 @@ pub fn free_port() -> u16 {
         let turn = TAKEN.fetch_add(1, Ordering::Relaxed);
         let port = FIRST + start.wrapping_add(turn) % COUNT;
         let port = u16::try_from(port).expect("the range ends below 65,536");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        if can_bind(port) {
             return port;
         }
     }
     panic!("loopback has no free port from {FIRST} on");
+}
+
+/// Binds without listening. A child process that another test starts has a copy of the socket until
+/// its exec, and a listening copy would accept the test's connection and fail the server's bind.
+fn can_bind(port: u16) -> bool {
+    let socket = tokio::net::TcpSocket::new_v4().expect("a new socket");
+    socket.set_reuseaddr(true).expect("TCP sockets have this option");
+    socket.bind(([127, 0, 0, 1], port).into()).is_ok()
 }
 
 /// A running server.
@@ -176,6 +183,12 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // The log is deleted with the test's directory.
+        if std::thread::panicking() {
+            let log = std::fs::read_to_string(&self.log).unwrap_or_default();
+            let end = &log[log.floor_char_boundary(log.len().saturating_sub(2_000))..];
+            println!("{} ({:?}) logged last:\n{end}", self.client_url, self.child.try_wait());
+        }
         // After `kill` and `terminate`, the process is gone already.
         let _ = self.child.kill();
         let _ = self.child.wait();
