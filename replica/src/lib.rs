@@ -56,6 +56,7 @@ pub mod lessor;
 pub mod log_store;
 pub mod machine;
 pub mod members;
+mod migration;
 pub mod note;
 mod planted;
 pub mod proposals;
@@ -93,6 +94,7 @@ pub use lessor::{Due, Lessor, Now, Renewal};
 pub use log_store::LogStore;
 pub use machine::{Application, Applications, LeaseChange, Machine, Reconfigured};
 pub use members::{Member, Members};
+pub use migration::{MigrationPhase, MigrationState};
 pub use note::Note;
 #[cfg(feature = "planted-bugs")]
 pub use planted::{Bug, with_bug};

@@ -713,6 +713,14 @@ impl Machine {
         &self.members
     }
 
+    /// Whether there are keys, leases or users that no live migration has brought, or ever were.
+    pub fn has_own_data(&self) -> bool {
+        let has_data = self.store.revision().0 > 1
+            || !self.auth.is_untouched()
+            || self.store.leases().next().is_some();
+        has_data && self.members.source().is_none() && !self.members.has_followed()
+    }
+
     /// The standing alarms, by member.
     pub fn alarms(&self) -> impl Iterator<Item = Alarm> {
         self.alarms.iter().copied()

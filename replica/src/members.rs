@@ -7,6 +7,7 @@
 //! | [`CLUSTER`] | (0, 0, 0) | the cluster version as text |
 //! | [`CLUSTER`] | (0, 0, 1) | the generation, 8 bytes, little-endian; absent for 0 |
 //! | [`CLUSTER`] | (0, 0, 2) | the source that the cluster follows, as text; empty once it is over |
+//! | [`CLUSTER`] | (0, 0, 3) | the [`MigrationState`], as text |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +16,7 @@ use revd_api::etcdserverpb as pb;
 use revd_btree::{Key, Table};
 use revd_mvcc::{Fatal, Growth, Store};
 
+use crate::MigrationState;
 use crate::planted::{Bug, planted};
 use crate::v2::LONG_BYTES;
 
@@ -31,6 +33,7 @@ const REMOVED: u8 = 1;
 const VERSION_KEY: Key = Key { main: 0, sub: 0, kind: 0 };
 const GENERATION_KEY: Key = Key { main: 0, sub: 0, kind: 1 };
 const SOURCE_KEY: Key = Key { main: 0, sub: 0, kind: 2 };
+const MIGRATION_KEY: Key = Key { main: 0, sub: 0, kind: 3 };
 
 /// One member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,6 +60,7 @@ pub struct Members {
     version: Option<String>,
     generation: u64,
     source: Option<String>,
+    migration: Option<MigrationState>,
 }
 
 impl Members {
@@ -82,6 +86,10 @@ impl Members {
         members.version = store.get(CLUSTER, VERSION_KEY)?.map(text);
         let source = store.get(CLUSTER, SOURCE_KEY)?.map(text);
         members.source = source.filter(|_| !planted(Bug::ForgetSource));
+        if let Some(text) = store.get(CLUSTER, MIGRATION_KEY)?.map(text) {
+            let unreadable = || Fatal::damaged("the migration state is not readable".into());
+            members.migration = Some(MigrationState::parse(&text).ok_or_else(unreadable)?);
+        }
         if let Some(bytes) = store.get(CLUSTER, GENERATION_KEY)? {
             let bytes = bytes.as_slice().try_into();
             let bytes =
@@ -157,6 +165,28 @@ impl Members {
         store.put_record(CLUSTER, SOURCE_KEY, source.as_bytes())?;
         self.source = Some(source);
         Ok(())
+    }
+
+    /// Stores the state of the live migration. `text` is its encoded form.
+    pub(crate) fn set_migration(
+        &mut self,
+        store: &mut Store,
+        state: MigrationState,
+        text: &str,
+    ) -> Result<(), Fatal> {
+        let bytes = (state.endpoints.len() + text.len()) as u64;
+        let long = 2 * u64::from(text.len() > LONG_BYTES);
+        store.admit_records(Growth { records: 2, bytes, long })?;
+        self.follow(store, Some(state.endpoints.clone()))?;
+        store.put_record(CLUSTER, MIGRATION_KEY, text.as_bytes())?;
+        self.migration = Some(state);
+        Ok(())
+    }
+
+    /// The state of the running or completed live migration. `None` if there never was one, or if
+    /// an earlier release began it.
+    pub const fn migration(&self) -> Option<&MigrationState> {
+        self.migration.as_ref()
     }
 
     /// The source that the cluster follows, if it follows another one.

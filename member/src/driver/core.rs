@@ -518,6 +518,7 @@ impl Core {
             is_learner,
             ..facts.status
         };
+        facts.has_own_data = self.machine.has_own_data();
         drop(facts);
         self.shared.used.store(self.machine.store().bytes_in_use(), Relaxed);
         self.shared.meters.operations(self.machine.counted());
@@ -535,6 +536,7 @@ impl Core {
         facts.cluster_version = members.version().map(Arc::from);
         facts.is_following = members.source().is_some();
         facts.has_followed = members.has_followed();
+        facts.migration = members.migration().cloned().map(Arc::new);
     }
 
     pub(super) fn publish_sizes(&self) {

@@ -247,6 +247,8 @@ pub(super) struct Facts {
     pub(super) is_following: bool,
     /// Whether it has done so, and goes on alone.
     pub(super) has_followed: bool,
+    pub(super) has_own_data: bool,
+    pub(super) migration: Option<Arc<revd_replica::MigrationState>>,
     /// Why the member has stopped by itself.
     pub(super) failure: Option<Arc<str>>,
 }

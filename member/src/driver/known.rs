@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use revd_replica::{Alarm, Member};
+use revd_replica::{Alarm, Member, MigrationState};
 
 use super::handle::Handle;
 
@@ -67,5 +67,16 @@ impl Handle {
     /// Whether the cluster has followed another one, and goes on alone.
     pub fn has_followed(&self) -> bool {
         self.shared.facts.read().has_followed
+    }
+
+    /// Whether the cluster has data that no live migration has brought, so that none can begin.
+    pub fn has_own_data(&self) -> bool {
+        self.shared.facts.read().has_own_data
+    }
+
+    /// The replicated state of the running or completed live migration. `None` if there never was
+    /// one, or if an earlier release began it.
+    pub fn migration(&self) -> Option<Arc<MigrationState>> {
+        self.shared.facts.read().migration.clone()
     }
 }

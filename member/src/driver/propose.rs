@@ -86,8 +86,9 @@ impl Handle {
         let request = self.next_request_id();
         let entry = entry::encode(&command, request, &author);
         let payload = entry.len() - entry::envelope_len(&author);
-        let is_too_long =
-            measured(request, payload) > self.shared.options.max_request_bytes as usize;
+        // What the source of a live migration has accepted must be replicated, whatever its size.
+        let is_too_long = !matches!(command, Command::Follow(_))
+            && measured(request, payload) > self.shared.options.max_request_bytes as usize;
         if is_too_long || !entry::can_be_stored(&command, &entry) {
             return Err(CallError::TooLarge);
         }

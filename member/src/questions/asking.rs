@@ -52,6 +52,7 @@ pub struct Calls {
     /// has none, and uses the caller's.
     runtime: Option<Runtime>,
     pub(super) forwarding: InFlight,
+    pub(super) migration: super::migration::Reporter,
 }
 
 type Kept = SendRequest<Full<Bytes>>;

@@ -1,12 +1,13 @@
 //! Which kinds of entry a member can read.
 //!
-//! `POST /revd/entries` is answered with `{"newest":20,"token_keys":true}`.
+//! `POST /revd/entries` is answered with `{"newest":20,"token_keys":true,"migration_state":true}`.
 //!
 //! `newest` is the greatest number of a kind. A member stops at an entry of a kind that it does not
 //! know. So the first entry of a new kind waits until all members know it. Members of the releases
 //! before this question know the kinds up to 17.
 //!
 //! `token_keys` says that the member applies changes of token keys, and verifies tokens with them.
+//! `migration_state` says that it applies a [`revd_replica::MigrationState`].
 
 use std::time::Duration;
 
@@ -67,6 +68,14 @@ pub async fn check_token_keys(handle: &Handle) -> Result<(), Unready> {
     check_all(handle, |support| support["token_keys"] == true).await
 }
 
+/// Checks that all members of the cluster apply a [`revd_replica::MigrationState`].
+///
+/// # Errors
+/// As [`check`].
+pub async fn check_migration_state(handle: &Handle) -> Result<(), Unready> {
+    check_all(handle, |support| support["migration_state"] == true).await
+}
+
 /// `is_enough` gets the response of each other member; null if it does not know the request.
 async fn check_all(
     handle: &Handle,
@@ -94,6 +103,7 @@ async fn check_all(
 /// Answers the question; `None` if the request is a different one.
 pub(super) fn answer<B>(request: &Request<B>) -> Option<Reply> {
     let is_meant = request.uri().path() == ENTRIES && request.method() == Method::POST;
-    let support = || json!({ "newest": Kind::NEWEST as u8, "token_keys": true });
+    let support =
+        || json!({ "newest": Kind::NEWEST as u8, "token_keys": true, "migration_state": true });
     is_meant.then(|| reply::json(support().to_string()))
 }

@@ -8,6 +8,7 @@
 //! | `POST /revd/confirm/members/…` | each member | `confirm` |
 //! | `POST /revd/hashes` | each member | [`hashes`] |
 //! | `POST /revd/entries` | each member | [`entries`] |
+//! | `POST /revd/migration` | each member | [`migration`] |
 //! | `GET /members` | any member | [`members`] |
 //! | `GET /version` | any member | [`version`] |
 //!
@@ -27,6 +28,7 @@ pub mod fuzzing;
 pub mod hashes;
 pub mod lease;
 pub mod members;
+pub mod migration;
 pub mod reply;
 pub mod version;
 
@@ -49,7 +51,8 @@ where
     if let Some(reply) = hashes::answer(handle, &request).await {
         return reply;
     }
-    if let Some(reply) = entries::answer(&request) {
+    if let Some(reply) = entries::answer(&request).or_else(|| migration::respond(handle, &request))
+    {
         return reply;
     }
     if change::is_meant(&request) {

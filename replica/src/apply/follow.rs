@@ -3,6 +3,7 @@
 use revd_mvcc::{Growth, LeaseRepeated};
 
 use super::{auth, changes_keys_or_leases};
+use crate::MigrationState;
 use crate::command::{Answer, Command, Rejected};
 use crate::error::Fatal;
 use crate::follow::{self, Batch, Follow};
@@ -34,6 +35,9 @@ pub(super) fn step(
 ) -> Done {
     let source = machine.members.source();
     match step {
+        Follow::Begin { source: text } if let Some(state) = MigrationState::parse(text) => {
+            record(machine, state, text, result)
+        }
         Follow::Begin { source: new } => match source {
             None => {
                 give_whole_time(machine, new, result)?;
@@ -60,6 +64,23 @@ pub(super) fn step(
             Ok(Ok(Answer::Done))
         }
     }
+}
+
+/// Stores the next state of the migration, which begins with the first.
+fn record(
+    machine: &mut Machine,
+    state: MigrationState,
+    text: &str,
+    result: &mut Application,
+) -> Done {
+    let is_next = state.sequence == machine.members.migration().map_or(0, |last| last.sequence) + 1;
+    if !is_next || machine.members.has_followed() || machine.has_own_data() {
+        return Ok(Err(Rejected::Overtaken));
+    }
+    machine.members.set_migration(&mut machine.store, state, text)?;
+    result.leases.push(LeaseChange::Stopped);
+    result.facts_changed = true;
+    Ok(Ok(Answer::Done))
 }
 
 /// Forgets how long leases had left at their last checkpoints, for a leader after the end.

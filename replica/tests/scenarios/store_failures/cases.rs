@@ -56,6 +56,7 @@ pub(super) fn all() -> Vec<Case> {
     let groups = [
         on(&after(&Sim::new(1), &[]), vec![("found", Plain(Command::Membership(found)))]),
         on(&imported, vec![("first term", NewTerm), ("v2 inherit", V2(inherit))]),
+        on(&imported, vec![("first migration state", migration_state())]),
         keys(&rich),
         cluster(&rich),
         auth(&rich),
@@ -119,6 +120,12 @@ fn keys(rich: &Sim) -> Vec<Case> {
         ("lease checkpoint", lease_checkpoint(vec![(1, 20), (77, 5), (2, 10)])),
     ];
     on(rich, steps)
+}
+
+fn migration_state() -> Step {
+    let mut state = revd_replica::MigrationState::default();
+    (state.sequence, state.endpoints) = (1, long("http://etcd"));
+    Migration(state.step())
 }
 
 fn peer(id: u64) -> revd_replica::Member {
@@ -256,6 +263,7 @@ fn migration(rich: &Sim) -> Vec<Case> {
         ("next part", part(1, true)),
         ("last part", part(1, false)),
         ("account", Migration(account)),
+        ("migration state", migration_state()),
         ("cutover", Migration(Follow::End)),
         ("cutover in term", Migration(Follow::EndIn { term: TERM })),
     ];

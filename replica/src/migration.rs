@@ -1,0 +1,95 @@
+//! The replicated state of a live migration.
+//!
+//! [`Follow`] cannot get another variant without breaking its users. So a state is proposed as a
+//! [`Follow::Begin`] whose source is [`MARK`] and then the fields, one in each line.
+
+use crate::Follow;
+
+/// No list of endpoints begins with this.
+const MARK: &str = "\0migration\n";
+
+/// How the cluster's data relates to the source cluster's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MigrationPhase {
+    /// The first copy is incomplete, or has not been compared yet.
+    #[default]
+    Copying = 0,
+    /// A later copy is incomplete, so the data may be a state that the source never had.
+    Recopying = 1,
+    /// Replication has resumed, and the data has not been compared since.
+    Unverified = 2,
+    /// The last comparison found equal data, and replication has not been interrupted since.
+    Verified = 3,
+}
+
+/// The state of a live migration. It stays in the store after cutover.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MigrationState {
+    /// The number of this state, from 1. A state is applied only after its predecessor, so a
+    /// repeated or late proposal has no effect.
+    pub sequence: u64,
+    /// The cluster id of the source; 0 until the leader has reached it.
+    pub source_cluster_id: u64,
+    /// See [`MigrationPhase`].
+    pub phase: MigrationPhase,
+    /// The revision at the last attempt to cut over; 0 before the first.
+    pub cutover_revision: i64,
+    /// The endpoints of the source, for messages. Must not be empty or contain a line break.
+    pub endpoints: String,
+    /// How the source was found to differ from the copy; empty if it was not.
+    pub mismatch: String,
+}
+
+impl MigrationState {
+    /// The step that makes this the cluster's state. The first state begins the migration, and is
+    /// rejected unless the cluster is empty.
+    ///
+    /// Before you propose the first state, make sure that all members support it: earlier releases
+    /// take the text for the name of a source.
+    #[must_use]
+    pub fn step(&self) -> Follow {
+        let Self { sequence, source_cluster_id, phase, cutover_revision, endpoints, mismatch } =
+            self;
+        let numbers =
+            format!("{sequence}\n{source_cluster_id}\n{}\n{cutover_revision}", *phase as u8);
+        Follow::Begin { source: format!("{MARK}{numbers}\n{endpoints}\n{mismatch}") }
+    }
+
+    /// `None` if the text is the name of a source.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        use MigrationPhase::{Copying, Recopying, Unverified, Verified};
+        let mut fields = text.strip_prefix(MARK)?.splitn(6, '\n');
+        let phases = [Copying, Recopying, Unverified, Verified];
+        Some(Self {
+            sequence: fields.next()?.parse().ok()?,
+            source_cluster_id: fields.next()?.parse().ok()?,
+            phase: *phases.get(fields.next()?.parse::<usize>().ok()?)?,
+            cutover_revision: fields.next()?.parse().ok()?,
+            endpoints: fields.next().filter(|endpoints| !endpoints.is_empty())?.to_owned(),
+            mismatch: fields.next()?.to_owned(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_text_of_a_state_does_not_change() {
+        let text = "\0migration\n7\n99\n3\n12\nhttp://a:1,http://b:1\ntwo\nlines";
+        let state = MigrationState {
+            sequence: 7,
+            source_cluster_id: 99,
+            phase: MigrationPhase::Verified,
+            cutover_revision: 12,
+            endpoints: "http://a:1,http://b:1".to_owned(),
+            mismatch: "two\nlines".to_owned(),
+        };
+        assert_eq!(state.step(), Follow::Begin { source: text.to_owned() });
+        assert_eq!(MigrationState::parse(text), Some(state));
+        assert_eq!(MigrationState::parse("http://a:1"), None);
+    }
+}
