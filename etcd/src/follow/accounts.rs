@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use revd_api::authpb::{Role, User};
+use revd_api::authpb::{Permission, Role, User};
 use revd_replica::auth::{self, Accounts, Auth, Change, PasswordHash, Secret};
 use revd_replica::follow::Follow;
 
@@ -36,6 +36,39 @@ pub fn account_steps(here: &Auth, there: &Accounts) -> Vec<Follow> {
         way.go(Change::Enable { secret: Secret::default() });
     }
     way.steps
+}
+
+/// The first user or role of `there` that `here` lacks or has in another form, or that only `here`
+/// has. `None` if they are equal. After [`account_steps`], a difference is one that no step can
+/// remove.
+#[must_use]
+pub fn account_difference(here: &Auth, there: &Accounts) -> Option<String> {
+    let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+    let has_user = |user: &&User| {
+        here.user(&text(&user.name)).is_some_and(|held| {
+            let roles: BTreeSet<&str> = user.roles.iter().map(String::as_str).collect();
+            (user.password.is_empty() || held.hash().0.as_bytes() == user.password)
+                && held.has_no_password() == has_no_password(user)
+                && held.roles().collect::<BTreeSet<_>>() == roles
+        })
+    };
+    let set = |permissions: &[Permission]| -> BTreeSet<_> {
+        permissions.iter().map(|it| (it.key.clone(), it.range_end.clone(), it.perm_type)).collect()
+    };
+    let has_role = |role: &&Role| {
+        let held = here.role(&text(&role.name));
+        held.is_some_and(|held| set(held.permissions()) == set(&role.key_permission))
+    };
+    if let Some(user) = there.users.iter().find(|user| !has_user(user)) {
+        return Some(format!("user {:?}", text(&user.name)));
+    }
+    if let Some(role) = there.roles.iter().find(|role| !has_role(role)) {
+        return Some(format!("role {:?}", text(&role.name)));
+    }
+    if (here.users().len(), here.roles().len()) != (there.users.len(), there.roles.len()) {
+        return Some("the number of users or roles".to_owned());
+    }
+    (here.is_enabled() != there.is_enabled).then(|| "whether authentication is on".to_owned())
 }
 
 fn by_name<T>(all: &[T], name: impl Fn(&T) -> &[u8]) -> BTreeMap<&str, &T> {
@@ -122,7 +155,7 @@ impl Way {
 
 #[cfg(test)]
 mod tests {
-    use revd_api::authpb::{Permission, UserAddOptions};
+    use revd_api::authpb::UserAddOptions;
     use revd_replica::auth::ROOT;
     use revd_sim::Chance;
 
@@ -188,6 +221,7 @@ mod tests {
             }
             let wanted = accounts(&there);
             let steps = account_steps(&here, &wanted);
+            assert_eq!(account_difference(&here, &wanted).is_none(), steps.is_empty());
             assert!(steps.len() as u64 <= changes + 2, "{steps:?} for {changes} changes");
             for step in steps {
                 let Follow::Account { after, change } = step else { panic!("{step:?}") };

@@ -26,7 +26,7 @@ use revd_replica::Follow;
 use crate::Error;
 use batches::Batches;
 
-pub use accounts::account_steps;
+pub use accounts::{account_difference, account_steps};
 pub use batches::BATCH_BYTES;
 pub use snapshot::Snapshot;
 
@@ -164,16 +164,21 @@ impl Follower {
 
     /// Takes the granted seconds of a lease; `None` if the source does not have it any more.
     pub fn lease(&mut self, id: i64, ttl: Option<i64>) {
-        self.asked.remove(&id);
-        match ttl {
-            Some(ttl) => self.grant([(id, ttl)]),
+        self.leases(&[(id, ttl)]);
+    }
+
+    /// As [`Follower::lease`] for several leases, which then share their steps.
+    pub fn leases(&mut self, leases: &[(i64, Option<i64>)]) {
+        let used: BTreeSet<i64> = self.waiting.iter().map(|change| change.kv.lease).collect();
+        for (id, ttl) in leases {
+            self.asked.remove(id);
             // The source has deleted its keys with it, and will tell. Until then they have a lease
             // here that does not run out: a put brings it.
-            None if self.waiting.iter().any(|change| change.kv.lease == id) => {
-                self.leases.insert(id, LEASE_TTL_MAX);
+            if ttl.is_none() && used.contains(id) {
+                self.leases.insert(*id, LEASE_TTL_MAX);
             }
-            None => {}
         }
+        self.grant(leases.iter().filter_map(|(id, ttl)| Some((*id, (*ttl)?))));
         self.go_on();
     }
 
