@@ -24,6 +24,8 @@ pub struct Seat {
     pub peer: String,
     /// The files of the certificate and key with which the member serves clients over TLS.
     pub certificate: Option<(PathBuf, PathBuf)>,
+    /// Further flags.
+    pub flags: Vec<String>,
 }
 
 impl Seat {
@@ -38,6 +40,7 @@ impl Seat {
             address: format!("127.0.0.1:{}", free_port()?),
             peer: format!("127.0.0.1:{}", free_port()?),
             certificate: None,
+            flags: Vec::new(),
         })
     }
 
@@ -65,6 +68,7 @@ impl Seat {
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", founders, "--initial-cluster-state", state])
             .args(["--quota-backend-bytes", "8589934592"])
+            .args(&self.flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
