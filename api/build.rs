@@ -10,7 +10,7 @@ use std::{env, error, fs};
 use prost_types::FileDescriptorSet;
 use protox::Compiler;
 
-const PROTO_FILES: [&str; 14] = [
+const PROTO_FILES: [&str; 15] = [
     "authpb/auth.proto",
     "etcdserverpb/auth.proto",
     "etcdserverpb/cluster.proto",
@@ -22,6 +22,7 @@ const PROTO_FILES: [&str; 14] = [
     "grpc/health/v1/health.proto",
     "mvccpb/kv.proto",
     "revdpb/follow.proto",
+    "revdpb/migration.proto",
     "revdpb/tokens.proto",
     "v3electionpb/election.proto",
     "v3lockpb/lock.proto",
@@ -34,12 +35,21 @@ const REPLACED: [(&str, &str); 2] = [
 ];
 
 /// Messages with passwords, hashes or tokens. `src/secrets.rs` shows them without these.
-const SECRET: [&str; 5] = [
+const SECRET: [&str; 6] = [
     ".authpb.User",
     ".etcdserverpb.AuthUserAddRequest",
     ".etcdserverpb.AuthUserChangePasswordRequest",
     ".etcdserverpb.AuthenticateRequest",
     ".etcdserverpb.AuthenticateResponse",
+    ".revdpb.CutoverRequest",
+];
+
+/// Messages that can get more fields without a breaking change.
+const NON_EXHAUSTIVE: [&str; 4] = [
+    ".revdpb.CutoverRequest",
+    ".revdpb.CutoverResponse",
+    ".revdpb.MigrationStatusRequest",
+    ".revdpb.MigrationStatusResponse",
 ];
 
 /// Field names that prost would turn into words like `peer_ur_ls`, and the names that the Rust
@@ -63,6 +73,9 @@ fn main() -> Result<(), Box<dyn error::Error>> {
         config.extern_path(message, path);
     }
     config.skip_debug(SECRET);
+    for message in NON_EXHAUSTIVE {
+        config.type_attribute(message, "#[non_exhaustive]");
+    }
     generate_services(&mut config);
     config.compile_fds(set.clone())?;
 

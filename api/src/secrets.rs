@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{authpb, etcdserverpb as pb};
+use crate::{authpb, etcdserverpb as pb, revdpb};
 
 macro_rules! show {
     ($($module:ident::$message:ident { $($field:ident),* })+) => {
@@ -22,6 +22,7 @@ show! {
     pb::AuthUserChangePasswordRequest { name }
     pb::AuthenticateRequest { name }
     pb::AuthenticateResponse { header }
+    revdpb::CutoverRequest { dry_run, force, source_gone, name }
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod flags;
 mod full_disk;
 mod kill;
 mod life;
+mod live_migration;
 mod membership;
 mod monitoring;
 mod old_names;

@@ -25,7 +25,7 @@ use super::traffic::{Method, Shape};
 use super::wire;
 use crate::auth::Level;
 use crate::call::Call;
-use crate::migration::{Migration, Privilege, forwarded_metadata, source_status};
+use crate::migration::{ForwardedCall, Migration, Privilege, forwarded_metadata, source_status};
 use crate::rpc::errors;
 use crate::status::{Code, Status};
 
@@ -47,17 +47,18 @@ const STOPPED: &str = "etcdserver: corrupt cluster";
 /// on after all.
 const TURN: Duration = Duration::from_millis(250);
 
-/// After this time with refusals the client hears of them. A change takes less, and so does the
-/// next leader's way out of one that has failed.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// After this time with rejections the client gets one. Cutover takes less with some GiB of data,
+/// and so does the next leader's recovery from one that has failed.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a call during a live migration.
-pub(super) fn start(following: &Migration, waiting: Waiting, asked: Asked) -> Work {
+pub(super) fn start(migration: &Migration, waiting: Waiting, asked: Asked) -> Work {
     let method = &waiting.method;
     if ABOUT_CONTENT.contains(&method.service) {
-        return match is_serializable_range(method, &asked) && following.is_open_to_all() {
+        let is_range = method.name == "Range";
+        return match is_range && migration.is_open_to_all() && is_serializable(&asked) {
             true => waiting.start_here(asked),
-            false => pass_on(following.clone(), waiting, asked),
+            false => pass_on(migration.clone(), waiting, asked),
         };
     }
     let needed = match method.called.level {
@@ -65,18 +66,26 @@ pub(super) fn start(following: &Migration, waiting: Waiting, asked: Asked) -> Wo
         Level::User if !changes_alarm(method, &asked) => Privilege::User,
         Level::User | Level::Keys | Level::Admin => Privilege::Admin,
     };
-    let following = following.clone();
+    let migration = migration.clone();
     Work::later(method.shape, async move {
-        match following.authorize(waiting.door(), &waiting.call, needed).await {
-            Ok(caller) => waiting.serve_as(caller, asked),
-            Err(status) => Work::Failed(status.into()),
+        let caller = match migration.authorize(waiting.door(), &waiting.call, needed).await {
+            Ok(caller) => caller,
+            Err(status) => return Work::Failed(status.into()),
+        };
+        if waiting.method.name == "Snapshot"
+            && let Err(error) = migration.prepare_backup().await
+        {
+            let text =
+                format!("cannot make a complete backup here; make it at the source: {error}");
+            return Work::Failed(Status::new(Code::Unavailable, text).into());
         }
+        waiting.serve_as(caller, asked)
     })
 }
 
-fn is_serializable_range(method: &Method, asked: &Asked) -> bool {
-    matches!(asked, Asked::One(message) if method.name == "Range"
-        && RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable))
+fn is_serializable(range: &Asked) -> bool {
+    matches!(range, Asked::One(message)
+        if RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable))
 }
 
 fn changes_alarm(method: &Method, asked: &Asked) -> bool {
@@ -91,18 +100,18 @@ fn over() -> Status {
 }
 
 /// Passes a call on.
-fn pass_on(following: Migration, waiting: Waiting, asked: Asked) -> Work {
+fn pass_on(migration: Migration, waiting: Waiting, asked: Asked) -> Work {
     match (waiting.method.shape, asked) {
         (Shape::Unary, Asked::One(message)) => {
-            Work::One(Box::pin(answer(following, waiting, message)))
+            Work::One(Box::pin(answer(migration, waiting, message)))
         }
         (_, Asked::One(message)) => {
-            Work::Begins(Box::pin(stream(following, waiting, tokio_stream::once(message))))
+            Work::Begins(Box::pin(stream(migration, waiting, tokio_stream::once(message))))
         }
         (_, Asked::Many(line)) => {
             // What goes wrong on the client's side ends the call anyway.
             let requests = line.map_while(Result::ok);
-            Work::Begins(Box::pin(stream(following, waiting, requests)))
+            Work::Begins(Box::pin(stream(migration, waiting, requests)))
         }
     }
 }
@@ -122,11 +131,11 @@ fn path(method: &Method) -> PathAndQuery {
 }
 
 /// A client of the source for this call, unless the source could not tell who its caller is.
-async fn client(following: &Migration, call: &Call<()>) -> Result<Grpc<Connection>, Status> {
+async fn client(migration: &Migration, call: &Call<()>) -> Result<Grpc<Connection>, Status> {
     if call.method.level != Level::Anybody {
-        following.check_forwarded(call).await?;
+        migration.check_forwarded(call).await?;
     }
-    let connection = following.callers_connection().await?;
+    let connection = migration.callers_connection().await?;
     let mut client = Grpc::new(connection).max_decoding_message_size(usize::MAX);
     let ready = client.ready().await;
     ready.map_err(|error| Status::new(Code::Unavailable, format!("cannot ask: {error}")))?;
@@ -134,32 +143,34 @@ async fn client(following: &Migration, call: &Call<()>) -> Result<Grpc<Connectio
 }
 
 /// Whether the call still is for the other cluster.
-async fn is_for_source(following: &Migration) -> Result<bool, Status> {
-    following.is_on_everywhere().await.map_err(errors::call_failed)
+async fn is_for_source(migration: &Migration) -> Result<bool, Status> {
+    migration.is_on_everywhere().await.map_err(errors::call_failed)
 }
 
 /// A call with one answer. If the other cluster takes no changes any more, this one answers as soon
 /// as it has its place.
-async fn answer(following: Migration, waiting: Waiting, message: Bytes) -> Result<Sent, Status> {
+async fn answer(migration: Migration, waiting: Waiting, message: Bytes) -> Result<Sent, Status> {
     let mut stopped = None;
     // These wait for others, and find their places again.
     let waits = ["Lock", "Campaign"].contains(&waiting.method.name);
-    while is_for_source(&following).await? {
-        let mut client = client(&following, &waiting.call).await?;
+    while is_for_source(&migration).await? {
+        let mut client = client(&migration, &waiting.call).await?;
         let request = request(&waiting, message.clone());
+        let counted = migration.count_call(waiting.method.service, waiting.method.name);
         let answered = tokio::select! {
             answered = client.unary(request, path(&waiting.method), Raw) => answered,
-            () = following.ended(), if waits => Err(tonic::Status::data_loss(STOPPED)),
+            () = migration.ended(), if waits => Err(tonic::Status::data_loss(STOPPED)),
         };
+        drop(counted);
         match answered {
             Ok(answer) => {
                 return Ok(Sent { first: wire::framed(&answer.into_inner()), records: None });
             }
             Err(refused)
                 if refused.message() == STOPPED
-                    && stopped.get_or_insert_with(Instant::now).elapsed() < PATIENCE =>
+                    && stopped.get_or_insert_with(Instant::now).elapsed() < BLOCKED_TIMEOUT =>
             {
-                let _ = tokio::time::timeout(TURN, following.ended()).await;
+                let _ = tokio::time::timeout(TURN, migration.ended()).await;
             }
             Err(refused) => return Err(source_status(&refused)),
         }
@@ -172,19 +183,20 @@ async fn answer(following: Migration, waiting: Waiting, message: Bytes) -> Resul
 }
 
 async fn stream(
-    following: Migration,
+    migration: Migration,
     waiting: Waiting,
     requests: impl Stream<Item = Bytes> + Send + 'static,
 ) -> Result<super::exchange::Messages, Status> {
-    if !is_for_source(&following).await? {
+    if !is_for_source(&migration).await? {
         return Err(over());
     }
-    let mut client = client(&following, &waiting.call).await?;
+    let mut client = client(&migration, &waiting.call).await?;
     let request = request(&waiting, requests);
+    let _counted = migration.count_call(waiting.method.service, waiting.method.name);
     let answers = client.streaming(request, path(&waiting.method), Raw).await;
     let answers = answers.map_err(|refused| source_status(&refused))?.into_inner();
-    let ended = Box::pin(async move { following.ended().await });
-    Ok(Box::pin(Until { answers, ended: Some(ended) }))
+    let ended = Box::pin(async move { migration.ended().await });
+    Ok(Box::pin(Until { answers, ended: Some(ended), _counted }))
 }
 
 /// Answers until the cluster goes on alone.
@@ -192,6 +204,7 @@ struct Until {
     answers: tonic::Streaming<Bytes>,
     /// `None` once that has happened.
     ended: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    _counted: ForwardedCall,
 }
 
 impl Stream for Until {

@@ -154,6 +154,10 @@ services! {
         "Progress" => Unary Anybody progress;
         "TakeOver" => Unary Anybody take_over;
     }
+    "revdpb.Migration" follow {
+        "MigrationStatus" => Unary Anybody status;
+        "Cutover" => Unary Anybody cutover;
+    }
     "revdpb.Tokens" auth {
         "RotateKeys" => Unary Admin rotate_keys;
     }

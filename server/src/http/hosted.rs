@@ -10,6 +10,7 @@ use super::member::{Member, MemberFacts, PeerNumbers};
 use crate::config::Config;
 use crate::grpc::Traffic;
 use crate::hosted::Hosted;
+use crate::migration::Migration;
 use crate::rpc::errors;
 use crate::server::Security;
 
@@ -50,6 +51,7 @@ impl Member for Hosted {
     fn metrics(&self) -> Vec<Metric> {
         let mut all = self.member.metrics();
         all.extend(self.tracer.iter().flat_map(|tracer| tracer.metrics()));
+        all.extend(self.following.iter().flat_map(Migration::metrics));
         all
     }
 
@@ -93,6 +95,9 @@ impl Member for Hosted {
             }
             let text = |error| errors::call_failed(error).message().to_owned();
             self.member.barrier().await.map_err(text)?;
+            // Liveness probes are serializable: a member that copies must not be restarted.
+            let ready = self.following.iter().try_for_each(Migration::check_ready);
+            ready.map_err(|error| error.to_string())?;
         }
         let range =
             Range { key: Bytes::from_static(b"\0"), limit: 1, keys_only: true, ..Range::default() };

@@ -13,30 +13,24 @@
 //!
 //! The credentials of `--follow-user` and `--follow-cert` never authorize a caller.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::HeaderMap;
+use revd_api::etcdserverpb::AuthUserListRequest;
 use revd_api::etcdserverpb::auth_client::AuthClient;
-use revd_api::etcdserverpb::kv_client::KvClient;
-use revd_api::etcdserverpb::{AuthStatusRequest, AuthUserListRequest, RangeRequest};
-use revd_client::FORWARDED;
-use revd_client::{ConnectError, Connection, Options};
+use revd_client::{Connection, FORWARDED};
 use revd_replica::Caller;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use super::{FollowError, Migration};
+use super::{Error, Migration, POLL_INTERVAL};
 use crate::auth::Visitor;
 use crate::call::{Call, Voucher};
-use crate::other_cluster;
 use crate::rpc::audit;
 use crate::rpc::checks::Door;
 use crate::rpc::errors::Refusal;
 use crate::status::{Code, Status};
 
-/// How often each member checks whether the source has authentication on.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long the source may take to respond to a probe or to a token check.
+/// How long the source may take to respond to the first probe or to a token check.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Headers that describe the connection or the encoding of the request, and not the call.
@@ -82,6 +76,10 @@ pub(crate) fn source_status(status: &tonic::Status) -> Status {
     Status::new(code.unwrap_or(Code::Unknown), status.message().to_owned())
 }
 
+fn unavailable(error: Error) -> Status {
+    Status::new(Code::Unavailable, error.to_string())
+}
+
 fn has_token(headers: &HeaderMap) -> bool {
     headers.contains_key("token") || headers.contains_key("authorization")
 }
@@ -106,90 +104,44 @@ fn reject<T>(caller: &Caller, call: &Call<T>, why: Refusal) -> Status {
 impl Migration {
     /// The connection for the calls of clients. It never logs in.
     pub(crate) async fn callers_connection(&self) -> Result<Connection, Status> {
-        let shared = &*self.0;
-        let options = || Options::new(shared.source.endpoints.clone());
-        let open = || other_cluster::connect(&shared.side, options());
-        let opened = shared.callers_connection.get_or_try_init(open).await;
-        let unavailable =
-            |error| Status::new(Code::Unavailable, FollowError::Connect(error).to_string());
-        opened.cloned().map_err(unavailable)
+        let source = self.source().map_err(unavailable)?;
+        source.callers_connection().await.map_err(unavailable)
     }
 
-    /// Keeps track of whether the source has authentication on. Never returns.
-    pub(super) async fn probe_source(&self) {
-        loop {
-            if let Ok(Some(is_on)) = tokio::time::timeout(SOURCE_TIMEOUT, self.probe()).await {
-                self.0.source_auth.send_replace(Some(is_on));
-            }
-            tokio::time::sleep(PROBE_INTERVAL).await;
-        }
-    }
-
-    /// Whether the source has authentication on; `None` if it cannot be reached.
-    async fn probe(&self) -> Option<bool> {
-        let demands_user = |status: &tonic::Status| {
-            use tonic::Code::{FailedPrecondition, InvalidArgument, PermissionDenied};
-            matches!(status.code(), InvalidArgument | PermissionDenied | FailedPrecondition)
-                .then_some(true)
-        };
-        let source = match self.connection().await {
-            Ok(source) => source.clone(),
-            Err(FollowError::Connect(ConnectError::LogIn { status, .. })) => {
-                return demands_user(&status);
-            }
-            Err(_) => return None,
-        };
-        match AuthClient::new(source).auth_status(AuthStatusRequest {}).await {
-            Ok(response) => return Some(response.into_inner().enabled),
-            Err(status) if status.code() == tonic::Code::Unimplemented => {}
-            Err(status) => return demands_user(&status),
-        }
-        // etcd 3.4 has no AuthStatus, but rejects anonymous reads while authentication is on.
-        let (key, count_only, serializable) = ("\0".into(), true, true);
-        let range = RangeRequest { key, count_only, serializable, ..RangeRequest::default() };
-        let mut request = tonic::Request::new(range);
-        *request.metadata_mut() = forwarded_metadata(&HeaderMap::new());
-        match KvClient::new(self.callers_connection().await.ok()?).range(request).await {
-            Ok(_) => Some(false),
-            Err(status) => demands_user(&status),
-        }
-    }
-
-    /// Whether the source has authentication on, as far as this member knows. The users are copied
-    /// before the keys, so a member that has keys can tell without the source.
+    /// Whether the source has authentication on, as far as this member knows. A complete copy has
+    /// the users, so a member can tell without the source.
     fn known_source_auth(&self) -> Option<bool> {
-        let replicated = || (!self.is_untouched()).then(|| self.0.member.rights().is_enabled());
-        self.0.source_auth.borrow().or_else(replicated)
+        let observed = self.0.monitor.lock().auth.map(|(_, is_on)| is_on);
+        observed.or_else(|| self.has_copy().then(|| self.0.member.rights().is_enabled()))
     }
 
     /// As [`Self::known_source_auth`], but waits for the first probe.
     async fn source_auth(&self) -> Result<bool, Status> {
-        if self.known_source_auth().is_none() {
-            let mut probes = self.0.source_auth.subscribe();
-            let _ = tokio::time::timeout(SOURCE_TIMEOUT, probes.wait_for(Option::is_some)).await;
+        let begun = Instant::now();
+        loop {
+            if let Some(is_on) = self.known_source_auth() {
+                return Ok(is_on);
+            }
+            self.source().map_err(unavailable)?;
+            if begun.elapsed() > SOURCE_TIMEOUT {
+                return Err(self.unreachable_source());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        self.known_source_auth().ok_or_else(|| self.unreachable_source())
     }
 
     fn unreachable_source(&self) -> Status {
-        let text = format!(
-            "cannot authorize the caller: the source cluster of this live migration ({}) does not \
-             respond; check --follow, its TLS options and this member's log",
-            self.endpoints()
-        );
-        Status::new(Code::Unavailable, text)
+        Status::new(
+            Code::Unavailable,
+            format!("cannot authorize the caller: {}", self.probe_error()),
+        )
     }
 
-    /// Whether both clusters are known to have authentication off.
-    pub(crate) fn is_open_to_all(&self) -> bool {
-        self.known_source_auth() == Some(false) && !self.0.member.rights().is_enabled()
-    }
-
-    /// Rejects a call that the source could not attribute to its caller. The source authorizes all
-    /// others.
+    /// Rejects a call that the source could not attribute to its caller, or that could reach the
+    /// wrong cluster. The source authorizes all others.
     pub(crate) async fn check_forwarded<T: Sync>(&self, call: &Call<T>) -> Result<(), Status> {
         match has_token(&call.metadata) || !self.source_auth().await? {
-            true => Ok(()),
+            true => self.prepare_forwarding().await.map_err(unavailable),
             false => Err(reject_without_token(call)),
         }
     }
@@ -230,6 +182,11 @@ impl Migration {
 
     /// What the source grants to the caller's token, found out with a call that only root may make.
     async fn privilege_at_source<T: Sync>(&self, call: &Call<T>) -> Result<Privilege, Status> {
+        // Another cluster must not vouch for a token. Before this member has logged in at its
+        // source, it cannot tell, and the operator needs the status to find out why.
+        if let Err(error @ Error::OtherCluster { .. }) = self.check_source() {
+            return Err(unavailable(error));
+        }
         let mut request = tonic::Request::new(AuthUserListRequest {});
         *request.metadata_mut() = forwarded_metadata(&call.metadata);
         let mut source = AuthClient::new(self.callers_connection().await?);

@@ -1,36 +1,43 @@
-//! `revdpb.Follow`: how far the cluster has followed another one, and the change to its place.
+//! `revdpb.Migration`: status and cutover of a live migration. `revdpb.Follow` is its older form.
 
 use revd_api::revdpb as pb;
 
 use super::audit;
 use super::checks::Door;
+use crate::auth::Visitor;
 use crate::call::Call;
-use crate::migration::{FollowError, Migration, Privilege};
+use crate::migration::{CutoverOptions, Error, Migration, Outcome, Privilege};
 use crate::status::{Code, Status};
 
-/// The service.
+/// Both services.
 pub(crate) struct FollowService {
     door: Door,
-    following: Option<Migration>,
+    migration: Option<Migration>,
 }
 
-fn failed(error: &FollowError) -> Status {
+fn failed(error: Error) -> Status {
     let code = match error {
-        FollowError::NotLeading => Code::Unavailable,
-        FollowError::NotFollowing => Code::FailedPrecondition,
+        Error::NotLeader => Code::Unavailable,
+        Error::NotMigrating | Error::Precondition(_) | Error::Account(_) | Error::Mismatch(_) => {
+            Code::FailedPrecondition
+        }
         _ => Code::Aborted,
     };
     Status::new(code, error.to_string())
 }
 
+fn microseconds(outcome: &Outcome) -> i64 {
+    i64::try_from(outcome.blocked.as_micros()).unwrap_or(i64::MAX)
+}
+
 impl FollowService {
-    pub(super) const fn new(door: Door, following: Option<Migration>) -> Self {
-        Self { door, following }
+    pub(super) const fn new(door: Door, migration: Option<Migration>) -> Self {
+        Self { door, migration }
     }
 
-    /// The way to the source, if the cluster follows one.
+    /// The migration, until cutover.
     pub(crate) fn source(&self) -> Option<&Migration> {
-        self.following.as_ref().filter(|following| following.is_on())
+        self.migration.as_ref().filter(|migration| migration.is_on())
     }
 
     /// Whether the v2 API may be served. It checks passwords against the local users, which are
@@ -44,34 +51,85 @@ impl FollowService {
         call: Call<pb::ProgressRequest>,
     ) -> Result<pb::ProgressResponse, Status> {
         let revision = self.door.member.view().revision().0;
-        let Some(following) = self.source() else {
+        let Some(migration) = self.source() else {
             return Ok(pb::ProgressResponse { revision, ..pb::ProgressResponse::default() });
         };
-        following.authorize(&self.door, &call, Privilege::Admin).await?;
-        let source_revision = following.source_revision().await.map_err(|error| failed(&error))?;
-        Ok(pb::ProgressResponse { source: following.endpoints(), source_revision, revision })
+        migration.authorize(&self.door, &call, Privilege::Admin).await?;
+        let source_revision = migration.source_revision().await.map_err(failed)?;
+        Ok(pb::ProgressResponse { source: migration.endpoints(), source_revision, revision })
+    }
+
+    pub(crate) async fn status(
+        &self,
+        call: Call<pb::MigrationStatusRequest>,
+    ) -> Result<pb::MigrationStatusResponse, Status> {
+        let mut response = pb::MigrationStatusResponse::default();
+        response.revision = self.door.member.view().revision().0;
+        if let Some(migration) = self.source() {
+            migration.authorize(&self.door, &call, Privilege::Admin).await?;
+            let lag = migration.lag();
+            (response.revision, response.source_revision) = (lag.revision, lag.source_revision);
+            (response.source, response.lag_seconds) = (migration.endpoints(), lag.seconds);
+        }
+        let (phase, problem) = match &self.migration {
+            Some(migration) => migration.describe().await,
+            None => ("none", None),
+        };
+        (response.phase, response.problem) = (phase.to_owned(), problem.unwrap_or_default());
+        Ok(response)
     }
 
     pub(crate) async fn take_over(
         &self,
         call: Call<pb::TakeOverRequest>,
     ) -> Result<pb::TakeOverResponse, Status> {
-        let changed = match self.source() {
-            Some(following) => {
-                let caller = following.authorize(&self.door, &call, Privilege::Admin).await?;
-                let cutover = async { following.take_over().await.map_err(|why| failed(&why)) };
-                audit::recorded(&caller, "TakeOver", &following.endpoints(), cutover).await
-            }
-            None => Err(failed(&FollowError::NotFollowing)),
-        };
-        match changed {
-            Ok(changed) => {
-                let microseconds = i64::try_from(changed.took.as_micros()).unwrap_or(i64::MAX);
-                Ok(pb::TakeOverResponse { revision: changed.revision, microseconds })
-            }
-            // It was done for a caller who has lost the answer, or for another one.
-            Err(_) if self.door.member.has_followed() => Ok(pb::TakeOverResponse::default()),
-            Err(status) => Err(status),
+        let outcome = self.cut_over(&call.with(pb::CutoverRequest::default())).await?;
+        Ok(pb::TakeOverResponse {
+            revision: outcome.revision,
+            microseconds: microseconds(&outcome),
+        })
+    }
+
+    pub(crate) async fn cutover(
+        &self,
+        call: Call<pb::CutoverRequest>,
+    ) -> Result<pb::CutoverResponse, Status> {
+        let outcome = self.cut_over(&call).await?;
+        let mut response = pb::CutoverResponse::default();
+        (response.revision, response.microseconds) = (outcome.revision, microseconds(&outcome));
+        (response.checks, response.warnings) = (outcome.checks, outcome.warnings);
+        Ok(response)
+    }
+
+    async fn cut_over(&self, call: &Call<pb::CutoverRequest>) -> Result<Outcome, Status> {
+        let migration = self.migration.as_ref().ok_or_else(|| failed(Error::NotMigrating))?;
+        let pb::CutoverRequest { dry_run, force, source_gone, .. } = call.message;
+        let options = CutoverOptions { dry_run, force, source_gone };
+        if !migration.is_on() {
+            // There is nothing to change, so the caller needs no permission.
+            return migration.repeat_cutover().await.map_err(failed);
         }
+        let caller = self.authorize(migration, call).await?;
+        let cutover = async { migration.cut_over(options).await.map_err(failed) };
+        let flags = [(dry_run, " dry-run"), (force, " force"), (source_gone, " source-gone")];
+        let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|flag| flag.1).collect();
+        audit::recorded(&caller, call.method.name, &(migration.endpoints() + &flags), cutover).await
+    }
+
+    /// Without the source there are no tokens, so the replicated users decide.
+    async fn authorize(
+        &self,
+        migration: &Migration,
+        call: &Call<pb::CutoverRequest>,
+    ) -> Result<Visitor, Status> {
+        let pb::CutoverRequest { source_gone, name, password, .. } = &call.message;
+        if !source_gone || name.is_empty() || !self.door.member.rights().is_enabled() {
+            return migration.authorize(&self.door, call, Privilege::Admin).await;
+        }
+        let user = self.door.logins.by_password(&call.account, name, password).await;
+        let user = user.inspect_err(|why| audit::login_failed(name, call.method.name, why))?;
+        let caller = Visitor::from(Ok(user));
+        self.door.check_admin(&caller, call.method.name)?;
+        Ok(caller)
     }
 }

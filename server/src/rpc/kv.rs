@@ -87,7 +87,14 @@ impl KvService {
     }
 
     async fn newest(&self) -> Result<(), Status> {
-        self.door.member.newest().await.map_err(errors::call_failed)
+        self.door.member.newest().await.map_err(errors::call_failed)?;
+        // A migration has begun while the read waited, so the source may have newer data.
+        match self.door.member.is_following() {
+            true => {
+                Err(Status::new(crate::status::Code::Unavailable, "a live migration has begun"))
+            }
+            false => Ok(()),
+        }
     }
 
     /// Reads a range. Unless it is serializable, waits first until this member has everything that

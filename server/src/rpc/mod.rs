@@ -39,7 +39,7 @@ use checks::Door;
 
 /// How many bytes a received message may have beyond the largest request, for framing, metadata,
 /// and requests that never reach the log (etcd's figure).
-const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
+pub(crate) const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 
 /// The largest message that a member receives, and the size from which watch responses are split.
 pub(crate) fn receive_bytes_max(member: &Handle) -> usize {

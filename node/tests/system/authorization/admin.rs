@@ -203,6 +203,17 @@ impl Admin {
         }
     }
 
+    pub async fn remove_learners(&self) {
+        let list = self.call("Cluster/MemberList", "").await;
+        for member in list["members"].as_array().unwrap() {
+            if member["isLearner"] == true {
+                let request = format!("ID: {}", member["ID"].as_str().unwrap());
+                // A concurrent request may have removed it.
+                let _ = self.try_call(&self.cluster_url, "Cluster/MemberRemove", &request).await;
+            }
+        }
+    }
+
     /// Everything that a request could change.
     pub async fn state(&self) -> Vec<Value> {
         let mut state = Vec::new();

@@ -132,6 +132,11 @@ async fn send(
         Some(variables) => Arc::clone(variables),
         None => Arc::new(admin.prepare(operation.setup).await),
     };
+    let is_migration = ["Follow/", "Migration/"].iter().any(|it| operation.name.starts_with(it));
+    if operation.name == "Migration/Cutover" && mode.is_migrating() && shared.is_none() {
+        // Earlier rows have added members that never start, which fail the preflight.
+        admin.remove_learners().await;
+    }
     let (path, body) = (variables.expand(&cell.path), variables.expand(operation.request));
     let headers = admin.headers(cell.caller.headers, cell.protocol);
     let mut request = match operation.route() {
@@ -154,7 +159,7 @@ async fn send(
             target.clients[&cell.caller.certificate].send(url, &request, timeout()).await;
         // The row before has turned authentication off and on at the source of a migration. The
         // member accepts certificates again once it has replicated that.
-        let is_behind = operation.name.starts_with("Follow/")
+        let is_behind = is_migration
             && matches!(mode.expected(&cell), Expected::Success(_))
             && response.error.as_ref().is_some_and(|why| why.contains("cannot identify"));
         if !is_behind || begun.elapsed() > PATIENCE {

@@ -186,7 +186,9 @@ impl Mode {
 
     fn permission(self, operation: &Operation) -> Permission {
         match operation.name {
-            "Follow/Progress" | "Follow/TakeOver" if !self.is_migrating() => Permission::Public,
+            name if name.starts_with("Follow/") || name.starts_with("Migration/") => {
+                if self.is_migrating() { operation.permission } else { Permission::Public }
+            }
             // The proxy lists only itself.
             "Cluster/MemberList" if self == Self::Proxy => Permission::Public,
             _ => operation.permission,
@@ -245,13 +247,21 @@ impl Mode {
             name if name.contains("/revd/lease/") && self.is_before_copy() => {
                 Expected::Error("no such lease")
             }
-            "Maintenance/Snapshot" if self.is_before_copy() => Expected::Success(Some("blob")),
-            "Tokens/RotateKeys" if self == Self::Jwt => Expected::Error("replace its key files"),
-            // The cutover waits for the copy.
-            "Follow/TakeOver" if self.is_before_copy() => {
+            "Maintenance/Snapshot" if self.is_before_copy() => {
                 Expected::Unavailable { is_authorized: true }
             }
-            "Follow/TakeOver" if !self.is_migrating() && self != Self::Migrated => {
+            "GET /health" | "GET /readyz" | "GET /readyz/linearizable_read"
+                if self.is_before_copy() =>
+            {
+                Expected::Error("503 ")
+            }
+            "Tokens/RotateKeys" if self == Self::Jwt => Expected::Error("replace its key files"),
+            "Follow/TakeOver" | "Migration/Cutover" if self.is_before_copy() => {
+                Expected::Error("cannot cut over")
+            }
+            "Follow/TakeOver" | "Migration/Cutover"
+                if !self.is_migrating() && self != Self::Migrated =>
+            {
                 Expected::Error("follows no other")
             }
             _ => operation.fails_with.map_or(Expected::Success(operation.returns), Expected::Error),

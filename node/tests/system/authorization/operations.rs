@@ -121,7 +121,7 @@ impl Operation {
 
     /// Whether the source cluster serves this method during a live migration.
     pub fn is_forwarded(&self) -> bool {
-        let local = ["Cluster/", "Maintenance/", "Follow/", "Health/"];
+        let local = ["Cluster/", "Maintenance/", "Follow/", "Migration/", "Health/"];
         self.route().is_none() && !local.iter().any(|service| self.name.starts_with(service))
     }
 
@@ -239,6 +239,7 @@ pub static OPERATIONS: &[Operation] = &[
     http(PEER, "GET /revd/stream", Public).fails_with("400 "),
     http(PEER, "POST /revd/confirm/members/remove/1", Public).returns("\"confirmed\":false"),
     http(PEER, "POST /revd/entries", Public).returns("newest"),
+    http(PEER, "POST /revd/migration", Public).returns("has_follow"),
     http(PEER, "POST /revd/hashes", Public).returns("hashes"),
     http(PEER, "POST /revd/lease/renew?id=1", Public).returns("3600").needs(Quorum),
     http(PEER, "POST /revd/lease/remaining?id=1", Public).returns("3600").needs(Quorum),
@@ -302,5 +303,7 @@ pub static OPERATIONS: &[Operation] = &[
 
     // Live migration. Without one, these methods do nothing and are public.
     rpc("Follow/Progress", Admin, "").returns("revision").needs(Files),
+    rpc("Migration/MigrationStatus", Admin, "").returns("phase").needs(Files),
+    rpc("Migration/Cutover", Admin, "dry_run: true").needs(Files).serial(),
     rpc("Follow/TakeOver", Admin, "").needs(Files).serial(),
 ];

@@ -21,6 +21,8 @@ const ANYBODY: [&str; 6] = [
     // The cluster that is followed judges who may ask these.
     "Progress",
     "TakeOver",
+    "MigrationStatus",
+    "Cutover",
 ];
 const USERS: [&str; 7] = [
     "LeaseGrant",

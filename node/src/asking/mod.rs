@@ -1,34 +1,22 @@
-//! The commands that ask a running cluster: `revd snapshot`, `revd take-over` and
+//! The commands for a running cluster: `revd snapshot`, `revd take-over`, `revd follow-status` and
 //! `revd rotate-token-keys`.
+
+mod migration;
+mod snapshot;
 
 use std::error::Error;
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use revd_api::etcdserverpb::SnapshotRequest;
-use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use revd_api::revdpb::follow_client::FollowClient;
+use revd_api::revdpb::RotateKeysRequest;
 use revd_api::revdpb::tokens_client::TokensClient;
-use revd_api::revdpb::{RotateKeysRequest, TakeOverRequest};
 use revd_client::{Connection, Options};
 use revd_server::fields::redact;
 use revd_server::member::tls::{Protocol, Settings, Side, Towards};
 use tonic::codegen::http::Uri;
-use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
-
-/// The length of the hash at the end of a snapshot. What is before it is a multiple of 512 bytes.
-const HASH: u64 = 32;
-const SECTOR: u64 = 512;
-
-/// The field of a call for a snapshot that asks for the form of revd.
-const OWN_FORM: &str = "revd-own-form";
 
 /// A command line for a running cluster.
 #[derive(Parser)]
@@ -44,8 +32,18 @@ enum Command {
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Have a cluster that was started with --follow take the place of the one that it follows
+    /// Complete a live migration: check it, block writes at the source, compare, and cut over
     TakeOver {
+        #[command(flatten)]
+        flags: migration::CutoverFlags,
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// Show how far a live migration is
+    FollowStatus {
+        /// Show progress until the copy is verified and has caught up
+        #[arg(long)]
+        wait: bool,
         #[command(flatten)]
         cluster: Cluster,
     },
@@ -84,7 +82,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// Whether a command line is one of these, by its first word.
 #[must_use]
 pub fn is_named_by(word: &OsString) -> bool {
-    word == "snapshot" || word == "take-over" || word == "rotate-token-keys"
+    ["snapshot", "take-over", "follow-status", "rotate-token-keys"].iter().any(|name| word == name)
 }
 
 /// Does what a command line asks. Returns what to print.
@@ -93,8 +91,11 @@ pub fn is_named_by(word: &OsString) -> bool {
 /// Why it was not done, or the help that was asked for.
 pub async fn run(arguments: impl IntoIterator<Item = OsString>) -> Result<String, Failure> {
     match Command::try_parse_from(arguments).map_err(hide_stray_word)? {
-        Command::Snapshot { file, own_form, cluster } => snapshot(&file, own_form, &cluster).await,
-        Command::TakeOver { cluster } => take_over(&cluster).await,
+        Command::Snapshot { file, own_form, cluster } => {
+            snapshot::save(&file, own_form, &cluster).await
+        }
+        Command::TakeOver { flags, cluster } => migration::take_over(flags, &cluster).await,
+        Command::FollowStatus { wait, cluster } => migration::status(wait, &cluster).await,
         Command::RotateTokenKeys { cluster } => rotate_token_keys(&cluster).await,
     }
 }
@@ -136,7 +137,19 @@ impl Cluster {
         }
     }
 
+    fn user(&self) -> Result<Option<(String, String)>, Failure> {
+        self.user.as_deref().map(|user| self.credentials(user)).transpose()
+    }
+
     async fn connect(&self, endpoints: Vec<String>) -> Result<Connection, Failure> {
+        self.connect_as(endpoints, self.user()?).await
+    }
+
+    async fn connect_as(
+        &self,
+        endpoints: Vec<String>,
+        user: Option<(String, String)>,
+    ) -> Result<Connection, Failure> {
         let path = |path: &Option<PathBuf>| {
             path.as_ref().map(|path| path.display().to_string()).unwrap_or_default()
         };
@@ -151,7 +164,7 @@ impl Cluster {
         let scheme = if dialler.has_options() { "https" } else { "http" };
         let endpoints = redact::addresses(&endpoints.join(",")).into_owned();
         let mut options = Options::new(endpoints.split(',').map(|text| dial_url(text, scheme)));
-        options.user = self.user.as_deref().map(|user| self.credentials(user)).transpose()?;
+        options.user = user;
         let dial = move |url: String| {
             let dialler = dialler.clone();
             async move { dialler.dial(&url).await }
@@ -171,49 +184,9 @@ fn dial_url(endpoint: &str, default_scheme: &str) -> String {
     format!("{scheme}://{host}:{port}")
 }
 
-/// Creates a file that only its owner can read. An existing file is replaced, not reused: it may
-/// have a wider mode, be open in another process, or be a symbolic link.
-fn create_private(path: &Path) -> std::io::Result<File> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => File::options().write(true).create_new(true).mode(0o600).open(path),
-    }
-}
-
 /// What a server has said.
 fn told(status: Status) -> Failure {
     status.message().to_owned().into()
-}
-
-async fn snapshot(path: &Path, own_form: bool, cluster: &Cluster) -> Result<String, Failure> {
-    let connection = cluster.connect(cluster.endpoints.clone()).await?;
-    let mut client = MaintenanceClient::new(connection).max_decoding_message_size(usize::MAX);
-    let mut ask = tonic::Request::new(SnapshotRequest {});
-    if own_form {
-        ask.metadata_mut().insert(OWN_FORM, MetadataValue::from_static("true"));
-    }
-    let mut parts = client.snapshot(ask).await.map_err(told)?.into_inner();
-    let mut partial = path.as_os_str().to_owned();
-    partial.push(".part");
-    let partial = PathBuf::from(partial);
-    let failed = |what: &str, error: &std::io::Error| -> Failure {
-        format!("cannot {what} {}: {error}", partial.display()).into()
-    };
-    let mut file = create_private(&partial).map_err(|error| failed("make", &error))?;
-    let mut len = 0;
-    while let Some(part) = parts.message().await.map_err(told)? {
-        file.write_all(&part.blob).map_err(|error| failed("write", &error))?;
-        len += part.blob.len() as u64;
-    }
-    // The own form tells at its restore whether it is complete.
-    if !own_form && len % SECTOR != HASH {
-        return Err(
-            format!("the snapshot has ended too early, after {len} bytes; try again").into()
-        );
-    }
-    file.sync_all().map_err(|error| failed("write", &error))?;
-    std::fs::rename(&partial, path).map_err(|error| failed("rename", &error))?;
-    Ok(format!("Snapshot saved at {}\n", path.display()))
 }
 
 async fn rotate_token_keys(cluster: &Cluster) -> Result<String, Failure> {
@@ -229,42 +202,6 @@ async fn rotate_token_keys(cluster: &Cluster) -> Result<String, Failure> {
     }
 }
 
-async fn take_over(cluster: &Cluster) -> Result<String, Failure> {
-    let mut refusals = Vec::new();
-    for endpoint in &cluster.endpoints {
-        let connection = cluster.connect(vec![endpoint.clone()]).await?;
-        let endpoint = redact::addresses(endpoint);
-        match FollowClient::new(connection).take_over(TakeOverRequest {}).await {
-            Ok(answer) => {
-                let answer = answer.into_inner();
-                let took = Duration::from_micros(answer.microseconds.unsigned_abs());
-                let revision = answer.revision;
-                if revision == 0 {
-                    return Ok("The cluster goes on alone already.\n".to_owned());
-                }
-                return Ok(format!(
-                    "The cluster goes on alone from revision {revision}. Nobody could write for \
-                     {took:?}.\n"
-                ));
-            }
-            // Only the leader can do it.
-            Err(status) if status.code() == Code::Unavailable => {
-                refusals.push(format!("{endpoint}: {}", status.message()));
-            }
-            Err(status) if status.code() == Code::Unimplemented => {
-                return Err(format!("{endpoint} is no member of revd").into());
-            }
-            Err(status) => return Err(told(status)),
-        }
-    }
-    Err(format!(
-        "no endpoint leads the cluster now; name all with --endpoints, and run the command again \
-         ({})",
-        refusals.join("; ")
-    )
-    .into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -272,7 +209,7 @@ mod tests {
     fn credentials(flags: &[&str]) -> Result<(String, String), String> {
         let parsed = Command::try_parse_from([&["revd", "take-over"], flags].concat());
         let parsed = parsed.map_err(|error| hide_stray_word(error).to_string())?;
-        let Command::TakeOver { cluster } = parsed else { unreachable!("it is named above") };
+        let Command::TakeOver { cluster, .. } = parsed else { unreachable!("it is named above") };
         cluster.credentials(cluster.user.as_ref().unwrap()).map_err(|error| error.to_string())
     }
 

@@ -1,0 +1,50 @@
+//! Whatever the source can hold is followed, without making it read its history.
+
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::lease_client::LeaseClient;
+use revd_api::etcdserverpb::request_op::Request as Op;
+use revd_requires::requires;
+use tokio::task::JoinSet;
+
+use super::*;
+
+const TXN_OPS: u64 = 500;
+const CLIENTS: i64 = 200;
+
+/// In the long tier, the list of leases exceeds 4 MiB, and the deletion has a million keys.
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn many_leases_a_large_deletion_and_the_largest_request_are_followed() {
+    let (leases, keys) = (400_000 / revd_sim::sample(200) as i64, 1_000_000 / revd_sim::sample(25));
+    let limits = ["--max-request-bytes=10485760", "--max-txn-ops=500"];
+    let mut etcd = Etcd::start(Release::Newest, &limits).await;
+    let cluster = follow(1, &[&etcd.follow(), limits[0], limits[1]]).await;
+    let (channel, mut clients) = (etcd.connect().await, JoinSet::new());
+    for first in 0..CLIENTS {
+        let mut client = LeaseClient::new(channel.clone());
+        clients.spawn(async move {
+            for n in (first..leases).step_by(CLIENTS as usize) {
+                let grant = pb::LeaseGrantRequest { id: (1 << 62) + n, ttl: 3_600 };
+                client.lease_grant(grant).await.unwrap();
+            }
+        });
+    }
+    clients.join_all().await;
+    for first in (0..keys).step_by(TXN_OPS as usize) {
+        let put = |n| pb::PutRequest { key: format!("many/{n:030}").into(), ..Default::default() };
+        let op = |n| pb::RequestOp { request: Some(Op::RequestPut(put(n))) };
+        let success = (first..first + TXN_OPS).map(op).collect();
+        let txn = pb::TxnRequest { success, ..Default::default() };
+        KvClient::new(channel.clone()).txn(txn).await.unwrap();
+    }
+    assert!(etcd.ctl("del many/ --prefix").await.starts_with(&format!("{keys}\n")));
+    etcd.put("large", &"v".repeat(10_485_000)).await;
+    let output = cut_over(&cluster, "").await;
+    assert!(output.contains(&format!("from revision {}.", keys / TXN_OPS + 4)), "{output}");
+    println!("{output}");
+
+    let metrics = page(&etcd.url(), "/metrics").await.unwrap();
+    let watches = r#"grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb."#;
+    let line = metrics.lines().find(|line| line.starts_with(watches)).unwrap();
+    assert!(line.ends_with("} 1"), "one watch has brought everything: {line}");
+}

@@ -1,0 +1,150 @@
+//! Live migration when the operator makes a mistake, or the source misbehaves.
+
+mod backups;
+mod equality;
+mod large;
+mod leases;
+mod members;
+mod preflight;
+
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb::kv_client::KvClient;
+use tempfile::TempDir;
+use tonic::transport::Channel;
+
+use crate::support::cluster::{Cluster, PATIENCE, put_at_last};
+use crate::support::etcds::{LONG_TIMEOUTS, Release};
+use crate::support::http::{Client, Request};
+use crate::support::users::PASSWORD;
+use crate::support::{Server, free_port, scratch};
+
+/// A source cluster of one etcd member.
+struct Etcd {
+    release: Release,
+    dir: TempDir,
+    ports: (u16, u16),
+    server: Option<Server>,
+}
+
+impl Etcd {
+    /// Starts it, and puts the key `k` with the value `first` at revision 2.
+    async fn start(release: Release, flags: &[&str]) -> Self {
+        let mut etcd =
+            Self { release, dir: scratch(), ports: (free_port(), free_port()), server: None };
+        etcd.restart(flags);
+        etcd.put("k", "first").await;
+        etcd
+    }
+
+    fn restart(&mut self, flags: &[&str]) {
+        self.server = None;
+        let quick = ["--bcrypt-cost=4", "--heartbeat-interval=20", "--election-timeout=200"];
+        let command = Command::new(self.release.program("etcd"));
+        let flags = [&quick, flags].concat();
+        self.server = Some(Server::start_on(self.ports, command, self.dir.path(), &flags));
+    }
+
+    fn url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.ports.0)
+    }
+
+    fn follow(&self) -> String {
+        format!("--follow={}", self.url())
+    }
+
+    /// The flags to follow it as root.
+    fn follow_as_root(&self) -> [String; 3] {
+        let file = self.dir.path().join("password");
+        std::fs::write(&file, PASSWORD).unwrap();
+        let file = format!("--follow-password-file={}", file.display());
+        [self.follow(), "--follow-user=root".to_owned(), file]
+    }
+
+    async fn connect(&mut self) -> Channel {
+        self.server.as_mut().expect("it runs").connect().await
+    }
+
+    async fn put(&mut self, key: &str, value: &str) {
+        put_at_last(&mut KvClient::new(self.connect().await), key, value).await;
+    }
+
+    async fn ctl(&self, line: &str) -> String {
+        etcdctl(self.release, &self.url(), line).await.unwrap()
+    }
+}
+
+/// Everything that a command prints; an error if it fails.
+async fn run(mut command: Command) -> Result<String, String> {
+    let run = move || command.env("ETCDCTL_API", "3").stdin(Stdio::null()).output().unwrap();
+    let output = tokio::task::spawn_blocking(run).await.unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    if output.status.success() { Ok(text) } else { Err(text) }
+}
+
+async fn etcdctl(release: Release, url: &str, line: &str) -> Result<String, String> {
+    let mut command = Command::new(release.program("etcdctl"));
+    command.args(LONG_TIMEOUTS).args(["--endpoints", url]).args(line.split(' '));
+    run(command).await
+}
+
+/// Runs a command of `revd` against all running members.
+async fn revd(cluster: &Cluster, line: &str) -> Result<String, String> {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    command.args(line.split(' ')).args(["--endpoints", &cluster.client_urls().join(",")]);
+    run(command).await
+}
+
+/// Repeats an attempt until it succeeds.
+async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T {
+    let start = Instant::now();
+    loop {
+        match attempt().await {
+            Ok(done) => return done,
+            Err(why) => assert!(start.elapsed() < PATIENCE, "{why}"),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Repeats a command until it fails with a text. It must never succeed.
+async fn fails_with(cluster: &Cluster, line: &str, text: &str) -> String {
+    eventually(async || {
+        let error = revd(cluster, line).await.unwrap_err();
+        if error.contains(text) { Ok(error) } else { Err(error) }
+    })
+    .await
+}
+
+/// The body of an HTTP page; an error unless its status is 200.
+async fn page(url: &str, path: &str) -> Result<String, String> {
+    let request = Request { method: "GET".to_owned(), body: None, ..Request::post(path, "") };
+    let (head, body) = Client::new(url).ask(&request).await.map_err(|error| error.to_string())?;
+    let body = String::from_utf8(body).unwrap();
+    if head.status == 200 { Ok(body) } else { Err(body) }
+}
+
+/// Waits until a member is not ready for a reason. It must be live all the same.
+async fn unready(url: &str, reason: &str) {
+    eventually(async || match page(url, "/readyz").await {
+        Err(body) if body.contains(reason) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+    .await;
+    page(url, "/livez").await.unwrap();
+}
+
+/// Starts a cluster, and waits until all members are ready.
+async fn follow(size: usize, flags: &[impl AsRef<str>]) -> Cluster {
+    let cluster = Cluster::start_with(size, &flags.iter().map(AsRef::as_ref).collect::<Vec<_>>());
+    for url in cluster.client_urls() {
+        eventually(async || page(&url, "/readyz").await).await;
+    }
+    cluster
+}
+
+/// Repeats `take-over` until it succeeds.
+async fn cut_over(cluster: &Cluster, flags: &str) -> String {
+    eventually(async || revd(cluster, format!("take-over {flags}").trim_end()).await).await
+}

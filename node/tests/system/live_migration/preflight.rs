@@ -1,0 +1,90 @@
+//! A failed preflight check says what to do, and leaves the source as it was.
+
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::lease_client::LeaseClient;
+use revd_api::etcdserverpb::watch_client::WatchClient;
+use revd_api::etcdserverpb::watch_request::RequestUnion;
+use revd_requires::requires;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+
+use super::*;
+use crate::support::cluster::put;
+
+#[requires(etcd, newest_etcd)]
+#[tokio::test]
+async fn the_quota_and_the_request_limits_must_be_large_enough() {
+    for release in [Release::Debian, Release::Newest] {
+        let limits = ["--max-request-bytes=3000000", "--max-txn-ops=200"];
+        let mut etcd = Etcd::start(release, &limits).await;
+        etcd.put("large", &"v".repeat(2_900_000)).await;
+        let mut cluster = follow(1, &[&etcd.follow(), "--quota-backend-bytes=2000000"]).await;
+        let error = fails_with(&cluster, "take-over --force", "3 of 5 preflight checks").await;
+        for remedy in ["--quota-backend-bytes above", "bytes=3000319", "--max-txn-ops=200"] {
+            assert!(error.contains(remedy), "{error}");
+        }
+        cluster.kill(0);
+        cluster.more.pop();
+        cluster.bring_up_with(0, &limits);
+        let output = cut_over(&cluster, "--dry-run").await;
+        assert!(output.contains("ok: the histories are equal up to revision 3"), "{output}");
+        put(&mut KvClient::new(etcd.connect().await), "k", "second").await.unwrap();
+        assert!(cut_over(&cluster, "").await.contains("from revision 4."));
+    }
+}
+
+/// A stream that stays open until both parts are dropped.
+type Open<Request, Response> = (mpsc::Sender<Request>, Streaming<Response>);
+
+async fn watch(channel: Channel) -> Open<pb::WatchRequest, pb::WatchResponse> {
+    let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
+    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let (requests, stream) = mpsc::channel(1);
+    requests.send(create).await.unwrap();
+    let responses = WatchClient::new(channel).watch(ReceiverStream::new(stream)).await;
+    let mut responses = responses.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().created);
+    (requests, responses)
+}
+
+/// Renews a lease once.
+pub(super) async fn renew(
+    channel: Channel,
+    id: i64,
+) -> Open<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse> {
+    let (requests, stream) = mpsc::channel(1);
+    requests.send(pb::LeaseKeepAliveRequest { id }).await.unwrap();
+    let responses = LeaseClient::new(channel).lease_keep_alive(ReceiverStream::new(stream)).await;
+    let mut responses = responses.unwrap().into_inner();
+    assert!(responses.message().await.unwrap().unwrap().ttl > 0);
+    (requests, responses)
+}
+
+#[requires(etcd, newest_etcd)]
+#[tokio::test]
+async fn only_clients_that_have_not_moved_block_cutover() {
+    for release in [Release::Debian, Release::Newest] {
+        let mut etcd = Etcd::start(release, &[]).await;
+        let direct = etcd.connect().await;
+        let grant = pb::LeaseGrantRequest { id: 7, ttl: 600 };
+        LeaseClient::new(direct.clone()).lease_grant(grant).await.unwrap();
+        let unmoved = (watch(direct.clone()).await, renew(direct.clone(), 7).await);
+        let mut cluster = follow(1, &[etcd.follow()]).await;
+        let forwarded = cluster.connect(0).await;
+        let _moved = (watch(forwarded.clone()).await, renew(forwarded, 7).await);
+        fails_with(&cluster, "take-over", "(watch streams: 1, lease keep-alive streams: 1)").await;
+        drop(unmoved);
+        cut_over(&cluster, "--dry-run").await;
+
+        eventually(async || {
+            drop(renew(direct.clone(), 7).await);
+            match revd(&cluster, "take-over --dry-run").await {
+                Err(error) if error.contains("has renewed a lease directly") => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
+        })
+        .await;
+        assert!(cut_over(&cluster, "--force").await.contains("Now stop the source cluster"));
+    }
+}

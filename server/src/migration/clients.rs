@@ -1,0 +1,225 @@
+//! Finds clients that use the source directly.
+//!
+//! etcd's API does not list its clients, but its metrics count the calls of each method. What this
+//! cluster has not forwarded comes from other clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, header};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+
+use super::Migration;
+use super::reports::{Reports, name};
+use super::source::Source;
+
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(3);
+const METRICS_BYTES_MAX: usize = 16 << 20;
+
+/// Counts of the calls that keep a client at the source after cutover.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Calls {
+    /// Open watch streams, and calls that wait for a lock or an election.
+    pub(super) watches: i64,
+    /// Open keep-alive streams.
+    pub(super) keep_alives: i64,
+    /// All keep-alive streams so far. Some clients open one for each renewal.
+    pub(super) keep_alives_started: i64,
+}
+
+impl Calls {
+    fn count(&mut self, (service, method): (&str, &str), started: i64, ended: i64) {
+        match (service, method) {
+            ("etcdserverpb.Watch", "Watch")
+            | ("v3lockpb.Lock", "Lock")
+            | ("v3electionpb.Election", "Campaign" | "Observe") => self.watches += started - ended,
+            ("etcdserverpb.Lease", "LeaseKeepAlive") => {
+                self.keep_alives += started - ended;
+                self.keep_alives_started += started;
+            }
+            _ => {}
+        }
+    }
+
+    fn combine(self, other: Self, with: fn(i64, i64) -> i64) -> Self {
+        Self {
+            watches: with(self.watches, other.watches),
+            keep_alives: with(self.keep_alives, other.keep_alives),
+            keep_alives_started: with(self.keep_alives_started, other.keep_alives_started),
+        }
+    }
+
+    fn sum(all: impl Iterator<Item = Self>) -> Self {
+        all.fold(Self::default(), |sum, calls| sum.combine(calls, i64::saturating_add))
+    }
+}
+
+/// The calls that this member has made at the source.
+#[derive(Clone, Default)]
+pub(super) struct ForwardedCalls(Arc<Mutex<Calls>>);
+
+/// Counts a call as open until it is dropped.
+pub(crate) struct ForwardedCall(ForwardedCalls, (&'static str, &'static str));
+
+impl ForwardedCalls {
+    pub(super) fn now(&self) -> Calls {
+        *self.0.lock()
+    }
+}
+
+impl Drop for ForwardedCall {
+    fn drop(&mut self) {
+        self.0.0.lock().count(self.1, 0, 1);
+    }
+}
+
+/// What the metrics of one member of the source say.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct SourceMetrics {
+    calls: Calls,
+    pub(super) auth_revision: Option<u64>,
+}
+
+/// The member id and the metrics in a page of Prometheus text; `None` if it is not etcd's.
+fn parse(page: &str) -> Option<(u64, SourceMetrics)> {
+    let (mut id, mut metrics) = (None, SourceMetrics::default());
+    for (series, value) in page.lines().filter_map(|line| line.rsplit_once(' ')) {
+        let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+        let label = |name: &str| {
+            let mut all = labels.split(',').filter_map(|label| label.split_once('='));
+            all.find(|(key, _)| *key == name)
+                .map_or("", |(_, value)| value.trim_matches(['"', '}']))
+        };
+        let method = || (label("grpc_service"), label("grpc_method"));
+        let Ok(value) = value.parse::<f64>() else { continue };
+        // Keeps the sums from overflowing, whatever the page says.
+        let count = value.clamp(0.0, 1e12) as i64;
+        match name {
+            "etcd_server_id" => id = u64::from_str_radix(label("server_id"), 16).ok(),
+            "etcd_debugging_auth_revision" => metrics.auth_revision = Some(value as u64),
+            "grpc_server_started_total" => metrics.calls.count(method(), count, 0),
+            "grpc_server_handled_total" => metrics.calls.count(method(), 0, count),
+            _ => {}
+        }
+    }
+    Some((id?, metrics))
+}
+
+impl Source {
+    async fn scrape(&self, url: &str) -> Option<(u64, SourceMetrics)> {
+        let stream = self.side().dialler().dial_offering(url, &["http/1.1"]).await.ok()?;
+        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
+        let (mut sender, connection) = handshake.await.ok()?;
+        let host = url.split_once("://").map_or(url, |(_, host)| host);
+        let request =
+            Request::get("/metrics").header(header::HOST, host).body(Empty::<Bytes>::new());
+        let exchange = async move {
+            let body = sender.send_request(request.ok()?).await.ok()?.into_body();
+            Limited::new(body, METRICS_BYTES_MAX).collect().await.ok()
+        };
+        // The connection ends with the sender.
+        let (body, _) = tokio::join!(exchange, connection);
+        parse(std::str::from_utf8(&body?.to_bytes()).ok()?)
+    }
+
+    /// The metrics of each started member. An advertised URL may lead to another server from here,
+    /// so each page says whose it is.
+    pub(super) async fn metrics(&self) -> Result<Vec<SourceMetrics>, String> {
+        let mut members = self.members().await.map_err(|error| error.to_string())?;
+        members.retain(|member| !member.client_urls.is_empty());
+        let advertised = members.iter().flat_map(|member| &member.client_urls);
+        let mut pages = BTreeMap::new();
+        let others: BTreeSet<&String> =
+            advertised.filter(|url| !self.urls().contains(url)).collect();
+        for urls in [self.urls().iter().collect(), others] {
+            if members.iter().all(|member| pages.contains_key(&member.id)) {
+                break;
+            }
+            let mut scrapes = Vec::new();
+            for url in urls {
+                scrapes.push(tokio::time::timeout(SCRAPE_TIMEOUT, self.scrape(url)));
+            }
+            pages.extend(
+                futures_util::future::join_all(scrapes).await.into_iter().flatten().flatten(),
+            );
+        }
+        let page = |member: &revd_api::etcdserverpb::Member| {
+            pages.get(&member.id).copied().ok_or_else(|| {
+                format!("/metrics of the source's member {:?} cannot be read", member.name)
+            })
+        };
+        members.iter().map(page).collect()
+    }
+}
+
+/// The calls of other clients. Both clusters are counted while calls come and go, so the true
+/// numbers lie between two bounds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OtherClients {
+    pub(super) at_least: Calls,
+    at_most: Calls,
+    forwarded: Calls,
+}
+
+impl OtherClients {
+    /// Whether another client has opened a keep-alive stream since an earlier count. A restart of a
+    /// member resets its counts, and makes them incomparable.
+    pub(super) fn have_renewed_since(&self, earlier: &Self) -> bool {
+        self.forwarded.keep_alives_started >= earlier.forwarded.keep_alives_started
+            && self.at_least.keep_alives_started > earlier.at_most.keep_alives_started
+    }
+}
+
+fn forwarded(reports: Reports) -> Result<Calls, String> {
+    let mut all = Vec::new();
+    for (member, report) in reports {
+        all.push(report.map_err(|_| format!("{} does not respond", name(&member)))?.calls);
+    }
+    Ok(Calls::sum(all.into_iter()))
+}
+
+impl Migration {
+    /// Counts a call at the source as this cluster's.
+    pub(crate) fn count_call(&self, service: &'static str, method: &'static str) -> ForwardedCall {
+        self.0.forwarded.0.lock().count((service, method), 1, 0);
+        ForwardedCall(self.0.forwarded.clone(), (service, method))
+    }
+
+    pub(super) async fn other_clients(&self, source: &Source) -> Result<OtherClients, String> {
+        let before = forwarded(self.reports().await)?;
+        let all = Calls::sum(source.metrics().await?.into_iter().map(|metrics| metrics.calls));
+        let after = forwarded(self.reports().await)?;
+        Ok(OtherClients {
+            at_least: all.combine(before.combine(after, i64::max), i64::saturating_sub),
+            at_most: all.combine(before.combine(after, i64::min), i64::saturating_sub),
+            forwarded: after,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn open_calls_are_those_started_and_not_handled() {
+        let page = r#"# HELP etcd_server_id Server or member ID
+etcd_server_id{server_id="8e9e05c52164694d"} 1
+etcd_debugging_auth_revision 7
+grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="b"} 1.000003e+06
+grpc_server_handled_total{grpc_code="OK",grpc_method="Watch",grpc_service="etcdserverpb.Watch"} 1e+06
+grpc_server_handled_total{grpc_code="Canceled",grpc_method="Watch",grpc_service="etcdserverpb.Watch"} 1
+grpc_server_started_total{grpc_method="Watch",grpc_service="grpc.health.v1.Health"} 50
+grpc_server_started_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease"} 5
+grpc_server_handled_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease"} 4
+"#;
+        let calls = Calls { watches: 2, keep_alives: 1, keep_alives_started: 5 };
+        let metrics = SourceMetrics { calls, auth_revision: Some(7) };
+        assert_eq!(parse(page), Some((0x8e9e_05c5_2164_694d, metrics)));
+        assert_eq!(parse("404 page not found\n"), None);
+    }
+}

@@ -1,0 +1,280 @@
+//! Cutover: this cluster takes the writes from the source.
+//!
+//! A CORRUPT alarm at the source rejects all writes there, from one entry of its log on. Once the
+//! data is proved equal after that, one step ends the migration.
+//!
+//! Whichever process fails meanwhile, one of the two clusters accepts writes afterwards, never both:
+//!
+//! - the final step counts only in the term of the leader that proposed it;
+//! - each session first waits for the steps of earlier leaders. If the migration continues after
+//!   that, none of them can end it any more, and the session clears the alarms of all attempts;
+//! - each attempt has an alarm of its own, so a late request to clear one does not affect the next.
+
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb::ResponseHeader;
+use revd_api::etcdserverpb::alarm_request::AlarmAction;
+use revd_replica::{Follow, MigrationPhase};
+use tokio::sync::oneshot;
+
+use super::reports::name;
+use super::session::Session;
+use super::source::Source;
+use super::{Error, Migration, POLL_INTERVAL};
+
+/// How long the source's writes may be blocked, besides three times what the comparison has taken.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The TTLs of all leases are read before writes are blocked, and again afterwards if that takes no
+/// longer than this.
+const BLOCKED_TTL_READS_MAX: Duration = Duration::from_millis(100);
+
+/// How long a repeated request waits for a source that may have been stopped.
+const COMPLETED_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CutoverOptions {
+    pub(crate) dry_run: bool,
+    /// Overrides the check for clients at the source.
+    pub(crate) force: bool,
+    pub(crate) source_gone: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// The last revision of the source; 0 unless this request has cut over.
+    pub(crate) revision: i64,
+    /// How long writes were blocked.
+    pub(crate) blocked: Duration,
+    pub(crate) checks: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// A request to the leader's session.
+pub(super) struct Request {
+    options: CutoverOptions,
+    response: oneshot::Sender<Result<Outcome, Error>>,
+}
+
+impl Request {
+    pub(super) fn respond(self, result: Result<Outcome, Error>) {
+        // Sending fails if the caller has gone.
+        let _ = self.response.send(result);
+    }
+}
+
+/// The member id of an attempt's alarm, which no member of the source has: 32 bits of this
+/// cluster's id, 24 of the term, and the number of the attempt.
+fn alarm_id(cluster: u64, term: u64, attempt: u8) -> u64 {
+    cluster << 32 | (term & 0xff_ffff) << 8 | u64::from(attempt)
+}
+
+impl Migration {
+    /// Serves a cutover request. It waits for a first copy that is in progress.
+    pub(crate) async fn cut_over(&self, options: CutoverOptions) -> Result<Outcome, Error> {
+        let result = match self.term() {
+            None => Err(Error::NotLeader),
+            Some(term) if options.source_gone => self.promote(term, options.dry_run).await,
+            Some(_) => {
+                let (response, result) = oneshot::channel();
+                // If the session has ended, the request is dropped, which is handled below.
+                let _ = self.0.requests.send(Request { options, response }).await;
+                result.await.unwrap_or(Err(Error::NotLeader))
+            }
+        };
+        match result {
+            // An earlier or concurrent request has done it.
+            Err(_) if self.0.member.has_followed() => self.repeat_cutover().await,
+            result => result,
+        }
+    }
+
+    /// Serves a cutover request while no migration runs.
+    pub(crate) async fn repeat_cutover(&self) -> Result<Outcome, Error> {
+        match self.0.member.has_followed() {
+            true => self.check_completed().await.map(|()| Outcome::default()),
+            false => Err(Error::NotMigrating),
+        }
+    }
+
+    /// After cutover, checks that a source that still runs has no data that this cluster lacks.
+    pub(super) async fn check_completed(&self) -> Result<(), Error> {
+        let Some(source) = &self.0.source else { return Ok(()) };
+        match tokio::time::timeout(COMPLETED_CHECK_TIMEOUT, source.header()).await {
+            Ok(Ok(header)) => self.check_source_unchanged(&header),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn check_source_unchanged(&self, header: &ResponseHeader) -> Result<(), Error> {
+        let Some(state) = self.0.member.migration() else { return Ok(()) };
+        let (then, now) = (state.cutover_revision, header.revision);
+        if then == 0 || (state.source_cluster_id, then) == (header.cluster_id, now) {
+            return Ok(());
+        }
+        Err(Error::Precondition(format!(
+            "this cluster cut over from cluster {:x} at revision {then} and copies nothing since, \
+             but --follow leads to cluster {:x} at revision {now}. Stop that cluster; or, to \
+             migrate its data, start all members on empty data directories",
+            state.source_cluster_id, header.cluster_id
+        )))
+    }
+
+    /// Ends the migration without the source.
+    async fn promote(&self, term: u64, dry_run: bool) -> Result<Outcome, Error> {
+        let rejected = |why: String| Err(Error::Precondition(format!("cannot promote: {why}")));
+        self.0.member.barrier().await.map_err(Error::Member)?;
+        let reached = self.reports().await.into_iter().find(|(member, report)| {
+            member.id != self.0.member.status().member_id
+                && report.as_ref().is_ok_and(|report| report.source_cluster_id.is_some())
+        });
+        let stop = "stop all its members first, or cut over without --source-gone";
+        if let Some((member, _)) = reached {
+            return rejected(format!("the source cluster responds to {}; {stop}", name(&member)));
+        }
+        if let Some(source) = &self.0.source
+            && source.responds().await
+        {
+            return rejected(format!("the source cluster still responds; {stop}"));
+        }
+        let revision = self.0.member.view().revision().0;
+        let lost = format!("whatever the source accepted after revision {revision} is lost");
+        let mut outcome = Outcome { warnings: vec![lost], ..Outcome::default() };
+        match (self.phase(), self.check_mismatch()) {
+            (Some(MigrationPhase::Verified), _) => {}
+            (Some(MigrationPhase::Unverified), Ok(())) => outcome
+                .warnings
+                .push("the copy was not compared after its last interruption".to_owned()),
+            _ => return rejected("the copy is incomplete or wrong; restore a backup".to_owned()),
+        }
+        if !dry_run {
+            self.end(term, revision).await?;
+            tracing::warn!(revision, "promoted the cluster without its source");
+            outcome.revision = revision;
+        }
+        Ok(outcome)
+    }
+
+    /// Clears the alarms of failed attempts. No final step of this term or an earlier one may be in
+    /// flight.
+    pub(super) async fn unblock_source(&self, source: &Source, term: u64) -> Result<(), Error> {
+        let cluster = self.0.member.status().cluster_id;
+        let ours = alarm_id(cluster, 0, 0)..=alarm_id(cluster, term, u8::MAX);
+        for id in source.alarm(AlarmAction::Get, 0).await? {
+            if ours.contains(&id) {
+                source.alarm(AlarmAction::Deactivate, id).await?;
+                tracing::warn!("cutover did not complete; the source cluster accepts writes again");
+            }
+        }
+        Ok(())
+    }
+
+    /// Proposes the final step. Once it may be in flight, this fails only after the term has ended.
+    async fn end(&self, term: u64, revision: i64) -> Result<(), Error> {
+        self.record(term, |state| state.cutover_revision = revision).await?;
+        loop {
+            match self.propose(Follow::EndIn { term }).await {
+                Ok(()) => return Ok(()),
+                Err(_) if self.0.member.has_followed() => return Ok(()),
+                Err(error) if self.term() != Some(term) => {
+                    return Err(Error::Unknown(Box::new(error)));
+                }
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}
+
+impl Session<'_> {
+    /// Breaks if the session must end: it may have failed, or have blocked the source's writes.
+    pub(super) async fn serve(&mut self, request: Request) -> ControlFlow<()> {
+        if request.response.is_closed() {
+            return ControlFlow::Continue(());
+        }
+        let prepared = self.prepare(request.options).await;
+        let (result, flow) = match prepared {
+            Ok(outcome) if !request.options.dry_run && !request.response.is_closed() => {
+                (self.block_and_end(outcome).await, ControlFlow::Break(()))
+            }
+            Ok(_) | Err(Error::Precondition(_) | Error::Account(_)) => {
+                (prepared, ControlFlow::Continue(()))
+            }
+            Err(_) => (prepared, ControlFlow::Break(())),
+        };
+        request.respond(result);
+        flow
+    }
+
+    /// Runs the preflight checks, and does everything slow while the source still accepts writes.
+    async fn prepare(&mut self, options: CutoverOptions) -> Result<Outcome, Error> {
+        let migration = self.migration;
+        self.catch_up(self.source.header().await?.revision).await?;
+        let mut outcome = self.preflight(options).await?;
+        if migration.0.member.migration().is_none() {
+            // All members have been upgraded, so the next session records a state.
+            return Err(Error::NotCompared);
+        }
+        let users = self.users_version().await?;
+        self.compare_users(users).await?;
+        outcome.checks.push("users and roles are equal".to_owned());
+        if options.dry_run || migration.check_copy().is_err() {
+            let revision = self.verify().await?;
+            let took = self.history.comparison.took;
+            outcome.checks.push(format!(
+                "the histories are equal up to revision {revision}; comparing them took {took:.0?}, \
+                 for which cutover blocks writes"
+            ));
+        }
+        Ok(outcome)
+    }
+
+    /// After an error, the next session unblocks the source.
+    async fn block_and_end(&mut self, mut outcome: Outcome) -> Result<Outcome, Error> {
+        let begun = Instant::now();
+        self.sync_leases(true).await?;
+        let (rereads_ttls, begun) = (begun.elapsed() < BLOCKED_TTL_READS_MAX, Instant::now());
+        let (history, has_version) = (&*self.history, self.history.users.is_some());
+        let mut timeout = BLOCKED_TIMEOUT + 3 * (history.comparison.took + history.lease_sync.took);
+        if !has_version {
+            timeout += 3 * history.user_copy;
+        }
+        let proved = tokio::time::timeout(timeout, self.block_and_compare(rereads_ttls)).await;
+        let late = format!("the comparison took over {timeout:.0?}; run the command again");
+        outcome.revision = proved.unwrap_or(Err(Error::Precondition(late)))?;
+        self.migration.end(self.term, outcome.revision).await?;
+        outcome.blocked = begun.elapsed();
+        tracing::info!(revision = outcome.revision, took = ?outcome.blocked, "completed cutover");
+        // etcd accepts changes of users in spite of the alarm.
+        let users = self.source.users_version().await;
+        if users.is_ok_and(|now| has_version && now.is_some() && now != self.history.users) {
+            let text =
+                "users or roles changed at the source during cutover: repeat the change here";
+            outcome.warnings.push(text.to_owned());
+        }
+        Ok(outcome)
+    }
+
+    /// Blocks the source's writes, and proves equality. Returns the source's last revision.
+    async fn block_and_compare(&mut self, rereads_ttls: bool) -> Result<i64, Error> {
+        self.history.attempt = self.history.attempt.wrapping_add(1);
+        let cluster = self.migration.0.member.status().cluster_id;
+        let alarm = alarm_id(cluster, self.term, self.history.attempt);
+        self.source.alarm(AlarmAction::Activate, alarm).await?;
+        let revision = self.compare_history().await?;
+        let leases = self.sync_leases(rereads_ttls).await?;
+        self.compare_leases(leases)?;
+        let users = self.users_version().await?;
+        if users.is_none() || users != self.history.users {
+            self.compare_users(users).await?;
+        }
+        // `etcdctl alarm disarm`, for example in a maintenance job, clears every alarm.
+        let is_blocked = self.source.alarm(AlarmAction::Get, 0).await?.contains(&alarm);
+        match is_blocked && self.source.header().await?.revision == revision {
+            true => Ok(revision),
+            false => Err(Error::Precondition(
+                "the source's alarm was disarmed during cutover; run the command again".to_owned(),
+            )),
+        }
+    }
+}
