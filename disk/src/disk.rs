@@ -111,6 +111,39 @@ pub trait Disk: Debug + Send + Sync {
         let _ = to;
         Err(Error::new(Operation::Link, at, Kind::Unsupported))
     }
+
+    /// The absolute target of the symbolic link at `path`, whether or not the target exists. `None`
+    /// if there is no link. A disk that wraps another one has to forward the call.
+    ///
+    /// # Errors
+    ///
+    /// If the operating system rejects the call.
+    fn link_target(&self, path: &Path) -> Result<Option<PathBuf>, Error> {
+        let _ = path;
+        Ok(None)
+    }
+
+    /// Renames a directory atomically, and syncs both parent directories.
+    ///
+    /// # Errors
+    ///
+    /// If `from` is no directory, or if `to` exists or has no parent.
+    /// [`Kind::OtherDisk`](crate::Kind::OtherDisk) if `to` is on another file system or `from` is a
+    /// mount point. This default method returns [`Kind::Unsupported`](crate::Kind::Unsupported).
+    fn rename_dir(&self, from: &Path, to: &Path) -> Result<(), Error> {
+        let _ = to;
+        Err(Error::new(Operation::Rename, from, Kind::Unsupported))
+    }
+
+    /// Removes an empty directory, and syncs its parent.
+    ///
+    /// # Errors
+    ///
+    /// If `path` is not an empty directory. This default method returns
+    /// [`Kind::Unsupported`](crate::Kind::Unsupported).
+    fn remove_dir(&self, path: &Path) -> Result<(), Error> {
+        Err(Error::new(Operation::Remove, path, Kind::Unsupported))
+    }
 }
 
 /// How to open a file.

@@ -99,7 +99,7 @@ impl Real {
 
     fn link_dir(self, at: &Path, to: &Path) -> io::Result<Option<PathBuf>> {
         match std::os::unix::fs::symlink(to, at) {
-            Ok(()) => self.sync_dir(at.parent().unwrap_or(Path::new(""))).map(|()| None),
+            Ok(()) => self.sync_parent(at).map(|()| None),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 let found = fs::canonicalize(at)?;
                 let is_there = fs::canonicalize(to).is_ok_and(|to| to == found);
@@ -107,6 +107,25 @@ impl Real {
             }
             Err(error) => Err(error),
         }
+    }
+
+    fn rename_dir(self, from: &Path, to: &Path) -> io::Result<()> {
+        open_dir(from)?;
+        // The system call would replace an empty directory.
+        if fs::symlink_metadata(to).is_ok() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        fs::rename(from, to).map_err(|error| match error.kind() {
+            // `from` is a mount point.
+            io::ErrorKind::ResourceBusy => io::ErrorKind::CrossesDevices.into(),
+            _ => error,
+        })?;
+        self.sync_parent(to)?;
+        self.sync_parent(from)
+    }
+
+    fn sync_parent(self, path: &Path) -> io::Result<()> {
+        self.sync_dir(path.parent().unwrap_or(Path::new("")))
     }
 }
 
@@ -157,6 +176,25 @@ impl Disk for Real {
 
     fn link_dir(&self, at: &Path, to: &Path) -> Result<Option<PathBuf>, Error> {
         Real::link_dir(*self, at, to).map_err(|source| Error::from_io(Operation::Link, at, source))
+    }
+
+    fn link_target(&self, path: &Path) -> Result<Option<PathBuf>, Error> {
+        if !path.is_symlink() {
+            return Ok(None);
+        }
+        let target = fs::read_link(path);
+        let target = target.map_err(|source| Error::from_io(Operation::Absolute, path, source))?;
+        self.absolute(&path.with_file_name(target)).map(Some)
+    }
+
+    fn rename_dir(&self, from: &Path, to: &Path) -> Result<(), Error> {
+        let renamed = Real::rename_dir(*self, from, to);
+        renamed.map_err(|source| Error::from_io(Operation::Rename, from, source))
+    }
+
+    fn remove_dir(&self, path: &Path) -> Result<(), Error> {
+        let removed = fs::remove_dir(path).and_then(|()| self.sync_parent(path));
+        removed.map_err(|source| Error::from_io(Operation::Remove, path, source))
     }
 
     fn lock(&self, path: &Path) -> Result<Lock, Error> {

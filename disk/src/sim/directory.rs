@@ -100,6 +100,52 @@ impl State {
         Ok(())
     }
 
+    pub(super) fn rename_dir(&mut self, from: &Path, to: &Path) -> Result<(), Error> {
+        let asked = Asked::new(Operation::Rename, from);
+        let course = self.begin_plain_change(&asked)?;
+        match (self.names.find(from), self.names.find(to)) {
+            (Found::Directory, Found::Free) if to.starts_with(from) => {
+                Err(asked.fails_with(Errno::INVAL))
+            }
+            (Found::Directory, Found::Free) => self.move_dir(&asked, Some(to), course),
+            (Found::Directory, Found::Directory | Found::File(_)) => Err(asked.fails(Kind::Exists)),
+            (Found::Directory, found) | (found, _) => Err(wrong(&asked, found)),
+        }
+    }
+
+    pub(super) fn remove_dir(&mut self, path: &Path) -> Result<(), Error> {
+        let asked = Asked::new(Operation::Remove, path);
+        let course = self.begin_plain_change(&asked)?;
+        match self.names.find(path) {
+            Found::Directory if self.names.list(path).is_empty() => {
+                // Otherwise a crash could bring back files that have no directory.
+                self.names.sync(path);
+                self.move_dir(&asked, None, course)
+            }
+            Found::Directory => Err(asked.fails_with(Errno::NOTEMPTY)),
+            found => Err(wrong(&asked, found)),
+        }
+    }
+
+    /// Renames a directory, or removes it if `to` is `None`.
+    fn move_dir(
+        &mut self,
+        asked: &Asked<'_>,
+        to: Option<&Path>,
+        course: Course,
+    ) -> Result<(), Error> {
+        for parent in [Some(asked.path), to].into_iter().flatten().filter_map(Path::parent) {
+            self.names.sync(parent);
+        }
+        let order = self.next_order();
+        match course {
+            Course::Dying => self.names.try_move(asked.path, to, order),
+            _ => self.names.move_directory(asked.path, to),
+        }
+        self.collect_all();
+        survived(course, asked)
+    }
+
     pub(super) fn list(&mut self, dir: &Path) -> Result<Vec<String>, Error> {
         let asked = Asked::new(Operation::List, dir);
         self.begin_read(&asked)?;

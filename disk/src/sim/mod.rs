@@ -267,6 +267,14 @@ impl Disk for Sim {
         self.state.lock().remove(path)
     }
 
+    fn rename_dir(&self, from: &Path, to: &Path) -> Result<(), Error> {
+        self.state.lock().rename_dir(from, to)
+    }
+
+    fn remove_dir(&self, path: &Path) -> Result<(), Error> {
+        self.state.lock().remove_dir(path)
+    }
+
     fn list(&self, dir: &Path) -> Result<Vec<String>, Error> {
         self.state.lock().list(dir)
     }

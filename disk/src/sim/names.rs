@@ -31,6 +31,8 @@ enum Change {
     Names(Vec<(PathBuf, Option<InodeId>)>),
     /// A directory that was being created when the power failed.
     Directory(PathBuf),
+    /// A directory that was being renamed, or removed (`None`), when the power failed.
+    Move(PathBuf, Option<PathBuf>),
 }
 
 /// What exists at a path.
@@ -99,8 +101,36 @@ impl Names {
         self.pending.push(Step { order, change: Change::Directory(dir) });
     }
 
-    /// Drops directories that were being created. If the process is killed but the power stays on,
-    /// they do not exist.
+    /// Renames a directory with everything in it, or removes an empty one. Pending changes inside
+    /// it stay pending.
+    pub(super) fn move_directory(&mut self, from: &Path, to: Option<&Path>) {
+        let Some(to) = to else {
+            self.directories.remove(from);
+            return;
+        };
+        let moved = |path: &Path| match path.strip_prefix(from) {
+            Ok(rest) => to.components().chain(rest.components()).collect(),
+            Err(_) => path.to_owned(),
+        };
+        self.directories = self.directories.iter().map(|dir| moved(dir)).collect();
+        for names in [&mut self.now, &mut self.durable] {
+            *names = names.iter().map(|(name, id)| (moved(name), *id)).collect();
+        }
+        for step in &mut self.pending {
+            if let Change::Names(names) = &mut step.change {
+                names.iter_mut().for_each(|(name, _)| *name = moved(name));
+            }
+        }
+    }
+
+    /// Records that [`Names::move_directory`] may have happened after the power loss.
+    pub(super) fn try_move(&mut self, from: &Path, to: Option<&Path>, order: u64) {
+        let change = Change::Move(from.to_owned(), to.map(Path::to_owned));
+        self.pending.push(Step { order, change });
+    }
+
+    /// Drops the changes of directories that were in progress. If the process is killed but the
+    /// power stays on, they have not happened.
     pub(super) fn forget_directories(&mut self) {
         self.pending.retain(|step| matches!(step.change, Change::Names(_)));
     }
@@ -129,7 +159,7 @@ impl Names {
     /// Drops the pending changes of these names.
     fn supersede(&mut self, newer: &[(PathBuf, Option<InodeId>)]) {
         self.pending.retain_mut(|step| match &mut step.change {
-            Change::Directory(_) => true,
+            Change::Directory(_) | Change::Move(..) => true,
             Change::Names(names) => {
                 names.retain(|(name, _)| newer.iter().all(|(other, _)| other != name));
                 !names.is_empty()
@@ -155,6 +185,10 @@ impl Names {
                     decisive.extend(names.iter().map(|(name, _)| (number_of(name), step.order)));
                     apply(&mut self.durable, &names);
                 }
+                Change::Move(from, to) => {
+                    decisive.insert(number_of(&from), step.order);
+                    self.move_directory(&from, to.as_deref());
+                }
                 Change::Directory(dir) => {
                     if self.directories.contains(parent_of(&dir)) {
                         decisive.insert(number_of(&dir), step.order);
@@ -172,7 +206,7 @@ impl Names {
     pub(super) fn lead_to(&self, id: InodeId) -> bool {
         let pending = self.pending.iter().any(|step| match &step.change {
             Change::Names(names) => names.iter().any(|(_, other)| *other == Some(id)),
-            Change::Directory(_) => false,
+            Change::Directory(_) | Change::Move(..) => false,
         });
         pending || self.now.values().chain(self.durable.values()).any(|other| *other == id)
     }

@@ -450,3 +450,18 @@ impl Random {
         (self.0 >> 31) % bound
     }
 }
+
+#[test]
+fn a_directory_has_one_of_its_names_after_a_crash_in_its_rename() {
+    let names = |disk: &Sim| [PATH, "/new/file"].map(|path| disk.exists(Path::new(path)).unwrap());
+    let seen = |disk: &Sim| -> BTreeSet<[bool; 2]> {
+        outcomes(disk, 50, names).into_iter().map(|(_, names)| names).collect()
+    };
+    let (disk, _file) = disk_with_file(Access::Buffered);
+    let interrupted = disk.fork();
+    interrupted.crash_at(interrupted.operations());
+    assert!(interrupted.rename_dir(Path::new(DIR), Path::new("/new")).is_err());
+    assert_eq!(seen(&interrupted), [[true, false], [false, true]].into());
+    disk.rename_dir(Path::new(DIR), Path::new("/new")).unwrap();
+    assert_eq!(seen(&disk), [[false, true]].into());
+}

@@ -16,7 +16,32 @@ conformance!(
     a_directory_is_no_file,
     a_file_is_no_directory,
     a_missing_path_is_not_found,
+    rename_dir_takes_the_content_along_and_replaces_nothing,
+    remove_dir_needs_an_empty_directory,
 );
+
+fn rename_dir_takes_the_content_along_and_replaces_nothing(place: &Place) {
+    let [from, to, other] = ["from", "to", "other"].map(|name| place.dir.join(name));
+    for dir in [&from.join("deep"), &other] {
+        place.disk.create_dir(dir).unwrap();
+    }
+    place.file("from/deep/file", Access::Buffered).write_at(b"kept", 0).unwrap();
+    assert_eq!(kind(place.disk.rename_dir(&from, &other)), Kind::Exists);
+    assert_eq!(kind(place.disk.rename_dir(&to, &other)), Kind::NotFound);
+    assert!(place.disk.rename_dir(&from.join("deep/file"), &to).is_err());
+    place.disk.rename_dir(&from, &to).unwrap();
+    assert_eq!(place.disk.list(&place.dir).unwrap(), ["other", "to"]);
+    assert_eq!(content(&place.disk.open(&to.join("deep/file"), Open::read()).unwrap()), b"kept");
+}
+
+fn remove_dir_needs_an_empty_directory(place: &Place) {
+    drop(place.file("file", Access::Buffered));
+    assert!(place.disk.remove_dir(&place.dir).is_err());
+    assert!(place.disk.remove_dir(&place.dir.join("file")).is_err());
+    place.disk.remove(&place.dir.join("file")).unwrap();
+    place.disk.remove_dir(&place.dir).unwrap();
+    assert!(!place.disk.exists(&place.dir).unwrap());
+}
 
 fn create_dir_makes_parents_and_may_be_repeated(place: &Place) {
     let deep = place.dir.join("a/b");
