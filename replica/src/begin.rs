@@ -10,10 +10,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use revd_btree::Key;
 use revd_disk::Disk;
-use revd_mvcc::{Compactions, Fill, Import};
+use revd_mvcc::{Compactions, Fatal, Fill, Import, ReadError, Store};
 use revd_raft::{Configuration, Entry, HardState, NodeId, Position};
 use revd_wal::Wal;
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::auth::{AUTH, Accounts};
 use crate::command::{Alarm, Command, RequestId};
@@ -46,6 +48,34 @@ pub struct Beginning {
     pub accounts: Option<Accounts>,
     /// How far the history was compacted.
     pub compactions: Compactions,
+}
+
+/// A hash of the initial state of the member in `dir`, which has not run yet: its position in the
+/// Raft log, keys, history, leases and users. Members that were restored from the same snapshot
+/// with the same command have the same fingerprint.
+///
+/// # Errors
+/// [`OpenError`]
+pub fn fingerprint(disk: Arc<dyn Disk>, dir: &Path) -> Result<u64, OpenError> {
+    let options = revd_mvcc::Options::new(VoteFile::open(&*disk, dir)?.identity().owner());
+    let (store, _) = Store::open(disk, &dir.join(TREE_FILE), options)?;
+    let view = store.view();
+    let keys = view.hash_kv(0).map_err(|error| match error {
+        ReadError::Fatal(fatal) => fatal,
+        other => Fatal::damaged(format!("the new tree cannot be hashed: {other}")),
+    })?;
+    let mut hash = Xxh3::new();
+    hash.update(&recover::read_note(&store)?.applied.index.0.to_le_bytes());
+    hash.update(&keys.hash.to_le_bytes());
+    let leases = store.leases().flat_map(|(id, lease)| [id.0, lease.ttl]);
+    for number in [keys.hash_revision, view.compacted()].into_iter().chain(leases) {
+        hash.update(&number.to_le_bytes());
+    }
+    store.scan(AUTH, Key::MIN, &mut |_, row| {
+        hash.update(row);
+        true
+    })?;
+    Ok(hash.digest())
 }
 
 /// The files of a new member, while its keys are written.

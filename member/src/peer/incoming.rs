@@ -16,7 +16,7 @@ use super::greeting::{Acquaintance, Greeting, Kind, dialled, write_upgrade};
 use super::outgoing::bare;
 use super::traffic::{Link, Traffic};
 use super::ways::Ways;
-use super::{Event, Listener, Reception, report};
+use super::{Event, Listener, Origin, Reception, report};
 
 /// The path of a request for a stream.
 pub const PATH: &str = "/revd/stream";
@@ -127,6 +127,11 @@ pub fn accept(
             );
         }
         return status(refused);
+    }
+    let origins = arrivals.ways.origin().zip(Origin::from_headers(request.headers()));
+    if let Some((own, peer)) = origins.filter(|(own, peer)| own.conflicts_with(*peer)) {
+        report::origin_conflict(greeting.from, own, peer);
+        return status(StatusCode::CONFLICT);
     }
     let met = Event::Met { id: NodeId(greeting.from), urls: greeting.urls.clone() };
     (arrivals.listener)(met);

@@ -30,7 +30,7 @@ use tokio::sync::mpsc;
 use super::greeting::{Greeting, Kind, write_dialled};
 use super::traffic::Link;
 use super::ways::Ways;
-use super::{Event, Listener, frame, incoming, report};
+use super::{Event, Listener, Origin, frame, incoming, report};
 use crate::connection::Connection;
 use crate::connection::Direct;
 
@@ -98,6 +98,8 @@ pub(super) enum DialError {
     /// The words are etcd's. A start script that finds them in the log makes a new member.
     #[error("cluster ID mismatch")]
     OtherCluster,
+    #[error("the member started with different data than this one")]
+    OtherOrigin,
     #[error("the member answers {0}")]
     Refused(StatusCode),
     #[error("the connection was upgraded to something else")]
@@ -239,7 +241,8 @@ pub(super) async fn reach(target: &Target) -> Result<(String, Upgraded), DialErr
             Ok(None) => return Err(first.unwrap_or(DialError::NoAddress)),
             Ok(Some((_, Err(error)))) => Err(error.into()),
             Ok(Some((way, Ok(connection)))) => {
-                let greeted = tokio::time::timeout(DIAL, greet(connection, &way, greeting)).await;
+                let handshake = greet(connection, &way, greeting, ways.origin());
+                let greeted = tokio::time::timeout(DIAL, handshake).await;
                 greeted.unwrap_or(Err(DialError::Timeout)).map(|upgraded| (way, upgraded))
             }
         };
@@ -254,17 +257,20 @@ async fn greet(
     connection: Connection,
     way: &str,
     greeting: &Greeting,
+    origin: Option<Origin>,
 ) -> Result<Upgraded, DialError> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
     tokio::spawn(connection.with_upgrades());
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.uri_mut() = http::Uri::from_static(incoming::PATH);
     greeting.write(request.headers_mut());
+    Origin::write_header(origin, request.headers_mut());
     write_dialled(request.headers_mut(), way);
     let response = sender.send_request(request).await?;
     match response.status() {
         StatusCode::SWITCHING_PROTOCOLS => {}
         StatusCode::PRECONDITION_FAILED => return Err(DialError::OtherCluster),
+        StatusCode::CONFLICT => return Err(DialError::OtherOrigin),
         other => return Err(DialError::Refused(other)),
     }
     Ok(hyper::upgrade::on(response).await?)

@@ -4,6 +4,7 @@
 //! they read that the member was removed, or that an id does not match, they delete its data. So
 //! those words must not appear here in any other sense.
 
+use super::Origin;
 use super::greeting::Kind;
 
 const ESTABLISHED: &str = "established TCP streaming connection with remote peer";
@@ -41,5 +42,15 @@ pub(super) fn breaks(from: u64, kind: Kind, error: &dyn std::fmt::Display) {
         stream = ?kind,
         error = %error,
         "lost TCP streaming connection with remote peer"
+    );
+}
+
+/// A stream was rejected because its sender started with different data.
+pub(super) fn origin_conflict(from: u64, own: Origin, peer: Origin) {
+    tracing::warn!(
+        "remote-peer-id" = %format_args!("{from:x}"),
+        error = %format_args!("this member {own}, but the peer {peer}"),
+        "rejected a peer with different initial data; after a restore, every member needs the same \
+         snapshot"
     );
 }

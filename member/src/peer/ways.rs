@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::Origin;
 use crate::connection::Connection;
 use crate::tls::Dialler;
 
@@ -46,6 +47,8 @@ pub(crate) struct Ways {
     others: Arc<Mutex<BTreeMap<u64, Way>>>,
     /// The peer URLs that the cluster has for this member.
     own: Arc<Mutex<Vec<String>>>,
+    /// This member's origin, which it names in each handshake.
+    origin: Arc<Mutex<Option<Origin>>>,
     dialler: Dialler,
 }
 
@@ -94,6 +97,16 @@ impl Ways {
     /// The peer URLs that the cluster has for this member.
     pub(super) fn own(&self) -> Vec<String> {
         self.own.lock().clone()
+    }
+
+    /// Sets this member's origin. Must be called before the first stream starts.
+    pub(crate) fn set_origin(&self, origin: Option<Origin>) {
+        *self.origin.lock() = origin;
+    }
+
+    /// This member's origin.
+    pub(crate) fn origin(&self) -> Option<Origin> {
+        *self.origin.lock()
     }
 
     /// Forgets all members but those for which this returns true.

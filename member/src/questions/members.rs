@@ -12,7 +12,7 @@ use super::AskError;
 use super::asking;
 use super::reply::{self, Reply};
 use crate::driver::Handle;
-use crate::peer::GENERATION;
+use crate::peer::{GENERATION, Origin};
 use crate::tls::Dialler;
 
 pub(super) const PATH: &str = "/members";
@@ -49,9 +49,37 @@ pub async fn ask_with(dialler: &Dialler, url: &str) -> Result<Roll, AskError> {
     read_roll(&answer).ok_or_else(stranger)
 }
 
+/// The server behind a peer URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerServer {
+    /// A revd member, with its member list and its origin.
+    Revd(Roll, Option<Origin>),
+    /// An etcd member.
+    Etcd,
+}
+
+/// Finds out whether revd or etcd serves a peer URL.
+///
+/// # Errors
+/// [`AskError`], also if it is neither.
+pub async fn identify(dialler: &Dialler, url: &str) -> Result<PeerServer, AskError> {
+    let response = asking::get(dialler, url, PATH).await?;
+    let headers = response.headers();
+    match read_roll(&response) {
+        Some(roll) => Ok(PeerServer::Revd(roll, Origin::from_headers(headers))),
+        None if headers.contains_key(CLUSTER_ID) && !headers.contains_key(GENERATION) => {
+            Ok(PeerServer::Etcd)
+        }
+        None => Err(AskError::Unreachable("no revd member has answered".to_owned())),
+    }
+}
+
 pub(super) fn answer(handle: &Handle) -> Reply {
     let (cluster, generation) = (handle.status().cluster_id, handle.generation());
-    write_roll(&Roll { cluster, generation, members: handle.members().to_vec() })
+    let mut reply = write_roll(&Roll { cluster, generation, members: handle.members().to_vec() });
+    Origin::write_header(handle.ways().origin(), reply.headers_mut());
+    reply
 }
 
 fn write_roll(roll: &Roll) -> Reply {

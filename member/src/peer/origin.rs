@@ -1,0 +1,154 @@
+//! Where a member's initial state came from.
+//!
+//! Member and cluster IDs are computed from flags, so a restored member and an empty one have the
+//! same IDs as a healthy cluster. Raft assumes that all initial members have the same state, and
+//! would replace one state with the other. So members name their origin in the stream handshake,
+//! and reject a peer whose origin conflicts with their own.
+//!
+//! A member that joined a running cluster, or was created by an earlier release, has no origin and
+//! conflicts with no peer.
+
+use std::fmt;
+use std::path::Path;
+
+use http::{HeaderMap, HeaderValue};
+use revd_disk::{Access, Disk, Error, Open};
+
+const HEADER: &str = "x-revd-origin";
+
+/// More than the length of any origin as text.
+const TEXT_BYTES_MAX: usize = 64;
+
+/// Where a member's initial state came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Origin {
+    /// The member bootstrapped a new, empty cluster.
+    Empty,
+    /// The member was converted from an etcd member that had run.
+    Etcd,
+    /// The member was restored from a snapshot with this `revd_replica::begin::fingerprint`.
+    Snapshot(u64),
+}
+
+impl Origin {
+    /// The name of the file in the member's directory.
+    pub const FILE_NAME: &str = "origin";
+
+    /// Whether members with these origins must not form a cluster.
+    #[must_use]
+    pub fn conflicts_with(self, other: Self) -> bool {
+        match (self, other) {
+            // etcd may have run on only some of the restored members.
+            (Self::Etcd, Self::Snapshot(_)) | (Self::Snapshot(_), Self::Etcd) => false,
+            _ => self != other,
+        }
+    }
+
+    /// Reads the origin of the member in `dir`, if it has one that this release knows.
+    ///
+    /// # Errors
+    /// Errors of the disk.
+    pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, Error> {
+        let file = match disk.open(&dir.join(Self::FILE_NAME), Open::read()) {
+            Err(error) if error.is_not_found() => return Ok(None),
+            file => file?,
+        };
+        let mut text = [0; TEXT_BYTES_MAX];
+        let len = file.read_at(&mut text, 0)?;
+        Ok(Self::decode(&text[..len]))
+    }
+
+    /// Records the origin of the member in `dir`, atomically and durably.
+    ///
+    /// # Errors
+    /// Errors of the disk.
+    pub fn store(self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+        let temporary = dir.join("origin.new");
+        let file = disk.open(&temporary, Open::either(Access::Buffered))?;
+        file.truncate(0)?;
+        file.write_at(format!("{}\n", self.encode()).as_bytes(), 0)?;
+        file.sync_data()?;
+        disk.rename(&temporary, &dir.join(Self::FILE_NAME))?;
+        disk.sync_dir(dir)
+    }
+
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
+        Self::decode(headers.get(HEADER)?.as_bytes())
+    }
+
+    pub(crate) fn write_header(origin: Option<Self>, headers: &mut HeaderMap) {
+        if let Some(origin) = origin {
+            let value = HeaderValue::try_from(origin.encode());
+            headers.insert(HEADER, value.expect("an origin is printable ASCII"));
+        }
+    }
+
+    fn encode(self) -> String {
+        match self {
+            Self::Empty => "empty".to_owned(),
+            Self::Etcd => "etcd".to_owned(),
+            Self::Snapshot(fingerprint) => format!("snapshot {fingerprint:016x}"),
+        }
+    }
+
+    fn decode(text: &[u8]) -> Option<Self> {
+        match std::str::from_utf8(text).ok()?.trim() {
+            "empty" => Some(Self::Empty),
+            "etcd" => Some(Self::Etcd),
+            other => {
+                u64::from_str_radix(other.strip_prefix("snapshot ")?, 16).ok().map(Self::Snapshot)
+            }
+        }
+    }
+}
+
+impl fmt::Display for Origin {
+    /// A phrase that follows "the member".
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Empty => f.write_str("started empty"),
+            Self::Etcd => f.write_str("started with etcd's data"),
+            Self::Snapshot(fingerprint) => {
+                write!(f, "was restored from a snapshot (fingerprint {fingerprint:016x})")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Origin::{Empty, Etcd, Snapshot};
+    use super::*;
+
+    #[test]
+    fn an_origin_survives_its_file_and_its_header() {
+        let (disk, dir) = (revd_disk::Sim::new(1), Path::new(""));
+        assert_eq!(Origin::load(&disk, dir).unwrap(), None);
+        assert_eq!(Origin::from_headers(&HeaderMap::new()), None);
+        for origin in [Snapshot(u64::MAX), Snapshot(1), Empty, Etcd] {
+            origin.store(&disk, dir).unwrap();
+            disk.crash(1);
+            assert_eq!(Origin::load(&disk, dir).unwrap(), Some(origin));
+            let mut headers = HeaderMap::new();
+            Origin::write_header(Some(origin), &mut headers);
+            assert_eq!(Origin::from_headers(&headers), Some(origin));
+        }
+    }
+
+    #[test]
+    fn data_conflicts_with_no_data_and_with_another_snapshot() {
+        for (one, other, conflicts) in [
+            (Empty, Empty, false),
+            (Etcd, Etcd, false),
+            (Snapshot(1), Snapshot(1), false),
+            (Snapshot(1), Etcd, false),
+            (Snapshot(1), Snapshot(2), true),
+            (Snapshot(1), Empty, true),
+            (Etcd, Empty, true),
+        ] {
+            assert_eq!(one.conflicts_with(other), conflicts, "{one:?}, {other:?}");
+            assert_eq!(other.conflicts_with(one), conflicts, "{other:?}, {one:?}");
+        }
+    }
+}
