@@ -1,5 +1,5 @@
 //! Makes a member of a new cluster from a snapshot. The server is started afterwards, with the same
-//! settings.
+//! settings. Also returns a converted data directory to etcd.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,6 +7,8 @@ use std::sync::Arc;
 use revd_disk::{Disk, Real};
 use revd_etcd::{NewCluster, Progress};
 use revd_member::Birth;
+use revd_member::peer::Origin;
+use revd_replica::begin;
 
 use crate::bootstrap::{self, DataDir, DirectoryError};
 use crate::config::{ClusterError, Config};
@@ -47,12 +49,13 @@ pub enum RestoreError {
 /// Makes the member that `config` describes. Blocks until everything is durable.
 ///
 /// # Errors
-/// [`RestoreError`]. The data directory has no member then.
+/// [`RestoreError`]. The data directory has no member then, or a complete one that the next start
+/// moves into place.
 pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     let Snapshot { file, bump_revision: bump, skip_hash_check } = snapshot;
     let Birth { identity, founders, .. } = bootstrap::found(config)?;
-    let directory = DataDir::open_with_log(&disk, &config.data_dir, config.wal_dir.as_deref())?;
+    let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
     if !directory.is_new() || directory.has_etcd() {
         return Err(RestoreError::NotEmpty(config.data_dir.clone()));
     }
@@ -62,18 +65,36 @@ pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> 
         "restoring snapshot"
     );
     let cluster = NewCluster { identity, founders, bump, skip_hash_check };
+    let staging = directory.layout().begin_import(false)?;
     let mut copied = 0;
-    revd_etcd::restore(&disk, &file, directory.path(), cluster, &mut |progress| {
+    revd_etcd::restore(&disk, &file, &staging, cluster, &mut |progress| {
         if let Progress::Records(records) = progress {
             copied = records;
         }
     })?;
+    let fingerprint = begin::fingerprint(disk, &staging).map_err(revd_etcd::Error::from)?;
+    directory.layout().commit_import(Origin::Snapshot(fingerprint))?;
     tracing::info!(
         "data-dir" = %config.data_dir.display(),
         "local-member-id" = %format_args!("{:x}", identity.member),
         "cluster-id" = %format_args!("{:x}", identity.cluster),
         records = copied,
+        fingerprint = %format_args!("{fingerprint:016x}"),
         "restored snapshot"
     );
     Ok(())
+}
+
+/// Puts back the files that etcd had when revd converted the data directory of `config`. etcd then
+/// starts without any write that revd has accepted. Returns the directory that keeps revd's state,
+/// or `None` if etcd's files were in place already.
+///
+/// # Errors
+/// [`DirectoryError`]. No file is lost, and a repeated call continues.
+pub fn revert_to_etcd(config: &Config) -> Result<Option<PathBuf>, DirectoryError> {
+    let disk: Arc<dyn Disk> = Arc::new(Real::new());
+    if !config.data_dir.exists() {
+        return Err(DirectoryError::NoEtcdFiles(config.data_dir.clone()));
+    }
+    bootstrap::lock_layout(&disk, &config.data_dir, config.wal_dir.as_deref())?.0.revert()
 }

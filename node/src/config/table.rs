@@ -44,7 +44,7 @@ pub(crate) const KNOWN: &[Known] = &[
         MEMBER,
         "wal-dir",
         Place::Apart(Kind::Text),
-        "<data-dir>/wal",
+        "<data-dir>/member/revd/wal",
         "Directory for the log, on a disk of its own; the data directory remembers it.",
     ),
     known(

@@ -193,7 +193,7 @@ fn directories_of_other_programs_are_refused() {
         failed(dir.path(), &arguments)
     };
     let etcd = dir.path().join("etcd");
-    std::fs::create_dir_all(etcd.join("member")).unwrap();
+    std::fs::create_dir_all(etcd.join("member/snap")).unwrap();
     assert!(failed(&etcd).contains("there is no log of etcd in"));
     let other = dir.path().join("other");
     std::fs::create_dir(&other).unwrap();

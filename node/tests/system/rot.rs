@@ -30,9 +30,9 @@ fn rot_tree(dir: &Path) -> PathBuf {
     path
 }
 
-/// The data directory of a member.
+/// The directory with a member's files.
 fn data(dir: &Path) -> PathBuf {
-    dir.join("data")
+    dir.join("data/member/revd")
 }
 
 /// The last batch but one of a member's log: its segment and its offset.
@@ -118,7 +118,7 @@ async fn a_rotten_tree_is_replaced_by_the_others() {
     let rotten = rot_tree(&dir);
     let as_found = fs::read(&rotten).expect("the tree");
     cluster.bring_up(2);
-    logs(&mut cluster, 2, &["the tree is damaged", "data/tree is corrupt at offset"]).await;
+    logs(&mut cluster, 2, &["the tree is damaged", "revd/tree is corrupt at offset"]).await;
     comes_back(&mut cluster, 2).await;
     let aside = data(&dir).join("damaged").join("tree");
     assert!(fs::read(aside).expect("it is kept") == as_found, "what was damaged is kept");
@@ -189,7 +189,7 @@ async fn a_read_that_finds_damage_gets_the_member_refilled() {
 #[tokio::test]
 async fn a_lone_member_with_damaged_files_refuses_to_start() {
     for (what, words) in [
-        ("tree", ["data/tree is corrupt at offset", "restore the data directory from a backup"]),
+        ("tree", ["revd/tree is corrupt at offset", "restore the data directory from a backup"]),
         ("wal", ["is damaged at offset", "restore the data directory from a backup"]),
     ] {
         let dir = support::scratch();

@@ -1,5 +1,8 @@
 //! The data directory: whether it is new, in use, or not a revd directory at all.
 //!
+//! A server keeps its member in `member/revd` (see `layout`). Earlier releases, and programs that
+//! pass [`DataDir::path`] to the lower crates themselves, use the flat layout:
+//!
 //! ```text
 //! <data dir>/lock    held by the process that uses the directory
 //! <data dir>/vote    the vote file; without it, the directory has no member yet
@@ -7,31 +10,27 @@
 //! <data dir>/wal/    the log
 //! ```
 //!
-//! A member that is being refilled also has a marker and a folder for damaged files there
-//! (`revd_replica::refill`).
-//!
 //! The log may have a disk of its own (`--wal-dir`). Then `wal` is a link to the folder `wal` in
 //! that place. So the data directory remembers where the log is, whatever a later start asks for.
-//!
-//! The data of an etcd member lies in a folder `member`. A member that takes it over has its own
-//! files beside that folder, which stays as it is (`revd_etcd`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use revd_disk::{Access, Disk, Lock, Open};
+use revd_disk::{Access, Disk, Open};
+
+use super::layout::{Contents, ETCD_ASIDE, ETCD_BLOCKER, Layout, is_etcd_wal};
 
 /// The file whose lock keeps other processes out.
-const LOCK: &str = "lock";
+pub(super) const LOCK: &str = "lock";
 
 /// The file that every member has, see `revd_replica::recover`.
-const VOTE: &str = "vote";
+pub(super) const VOTE: &str = "vote";
 
 /// A file that is made and removed at the start, to find out whether the directory can be written.
 const PROBE: &str = ".touch";
 
 /// The folder of the log, also in a place of its own.
-const LOG: &str = "wal";
+pub(super) const LOG: &str = "wal";
 
 /// Names that belong to a member. An interrupted first start may leave any of them.
 const OURS: &[&str] = &[
@@ -51,8 +50,8 @@ const OURS: &[&str] = &[
     crate::migration::SNAPSHOT,
 ];
 
-/// The folder of an etcd member's data.
-const ETCD: &str = "member";
+/// The directory that etcd's tools and runbooks treat as the member.
+pub(super) const MEMBER: &str = "member";
 
 /// Names that any directory may have: `lost+found` is made by file systems, `fixtures` has the
 /// certificates that a server makes for itself.
@@ -94,7 +93,8 @@ pub enum DirectoryError {
     InUse(PathBuf),
     /// The place for the log has other files, or another member's log.
     #[error(
-        "--wal-dir {} is not empty ({name}); the log needs a directory of its own",
+        "--wal-dir {} is not empty ({name}); the log needs a directory of its own. If these files \
+         belong to a member that was removed or replaced, remove them too",
         path.display()
     )]
     LogNotEmpty {
@@ -123,25 +123,107 @@ pub enum DirectoryError {
         .0.display()
     )]
     NoLog(PathBuf),
+    /// etcd is running on the directory.
+    #[error("data directory {} is in use by etcd; stop etcd first", .0.display())]
+    EtcdRunning(PathBuf),
+    /// There is a member in the flat layout, and another one in `member`.
+    #[error(
+        "found two revd members, with {} and in {}. Move either the first one's vote, tree and wal \
+         or the directory `member` out of the data directory",
+        first.display(), second.display()
+    )]
+    TwoMembers {
+        /// The vote file of the member in the flat layout.
+        first: PathBuf,
+        /// The directory of the other member.
+        second: PathBuf,
+    },
+    /// In the flat layout, `member` seems to have been replaced by a restore after the import.
+    #[error(
+        "{dir}/member/snap/db is newer than this member's import of it, so a snapshot seems to \
+         have been restored there. To use that snapshot, move vote, tree, wal and {mark} out of \
+         {dir}; to keep the member's current data, move {dir}/member away",
+        dir = .0.display(), mark = revd_etcd::MARK
+    )]
+    RestoredAfterImport(PathBuf),
+    /// etcd's files were put into a `member` directory that has revd's state.
+    #[error(
+        "{dir} has both revd's state and etcd's files. To use etcd's files, move {dir}/revd away; \
+         to use revd's state, move {dir}/snap and {dir}/wal away and run `touch {dir}/snap`",
+        dir = .0.display()
+    )]
+    PartlyReplaced(PathBuf),
+    /// `member/snap` was removed, but revd's state was not.
+    #[error(
+        "{dir}/snap was removed, but {dir}/revd still has the member's data. To start without \
+         data, remove all of {dir}; to keep the data, run `touch {dir}/snap`",
+        dir = .0.display()
+    )]
+    PartlyRemoved(PathBuf),
+    /// revd's state was removed, but etcd's earlier files were not.
+    #[error(
+        "{dir}/revd is missing, and {dir}/{ETCD_ASIDE} has only etcd's data from before the move \
+         to revd. To use that data, run `revd revert-to-etcd`; to start without data, remove all \
+         of {dir}",
+        dir = .0.display()
+    )]
+    StateMissing(PathBuf),
+    /// A restore has failed or was interrupted.
+    #[error(
+        "a restore into {dir} did not finish. Run `revd restore` again, or remove {dir}/member to \
+         start without data",
+        dir = .0.display()
+    )]
+    Restoring(PathBuf),
+    /// A revert to etcd was interrupted.
+    #[error("`revd revert-to-etcd` did not finish in {}; run it again", .0.display())]
+    Reverting(PathBuf),
+    /// There is nothing to revert to.
+    #[error(
+        "there are no files of etcd in {}/member/{ETCD_ASIDE}. Check --data-dir, or move to etcd \
+         with `etcdctl snapshot save` and `etcdutl snapshot restore`",
+        .0.display()
+    )]
+    NoEtcdFiles(PathBuf),
+    /// etcd's database was kept, but its WAL is not where the flags say.
+    #[error(
+        "cannot find etcd's WAL for the member in {}; pass the --wal-dir that etcd had",
+        .0.display()
+    )]
+    NoEtcdWal(PathBuf),
+    /// Files could not be moved. The next attempt continues.
+    #[error(
+        "cannot rearrange the files in data directory {}: {source}. No data is lost: remove the \
+         cause and run the same command again",
+        path.display()
+    )]
+    Interrupted {
+        /// The directory.
+        path: PathBuf,
+        /// The error of the disk.
+        #[source]
+        source: revd_disk::Error,
+    },
 }
 
 /// A data directory that is locked until this value is dropped.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    is_new: bool,
+    contents: Contents,
     /// Whether there are files of an etcd member.
     has_etcd: bool,
     /// Foreign names in a directory that holds a member. They do no harm.
     strays: Vec<String>,
-    lock: Lock,
+    layout: Layout,
 }
 
 impl DataDir {
     /// Makes the directory if it does not exist, checks the names in it, and locks it.
+    /// Unlike a server's start, this does not move a member in the flat layout into `member/revd`.
     ///
     /// # Errors
-    /// [`DirectoryError`]. Nothing in the directory has changed then, apart from the lock file.
+    /// [`DirectoryError`]. The member's data has not changed then.
     pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<DataDir, DirectoryError> {
         DataDir::open_with_log(disk, path, None)
     }
@@ -156,36 +238,51 @@ impl DataDir {
         log: Option<&Path>,
     ) -> Result<DataDir, DirectoryError> {
         let unwritable = |source| DirectoryError::Unwritable { path: path.to_owned(), source };
-        disk.create_dir(path).map_err(unwritable)?;
-        let names = disk.list(path).map_err(unwritable)?;
-        let strays = check_names(path, &names, log)?;
-        let has_etcd = names.iter().any(|name| name == ETCD) && !has_log(path, ETCD, log);
-        let lock = disk.lock(&path.join(LOCK)).map_err(|error| {
-            if error.is_locked() {
-                DirectoryError::InUse(path.to_owned())
-            } else {
-                unwritable(error)
+        let mut directory = DataDir::lock(disk, path, log)?;
+        let (layout, contents) = (&directory.layout, directory.contents);
+        if layout.is_converted().map_err(unwritable)? {
+            directory.path = layout.resume(contents)?;
+            if contents == Contents::Empty {
+                layout.create(None)?;
             }
-        })?;
-        let probe = path.join(PROBE);
-        match disk.open(&probe, Open::either(Access::Buffered)) {
-            Ok(_) => disk.remove(&probe).map_err(unwritable)?,
-            // A member with a full disk can still read, delete and compact.
-            Err(error) if error.is_full() => {}
-            Err(error) => return Err(unwritable(error)),
+            return Ok(directory);
         }
-        let is_new = !disk.exists(&path.join(VOTE)).map_err(unwritable)?;
-        let link = path.join(LOG);
-        if names.iter().any(|name| name == LOG) && !disk.exists(&link).map_err(unwritable)? {
-            return Err(DirectoryError::NoLog(link));
+        let exists = |name| disk.exists(&path.join(name)).map_err(unwritable);
+        directory.has_etcd = exists(MEMBER)? && !has_log(path, MEMBER, log);
+        if directory.has_etcd && exists(VOTE)? && !exists(revd_etcd::MARK)? {
+            return Err(DirectoryError::Etcd(path.to_owned()));
         }
+        check_log_link(&**disk, &path.join(LOG))?;
         if let Some(log) = log {
-            place_log(&**disk, &link, log, has_etcd)?;
+            place_log(&**disk, &path.join(LOG), log, directory.has_etcd)?;
         }
-        Ok(DataDir { path: path.to_owned(), is_new, has_etcd, strays, lock })
+        Ok(directory)
     }
 
-    /// The directory.
+    /// Makes the directory if it does not exist, locks it, and finds out what it contains. The
+    /// caller continues with [`DataDir::layout`].
+    pub(crate) fn lock(
+        disk: &Arc<dyn Disk>,
+        path: &Path,
+        log: Option<&Path>,
+    ) -> Result<DataDir, DirectoryError> {
+        let (layout, strays) = lock_layout(disk, path, log)?;
+        let contents = layout.inspect()?;
+        let has_etcd = contents == Contents::Etcd;
+        Ok(DataDir { path: path.to_owned(), contents, has_etcd, strays, layout })
+    }
+
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// What the directory contained when it was locked.
+    pub(crate) fn contents(&self) -> Contents {
+        self.contents
+    }
+
+    /// The directory for the member's files: `member/revd` in a data directory that a server of
+    /// this release has used, otherwise the data directory itself.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -194,7 +291,7 @@ impl DataDir {
     /// Whether the directory has no member yet.
     #[must_use]
     pub fn is_new(&self) -> bool {
-        self.is_new
+        matches!(self.contents, Contents::Empty | Contents::Etcd | Contents::Restoring)
     }
 
     /// Whether there are files of an etcd member beside those of this one.
@@ -206,7 +303,7 @@ impl DataDir {
     /// Whether other processes are kept out. Some file systems have no locks.
     #[must_use]
     pub fn excludes_processes(&self) -> bool {
-        self.lock.excludes_processes()
+        self.layout.excludes_processes()
     }
 
     /// Foreign names in the directory, for a warning.
@@ -214,6 +311,26 @@ impl DataDir {
     pub fn strays(&self) -> &[String] {
         &self.strays
     }
+}
+
+/// Makes a directory if it does not exist, and locks it. Also returns the foreign names in it.
+pub(crate) fn lock_layout(
+    disk: &Arc<dyn Disk>,
+    path: &Path,
+    log: Option<&Path>,
+) -> Result<(Layout, Vec<String>), DirectoryError> {
+    let unwritable = |source| DirectoryError::Unwritable { path: path.to_owned(), source };
+    disk.create_dir(path).map_err(unwritable)?;
+    let strays = check_names(path, &disk.list(path).map_err(unwritable)?, log)?;
+    let layout = Layout::lock(disk, path, log)?;
+    let probe = path.join(PROBE);
+    match disk.open(&probe, Open::either(Access::Buffered)) {
+        Ok(_) => disk.remove(&probe).map_err(unwritable)?,
+        // A member with a full disk can still read, delete and compact.
+        Err(error) if error.is_full() => {}
+        Err(error) => return Err(unwritable(error)),
+    }
+    Ok((layout, strays))
 }
 
 /// Returns the foreign names in the directory, which do no harm: those who start a member keep
@@ -229,13 +346,11 @@ fn check_names(
     let foreign: Vec<String> = names
         .iter()
         .filter(|name| !OURS.contains(&name.as_str()) && !NEUTRAL.contains(&name.as_str()))
-        .filter(|name| *name != ETCD && !has_log(path, name, log))
+        .filter(|name| *name != MEMBER && *name != ETCD_BLOCKER && !has_log(path, name, log))
         .cloned()
         .collect();
-    if has(ETCD) && has(VOTE) && !has(revd_etcd::MARK) && !has_log(path, ETCD, log) {
-        return Err(DirectoryError::Etcd(path.to_owned()));
-    }
-    let taken = names.iter().find(|name| OURS.contains(&name.as_str()));
+    let taken =
+        names.iter().find(|name| OURS.contains(&name.as_str()) && !has_log(path, name, log));
     match taken {
         Some(name) if !ours && !foreign.is_empty() => {
             Err(DirectoryError::Foreign { path: path.to_owned(), name: name.clone() })
@@ -249,9 +364,20 @@ fn has_log(path: &Path, name: &str, log: Option<&Path>) -> bool {
     log.is_some_and(|log| log.starts_with(path.join(name)))
 }
 
+/// Fails if `link` is a link to a directory that does not exist.
+pub(super) fn check_log_link(disk: &dyn Disk, link: &Path) -> Result<(), DirectoryError> {
+    let unusable = |source| DirectoryError::Unwritable { path: link.to_owned(), source };
+    if disk.link_target(link).map_err(unusable)?.is_some()
+        && !disk.exists(link).map_err(unusable)?
+    {
+        return Err(DirectoryError::NoLog(link.to_owned()));
+    }
+    Ok(())
+}
+
 /// Makes `link` lead to a folder for the log in `place`. Changes nothing if the member has a log.
 /// The log of an etcd member may be in that place, too.
-fn place_log(
+pub(super) fn place_log(
     disk: &dyn Disk,
     link: &Path,
     place: &Path,
@@ -271,8 +397,8 @@ fn place_log(
         let beside = beside.into_iter().filter(|name| name != LOG);
         let mut names = beside.chain(disk.list(&folder).map_err(unusable)?);
         let is_neutral = |name: &str| {
-            let endings = [".wal", ".tmp", ".broken"];
-            NEUTRAL.contains(&name) || (has_etcd && endings.iter().any(|end| name.ends_with(end)))
+            let is_etcds = name.starts_with(ETCD_ASIDE) || (has_etcd && is_etcd_wal(name));
+            NEUTRAL.contains(&name) || is_etcds
         };
         if let Some(name) = names.find(|name| !is_neutral(name)) {
             return Err(DirectoryError::LogNotEmpty { path: place, name });

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use revd_member::Birth;
-use revd_member::questions::members::{self, Roll};
+use revd_member::peer::Origin;
+use revd_member::questions::members::{self, PeerServer, Roll};
 use revd_member::tls::Dialler;
 use revd_replica::{Identity, Member};
 
@@ -78,6 +79,42 @@ pub enum JoinError {
         /// The member's id.
         id: u64,
     },
+    /// A peer is an etcd member.
+    #[error(
+        "the peer at {url} runs etcd, and etcd and revd members cannot form one cluster. Either \
+         stop all etcd members and start revd on their data directories, or start a separate revd \
+         cluster with --follow. If this member was converted from etcd, `revd revert-to-etcd` \
+         undoes that"
+    )]
+    Etcd {
+        /// The peer's URL.
+        url: String,
+    },
+    /// A peer started with different data, so Raft would replace one member's with the other's.
+    #[error(
+        "this member {own}, but the peer at {url} {peer}, so they cannot form one cluster; no data \
+         was replaced. Stop all members, and give each its own etcd data directory or restore the \
+         same snapshot with the same command on each. To repair one member of a working cluster, \
+         remove it and add it again with an empty data directory"
+    )]
+    OtherData {
+        /// The peer's URL.
+        url: String,
+        /// This member's origin.
+        own: Origin,
+        /// The peer's origin.
+        peer: Origin,
+    },
+    /// A snapshot was restored for a member of a cluster that is still running.
+    #[error(
+        "member {id:x} was restored from a snapshot, but its previous cluster is still running and \
+         would replace the restored data. Stop all members and restore the same snapshot on each. \
+         To repair only this member, remove it and add it again with an empty data directory"
+    )]
+    RestoredAlone {
+        /// The member's id.
+        id: u64,
+    },
 }
 
 /// Asks the other members of `--initial-cluster` for the id and the members of their cluster, and
@@ -112,26 +149,64 @@ pub async fn join(config: &Config, dialler: &Dialler) -> Result<Birth, JoinError
     Ok(Birth { identity, founders: Vec::new(), met, generation })
 }
 
-/// Refuses to found a cluster that runs already with this member in it.
+/// Refuses to found a cluster that runs already with this member in it, or whose other members
+/// run etcd or started with data.
 ///
 /// # Errors
-/// [`JoinError::Bootstrapped`]. Members that do not answer are no reason to refuse.
+/// [`JoinError::Bootstrapped`], [`JoinError::Etcd`] or [`JoinError::OtherData`]. Members that do
+/// not answer are no reason to refuse.
 pub async fn check_unknown(birth: &Birth, dialler: &Dialler) -> Result<(), JoinError> {
+    check_first_start(birth, Origin::Empty, dialler).await
+}
+
+/// As [`check_unknown`], for an initial member of any origin.
+pub(crate) async fn check_first_start(
+    birth: &Birth,
+    origin: Origin,
+    dialler: &Dialler,
+) -> Result<(), JoinError> {
     let id = birth.identity.member;
     let others = birth.founders.iter().filter(|founder| founder.id != id);
     let mut asking = tokio::task::JoinSet::new();
     for url in others.flat_map(|founder| founder.peer_urls.clone()) {
         let dialler = dialler.clone();
-        asking.spawn(async move { ask(&dialler, &url, ASK_FOUNDER).await });
+        asking.spawn(async move { (identify(&dialler, &url, ASK_FOUNDER).await, url) });
     }
-    while let Some(answer) = asking.join_next().await {
-        let Ok(Ok(roll)) = answer else { continue };
+    let is_empty = origin == Origin::Empty;
+    while let Some(response) = asking.join_next().await {
+        let (roll, theirs, url) = match response {
+            Ok((Ok(PeerServer::Revd(roll, theirs)), url)) => (roll, theirs, url),
+            // A member with data waits for its peers to be converted.
+            Ok((Ok(PeerServer::Etcd), url)) if is_empty => return Err(JoinError::Etcd { url }),
+            _ => continue,
+        };
         let own = roll.members.iter().find(|member| member.id == id);
         if own.is_some_and(|own| !own.client_urls.is_empty()) {
-            return Err(JoinError::Bootstrapped { id });
+            return Err(match is_empty {
+                true => JoinError::Bootstrapped { id },
+                false => JoinError::RestoredAlone { id },
+            });
+        }
+        // Two empty members would form a quorum without the one that has the data.
+        if is_empty && own.is_some() {
+            check_origin(&url, Some(origin), theirs)?;
         }
     }
     Ok(())
+}
+
+/// Fails if this member's origin conflicts with that of the peer at `url`.
+pub(crate) fn check_origin(
+    url: &str,
+    own: Option<Origin>,
+    peer: Option<Origin>,
+) -> Result<(), JoinError> {
+    match own.zip(peer) {
+        Some((own, peer)) if own.conflicts_with(peer) => {
+            Err(JoinError::OtherData { url: url.to_owned(), own, peer })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Asks the other members of `--initial-cluster` whether this member belongs to their cluster, and
@@ -175,17 +250,24 @@ async fn ask_others(
 ) -> Result<Roll, JoinError> {
     let others = listed.iter().filter(|(name, _)| *name != own_name);
     let mut last = "--initial-cluster has no other member".to_owned();
+    let mut etcd = None;
     for url in others.flat_map(|(_, urls)| urls.iter()) {
-        match ask(dialler, url.as_str(), ASK).await {
-            Ok(found) => return Ok(found),
+        match identify(dialler, url.as_str(), ASK).await {
+            Ok(PeerServer::Revd(roll, _)) => return Ok(roll),
+            Ok(_) => etcd = Some(JoinError::Etcd { url: url.to_string() }),
             Err(error) => last = format!("{url}: {error}"),
         }
     }
-    Err(JoinError::Unreachable(last))
+    Err(etcd.unwrap_or(JoinError::Unreachable(last)))
 }
 
-async fn ask(dialler: &Dialler, url: &str, limit: Duration) -> Result<Roll, String> {
-    let answer = tokio::time::timeout(limit, members::ask_with(dialler, url)).await;
+/// Finds out which server has a peer URL, within a timeout.
+pub(crate) async fn identify(
+    dialler: &Dialler,
+    url: &str,
+    limit: Duration,
+) -> Result<PeerServer, String> {
+    let answer = tokio::time::timeout(limit, members::identify(dialler, url)).await;
     let answer = answer.map_err(|_| format!("no answer within {limit:?}"))?;
     answer.map_err(|error| error.to_string())
 }

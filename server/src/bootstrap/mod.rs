@@ -1,20 +1,24 @@
 //! What happens before the member runs: find out its identity, and check that the data directory
 //! belongs to it.
 //!
-//! This module reads no files of the member. It looks at the names in the directory, locks it, and
-//! passes it on with the identity for a *new* member. A founder of a cluster computes the identity
-//! from the flags; a member that joins a cluster gets it from the other members. A member that has
-//! run before keeps the identity in its vote file, whatever the flags say.
+//! This module does not interpret the member's files. It locks the directory, arranges the files in
+//! it, and passes it on with the identity for a *new* member. A founder of a cluster computes the
+//! identity from the flags; a member that joins a cluster gets it from the other members. A member
+//! that has run before keeps the identity in its vote file, whatever the flags say.
 
 mod directory;
 mod discovery;
 mod identity;
 mod join;
+mod layout;
 
+pub(crate) use directory::lock_layout;
 pub use directory::{DataDir, DirectoryError};
 pub use discovery::{DiscoveryError, discover};
 pub use identity::{added_member_id, cluster_id, member_id};
 pub use join::{JoinError, check_spare, check_unknown, join};
+pub(crate) use join::{check_first_start, check_origin, identify};
+pub(crate) use layout::{Contents, Layout};
 
 use revd_member::Birth;
 use revd_replica::{Identity, Member};

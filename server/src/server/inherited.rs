@@ -1,74 +1,68 @@
-//! A member whose first start finds the data of an etcd member: it goes on with that.
+//! Brings a data directory into the current layout: imports an etcd member, or upgrades the flat
+//! layout of an earlier release.
 
-use std::sync::Arc;
+#![expect(clippy::result_large_err, reason = "`StartError` is public, and a start fails once")]
+
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use revd_disk::Disk;
 use revd_etcd::{Directory, Progress, Taken};
 use revd_member::fields::took;
+use revd_member::peer::Origin;
+use revd_replica::vote::VoteFile;
+use revd_replica::{OpenError, begin};
 
 use super::life::StartError;
 use super::ports::Ports;
-use crate::bootstrap::DataDir;
+use crate::bootstrap::{Contents, DataDir, DirectoryError, Layout};
 use crate::config::Config;
 
 /// How often the log tells of the progress.
 const REPORT: Duration = Duration::from_secs(2);
 
-/// Takes over the data of an etcd member, if the directory has that and no member of ours. Returns
-/// whether the directory has a member now.
+/// Converts the directory if needed. Returns the directory with the member's files, or `None` if
+/// there is no member yet.
 ///
 /// # Errors
 /// [`StartError`]
-pub(super) async fn take_over(
-    disk: &Arc<dyn Disk>,
+pub(super) async fn convert(
     config: &Config,
     directory: &DataDir,
     ports: &Ports,
-) -> Result<bool, StartError> {
-    if directory.has_etcd() {
-        ports.start_goes_on("it takes over the data of an etcd member");
-        let (disk, path) = (Arc::clone(disk), directory.path().to_owned());
-        let (from, is_new) = (Directory::new(&path, config.wal_dir.as_deref()), directory.is_new());
-        let failed = |error| StartError::Etcd { path: path.clone(), error };
-        let dir = path.clone();
-        let done = tokio::task::spawn_blocking(move || match is_new {
-            true => copy(&disk, &from, &dir).map(|()| false),
-            false => revd_etcd::has_gone_on(&disk, &from, &dir),
-        });
-        if done.await?.map_err(failed)? {
-            return Err(StartError::EtcdWentOn { path });
+) -> Result<Option<PathBuf>, StartError> {
+    let (layout, contents) = (directory.layout().clone(), directory.contents());
+    match contents {
+        Contents::Empty => return Ok(None),
+        Contents::Etcd => ports.start_goes_on("it takes over the data of an etcd member"),
+        _ if config.discovery.is_some() => {
+            tracing::warn!("discovery is ignored: the member has been initialized already");
         }
-        return Ok(true);
+        _ => {}
     }
-    if !directory.is_new() && config.discovery.is_some() {
-        tracing::warn!("discovery is ignored: the member has been initialized already");
-    }
-    Ok(!directory.is_new())
-}
-
-fn copy(
-    disk: &Arc<dyn Disk>,
-    from: &Directory,
-    dir: &std::path::Path,
-) -> Result<(), revd_etcd::Error> {
-    let begun = Instant::now();
-    tracing::info!(
-        "data-dir" = %dir.display(),
-        "found the data of an etcd member; taking it over, and leaving its files as they are"
-    );
-    let mut next = begun + REPORT;
-    let taken = revd_etcd::take_over(disk, from, dir, &mut |progress| {
-        if Instant::now() < next {
-            return;
-        }
-        next = Instant::now() + REPORT;
-        match progress {
-            Progress::Records(records) => tracing::info!(records, "copying the history of keys"),
-            Progress::Entries(entries) => tracing::info!(entries, "copying the log"),
+    let etcd = Directory::new(layout.root(), config.wal_dir.as_deref());
+    let converted = tokio::task::spawn_blocking(move || {
+        let _etcd_lock = layout.lock_etcd()?;
+        match contents {
+            Contents::Etcd => import(&layout, &etcd)?,
+            Contents::Flat => check_etcd_files_are_unchanged(&layout, &etcd)?,
             _ => {}
         }
-    })?;
+        Ok(Some(layout.resume(contents)?))
+    });
+    converted.await?
+}
+
+fn import(layout: &Layout, etcd: &Directory) -> Result<(), StartError> {
+    let begun = Instant::now();
+    tracing::info!(
+        "data-dir" = %layout.root().display(),
+        "found the data of an etcd member; taking it over"
+    );
+    let failed = |error| StartError::Etcd { path: layout.root().to_owned(), error };
+    let staging = layout.begin_import(true)?;
+    let taken = copy(layout, etcd, &staging).map_err(failed)?;
+    let origin = imported_origin(layout, &staging).map_err(|error| failed(error.into()))?;
+    layout.commit_import(origin)?;
     let Taken { identity, applied, last, has_v2_keys, .. } = taken;
     tracing::info!(
         "local-member-id" = %format_args!("{:x}", identity.member),
@@ -78,8 +72,64 @@ fn copy(
         took = took(begun.elapsed()),
         "took over the data of the etcd member"
     );
+    tracing::info!("etcd's files are kept in member/etcd-before-revd for `revd revert-to-etcd`");
     if has_v2_keys {
         tracing::info!("keys of the v2 API have come along; --enable-v2 shows them");
     }
     Ok(())
+}
+
+fn copy(layout: &Layout, etcd: &Directory, to: &Path) -> Result<Taken, revd_etcd::Error> {
+    let mut next = Instant::now() + REPORT;
+    revd_etcd::take_over(layout.disk(), etcd, to, &mut |progress| {
+        if Instant::now() < next {
+            return;
+        }
+        next = Instant::now() + REPORT;
+        match progress {
+            Progress::Records(records) => tracing::info!(records, "copying the history of keys"),
+            Progress::Entries(entries) => tracing::info!(entries, "copying the log"),
+            _ => {}
+        }
+    })
+}
+
+fn imported_origin(layout: &Layout, staging: &Path) -> Result<Origin, OpenError> {
+    if has_seen_election(layout, staging)? {
+        return Ok(Origin::Etcd);
+    }
+    begin::fingerprint(layout.disk().clone(), staging).map(Origin::Snapshot)
+}
+
+/// Whether the member in `dir` has left term 1, in which a restore leaves it.
+pub(super) fn has_seen_election(layout: &Layout, dir: &Path) -> Result<bool, OpenError> {
+    Ok(VoteFile::open(&**layout.disk(), dir)?.state().term.0 > 1)
+}
+
+/// In the flat layout, etcd's files stay in `member` after the import. Moving them aside must not
+/// hide that etcd has run on them since, or that the operator has restored a snapshot there.
+fn check_etcd_files_are_unchanged(layout: &Layout, etcd: &Directory) -> Result<(), StartError> {
+    let path = layout.root().to_owned();
+    let failed = |error| StartError::Etcd { path: path.clone(), error };
+    if !layout.has_etcd_database().map_err(|error| failed(error.into()))? {
+        return Ok(());
+    }
+    let has_unused_wal = layout.has_unused_etcd_wal().map_err(|error| failed(error.into()))?;
+    if is_restored_again(&path, has_unused_wal) {
+        return Err(DirectoryError::RestoredAfterImport(path).into());
+    }
+    match revd_etcd::has_gone_on(layout.disk(), etcd, &path).map_err(failed)? {
+        true => Err(StartError::EtcdWentOn { path }),
+        false => Ok(()),
+    }
+}
+
+/// The mark has only the position at which etcd's WAL ended. That misses a restore in two cases:
+/// every restore ends at the same position in term 1, and with `--wal-dir` the restored WAL is not
+/// the one that is read. Only the age of the database tells then.
+fn is_restored_again(root: &Path, has_unused_wal: bool) -> bool {
+    let (mark, database) = (root.join(revd_etcd::MARK), root.join("member/snap/db"));
+    let modified = |path: &Path| std::fs::metadata(path).and_then(|file| file.modified()).ok();
+    let is_term_1 = std::fs::read_to_string(&mark).is_ok_and(|text| text.ends_with(" term 1\n"));
+    (is_term_1 || has_unused_wal) && modified(&database) > modified(&mark)
 }

@@ -18,13 +18,14 @@
 //! last checkpoint, release the lock.
 
 use std::convert::Infallible;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use revd_disk::Disk;
 use revd_member::driver::{self, Birth, CallError, Driver, DriverError, Ended, Handle};
 use revd_member::fields::took;
+use revd_member::peer::Origin;
 use revd_member::tls::{Dialler, TlsError};
 use revd_member::{Options, comparing};
 use revd_replica::vote::VoteFile;
@@ -32,7 +33,7 @@ use revd_replica::{Lost, OpenError, Report, refill};
 use tokio::task::JoinSet;
 
 use super::ports::Ports;
-use super::{Security, exposure, inherited, report};
+use super::{Security, exposure, inherited, peer_check, report};
 use crate::bootstrap::{self, DataDir, DirectoryError, DiscoveryError, JoinError};
 use crate::config::{ClusterError, ClusterState, Config, Invalid};
 use crate::http::listen::{self, ListenError};
@@ -179,7 +180,7 @@ impl Life {
     /// # Errors
     /// [`StartError`]. Nothing is left running.
     pub(super) async fn begin(disk: Arc<dyn Disk>, config: Config) -> Result<Life, StartError> {
-        let directory = DataDir::open_with_log(&disk, &config.data_dir, config.wal_dir.as_deref())?;
+        let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
         report::directory(&directory);
         let (config, limit) = (Arc::new(config), listen::client_limit());
         let limit = limit.ok_or_else(too_few_descriptors)?;
@@ -259,12 +260,24 @@ async fn bring_up(
     (directory, ports): (&DataDir, &Ports),
     beside: &mut JoinSet<()>,
 ) -> Result<(Handle, Driver), StartError> {
-    let has_member = inherited::take_over(&disk, config, directory, ports).await?;
-    let birth = if has_member { Birth::default() } else { birth((config, dialler)).await? };
+    let (files, birth) = match inherited::convert(config, directory, ports).await? {
+        Some(files) => (files, Birth::default()),
+        None => {
+            let (layout, birth) = (directory.layout(), birth((config, dialler)).await?);
+            layout.create((!birth.founders.is_empty()).then_some(Origin::Empty))?;
+            (layout.state(), birth)
+        }
+    };
+    let origin = Origin::load(&*disk, &files).map_err(|e| DriverError::Open(e.into()))?;
+    if let Some(origin @ Origin::Snapshot(_)) = origin
+        && !config.force_new_cluster
+    {
+        check_restored((config, dialler), directory, &files, origin).await?;
+    }
     let is_joining = !birth.met.is_empty();
     ports.start_goes_on("it opens its files");
-    let (member, mut driver, report) = open((config, dialler), disk, directory, birth).await?;
-    let migration = Migration::new(&member, config, ports.source_side(), directory.path());
+    let (member, mut driver, report) = open((config, dialler), disk, &files, birth).await?;
+    let migration = Migration::new(&member, config, ports.source_side(), &files);
     let check_migration = || match migration.iter().any(Migration::conflicts_with_own_data) {
         true => Err(StartError::FollowWithOwnData { path: directory.path().to_owned() }),
         false => Ok(()),
@@ -277,13 +290,35 @@ async fn bring_up(
     report::serving(config, &member);
     // A member that joins its cluster or is being refilled has nothing to show yet.
     let is_whole = !is_joining && !report.is_refilled;
+    let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
     tokio::select! {
         announced = publish(&member, &mut driver) => announced?,
+        conflict = &mut peer_check => return Err(conflict.into()),
         never = serve_alone(&member, ports), if is_whole => match never {},
     }
+    // A member that has been part of a quorum keeps running, and only logs what the check finds.
+    beside.spawn(async { drop(peer_check.await) });
     // Only now does the member have everything that its cluster has committed.
     check_migration()?;
     Ok((member, driver))
+}
+
+/// Checks before a restored member first takes part that its previous cluster has stopped. The
+/// members of that cluster may have no origin, so the stream handshake is not enough.
+async fn check_restored(
+    (config, dialler): Settings<'_>,
+    directory: &DataDir,
+    files: &Path,
+    origin: Origin,
+) -> Result<(), StartError> {
+    if inherited::has_seen_election(directory.layout(), files).map_err(DriverError::Open)? {
+        return Ok(());
+    }
+    // A member with data does not need valid bootstrap flags.
+    let Ok(birth) = bootstrap::found(config) else { return Ok(()) };
+    let identity = VoteFile::open(&**directory.layout().disk(), files);
+    let identity = identity.map_err(DriverError::Open)?.identity();
+    Ok(bootstrap::check_first_start(&Birth { identity, ..birth }, origin, dialler).await?)
 }
 
 /// Lets clients in if there is no leader for long. They get what needs none.
@@ -356,16 +391,16 @@ fn too_few_descriptors() -> StartError {
 async fn open(
     (config, dialler): Settings<'_>,
     disk: Arc<dyn Disk>,
-    directory: &DataDir,
+    files: &Path,
     birth: Birth,
 ) -> Result<(Handle, Driver, Report), StartError> {
     let settings = (config, dialler);
-    match open_files(settings, Arc::clone(&disk), directory, birth.clone()).await {
+    match open_files(settings, Arc::clone(&disk), files, birth.clone()).await {
         Err(StartError::Driver(DriverError::Open(damage)))
             if damage.lost() == Some(Lost::Tree) && !config.force_new_cluster =>
         {
-            begin_refill(settings, &*disk, directory, damage).await?;
-            open_files(settings, disk, directory, birth).await
+            begin_refill(settings, &*disk, files, damage).await?;
+            open_files(settings, disk, files, birth).await
         }
         opened => opened,
     }
@@ -375,16 +410,15 @@ async fn open(
 async fn begin_refill(
     (config, dialler): Settings<'_>,
     disk: &dyn Disk,
-    directory: &DataDir,
+    files: &Path,
     damage: OpenError,
 ) -> Result<(), StartError> {
     tracing::error!(error = %damage, "the tree is damaged; asking other members to replace it");
-    let path = directory.path();
-    let identity = VoteFile::open(disk, path).map_err(DriverError::from)?.identity();
+    let identity = VoteFile::open(disk, files).map_err(DriverError::from)?.identity();
     if let Err(why) = bootstrap::check_spare(config, identity, dialler).await {
         return Err(StartError::Damaged { damage, why });
     }
-    refill::begin(disk, path, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
+    refill::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
     Ok(())
 }
 
@@ -393,11 +427,11 @@ async fn begin_refill(
 async fn open_files(
     (config, dialler): Settings<'_>,
     disk: Arc<dyn Disk>,
-    directory: &DataDir,
+    files: &Path,
     birth: Birth,
 ) -> Result<(Handle, Driver, Report), StartError> {
     let options = Options { dialler: dialler.clone(), ..config.member_options() };
-    let path = directory.path().to_owned();
+    let path = files.to_owned();
     let opening = tokio::task::spawn_blocking(move || driver::start(options, disk, &path, birth));
     Ok(opening.await??)
 }

@@ -8,6 +8,7 @@
 mod exposure;
 mod inherited;
 mod life;
+mod peer_check;
 mod ports;
 mod report;
 mod security;

@@ -199,6 +199,13 @@ async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollbac
     // A clean stop checkpoints the rotation, so the earlier release starts without a secret.
     cluster.members[0].server.take().expect("it runs").terminate();
     start_release(&mut cluster, 0, &last);
+    assert!(!cluster.server(0).ended().await.0.success(), "it does not know the new layout");
+    // The steps of docs/releases.md.
+    let mut steps = Command::new("sh");
+    steps.args(["-c", "mv member/revd/* . && mv member member.unused"]);
+    let status = steps.current_dir(cluster.members[0].dir.path().join("data")).status();
+    assert!(status.expect("sh runs").success());
+    start_release(&mut cluster, 0, &last);
     log_in_everywhere(&mut cluster).await;
 }
 

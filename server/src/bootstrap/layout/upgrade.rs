@@ -1,0 +1,116 @@
+//! Moves a member from the flat layout of earlier releases into `member/revd`.
+//!
+//! An earlier release reads a directory with a vote file but without a tree or WAL as damaged, and
+//! one without a vote file as new. So the vote is copied, and then replaced by the notice in one
+//! rename, before any other file moves.
+
+use std::path::PathBuf;
+
+use revd_disk::{Error, Kind};
+use revd_member::peer::Origin;
+use revd_replica::recover::TREE_FILE;
+use revd_replica::refill::DAMAGED;
+
+use super::{DirectoryError, LOG, Layout, UPGRADE, VOTE, directory, files};
+
+/// The files that hold state, except the vote.
+const STATE_FILES: [&str; 4] = [TREE_FILE, "refill", revd_etcd::MARK, Origin::FILE_NAME];
+
+/// Incomplete files of an interrupted operation, which a member never reads after a restart.
+const TEMPORARY_FILES: [&str; 6] = [
+    "tree.new",
+    "tree.import",
+    "tree.fresh",
+    "tree.fresh.new",
+    "refill.new",
+    crate::migration::SNAPSHOT,
+];
+
+/// The name of the WAL directory while it moves.
+pub(super) const MOVING_LOG: &str = "wal.upgrade";
+
+impl Layout {
+    /// Upgrades a flat directory. Returns the directory with the member's state.
+    pub(super) fn upgrade(&self) -> Result<PathBuf, DirectoryError> {
+        let flat_log = self.root.join(LOG);
+        directory::check_log_link(&*self.disk, &flat_log)?;
+        match self.prepare_upgrade().and_then(|()| self.write_vote_notice()) {
+            Ok(()) => {}
+            // A member with a full disk must start, so that the operator can delete and compact.
+            Err(error)
+                if (error.is_full() || error.kind() == Kind::Unsupported)
+                    && self.has_vote_notice().is_ok_and(|is_committed| !is_committed) =>
+            {
+                tracing::warn!(
+                    "data-dir" = %self.root.display(),
+                    error = %error,
+                    "cannot move the member's files into member/revd; using them where they are, \
+                     and retrying at the next start. Until then, do not remove, replace or copy \
+                     the directory `member` on its own"
+                );
+                self.place_log(&self.root, false)?;
+                return Ok(self.root.clone());
+            }
+            Err(source) => return Err(self.interrupted(source)),
+        }
+        self.resume(super::Contents::Upgrading)
+    }
+
+    /// Does everything that needs disk space, and leaves the flat layout valid.
+    fn prepare_upgrade(&self) -> Result<(), Error> {
+        let (disk, staging) = (&*self.disk, self.member(UPGRADE));
+        self.block_etcd()?;
+        disk.create_dir(&self.member(LOG))?;
+        // Creating it by a rename finds out before the commit point whether the disk supports that.
+        if !disk.exists(&staging)? {
+            let temporary = staging.with_added_extension("new");
+            disk.create_dir(&temporary)?;
+            disk.rename_dir(&temporary, &staging)?;
+        }
+        self.prepare_etcd_aside()?;
+        files::remove(disk, &staging.join(LOG))?;
+        if let Some(target) = disk.link_target(&self.root.join(LOG))? {
+            disk.link_dir(&staging.join(LOG), &target)?;
+        }
+        files::copy(disk, &self.root.join(VOTE), &staging.join(VOTE))
+    }
+
+    pub(super) fn finish_upgrade(&self) -> Result<(), Error> {
+        let (disk, staging) = (&*self.disk, self.member(UPGRADE));
+        self.write_vote_notice()?;
+        self.move_etcd_aside()?;
+        for name in TEMPORARY_FILES {
+            files::remove(disk, &self.root.join(name))?;
+        }
+        for name in STATE_FILES {
+            files::move_file(disk, &self.root.join(name), &staging.join(name))?;
+        }
+        files::move_dir(disk, &self.root.join(DAMAGED), &staging.join(DAMAGED))?;
+        self.move_flat_log()?;
+        self.publish(UPGRADE)?;
+        tracing::info!(
+            "data-dir" = %self.root.display(),
+            "moved the member's files into member/revd; earlier releases of revd no longer start \
+             on this directory"
+        );
+        Ok(())
+    }
+
+    fn move_flat_log(&self) -> Result<(), Error> {
+        let (disk, log, moving) = (&*self.disk, self.root.join(LOG), self.root.join(MOVING_LOG));
+        let new_log = self.member(UPGRADE).join(LOG);
+        if disk.link_target(&log)?.is_some() {
+            // `prepare_upgrade` has copied the link.
+            files::remove(disk, &log)?;
+        } else if disk.exists(&log)? && !disk.exists(&moving)? && !disk.exists(&new_log)? {
+            match disk.rename_dir(&log, &moving) {
+                // The operator has mounted a disk for the WAL here, so it stays.
+                Err(error) if error.kind() == Kind::OtherDisk => {
+                    disk.link_dir(&new_log, &disk.absolute(&log)?)?;
+                }
+                renamed => renamed?,
+            }
+        }
+        files::move_dir(disk, &moving, &new_log)
+    }
+}

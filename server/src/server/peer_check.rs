@@ -1,0 +1,58 @@
+//! Explains why a running peer does not connect: it is etcd, or it started with different data.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use revd_member::Handle;
+use revd_member::peer::Origin;
+use revd_member::questions::members::PeerServer;
+use revd_replica::Member;
+
+use crate::bootstrap::{self, JoinError};
+
+/// The time between two checks, and the timeout of one request.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Checks the peers that are not connected, and logs each finding once. Resolves if so many voters
+/// started with different data that this member can never be part of a quorum.
+pub(super) async fn watch(member: Handle, origin: Option<Origin>) -> JoinError {
+    let mut logged: BTreeMap<u64, String> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let members = member.members();
+        logged.retain(|id, _| !member.is_connected(*id) && members.iter().any(|m| m.id == *id));
+        let voters = members.iter().filter(|peer| !peer.is_learner).count();
+        let mut conflicts = Vec::new();
+        for peer in members.iter().filter(|peer| !member.is_connected(peer.id)) {
+            let Some(error) = check(&member, origin, peer).await else { continue };
+            if logged.insert(peer.id, error.to_string()) != Some(error.to_string()) {
+                tracing::error!(
+                    "remote-peer-id" = %format_args!("{:x}", peer.id),
+                    error = %error,
+                    "cannot form a cluster with a peer"
+                );
+            }
+            if !peer.is_learner && matches!(error, JoinError::OtherData { .. }) {
+                conflicts.push(error);
+            }
+        }
+        if 2 * conflicts.len() >= voters
+            && let Some(error) = conflicts.pop()
+        {
+            return error;
+        }
+    }
+}
+
+async fn check(member: &Handle, origin: Option<Origin>, peer: &Member) -> Option<JoinError> {
+    for url in &peer.peer_urls {
+        match bootstrap::identify(&member.options().dialler, url, INTERVAL).await {
+            Ok(PeerServer::Etcd) => return Some(JoinError::Etcd { url: url.clone() }),
+            Ok(PeerServer::Revd(roll, theirs)) if roll.cluster == member.status().cluster_id => {
+                return bootstrap::check_origin(url, origin, theirs).err();
+            }
+            _ => {}
+        }
+    }
+    None
+}
