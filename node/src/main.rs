@@ -1,5 +1,7 @@
 //! `revd`: reads its flags, starts the server or a proxy, and waits for a signal.
 
+mod revert;
+
 use std::error::Error;
 use std::io::Write;
 use std::process::ExitCode;
@@ -14,6 +16,22 @@ use revd_server::restore::Snapshot;
 use revd_server::{Server, StartError};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// What `revd follow --help` prints.
+const FOLLOW_HELP: &str = "\
+Starts a member of a new cluster that copies a running etcd cluster until `revd take-over`.
+
+Usage: revd follow URL[,URL...] [flags]
+
+This is the same as `revd --follow=URLS`. The URLs are etcd's client URLs. Start every member of the
+new cluster this way, each with an empty data directory. `revd --help` lists all flags.
+
+  --follow-cacert FILE           CA bundle for etcd's certificates
+  --follow-cert FILE             client certificate for etcd
+  --follow-key FILE              its private key
+  --follow-user NAME             etcd user with the role root
+  --follow-password-file FILE    file with that user's password
+";
 
 fn main() -> ExitCode {
     revd_server::report_bus_errors();
@@ -30,16 +48,30 @@ fn main() -> ExitCode {
         return ask();
     }
     if first.as_ref().is_some_and(|word| word == restore::NAME) {
+        if asks_for_help() {
+            return print(restore::HELP);
+        }
         return run_restore(restore::read(std::env::args_os().skip(2), environment));
+    }
+    if first.as_ref().is_some_and(|word| word == revert::NAME) {
+        return run_revert(environment);
     }
     // `revd follow URL` is short for `revd --follow=URL`.
     let follows = first.is_some_and(|word| word == "follow");
+    if follows && asks_for_help() {
+        return print(FOLLOW_HELP);
+    }
     let flag = follows.then(|| "--follow".into());
     let others = std::env::args_os().skip(if follows { 2 } else { 1 });
     match Config::read(flag.into_iter().chain(others), environment) {
         Ok(parsed) => run(parsed),
         Err(stop) => explain(&stop),
     }
+}
+
+/// Whether any argument is a help flag, even where it would be read as another flag's value.
+fn asks_for_help() -> bool {
+    std::env::args_os().any(|word| ["--help", "-help", "--h", "-h"].iter().any(|h| word == *h))
 }
 
 /// Answers a command line that starts no server.
@@ -146,6 +178,22 @@ fn run_restore(parsed: Result<(Parsed, Snapshot), restore::Stop>) -> ExitCode {
     match revd_server::restore::restore(&parsed.config, snapshot) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail("nothing was restored", log::causes(&error)),
+    }
+}
+
+/// Puts etcd's files back into a converted data directory.
+fn run_revert(environment: impl IntoIterator<Item = (String, String)>) -> ExitCode {
+    if asks_for_help() {
+        return print(revert::HELP);
+    }
+    let config = match Config::read(std::env::args_os().skip(2), environment) {
+        Ok(parsed) => parsed.config,
+        Err(stop) => return explain(&stop),
+    };
+    log::start(config.log);
+    match revd_server::restore::revert_to_etcd(&config) {
+        Ok(kept) => print(&revert::report(&config.data_dir, kept.as_deref())),
+        Err(error) => fail("cannot revert to etcd", log::causes(&error)),
     }
 }
 

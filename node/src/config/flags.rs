@@ -16,6 +16,20 @@ use super::table::KNOWN;
 use super::value::{self, FORMS, Kind};
 use super::{Error, Stop};
 
+/// The part of the help that lists the commands.
+const COMMANDS: &str = "\
+Commands:
+  follow             Start a member that copies a running etcd cluster
+  follow-status      Show how far a live migration is
+  take-over          End a live migration and take the place of etcd
+  snapshot           Save a snapshot of a running cluster
+  restore            Create a member of a new cluster from a snapshot
+  revert-to-etcd     Put etcd's files back into a converted data directory; drops later writes
+  rotate-token-keys  Replace the keys that sign simple tokens
+  gateway start      Run a TCP proxy
+  grpc-proxy start   Run a gRPC proxy
+";
+
 /// Parses the arguments after the program's name.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Given, Stop> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
@@ -127,15 +141,14 @@ fn command() -> Command {
     Command::new("revd")
         .args_override_self(true)
         .disable_version_flag(true)
-        .override_usage(
-            "revd [--flag value | --flag=value ...]\n       \
-             revd gateway start --help, revd grpc-proxy start --help",
-        )
+        .override_usage("revd [--flag value | --flag=value ...]\n       revd COMMAND [--help]")
         .about(
             "revd is a strongly consistent key-value store that speaks etcd's v3 API. Without any \
              flag it\nserves clients at http://localhost:2379, and keeps its data in default.revd.",
         )
-        .help_template("{about}\n\n{usage-heading} {usage}\n\n{all-args}{after-help}")
+        .help_template(format!(
+            "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{COMMANDS}\n{{all-args}}{{after-help}}"
+        ))
         .after_help(forms())
         .args(shown)
         .args(hidden)

@@ -31,7 +31,8 @@ pub(crate) fn assemble(given: &Given) -> Result<Option<Source>, Error> {
     for url in urls.split(',').map(str::trim) {
         let (scheme, address) = url.split_once("://").unwrap_or((scheme, url));
         let scheme = scheme.to_ascii_lowercase();
-        if !["http", "https"].contains(&&*scheme) || address.is_empty() {
+        // With a dash, it is the flag after a `--follow` that lacks its value.
+        if !["http", "https"].contains(&&*scheme) || address.is_empty() || url.starts_with('-') {
             return Err(Error::Follow(url.to_owned()));
         }
         endpoints.push(format!("{scheme}://{}", address.trim_end_matches('/')));
@@ -80,6 +81,7 @@ mod tests {
             (&["--follow=a:2379", "--follow-user=root"], "--follow-password-file"),
             (&["--follow=a:2379", "--follow-password-file=pw"], "--follow-user"),
             (&["--follow=ftp://a"], "http://HOST:PORT"),
+            (&["--follow", "--name=a"], "http://HOST:PORT"),
         ] {
             let error = endpoints(flags).unwrap_err();
             assert!(error.contains(missing), "{error}");
