@@ -1,5 +1,11 @@
 //! A server from start to stop: what it logs, what it serves over HTTP, and how it ends.
 
+mod help;
+mod member;
+mod peers;
+mod runbooks;
+mod upgrade;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;

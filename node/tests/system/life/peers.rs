@@ -1,0 +1,166 @@
+//! Peers with which a member must not form a cluster: etcd, and members with different data.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use revd_requires::requires;
+
+use super::member::{Member, REVD, Restorer, read, save, write};
+use crate::support::Server;
+use crate::support::cluster::{Cluster, get};
+use crate::support::etcds::{Release, last_release};
+
+/// Shorter than the defaults, so that a member without a leader soon serves local reads.
+const TIMEOUTS: [&str; 2] = ["--heartbeat-interval=30", "--election-timeout=300"];
+
+/// Snapshots with the values `one` and `two`, and the member whose directory holds them.
+async fn snapshots() -> (Member, [PathBuf; 2]) {
+    let source = Member::new(None);
+    let (mut server, files) = (source.start(REVD), ["one", "two"].map(|name| source.path(name)));
+    save(&mut server, "one", &files[0]).await;
+    save(&mut server, "two", &files[1]).await;
+    (source, files)
+}
+
+fn restore(cluster: &Cluster, n: usize, restorer: Restorer, snapshot: &std::path::Path) {
+    let member = &cluster.members[n];
+    let mut flags = member.flags.clone();
+    flags.push(format!("--initial-advertise-peer-urls={}", member.peer_url()));
+    restorer.run(snapshot, &member.dir.path().join("data"), &flags);
+}
+
+fn start_program(cluster: &mut Cluster, n: usize, program: PathBuf) {
+    let member = &mut cluster.members[n];
+    let flags: Vec<&str> = member.flags.iter().map(String::as_str).chain(TIMEOUTS).collect();
+    let server = Server::start_on(member.ports, Command::new(program), member.dir.path(), &flags);
+    member.server = Some(server);
+}
+
+async fn assert_fails(cluster: &mut Cluster, n: usize, words: &str) {
+    let (status, log) = cluster.server(n).ended().await;
+    assert!(!status.success() && log.lines().last().unwrap().contains(words), "{log}");
+}
+
+/// Stops the others, and reads the key from member 0 alone.
+async fn value_of_first(cluster: &mut Cluster) -> Option<String> {
+    cluster.members.iter_mut().for_each(|member| member.server = None);
+    cluster.bring_up(0);
+    get(&mut cluster.kv(0).await, "k", true).await
+}
+
+async fn empty_members_never_replace_restored_data(restorer: Restorer) {
+    let (_source, [snapshot, _]) = snapshots().await;
+    let mut cluster = Cluster::found(3, "http", &TIMEOUTS);
+    restore(&cluster, 0, restorer, &snapshot);
+
+    cluster.bring_up(0);
+    cluster.server(0).logs("now serving peer/client/metrics").await;
+    for n in 1..3 {
+        cluster.bring_up(n);
+        assert_fails(&mut cluster, n, "this member started empty, but the peer").await;
+    }
+
+    cluster.kill(0);
+    (1..3).for_each(|n| cluster.bring_up(n));
+    write(cluster.server(1), "written to the empty cluster").await;
+    cluster.bring_up(0);
+    assert_fails(&mut cluster, 0, "started empty, so they cannot form one cluster").await;
+    cluster.server(1).logs("rejected a peer with different initial data").await;
+    assert_eq!(value_of_first(&mut cluster).await.as_deref(), Some("one"));
+
+    // What the error says to do.
+    for n in 1..3 {
+        std::fs::remove_dir_all(cluster.members[n].dir.path().join("data")).unwrap();
+        restore(&cluster, n, restorer, &snapshot);
+        cluster.bring_up(n);
+    }
+    for n in 0..3 {
+        assert_eq!(read(cluster.server(n)).await.as_deref(), Some("one"));
+    }
+}
+
+#[tokio::test]
+async fn empty_members_never_replace_the_data_of_revd_restore() {
+    empty_members_never_replace_restored_data(Restorer::Revd).await;
+}
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn empty_members_never_replace_the_data_of_etcdutl() {
+    empty_members_never_replace_restored_data(Restorer::Etcdutl).await;
+}
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn a_member_with_another_snapshot_or_restore_command_stops() {
+    let (_source, [one, two]) = snapshots().await;
+    for (restorer, snapshot) in [(Restorer::Revd, &two), (Restorer::Etcdutl, &one)] {
+        let mut cluster = Cluster::found(3, "http", &TIMEOUTS);
+        restore(&cluster, 0, Restorer::Revd, &one);
+        (1..3).for_each(|n| restore(&cluster, n, restorer, snapshot));
+        (0..3).for_each(|n| cluster.bring_up(n));
+        assert_fails(&mut cluster, 0, "restore the same snapshot with the same command").await;
+        assert!(read(cluster.server(1)).await.is_some());
+        assert_eq!(value_of_first(&mut cluster).await.as_deref(), Some("one"));
+    }
+}
+
+#[requires(last_release)]
+#[tokio::test]
+async fn a_restored_member_does_not_rejoin_its_running_cluster() {
+    let mut cluster = Cluster::found(3, "http", &TIMEOUTS);
+    // These members have no origin.
+    (0..3).for_each(|n| start_program(&mut cluster, n, last_release()));
+    let dir = cluster.members[0].dir.path().to_owned();
+    save(cluster.server(0), "saved", &dir.join("snapshot")).await;
+    write(cluster.server(1), "later").await;
+    cluster.kill(0);
+    std::fs::remove_dir_all(dir.join("data")).unwrap();
+    restore(&cluster, 0, Restorer::Revd, &dir.join("snapshot"));
+    cluster.bring_up(0);
+    assert_fails(&mut cluster, 0, "its previous cluster is still running").await;
+}
+
+async fn a_member_among_etcd_says_so(release: Release) {
+    const WAYS: &str = "Either stop all etcd members and start revd on their data directories, \
+                        or start a separate revd cluster with --follow";
+    let mut cluster = Cluster::found(3, "http", &TIMEOUTS);
+    (0..3).for_each(|n| start_program(&mut cluster, n, release.program("etcd")));
+    write(cluster.server(0), "v").await;
+    cluster.kill(0);
+    cluster.bring_up(0);
+    assert!(cluster.server(0).logs(WAYS).await.contains(r#""level":"error""#));
+    cluster.kill(0);
+
+    let data = cluster.members[0].dir.path().join("data");
+    std::fs::rename(&data, data.with_file_name("converted")).unwrap();
+    for state in ["--initial-cluster-state=new", "--initial-cluster-state=existing"] {
+        cluster.bring_up_with(0, &[state]);
+        assert_fails(&mut cluster, 0, WAYS).await;
+        assert!(!data.join("member").exists(), "etcd can still use the directory");
+    }
+
+    // The others start on a wrong, empty directory.
+    cluster.members.iter_mut().for_each(|member| member.server = None);
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(data.with_file_name("converted"), &data).unwrap();
+    for n in 1..3 {
+        std::fs::remove_dir_all(cluster.members[n].dir.path().join("data")).unwrap();
+        cluster.bring_up(n);
+    }
+    write(cluster.server(1), "written to the empty cluster").await;
+    cluster.bring_up(0);
+    assert_fails(&mut cluster, 0, "this member started with etcd's data").await;
+}
+
+#[requires(etcd)]
+#[tokio::test]
+async fn a_member_among_debians_etcd_says_so() {
+    a_member_among_etcd_says_so(Release::Debian).await;
+}
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn a_member_among_the_newest_etcd_says_so() {
+    a_member_among_etcd_says_so(Release::Newest).await;
+}
