@@ -60,7 +60,7 @@ use crate::fields::causes;
 #[doc(no_inline)]
 pub use crate::metric::Histogram;
 use crate::options::Options;
-use crate::peer::Peers;
+use crate::peer::{Origin, Peers};
 use crate::port::Port;
 use handle::{Request, Shared};
 use room::Room;
@@ -131,6 +131,7 @@ pub fn start(
     if options.force_new_cluster {
         survive(&options, &disk, dir, &settings)?;
     }
+    let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
     let opened = recover::open(disk, dir, settings)?;
     let (report, machine) = (opened.report, opened.machine);
     report::opened(&options, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
@@ -170,6 +171,7 @@ pub fn start(
         trails: Trails::default(),
         expiry: Expiry::default(),
     };
+    shared.ways.set_origin(origin);
     shared.facts.write().status = first_status(&report);
     if !report.is_new {
         // Members that are known from the files are no news for the log.

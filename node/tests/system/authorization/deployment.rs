@@ -243,7 +243,8 @@ impl Deployment {
         self.second.flags.extend(flags);
         if self.mode.is_before_copy() {
             // The member logs in at the source, but cannot store the snapshot.
-            std::fs::create_dir_all(self.second.dir.join("data/source.snapshot")).unwrap();
+            std::fs::create_dir_all(self.second.dir.join("data/member/revd/source.snapshot"))
+                .unwrap();
         }
         self.second.start(&[]);
         let state = if self.mode.is_before_copy() { "source.snapshot" } else { "copied the state" };

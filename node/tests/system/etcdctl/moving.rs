@@ -58,14 +58,16 @@ async fn revd_goes_on_where_etcd_was_killed(release: Release) {
     assert_eq!(ask(&format!("get after --print-value-only{ROOT}")), "that\n", "at the next start");
     revd_member.terminate();
 
-    // The files of etcd are as it left them, and it can go on. Then revd's state is an old one.
+    // After a revert, the files of etcd are as it left them. revd then imports them again.
+    run(revd().args(["revert-to-etcd", "--data-dir"]).arg(dir.path().join("data")));
     let mut etcd = start(Command::new(release.program("etcd")));
     etcd.connect().await;
     assert_same(&state(release, &url, &lease, ROOT), &expected);
     ask(&format!("put k5 etcds{ROOT}"));
     etcd.kill();
-    let (status, log) = start(revd()).ended().await;
-    assert!(!status.success() && log.contains("etcd has written to"), "{log}");
+    let mut revd_member = start(revd());
+    revd_member.connect().await;
+    assert_eq!(ask(&format!("get k5 --print-value-only{ROOT}")), "etcds\n");
 }
 
 #[requires(etcd)]
