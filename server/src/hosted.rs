@@ -28,8 +28,8 @@ pub struct Hosted {
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// The certificates of the server, if it has ports.
     pub(crate) security: Option<Security>,
-    /// The way to the cluster that this one follows, if the settings name one.
-    pub(crate) following: Option<Migration>,
+    /// The member's part in a live migration, if it runs in a server with ports.
+    pub(crate) migration: Option<Migration>,
 }
 
 impl Hosted {
@@ -44,7 +44,7 @@ impl Hosted {
             traffic,
             tracer: None,
             security: None,
-            following: None,
+            migration: None,
         }
     }
 

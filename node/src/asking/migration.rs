@@ -135,7 +135,8 @@ fn describe_status(status: &MigrationStatusResponse) -> String {
     let (last, lag) = (*source_revision.max(revision), (source_revision - revision).max(0));
     let filled = (i128::from(*revision) * i128::from(BAR_COLUMNS) / i128::from(last)) as usize;
     format!(
-        "[{:-<width$}] {phase}: revision {revision} of {last}, lag {lag} revisions, {lag_seconds} s",
+        "[{:-<width$}] {phase}: revision {revision} of {last}, \
+         lag {lag} revisions, {lag_seconds} s",
         "#".repeat(filled),
         width = BAR_COLUMNS as usize
     )

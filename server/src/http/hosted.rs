@@ -51,7 +51,7 @@ impl Member for Hosted {
     fn metrics(&self) -> Vec<Metric> {
         let mut all = self.member.metrics();
         all.extend(self.tracer.iter().flat_map(|tracer| tracer.metrics()));
-        all.extend(self.following.iter().flat_map(Migration::metrics));
+        all.extend(self.migration.iter().flat_map(Migration::metrics));
         all
     }
 
@@ -96,7 +96,7 @@ impl Member for Hosted {
             let text = |error| errors::call_failed(error).message().to_owned();
             self.member.barrier().await.map_err(text)?;
             // Liveness probes are serializable: a member that copies must not be restarted.
-            let ready = self.following.iter().try_for_each(Migration::check_ready);
+            let ready = self.migration.iter().try_for_each(Migration::check_ready);
             ready.map_err(|error| error.to_string())?;
         }
         let range =

@@ -210,9 +210,9 @@ mod tests {
         let page = r#"# HELP etcd_server_id Server or member ID
 etcd_server_id{server_id="8e9e05c52164694d"} 1
 etcd_debugging_auth_revision 7
-grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="b"} 1.000003e+06
-grpc_server_handled_total{grpc_code="OK",grpc_method="Watch",grpc_service="etcdserverpb.Watch"} 1e+06
-grpc_server_handled_total{grpc_code="Canceled",grpc_method="Watch",grpc_service="etcdserverpb.Watch"} 1
+grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch"} 1.000003e+06
+grpc_server_handled_total{c="0",grpc_method="Watch",grpc_service="etcdserverpb.Watch"} 1e+06
+grpc_server_handled_total{c="1",grpc_method="Watch",grpc_service="etcdserverpb.Watch"} 1
 grpc_server_started_total{grpc_method="Watch",grpc_service="grpc.health.v1.Health"} 50
 grpc_server_started_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease"} 5
 grpc_server_handled_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease"} 4

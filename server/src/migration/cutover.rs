@@ -3,7 +3,8 @@
 //! A CORRUPT alarm at the source rejects all writes there, from one entry of its log on. Once the
 //! data is proved equal after that, one step ends the migration.
 //!
-//! Whichever process fails meanwhile, one of the two clusters accepts writes afterwards, never both:
+//! Whichever process fails meanwhile, one of the two clusters accepts writes afterwards, and
+//! never both:
 //!
 //! - the final step counts only in the term of the leader that proposed it;
 //! - each session first waits for the steps of earlier leaders. If the migration continues after
@@ -222,8 +223,8 @@ impl Session<'_> {
             let revision = self.verify().await?;
             let took = self.history.comparison.took;
             outcome.checks.push(format!(
-                "the histories are equal up to revision {revision}; comparing them took {took:.0?}, \
-                 for which cutover blocks writes"
+                "the histories are equal up to revision {revision}; comparing them took \
+                 {took:.0?}, for which cutover blocks writes"
             ));
         }
         Ok(outcome)

@@ -57,7 +57,7 @@ pub(crate) enum Error {
     WatchOverflow,
     #[error(transparent)]
     Unready(#[from] Unready),
-    #[error("this cluster has not applied the source's changes: {}", call_failed(.0.clone()).message())]
+    #[error("this cluster cannot apply changes: {}", call_failed(.0.clone()).message())]
     Member(CallError),
     #[error(transparent)]
     Etcd(#[from] revd_etcd::Error),

@@ -89,12 +89,7 @@ struct Shared {
 
 impl Migration {
     /// Connects to the source later, with the TLS settings of `side`.
-    pub(crate) fn new(
-        member: &Handle,
-        config: &Config,
-        side: Option<Side>,
-        dir: &Path,
-    ) -> Option<Self> {
+    pub(crate) fn new(member: &Handle, config: &Config, side: Option<Side>, dir: &Path) -> Self {
         let (requests, queued) = mpsc::channel(REQUESTS_MAX);
         let migration = Self(Arc::new(Shared {
             member: member.clone(),
@@ -109,7 +104,7 @@ impl Migration {
             queued: Mutex::new(Some(queued)),
         }));
         migration.serve_reports();
-        Some(migration)
+        migration
     }
 
     /// Does this member's part of the live migration. Returns when there is nothing left to do.

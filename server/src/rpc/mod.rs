@@ -65,7 +65,7 @@ pub(crate) struct All {
 impl All {
     /// `services` leads back to all of them, for those that call others.
     pub(crate) fn new(hosted: Hosted, services: WeakServices) -> Self {
-        let following = hosted.following.clone();
+        let migration = hosted.migration.clone();
         let door = Door::new(hosted);
         let queues = queues::Queues::new(door.clone(), services);
         Self {
@@ -78,7 +78,7 @@ impl All {
             lock: lock::LockService::new(queues.clone()),
             election: election::ElectionService::new(queues),
             health: health::HealthService::new(door.clone()),
-            follow: follow::FollowService::new(door.clone(), following),
+            follow: follow::FollowService::new(door.clone(), migration),
             door,
         }
     }

@@ -278,14 +278,11 @@ async fn bring_up(
     ports.start_goes_on("it opens its files");
     let (member, mut driver, report) = open((config, dialler), disk, &files, birth).await?;
     let migration = Migration::new(&member, config, ports.source_side(), &files);
-    let check_migration = || match migration.iter().any(Migration::conflicts_with_own_data) {
-        true => Err(StartError::FollowWithOwnData { path: directory.path().to_owned() }),
-        false => Ok(()),
-    };
-    check_migration()?;
-    if let Some(migration) = migration.clone() {
-        beside.spawn(migration.run());
+    let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
+    if migration.conflicts_with_own_data() {
+        return Err(own_data());
     }
+    beside.spawn(migration.clone().run());
     ports.lead_to(&member, migration.clone());
     report::serving(config, &member);
     // A member that joins its cluster or is being refilled has nothing to show yet.
@@ -299,7 +296,9 @@ async fn bring_up(
     // A member that has been part of a quorum keeps running, and only logs what the check finds.
     beside.spawn(async { drop(peer_check.await) });
     // Only now does the member have everything that its cluster has committed.
-    check_migration()?;
+    if migration.conflicts_with_own_data() {
+        return Err(own_data());
+    }
     Ok((member, driver))
 }
 

@@ -121,12 +121,12 @@ impl Ports {
     }
 
     /// Puts the member behind the ports. gRPC clients still wait.
-    pub(super) fn lead_to(&self, member: &Handle, following: Option<Migration>) {
+    pub(super) fn lead_to(&self, member: &Handle, migration: Migration) {
         let Starting { verdicts, traffic, .. } = self.front.start().clone();
         let (member, config) = (member.clone(), Arc::clone(&self.config));
-        let security = Some(self.security.clone());
+        let (security, migration) = (Some(self.security.clone()), Some(migration));
         let hosted =
-            Hosted { member, config, verdicts, traffic, tracer: None, security, following };
+            Hosted { member, config, verdicts, traffic, tracer: None, security, migration };
         let hosted = hosted.traced(&self.stopper);
         let (services, port) = (rpc::routes(hosted.clone()), Port::new(hosted.member.clone()));
         self.front.lead_to(hosted, services, port);

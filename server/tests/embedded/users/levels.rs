@@ -13,7 +13,7 @@ const DENIED: &str = "etcdserver: permission denied";
 
 /// Methods that everybody may call, and those that every user may call. Requests on keys are judged
 /// by their keys, and all other methods are for admins.
-const ANYBODY: [&str; 6] = [
+const ANYBODY: [&str; 8] = [
     "AuthStatus",
     "Authenticate",
     "Check",
