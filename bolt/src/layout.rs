@@ -135,18 +135,23 @@ impl Shape {
     }
 }
 
-/// How many of these children the next branch has, and how many bytes that takes. With two at
-/// least, each level has fewer pages than the one below.
+/// How many of these children the next branch has, and how many bytes that takes.
+///
+/// Every branch gets at least two children, even if they overflow its page. bbolt merges a page
+/// that has become small with a sibling, and panics if there is none.
 fn branch_of(children: &[Child]) -> (usize, usize) {
-    let mut bytes = HEADER;
-    for (count, child) in children.iter().enumerate() {
-        let len = ELEMENT + child.key.len();
-        if count >= 2 && bytes + len > PAGE {
-            return (count, bytes);
-        }
-        bytes += len;
-    }
-    (children.len(), bytes)
+    let ends = children.iter().scan(HEADER, |bytes, child| {
+        *bytes += ELEMENT + child.key.len();
+        Some(*bytes)
+    });
+    let fitting = ends.take_while(|bytes| *bytes <= PAGE).count().max(2);
+    let count = match children.len() - fitting {
+        1 if fitting > 2 => fitting - 1,
+        1 => children.len(),
+        _ => fitting,
+    };
+    let keys: usize = children[..count].iter().map(|child| child.key.len()).sum();
+    (count, HEADER + count * ELEMENT + keys)
 }
 
 /// The first of the two passes over the records of a new file: it needs only the lengths of the
@@ -233,5 +238,51 @@ impl Buckets {
     /// All buckets, in the order of their names.
     pub(crate) fn all(self) -> impl Iterator<Item = (Box<[u8]>, u64)> {
         self.ended.into_iter()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks the branches above a number of leaves, and returns the number of their levels.
+    fn branch_levels(leaves: usize, key_len: usize) -> usize {
+        let key = vec![0; key_len].into_boxed_slice();
+        // The last leaf is the open one.
+        let full = (FIRST..).take(leaves - 1).map(|page| Child { key: key.clone(), page });
+        let (full, next) = (full.collect(), FIRST + leaves as u64 - 1);
+        let mut shape = Shape { next, first: key, leaves: full, ..Shape::default() };
+        // The number of levels below each page, by page number.
+        let mut heights = vec![0; next as usize];
+        let mut next_child = FIRST;
+        let top = shape.end_bucket(|place, page| {
+            assert_eq!((place.page, place.pages), (heights.len() as u64, 1), "{leaves} leaves");
+            let Page::Branch(children) = page else { return heights.push(0) };
+            assert!(children.len() >= 2, "{leaves} leaves: a branch has one child");
+            let height = heights[children[0].page as usize];
+            for child in children {
+                assert_eq!((child.page, heights[child.page as usize]), (next_child, height));
+                next_child += 1;
+            }
+            heights.push(height + 1);
+        });
+        assert_eq!((top, top + 1), (next_child, shape.pages()), "only the top has no parent");
+        heights[top as usize]
+    }
+
+    /// `tests/files.rs` checks the bytes, but whole files of all these sizes would be terabytes.
+    #[test]
+    fn every_leaf_count_of_etcds_large_buckets_has_valid_branches() {
+        let step = revd_sim::sample(61) as usize;
+        // Revisions, revisions of deletions, and lease IDs.
+        for (key_len, fan_out) in [(17, 123), (18, 120), (8, 170)] {
+            let two_levels = fan_out * fan_out;
+            let second_boundary = two_levels - 2..two_levels + 2 * fan_out + 3;
+            let between = (1_000..second_boundary.start).step_by(step);
+            for leaves in (1..1_000).chain(between).chain(second_boundary) {
+                let levels = [1, fan_out, two_levels].iter().filter(|most| leaves > **most).count();
+                assert_eq!(branch_levels(leaves, key_len), levels, "{leaves} leaves");
+            }
+        }
     }
 }

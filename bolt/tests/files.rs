@@ -1,5 +1,7 @@
 //! Files that this crate and etcd have written, whole and damaged.
 
+mod structure;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
@@ -35,6 +37,7 @@ fn write(content: &Content) -> Vec<u8> {
     writer.finish();
     file.extend(writer.take());
     assert_eq!(file.len() as u64, len, "the length is known before");
+    structure::check(&file);
     file
 }
 
@@ -96,6 +99,52 @@ fn a_tree_of_three_levels_is_read_again() {
     let record = |n: u32| (format!("{n:0300}").into_bytes(), value.clone());
     let content = Content::from([(b"key".to_vec(), (0..3000).map(record).collect())]);
     assert!(read(store(&write(&content))).unwrap() == content);
+}
+
+/// Writes a bucket with this many leaves, one record on each. Returns the number of its levels.
+fn levels_above(leaves: u64, bucket: &str, key_len: usize) -> usize {
+    let key = |n: u64| [&n.to_be_bytes()[..], &vec![b'_'; key_len - 8]].concat();
+    let records = (0..leaves).map(|n| (key(n), vec![b'v'; PAGE / 2]));
+    let file = write(&Content::from([(bucket.into(), records.collect())]));
+    let tree = structure::check(&file)[bucket];
+    assert_eq!(tree.leaves as u64, leaves);
+    tree.levels
+}
+
+#[test]
+fn files_are_valid_at_every_leaf_count_around_the_branch_boundaries_of_etcds_buckets() {
+    for (bucket, key_len, fan_out) in [("key", 17, 123), ("lease", 8, 170)] {
+        for leaves in 1..=2 * fan_out + 2 {
+            let levels = 1 + usize::from(leaves > 1) + usize::from(leaves > fan_out);
+            assert_eq!(levels_above(leaves, bucket, key_len), levels, "{leaves} leaves");
+        }
+        // One more leaf, or one more branch, than two levels of branches hold.
+        let full = fan_out * fan_out;
+        let counts = [full + 1, full - 1, full, full + 2, full + fan_out, full + fan_out + 1];
+        for leaves in counts.into_iter().step_by(revd_sim::sample(6) as usize) {
+            let levels = 3 + usize::from(leaves > full);
+            assert_eq!(levels_above(leaves, bucket, key_len), levels, "{leaves} leaves");
+        }
+    }
+}
+
+/// Names of users and roles are keys, too.
+#[test]
+fn files_are_valid_at_every_leaf_count_with_long_keys() {
+    // From five keys on a page to less than one.
+    for key_len in [800, 1_000, 1_300, 2_000, 2_100, 5_000] {
+        let deepest = (1..=70).map(|leaves| levels_above(leaves, "authUsers", key_len)).max();
+        assert!(deepest >= Some(4), "{key_len} bytes: {deepest:?} levels");
+    }
+}
+
+#[test]
+fn the_bucket_of_buckets_is_valid_with_branches_of_its_own() {
+    for count in 0..=60_u32 {
+        let bucket = |n: u32| (format!("{n:01000}").into_bytes(), BTreeMap::new());
+        let content: Content = (0..count).map(bucket).collect();
+        assert!(read(store(&write(&content))).unwrap() == content);
+    }
 }
 
 /// The smallest file that etcd accepts. Its buckets lie within the page of their names.
