@@ -13,7 +13,7 @@ use std::sync::Arc;
 use revd_btree::Key;
 use revd_disk::Disk;
 use revd_mvcc::{Compactions, Fatal, Fill, Import, ReadError, Store};
-use revd_raft::{Configuration, Entry, HardState, NodeId, Position};
+use revd_raft::{Configuration, Entry, HardState, Index, NodeId, Position};
 use revd_wal::Wal;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -22,11 +22,13 @@ use crate::command::{Alarm, Command, RequestId};
 use crate::entry::{self, Author};
 use crate::error::OpenError;
 use crate::log_store::{self, Record};
-use crate::machine::alarm_key;
+use crate::machine::{Machine, alarm_key};
 use crate::members::{self, ALARMS, Member};
 use crate::note::{Note, Origin};
 use crate::recover::{self, TREE_FILE};
+use crate::snapshot::TreeFile;
 use crate::state_hash::StateHash;
+use crate::survivor;
 use crate::v2::{Heritage, V2};
 use crate::vote::{Identity, VoteFile};
 
@@ -227,6 +229,23 @@ impl NewLog {
         }
         (self.batch, self.bytes) = (Vec::new(), 0);
         Ok(())
+    }
+
+    /// Applies the entries up to `committed`, which the caller knows to be committed. Consensus
+    /// stores no commit index, so it would need the votes of removed members to learn of their
+    /// removal. These entries must not be replaced afterwards.
+    ///
+    /// # Errors
+    /// [`OpenError`]
+    pub fn apply_committed(&mut self, committed: Index) -> Result<(), OpenError> {
+        self.flush()?;
+        let options = revd_mvcc::Options::new(self.identity.owner());
+        let file = TreeFile::new(Arc::clone(&self.disk), self.dir.join(TREE_FILE), options);
+        let (store, _) = Store::open(Arc::clone(&self.disk), &file.path, file.options.clone())?;
+        let note = recover::read_note(&store)?;
+        let mut machine = Machine::new(store, note, file)?;
+        survivor::apply_through(&mut machine, &self.wal, committed)?;
+        recover::checkpoint(&mut machine)
     }
 
     /// Completes the member with its term and vote.

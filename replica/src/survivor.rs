@@ -23,6 +23,7 @@ use revd_mvcc::Store;
 use revd_raft::{
     Configuration, Entry, EntryKind, HardState, Index, NodeId, Persist, PersistNumber, Term,
 };
+use revd_wal::Wal;
 
 use crate::caller::Caller;
 use crate::command::{Command, Membership, RequestId};
@@ -80,7 +81,7 @@ pub fn survive(
     let (log, _) = LogStore::open(disk, dir, vote, settings.log.clone())?;
     recover::join(&log, &note)?;
     let mut machine = Machine::new(store, note, file)?;
-    apply_all(&mut machine, &log)?;
+    apply_through(&mut machine, log.wal(), Index(u64::MAX))?;
 
     if machine.members().was_removed(own.0) {
         return Err(OpenError::Removed(own.0));
@@ -119,11 +120,18 @@ fn remove_others(
     Ok(index)
 }
 
-/// Applies all entries of the log.
-fn apply_all(machine: &mut Machine, log: &LogStore) -> Result<(), OpenError> {
+/// Applies the entries of the log up to `last`.
+pub(crate) fn apply_through(
+    machine: &mut Machine,
+    wal: &Wal,
+    last: Index,
+) -> Result<(), OpenError> {
     let mut batch = Vec::new();
-    for record in log.wal().replay(machine.applied().index.0 + 1)? {
+    for record in wal.replay(machine.applied().index.0 + 1)? {
         let (index, record) = record?;
+        if index > last.0 {
+            break;
+        }
         let entry = log_store::decode(index, record).ok_or(OpenError::NoEntry { index })?;
         let ends = entry.kind == EntryKind::Configuration;
         batch.push(Committed::read(entry));
