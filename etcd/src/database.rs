@@ -15,6 +15,7 @@ use revd_replica::backup::LeaseRow;
 use revd_replica::command::{Alarm, AlarmType};
 
 use crate::members::Roster;
+use crate::replay::Version;
 use crate::{Error, NUMBER_MAX, Progress, follow};
 
 /// After how many records somebody hears of the progress.
@@ -27,7 +28,8 @@ const REVISION: usize = 17;
 #[derive(Debug)]
 pub(crate) struct Source {
     path: PathBuf,
-    database: Database,
+    /// `None` stands for an empty one.
+    database: Option<Database>,
     pub(crate) meta: Meta,
 }
 
@@ -39,6 +41,7 @@ pub(crate) struct Meta {
     pub(crate) term: u64,
     /// Whether the database says who the members are.
     pub(crate) knows_members: bool,
+    pub(crate) version: Version,
     pub(crate) compactions: Compactions,
 }
 
@@ -46,15 +49,20 @@ impl Source {
     pub(crate) fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, Error> {
         let file = disk.open(path, Open::read())?;
         let wrap = |error| Error::Database { path: path.to_owned(), error };
-        let (path, database) = (path.to_owned(), Database::open(file).map_err(wrap)?);
+        let (path, database) = (path.to_owned(), Some(Database::open(file).map_err(wrap)?));
         let mut source = Self { path, database, meta: Meta::default() };
         source.meta = source.read_meta()?;
         Ok(source)
     }
 
+    /// The database that etcd creates if the file is missing or empty.
+    pub(crate) fn empty(path: &Path) -> Self {
+        Self { path: path.to_owned(), database: None, meta: Meta::default() }
+    }
+
     /// Compares a snapshot with the hash at its end.
     pub(crate) fn verify(&self) -> Result<(), Error> {
-        self.database.verify().map_err(|error| self.wrap(error))
+        self.database.iter().try_for_each(Database::verify).map_err(|error| self.wrap(error))
     }
 
     fn wrap(&self, error: revd_bolt::Error) -> Error {
@@ -73,7 +81,8 @@ impl Source {
         bucket: &str,
         take: &mut dyn FnMut(&Record) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let found = self.database.bucket(bucket.as_bytes()).map_err(|error| self.wrap(error))?;
+        let Some(database) = &self.database else { return Ok(()) };
+        let found = database.bucket(bucket.as_bytes()).map_err(|error| self.wrap(error))?;
         for record in found.iter().flat_map(revd_bolt::Bucket::records) {
             take(&record.map_err(|error| self.wrap(error))?)?;
         }
@@ -131,6 +140,11 @@ impl Source {
             }
             Ok(())
         })?;
+        let cluster = self.records("cluster")?;
+        let version = cluster.iter().find(|record| record.key == "clusterVersion");
+        meta.version = version.and_then(|record| Version::parse(&record.value)).unwrap_or_default();
+        // An older release keeps the storage version of a snapshot that it has restored.
+        meta.knows_members &= !(Version(3, 4)..Version(3, 6)).contains(&meta.version);
         Ok(meta)
     }
 

@@ -1,7 +1,8 @@
 //! What an entry of etcd's log does, as a command of ours.
 //!
 //! The members of a cluster translate their logs each for itself, and consensus takes entries with
-//! the same index and term for the same. So the translation depends on the entry alone.
+//! the same index and term for the same. So the translation depends only on the entry
+//! and on those before it ([`crate::replay`]).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,12 +10,14 @@ use bytes::Bytes;
 use prost::Message;
 use revd_api::authpb::UserAddOptions;
 use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::request_op::Request as Operation;
 use revd_replica::auth::{Change, PasswordHash, Secret};
 use revd_replica::command::{AlarmAction, AlarmType};
 use revd_replica::{Author, Caller, Command, Member, Membership, convert};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_128;
 
+use crate::replay::Version;
 use crate::wal::Entry;
 use crate::{Error, members, v2};
 
@@ -99,6 +102,19 @@ struct AboutMember {
     attributes: Option<Attributes>,
 }
 
+/// The request by which etcd sets the version of the cluster, from 3.5 on.
+#[derive(Clone, PartialEq, Message)]
+struct AboutVersion {
+    #[prost(message, optional, tag = "1300")]
+    set: Option<SetVersion>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct SetVersion {
+    #[prost(bytes = "bytes", tag = "1")]
+    version: Bytes,
+}
+
 #[derive(Clone, PartialEq, Message)]
 struct Header {
     #[prost(string, tag = "2")]
@@ -148,7 +164,7 @@ struct ChangeOfMembers {
 }
 
 /// A command that changes nothing. It keeps the place of an entry in the log.
-const fn nothing() -> Command {
+pub(crate) const fn nothing() -> Command {
     Command::LeaseCheckpoint { remaining: Vec::new(), term: 0 }
 }
 
@@ -170,8 +186,18 @@ pub(crate) fn about_members(entry: &Entry) -> Result<Option<Command>, Error> {
     }))
 }
 
-/// What an entry does, and who has asked for it.
-pub(crate) fn translate(entry: &Entry) -> Result<(Command, Author), Error> {
+/// The cluster version that an entry sets.
+pub(crate) fn cluster_version(entry: &Entry) -> Option<Version> {
+    if let Some(request) = v2::Request::of(entry) {
+        return Version::parse(&request.value).filter(|_| request.path == "/0/version");
+    }
+    let request = AboutVersion::decode(entry.data.clone()).ok().filter(|_| entry.kind == 0)?;
+    Version::parse(&request.set?.version)
+}
+
+/// What an entry does, and who has asked for it. With `skips_ranges`, a Txn loses its ranges, but
+/// for those in nested transactions.
+pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(Command, Author), Error> {
     let unknown = |what: String| Error::Entry { index: entry.index, what };
     let unreadable = |error: prost::DecodeError| unknown(error.to_string());
     let ours = Author::from(&Caller::Internal);
@@ -184,7 +210,12 @@ pub(crate) fn translate(entry: &Entry) -> Result<(Command, Author), Error> {
     if entry.data.is_empty() || v2::Request::of(entry).is_some() {
         return Ok((nothing(), ours));
     }
-    let request = Request::decode(entry.data.clone()).map_err(unreadable)?;
+    let mut request = Request::decode(entry.data.clone()).map_err(unreadable)?;
+    if let Some(txn) = request.txn.as_mut().filter(|_| skips_ranges) {
+        for branch in [&mut txn.success, &mut txn.failure] {
+            branch.retain(|op| !matches!(op.request, Some(Operation::RequestRange(_))));
+        }
+    }
     let header = request.header.clone().unwrap_or_default();
     if u16::try_from(header.username.len()).is_err() {
         let length = header.username.len();

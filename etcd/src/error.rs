@@ -15,6 +15,13 @@ pub enum Error {
         .0.display()
     )]
     NoLog(PathBuf),
+    /// The member was added to a cluster, and stopped before it received anything.
+    #[error(
+        "the WAL in {} has no entries: the member was stopped before it received any. Remove its \
+         data directory and WAL, and start it with --initial-cluster-state=existing",
+        .0.display()
+    )]
+    EmptyLog(PathBuf),
     /// A file cannot be read to its end.
     #[error("cannot read {}: {error}", path.display())]
     Read {
@@ -46,8 +53,8 @@ pub enum Error {
     },
     /// Entries are missing between the database and the log.
     #[error(
-        "the log goes on behind entry {found}, and the database ends at entry {needed}: they do \
-         not belong together, or files of the log were removed"
+        "gap between the database (ends at entry {needed}) and the WAL (starts after entry \
+         {found}): WAL files are missing, or the WAL belongs to a different database"
     )]
     Gap {
         /// The entry before the first one that the log has.

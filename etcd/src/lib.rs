@@ -16,9 +16,10 @@
 //!                       index and term
 //! ```
 //!
-//! Nothing is replayed here. The member starts like any other with a tree and a log, and consensus
-//! decides what is committed. So of several members, whose logs end in different places, those with
-//! the newest log bring the others up to it, as etcd would.
+//! The member starts like any other with a tree and a log, and consensus decides what is committed.
+//! So of several members, whose logs end in different places, those with the newest log bring the
+//! others up to it, as etcd would. Only committed membership changes, and the entries before them,
+//! are applied here: the members that they have removed will never vote again.
 
 mod database;
 mod entry;
@@ -26,6 +27,7 @@ mod error;
 pub mod follow;
 mod members;
 mod own;
+mod replay;
 mod survey;
 mod v2;
 mod wal;
@@ -37,14 +39,15 @@ use revd_disk::{Access, Disk, Open};
 use revd_raft::{HardState, Index, Position, Term};
 use revd_replica::command::AlarmType;
 use revd_replica::v2::Heritage;
-use revd_replica::{Author, Beginning, Caller, Identity, Member, NewMember};
+use revd_replica::{Beginning, Identity, Member, NewMember};
 
 pub use error::Error;
 
 use database::Source;
 use members::Roster;
+use replay::Replay;
 use survey::Survey;
-use wal::{Log, Record};
+use wal::Log;
 
 /// The file in the data directory of revd that says where etcd's log ended when it was taken over.
 pub const MARK: &str = "from-etcd";
@@ -58,6 +61,7 @@ const NUMBER_MAX: u64 = 1 << 62;
 pub struct Directory {
     data: PathBuf,
     log: PathBuf,
+    max_learners: u32,
 }
 
 /// How far the work has come.
@@ -108,7 +112,15 @@ impl Directory {
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
         let data = data_dir.join("member");
         let log = wal_dir.map_or_else(|| data.join("wal"), Path::to_owned);
-        Self { data, log }
+        Self { data, log, max_learners: 1 }
+    }
+
+    /// Sets the `--max-learners` with which etcd 3.6 or later has run; the default is 1. etcd logs
+    /// a request for one more learner and then rejects it, and its files do not record the limit.
+    #[must_use]
+    pub const fn with_max_learners(mut self, max_learners: u32) -> Self {
+        self.max_learners = max_learners;
+        self
     }
 
     fn snapshot_file(&self, name: &str) -> PathBuf {
@@ -118,53 +130,69 @@ impl Directory {
     /// Opens the database. If the member was stopped while it took over a state from its leader,
     /// that is in another file.
     fn database(&self, disk: &Arc<dyn Disk>, survey: &Survey) -> Result<Source, Error> {
-        let usual = Source::open(disk, &self.snapshot_file("db"))?;
-        let received = survey.snapshot();
+        let (path, received) = (self.snapshot_file("db"), survey.snapshot());
+        // Until its first snapshot, etcd can rebuild the database from the WAL.
+        if received.index.0 == 0
+            && (!disk.exists(&path)? || disk.open(&path, Open::read())?.len()? == 0)
+        {
+            return Ok(Source::empty(&path));
+        }
+        let usual = Source::open(disk, &path)?;
         if received.index.0 <= usual.meta.index {
             return Ok(usual);
         }
-        Source::open(disk, &self.snapshot_file(&format!("{:016x}.snap.db", received.index.0)))
+        let path = self.snapshot_file(&format!("{:016x}.snap.db", received.index.0));
+        if !disk.exists(&path)? {
+            return Err(Error::Gap { found: received.index.0, needed: usual.meta.index });
+        }
+        Source::open(disk, &path)
     }
 
-    /// The members, and the keys of the v2 API if there ever were any, as of entry `applied`.
-    fn beside(
+    /// The newest v2 snapshot that is readable and that the log continues, as etcd up to 3.5 picks
+    /// it: its index, members and keys. The start of the log counts as an empty one.
+    fn v2_snapshot(
+        &self,
+        disk: &Arc<dyn Disk>,
+        survey: &Survey,
+    ) -> Result<(u64, Roster, Heritage), Error> {
+        let mut newest_error = None;
+        let is_usable = |index: u64| survey.check_reaches(index).is_ok();
+        for at in survey.snapshots().filter(|at| at.index.0 > 0 && is_usable(at.index.0)) {
+            let path = self.snapshot_file(&members::snapshot_name(at));
+            let damaged = |what| Error::Damaged { path: path.clone(), what };
+            let read = members::stored(disk, &path).and_then(|store| {
+                let roster = Roster::from_store(&store).map_err(damaged)?;
+                Ok((at.index.0, roster, v2::heritage(&store).map_err(damaged)?))
+            });
+            match read {
+                Ok(read) => return Ok(read),
+                Err(error) => newest_error = newest_error.or(Some(error)),
+            }
+        }
+        survey.check_reaches(0).map_err(|gap| newest_error.unwrap_or(gap))?;
+        Ok((0, Roster::default(), Heritage::new(0)))
+    }
+
+    /// The state next to the database, as of entry `applied`.
+    fn replay(
         &self,
         disk: &Arc<dyn Disk>,
         log: &Log,
         (source, survey): (&Source, &Survey),
         applied: u64,
-    ) -> Result<(Roster, Option<Heritage>), Error> {
-        let (mut roster, mut keys, known) = if source.meta.knows_members {
-            (source.roster()?, None, source.meta.index)
-        } else {
-            let mut files = survey
-                .snapshots()
-                .map(|at| (at.index.0, self.snapshot_file(&members::snapshot_name(at))));
-            match files.find(|(_, path)| disk.exists(path).unwrap_or(false)) {
-                Some((known, path)) => {
-                    let damaged = |what| Error::Damaged { path: path.clone(), what };
-                    let store = members::stored(disk, &path)?;
-                    let keys = v2::heritage(&store).map_err(damaged)?;
-                    (Roster::from_store(&store).map_err(damaged)?, Some(keys), known)
-                }
-                None => (Roster::default(), Some(Heritage::new(0)), 0),
-            }
-        };
-        for command in survey.changes(known, applied) {
-            roster.apply(command);
-        }
-        keys = keys.filter(|keys| !keys.is_empty() || survey.has_v2_keys());
-        if let Some(keys) = &mut keys {
-            log.read(&mut |record| match record {
-                Record::Entry(entry)
-                    if (known + 1..=applied).contains(&entry.index) && survey.keeps(&entry) =>
-                {
-                    v2::follow(keys, &entry).map(drop)
-                }
-                _ => Ok(()),
-            })?;
-        }
-        Ok((roster, keys))
+    ) -> Result<Replay, Error> {
+        // Until a restored member has run, its database may name the members of the old cluster.
+        let (known, roster, v2_keys) =
+            if source.meta.knows_members && source.meta.index > survey.founded() {
+                (source.meta.index, source.roster()?, None)
+            } else {
+                let (known, roster, keys) = self.v2_snapshot(disk, survey)?;
+                (known, roster, Some(keys).filter(|keys| !keys.is_empty() || survey.has_v2_keys()))
+            };
+        let (version, max_learners) = (source.meta.version, self.max_learners);
+        let mut replay = Replay { roster, v2_keys, version, max_learners };
+        survey.read(log, known + 1..=applied, &mut |entry| replay.apply(entry).map(drop))?;
+        Ok(replay)
     }
 }
 
@@ -194,8 +222,12 @@ pub fn take_over(
         position(index, term)
     });
     survey.check_reaches(index)?;
-    let (roster, mut v2_keys) = from.beside(disk, &log, (&source, &survey), index)?;
-    if roster.members.is_empty() {
+    let last = survey.last().index.0.max(index);
+    if last == 0 {
+        return Err(Error::EmptyLog(from.log.clone()));
+    }
+    let mut replay = from.replay(disk, &log, (&source, &survey), index)?;
+    if replay.roster.members.is_empty() {
         let what = "nothing says who the members are".to_owned();
         return Err(Error::Damaged { path: from.log.clone(), what });
     }
@@ -203,43 +235,29 @@ pub fn take_over(
     let mut member = NewMember::begin(Arc::clone(disk), dir, identity)?;
     let beginning = Beginning {
         applied,
-        members: roster.members.into_values().collect(),
-        removed: roster.removed.into_iter().collect(),
+        members: replay.roster.members.values().cloned().collect(),
+        removed: replay.roster.removed.iter().copied().collect(),
         alarms: source.alarms()?,
         accounts: source.accounts()?,
         compactions: source.copy(None, member.keys(), progress)?,
     };
-    if let Some(keys) = &v2_keys {
+    if let Some(keys) = &replay.v2_keys {
         member.v2_nodes(keys)?;
     }
     let mut copy = member.log(beginning)?;
-    let (mut copied, mut previous) = (0, index);
-    log.read(&mut |record| {
-        if let Record::Entry(entry) = record
-            && entry.index > index
-            && survey.keeps(&entry)
-        {
-            // The entry before this one was replaced, which Raft does not allow for a kept entry.
-            if entry.index > previous + 1 {
-                let what = "the entry before it was replaced".to_owned();
-                return Err(Error::Entry { index: entry.index, what });
-            }
-            previous = entry.index;
-            let left = v2_keys.as_mut().map(|keys| v2::follow(keys, &entry)).transpose()?;
-            let (command, author) = match left.flatten() {
-                Some(command) => (command, Author::from(&Caller::Internal)),
-                None => entry::translate(&entry)?,
-            };
-            copy.push(entry.position(), &command, &author)?;
-            copied += 1;
-        }
-        Ok(())
+    survey.read(&log, index + 1..=last, &mut |entry| {
+        let (command, author) = replay.translate(entry)?;
+        Ok(copy.push(entry.position(), &command, &author)?)
     })?;
-    progress(Progress::Entries(copied));
-    mark(&**disk, dir, survey.last())?;
+    progress(Progress::Entries(last - index));
+    let committed = survey.last_committed_change();
+    if committed > index {
+        copy.apply_committed(Index(committed))?;
+    }
+    mark(&**disk, dir, log.end()?)?;
     copy.finish(survey.state())?;
-    let has_v2_keys = v2_keys.is_some();
-    Ok(Taken { identity, applied: index, last: survey.last().index.0.max(index), has_v2_keys })
+    let has_v2_keys = replay.v2_keys.is_some();
+    Ok(Taken { identity, applied: index.max(committed), last, has_v2_keys })
 }
 
 /// Makes the files of a member in `dir` that founds a new cluster with the content of a snapshot,

@@ -101,38 +101,44 @@ impl Roster {
         Ok(roster)
     }
 
-    /// Carries out a command, as far as it is about members.
-    pub(crate) fn apply(&mut self, command: Command) {
+    /// Applies a command about members by the rules of etcd's `ValidateConfigurationChange`.
+    /// Returns whether it was accepted.
+    pub(crate) fn apply(&mut self, command: Command, max_learners: u32) -> bool {
         match command {
             Command::Membership(Membership::Add(member)) => {
-                let urls = &member.peer_urls;
-                let is_taken = self.members.values().any(|other| {
-                    other.id == member.id || other.peer_urls.iter().any(|url| urls.contains(url))
-                });
-                if !is_taken && !self.removed.contains(&member.id) {
-                    self.members.insert(member.id, member);
-                }
+                let learners = self.members.values().filter(|other| other.is_learner).count();
+                let is_rejected = self.members.contains_key(&member.id)
+                    || self.removed.contains(&member.id)
+                    || self.others_have(member.id, &member.peer_urls)
+                    || (member.is_learner && learners >= max_learners as usize);
+                !is_rejected && self.members.insert(member.id, member).is_none()
             }
             Command::Membership(Membership::Remove(id)) => {
-                self.removed.extend(self.members.remove(&id).map(|member| member.id));
+                self.members.remove(&id).is_some() && self.removed.insert(id)
             }
             Command::Membership(Membership::Promote(id)) => {
-                self.change(id, |member| member.is_learner = false);
+                let member = self.members.get_mut(&id);
+                member.is_some_and(|member| std::mem::take(&mut member.is_learner))
             }
             Command::MemberUpdate { member, peer_urls } => {
-                self.change(member, |member| member.peer_urls = peer_urls);
+                !self.others_have(member, &peer_urls)
+                    && self.change(member, |member| member.peer_urls = peer_urls)
             }
             Command::Attributes { member, name, client_urls } => self.change(member, |member| {
                 (member.name, member.client_urls) = (name, client_urls);
             }),
-            _ => {}
+            _ => false,
         }
     }
 
-    fn change(&mut self, id: u64, change: impl FnOnce(&mut Member)) {
-        if let Some(member) = self.members.get_mut(&id) {
-            change(member);
-        }
+    fn others_have(&self, id: u64, peer_urls: &[String]) -> bool {
+        let others = self.members.values().filter(|other| other.id != id);
+        others.flat_map(|other| &other.peer_urls).any(|url| peer_urls.contains(url))
+    }
+
+    /// Returns whether the member exists.
+    fn change(&mut self, id: u64, change: impl FnOnce(&mut Member)) -> bool {
+        self.members.get_mut(&id).map(change).is_some()
     }
 }
 

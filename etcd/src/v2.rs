@@ -85,13 +85,6 @@ impl Request {
     }
 }
 
-/// The request by which etcd 3.5 sets the version of the cluster.
-#[derive(Clone, PartialEq, Message)]
-struct AboutVersion {
-    #[prost(bytes = "bytes", optional, tag = "1300")]
-    version: Option<Bytes>,
-}
-
 /// Whether an entry may change keys.
 pub(crate) fn is_about_keys(entry: &Entry) -> bool {
     let operation = Request::of(entry).and_then(Request::operation);
@@ -105,10 +98,7 @@ pub(crate) fn follow(heritage: &mut Heritage, entry: &Entry) -> Result<Option<Co
         heritage.skip(match entry::about_members(entry)? {
             Some(Command::Membership(Membership::Remove(_))) => 2,
             Some(_) => 1,
-            None => {
-                let about = AboutVersion::decode(entry.data.clone()).unwrap_or_default();
-                u64::from(about.version.is_some())
-            }
+            None => u64::from(entry::cluster_version(entry).is_some()),
         });
         return Ok(None);
     };

@@ -37,7 +37,7 @@ fn restored(snapshot: &[u8]) -> Result<Arc<dyn Disk>, Error> {
     restore(&disk, path, Path::new("d"), cluster, &mut |_| ()).map(|()| disk)
 }
 
-fn backup(disk: Arc<dyn Disk>) -> Result<Backup, ExportError> {
+pub(super) fn open(disk: Arc<dyn Disk>) -> recover::Opened {
     let settings = Settings {
         identity: IDENTITY,
         founders: founders(),
@@ -47,8 +47,11 @@ fn backup(disk: Arc<dyn Disk>) -> Result<Backup, ExportError> {
         retention: revd_replica::Retention::default(),
         seed: 1,
     };
-    let mut member = recover::open(disk, Path::new("d"), settings).unwrap();
-    member.machine.backup().unwrap().unwrap().measure()
+    recover::open(disk, Path::new("d"), settings).unwrap()
+}
+
+fn backup(disk: Arc<dyn Disk>) -> Result<Backup, ExportError> {
+    open(disk).machine.backup().unwrap().unwrap().measure()
 }
 
 #[test]
@@ -94,13 +97,13 @@ fn the_backup_of_a_user_without_a_name_is_an_error() {
     assert!(error.contains("authUsers is empty or too long"), "{error}");
 }
 
-fn bytes_field(number: u32, value: impl AsRef<[u8]>) -> Vec<u8> {
+pub(super) fn bytes_field(number: u32, value: impl AsRef<[u8]>) -> Vec<u8> {
     let mut field = Vec::new();
     bytes::encode(number, &value.as_ref().to_vec(), &mut field);
     field
 }
 
-fn number_field(number: u32, value: u64) -> Vec<u8> {
+pub(super) fn number_field(number: u32, value: u64) -> Vec<u8> {
     let mut field = Vec::new();
     uint64::encode(number, &value, &mut field);
     field

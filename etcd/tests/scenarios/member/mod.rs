@@ -2,6 +2,7 @@
 //! member has founded its cluster, granted a lease, and put a key.
 
 mod forged;
+mod histories;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
