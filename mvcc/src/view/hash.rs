@@ -62,6 +62,33 @@ impl View {
         hashing.step(&pin, HashBound { bytes: usize::MAX, revisions: u64::MAX })?;
         Ok(hashing.hashed())
     }
+
+    /// What [`View::hash_kv`] returns at an etcd with the same history, whose revision was last
+    /// raised to `bumped` by `etcdutl snapshot restore --bump-revision`. That leaves an empty
+    /// record at this revision, which no compaction removes and which etcd's hash includes.
+    ///
+    /// # Errors
+    /// As [`View::hash_kv`].
+    pub fn hash_kv_after_bump(&self, revision: i64, bumped: u64) -> Result<Hashed, ReadError> {
+        let (snapshot, pin) = self.pinned();
+        let revision = if revision == 0 { snapshot.revision } else { revision };
+        if revision < snapshot.compacted {
+            return Err(Rejected::Compacted.into());
+        }
+        if revision > snapshot.revision {
+            return Err(Rejected::FutureRevision.into());
+        }
+        let mut hashing = Hashing::new(snapshot.keys.clone(), snapshot.compacted, revision);
+        // etcd takes the empty record for a live key.
+        hashing.is_filtered = Some(true);
+        let is_done = hashing.step(&pin, HashBound { bytes: usize::MAX, revisions: bumped })?;
+        let stored_key = [&bumped.to_be_bytes()[..], b"_", &[0; 8]].concat();
+        hashing.crc = crc32c::crc32c_append(hashing.crc, &stored_key);
+        if !is_done {
+            hashing.step(&pin, HashBound { bytes: usize::MAX, revisions: u64::MAX })?;
+        }
+        Ok(hashing.hashed())
+    }
 }
 
 /// How much one step of a hash covers.

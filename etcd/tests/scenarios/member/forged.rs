@@ -68,6 +68,26 @@ fn a_backup_has_the_alarms_of_members_whose_ids_sort_differently_as_varints() {
     assert_eq!(keys, alarms.map(|(key, _)| key));
 }
 
+/// The hashes are those of etcd 3.7.4 after these puts and restores.
+#[test]
+fn the_hash_of_an_etcd_that_was_restored_with_a_revision_bump_can_be_computed() {
+    let history = [(2, "a1"), (3, "b2"), (1003, ""), (1004, "c3"), (2004, ""), (2005, "d4")];
+    let records = history.map(|(revision, text): (u64, &str)| {
+        let kv = text.split_at_checked(1).map(|(key, value)| {
+            let numbers =
+                [number_field(2, revision), number_field(3, revision), number_field(4, 1)];
+            [bytes_field(1, key), numbers.concat(), bytes_field(5, value)].concat()
+        });
+        ([&revision.to_be_bytes()[..], b"_", &[0; 8]].concat(), kv.unwrap_or_default())
+    });
+    let cases = [(3, 1003, 1_741_734_215), (4, 1003, 3_314_200_544), (6, 2004, 3_206_720_318)];
+    for (count, bumped, hash) in cases {
+        let view = open(restored(&database("key", &records[..count])).unwrap()).machine.view();
+        let hashed = view.hash_kv_after_bump(0, bumped).unwrap();
+        assert_eq!((hashed.hash, hashed.compact_revision), (hash, bumped as i64));
+    }
+}
+
 #[test]
 fn a_user_or_role_that_is_stored_under_another_name_is_rejected() {
     for bucket in ["authUsers", "authRoles"] {
