@@ -49,6 +49,16 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         &[Built("newest-etcd/etcd"), Built("newest-etcd/etcdctl"), Built("newest-etcd/etcdutl")],
         "run node/tests/etcds/build-newest, which needs Go 1.26",
     ),
+    tool(
+        "older_etcds",
+        &[
+            Built("etcd-3.5/etcd"),
+            Built("etcd-3.5/etcdutl"),
+            Built("etcd-3.6/etcd"),
+            Built("etcd-3.6/etcdutl"),
+        ],
+        "run node/tests/etcds/build-older, which needs Go 1.26",
+    ),
     // A copy of the sources without their git history cannot build it.
     optional("last_release", &[Built("last-release/revd")], "run cargo xtask last-release"),
     tool("curl", &[Program("curl")], "apt-get install curl"),

@@ -14,7 +14,7 @@ struct Part {
     cargo: &'static str,
 }
 
-const PARTS: [Part; 7] = [
+const PARTS: [Part; 8] = [
     Part {
         name: "simulations",
         what: "all seeds and faults of which the standard tier runs a sample",
@@ -24,7 +24,14 @@ const PARTS: [Part; 7] = [
     Part {
         name: "system",
         what: "all rounds of the system tests, with the tests of the standard tier",
-        cargo: "test --workspace --test system",
+        cargo: "test --workspace --test system -- --skip migration::differential:: \
+                --skip migration::backups::",
+    },
+    Part {
+        name: "migration",
+        what: "200 random migrations from etcd 3.4 to 3.7, and backups that each release restores",
+        cargo: "test --workspace --test system -- --include-ignored migration::differential:: \
+                migration::backups::",
     },
     Part {
         name: "clients",

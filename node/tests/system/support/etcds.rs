@@ -1,7 +1,8 @@
-//! Other programs that revd is tested with: two releases of etcd, and the last release of revd.
+//! Other programs that revd is tested with: releases of etcd, and the last release of revd.
 //!
 //! Debian's packages have etcd 3.4, which old installations run. `tests/etcds/build-newest` builds
 //! the current release, and `cargo xtask last-release` that of revd, into the target directory.
+//! `tests/etcds/build-older` builds the releases in between, for the long tier.
 
 use std::path::{Path, PathBuf};
 
@@ -24,6 +25,31 @@ impl Release {
         match self {
             Self::Debian => name.into(),
             Self::Newest => built("newest-etcd").join(name),
+        }
+    }
+}
+
+/// Any supported release of etcd, by its minor version. A test that uses 5 or 6 requires
+/// `older_etcds`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Minor(pub u64);
+
+impl Minor {
+    /// The server.
+    pub fn etcd(self) -> PathBuf {
+        self.program("etcd")
+    }
+
+    /// The program that has the command `snapshot restore`.
+    pub fn etcdutl(self) -> PathBuf {
+        self.program(if self.0 == 4 { "etcdctl" } else { "etcdutl" })
+    }
+
+    fn program(self, name: &str) -> PathBuf {
+        match self.0 {
+            4 => Release::Debian.program(name),
+            7 => Release::Newest.program(name),
+            minor => built(&format!("etcd-3.{minor}")).join(name),
         }
     }
 }
