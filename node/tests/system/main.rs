@@ -23,6 +23,7 @@ mod kill;
 mod life;
 mod live_migration;
 mod membership;
+mod migration;
 mod monitoring;
 mod old_names;
 mod progress;

@@ -40,6 +40,7 @@ pub(super) async fn convert(
         _ => {}
     }
     let etcd = Directory::new(layout.root(), config.wal_dir.as_deref());
+    let etcd = etcd.with_max_learners(config.max_learners);
     let converted = tokio::task::spawn_blocking(move || {
         let _etcd_lock = layout.lock_etcd()?;
         match contents {
