@@ -36,6 +36,8 @@ pub struct MigrationState {
     pub phase: MigrationPhase,
     /// The revision at the last attempt to cut over; 0 before the first.
     pub cutover_revision: i64,
+    /// The revision to which a restore has raised the source's; 0 if none has. Part of its hash.
+    pub bumped_revision: u64,
     /// The endpoints of the source, for messages. Must not be empty or contain a line break.
     pub endpoints: String,
     /// How the source was found to differ from the copy; empty if it was not.
@@ -50,23 +52,26 @@ impl MigrationState {
     /// take the text for the name of a source.
     #[must_use]
     pub fn step(&self) -> Follow {
-        let Self { sequence, source_cluster_id, phase, cutover_revision, endpoints, mismatch } =
-            self;
-        let numbers =
-            format!("{sequence}\n{source_cluster_id}\n{}\n{cutover_revision}", *phase as u8);
-        Follow::Begin { source: format!("{MARK}{numbers}\n{endpoints}\n{mismatch}") }
+        let Self { sequence, source_cluster_id, cutover_revision, bumped_revision, .. } = self;
+        let (phase, endpoints, mismatch) = (self.phase as u8, &self.endpoints, &self.mismatch);
+        let source = format!(
+            "{MARK}{sequence}\n{source_cluster_id}\n{phase}\n{cutover_revision}\n\
+             {bumped_revision}\n{endpoints}\n{mismatch}"
+        );
+        Follow::Begin { source }
     }
 
     /// `None` if the text is the name of a source.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         use MigrationPhase::{Copying, Recopying, Unverified, Verified};
-        let mut fields = text.strip_prefix(MARK)?.splitn(6, '\n');
+        let mut fields = text.strip_prefix(MARK)?.splitn(7, '\n');
         let phases = [Copying, Recopying, Unverified, Verified];
         Some(Self {
             sequence: fields.next()?.parse().ok()?,
             source_cluster_id: fields.next()?.parse().ok()?,
             phase: *phases.get(fields.next()?.parse::<usize>().ok()?)?,
             cutover_revision: fields.next()?.parse().ok()?,
+            bumped_revision: fields.next()?.parse().ok()?,
             endpoints: fields.next().filter(|endpoints| !endpoints.is_empty())?.to_owned(),
             mismatch: fields.next()?.to_owned(),
         })
@@ -79,12 +84,13 @@ mod tests {
 
     #[test]
     fn the_stored_text_of_a_state_does_not_change() {
-        let text = "\0migration\n7\n99\n3\n12\nhttp://a:1,http://b:1\ntwo\nlines";
+        let text = "\0migration\n7\n99\n3\n12\n5\nhttp://a:1,http://b:1\ntwo\nlines";
         let state = MigrationState {
             sequence: 7,
             source_cluster_id: 99,
             phase: MigrationPhase::Verified,
             cutover_revision: 12,
+            bumped_revision: 5,
             endpoints: "http://a:1,http://b:1".to_owned(),
             mismatch: "two\nlines".to_owned(),
         };

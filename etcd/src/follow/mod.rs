@@ -56,6 +56,7 @@ pub struct Follower {
     waiting: VecDeque<Change>,
     /// Whether the last response has ended, so that its last revision is complete.
     is_complete: bool,
+    bumped: Option<i64>,
 }
 
 impl Follower {
@@ -74,6 +75,7 @@ impl Follower {
             asked: BTreeSet::new(),
             waiting: VecDeque::new(),
             is_complete: true,
+            bumped: None,
         }
     }
 
@@ -88,6 +90,13 @@ impl Follower {
     #[must_use]
     pub const fn revision(&self) -> i64 {
         self.last.0
+    }
+
+    /// After [`Follower::load`]: the revision to which `--bump-revision` has raised the source's,
+    /// for [`View::hash_kv_after_bump`].
+    #[must_use]
+    pub const fn bumped_revision(&self) -> Option<i64> {
+        self.bumped
     }
 
     /// Whether changes wait for an answer about a lease. Do not read on from the watch until then.

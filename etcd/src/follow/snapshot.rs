@@ -115,7 +115,7 @@ impl Follower {
             self.hand_over(propose)
         })?;
         self.delete(&mut lost, next);
-        self.since = self.batches.finish_at(emptied);
+        (self.since, self.bumped) = (self.batches.finish_at(emptied), emptied);
         self.last = (self.since, 0);
         let leases = leases.iter().map(|(id, lease)| (id.0, Some(lease.ttl))).collect();
         self.listed(&leases, here);

@@ -155,6 +155,9 @@ impl Migration {
     ) -> Result<Visitor, Status> {
         let has_token = has_token(&call.metadata);
         if self.0.member.rights().is_enabled() {
+            if !has_token && self.has_source_disabled_auth().await {
+                return Ok(Visitor::internal());
+            }
             // A certificate, or a JWT whose key both clusters have, needs no help from the source.
             let caller = door.caller_now(call);
             if !has_token || caller.known().is_ok() {
@@ -178,6 +181,14 @@ impl Migration {
                 Err(reject(&unnamed, call, Refusal::PermissionDenied))
             }
         }
+    }
+
+    /// Whether the source has authentication off right now. The copy may still have it on, but the
+    /// source issues no tokens then.
+    async fn has_source_disabled_auth(&self) -> bool {
+        let was_off = self.0.monitor.lock().recent_auth() == Some(false);
+        let Some(source) = self.0.source.as_ref().filter(|_| was_off) else { return false };
+        self.check_source().is_ok() && source.is_auth_on().await.is_ok_and(|is_on| !is_on)
     }
 
     /// What the source grants to the caller's token, found out with a call that only root may make.

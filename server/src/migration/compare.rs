@@ -25,14 +25,17 @@ impl Migration {
 }
 
 /// How the local history differs from the source's; `None` if it does not.
-fn difference(view: &View, source: SourceHash) -> Result<Option<String>, Error> {
+fn difference(view: &View, source: SourceHash, bumped: u64) -> Result<Option<String>, Error> {
     let (revision, floor) = (source.header.revision, view.compacted());
     if floor > source.compact_revision {
         let there = source.compact_revision;
         return Ok(Some(format!("its compaction revision went back from {floor} to {there}")));
     }
-    // For the revision of a compaction, the store may respond with its hash from before that.
-    let hashed = view.hash_kv(if view.revision().0 == revision { 0 } else { revision });
+    let hashed = match bumped {
+        // For the revision of a compaction, the store may respond with its hash from before that.
+        0 => view.hash_kv(if view.revision().0 == revision { 0 } else { revision }),
+        _ => view.hash_kv_after_bump(revision, bumped),
+    };
     let hashed = hashed.map_err(revd_etcd::Error::from)?;
     if (hashed.hash_revision, hashed.compact_revision) != (revision, source.compact_revision) {
         return Err(Error::NotCompared);
@@ -87,7 +90,9 @@ impl Session<'_> {
         self.catch_up(hash.header.revision).await?;
         self.compact(hash.compact_revision).await?;
         let (begun, view) = (Instant::now(), self.migration.0.member.view().clone());
-        let difference = tokio::task::spawn_blocking(move || difference(&view, hash)).await??;
+        let bumped = self.migration.0.member.migration().map_or(0, |state| state.bumped_revision);
+        let difference = tokio::task::spawn_blocking(move || difference(&view, hash, bumped));
+        let difference = difference.await??;
         self.history.comparison = Throttle::after(took + begun.elapsed());
         difference.map_or(Ok(hash.header.revision), |why| Err(Error::Mismatch(why)))
     }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use revd_member::questions::entries;
-use revd_replica::MigrationState;
+use revd_replica::{MigrationPhase, MigrationState};
 use tokio::sync::mpsc;
 
 use super::cutover::Request;
@@ -82,7 +82,10 @@ impl Migration {
         entries::check_migration_state(&self.0.member).await?;
         let mut state = MigrationState::default();
         (state.sequence, state.endpoints) = (1, self.source()?.endpoints());
-        state.phase = self.phase().unwrap_or_default();
+        if self.has_copy() {
+            // The earlier release may not have completed its copy.
+            state.phase = MigrationPhase::Recopying;
+        }
         self.propose(state.step()).await?;
         tracing::info!(source = state.endpoints, "began a live migration");
         Ok(())

@@ -158,7 +158,12 @@ impl<'a> Session<'a> {
         }
         if self.history.user_sync.is_due(SYNC_RATE, now) {
             let (begun, version) = (Instant::now(), self.users_version().await?);
-            if version.is_some() && version != self.history.users {
+            let auth = self.migration.0.monitor.lock().recent_auth();
+            let has_changed = match version {
+                Some(_) => version != self.history.users,
+                None => auth.is_some_and(|is_on| is_on != member.rights().is_enabled()),
+            };
+            if has_changed {
                 self.copy_users(version).await?;
             }
             self.history.user_sync = Throttle::after(begun.elapsed());
@@ -220,9 +225,14 @@ impl<'a> Session<'a> {
             // The snapshot came from a member that lags.
             self.watch = Watch::open(self.source, revision).await?;
         }
-        if self.migration.phase() == Some(MigrationPhase::Recopying) {
-            self.migration.record(self.term, |it| it.phase = MigrationPhase::Unverified).await?;
-        }
+        let bumped = self.follower().bumped_revision().unwrap_or(0).unsigned_abs();
+        let copied = self.migration.record(self.term, |state| {
+            state.bumped_revision = bumped;
+            if state.phase == MigrationPhase::Recopying {
+                state.phase = MigrationPhase::Unverified;
+            }
+        });
+        copied.await?;
         tracing::info!(revision, "copied the state of the other cluster");
         Ok(())
     }

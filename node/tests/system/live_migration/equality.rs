@@ -11,17 +11,17 @@ impl Etcd {
     }
 
     /// With the default token, the restored cluster has the same id.
-    async fn restore(&mut self, token: &str) {
+    async fn restore(&mut self, flags: &str) {
         self.server = None;
         std::fs::remove_dir_all(self.dir.path().join("data")).unwrap();
         let tool = if self.release == Release::Debian { "etcdctl" } else { "etcdutl" };
         let (mut command, peer) = (Command::new(self.release.program(tool)), self.ports.1);
         let line = format!(
-            "snapshot restore backup.db --name=m0 --data-dir=data --initial-cluster-token={token} \
+            "snapshot restore backup.db --name=m0 --data-dir=data {flags} \
              --initial-cluster=m0=http://127.0.0.1:{peer} \
              --initial-advertise-peer-urls=http://127.0.0.1:{peer}"
         );
-        command.args(line.split(' ')).current_dir(self.dir.path());
+        command.args(line.split_whitespace()).current_dir(self.dir.path());
         run(command).await.unwrap();
         self.restart(&[]);
     }
@@ -40,7 +40,7 @@ async fn after_a_backup(release: Release) -> (Etcd, Cluster) {
 #[tokio::test]
 async fn a_source_with_another_cluster_id_gets_no_calls() {
     let (mut etcd, mut cluster) = after_a_backup(Release::Newest).await;
-    etcd.restore("another").await;
+    etcd.restore("--initial-cluster-token=another").await;
     unready(&cluster.client_urls()[0], "but the migration is from cluster").await;
     let rejected = put(&mut cluster.kv(0).await, "k", "lost").await.unwrap_err();
     assert!(rejected.message().contains("correct --follow"), "{rejected}");
@@ -51,7 +51,7 @@ async fn a_source_with_another_cluster_id_gets_no_calls() {
 #[tokio::test]
 async fn a_revision_that_went_back_stops_the_migration_and_leaves_the_copy_usable() {
     let (mut etcd, mut cluster) = after_a_backup(Release::Newest).await;
-    etcd.restore("etcd-cluster").await;
+    etcd.restore("").await;
     fails_with(&cluster, "take-over", "revision went back from 3 to 2").await;
     assert_eq!(get(&mut cluster.kv(0).await, "k", true).await.unwrap(), "first");
     // The copy is newer than the restored source, so the operator may prefer it.
@@ -65,7 +65,7 @@ async fn a_revision_that_went_back_stops_the_migration_and_leaves_the_copy_usabl
 async fn another_history_with_the_same_id_and_revision_is_found_by_its_hash() {
     let (mut etcd, mut cluster) = after_a_backup(Release::Debian).await;
     cluster.kill(0);
-    etcd.restore("etcd-cluster").await;
+    etcd.restore("").await;
     etcd.put("k", "other").await;
     cluster.bring_up(0);
     unready(&cluster.client_urls()[0], "HashKV at revision 3").await;
@@ -107,6 +107,17 @@ async fn compactions_during_and_between_sessions_leave_equal_hashes() {
         assert!(cut_over(&cluster, "").await.contains("from revision 11."));
         assert_eq!(get(&mut cluster.kv(0).await, "gone", false).await, None);
     }
+}
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn a_source_that_was_restored_with_a_bumped_revision_is_verified() {
+    let mut etcd = Etcd::start(Release::Newest, &[]).await;
+    etcd.save().await;
+    etcd.restore("--bump-revision=1000 --mark-compacted").await;
+    let cluster = follow(1, &[etcd.follow()]).await;
+    etcd.put("k", "second").await;
+    assert!(cut_over(&cluster, "").await.contains("from revision 1003."));
 }
 
 #[requires(newest_etcd)]
