@@ -160,6 +160,10 @@ impl Migration {
             }
             // A certificate, or a JWT whose key both clusters have, needs no help from the source.
             let caller = door.caller_now(call);
+            if caller.known() == Ok(&Caller::Anonymous) {
+                // A login there may have brought no token.
+                self.reject_other_cluster()?;
+            }
             if !has_token || caller.known().is_ok() {
                 match needed {
                     Privilege::User => door.check_identity(&caller, call.method.name)?,
@@ -191,13 +195,18 @@ impl Migration {
         self.check_source().is_ok() && source.is_auth_on().await.is_ok_and(|is_on| !is_on)
     }
 
+    /// Another cluster must not vouch for a caller. Before this member has logged in at its source
+    /// it cannot tell, and the operator needs the status to find out why.
+    fn reject_other_cluster(&self) -> Result<(), Status> {
+        match self.check_source() {
+            Err(error @ Error::OtherCluster { .. }) => Err(unavailable(error)),
+            _ => Ok(()),
+        }
+    }
+
     /// What the source grants to the caller's token, found out with a call that only root may make.
     async fn privilege_at_source<T: Sync>(&self, call: &Call<T>) -> Result<Privilege, Status> {
-        // Another cluster must not vouch for a token. Before this member has logged in at its
-        // source, it cannot tell, and the operator needs the status to find out why.
-        if let Err(error @ Error::OtherCluster { .. }) = self.check_source() {
-            return Err(unavailable(error));
-        }
+        self.reject_other_cluster()?;
         let mut request = tonic::Request::new(AuthUserListRequest {});
         *request.metadata_mut() = forwarded_metadata(&call.metadata);
         let mut source = AuthClient::new(self.callers_connection().await?);
