@@ -60,7 +60,7 @@ use crate::fields::causes;
 #[doc(no_inline)]
 pub use crate::metric::Histogram;
 use crate::options::Options;
-use crate::peer::{Origin, Peers};
+use crate::peer::{Incarnations, Origin, Peers};
 use crate::port::Port;
 use handle::{Request, Shared};
 use room::Room;
@@ -132,6 +132,7 @@ pub fn start(
         survive(&options, &disk, dir, &settings)?;
     }
     let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
+    let incarnations = Incarnations::open(&disk, dir, origin).map_err(OpenError::from)?;
     let opened = recover::open(disk, dir, settings)?;
     let (report, machine) = (opened.report, opened.machine);
     report::opened(&options, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
@@ -172,6 +173,7 @@ pub fn start(
         expiry: Expiry::default(),
     };
     shared.ways.set_origin(origin);
+    *shared.ways.incarnations.lock() = incarnations;
     shared.facts.write().status = first_status(&report);
     if !report.is_new {
         // Members that are known from the files are no news for the log.

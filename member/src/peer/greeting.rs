@@ -13,6 +13,7 @@
 //! x-revd-named-urls: http://10.0.0.9:2380
 //! x-revd-generation: 0
 //! x-revd-origin: empty
+//! x-revd-incarnation: 4981174036251907
 //! x-revd-dialled: http://10.0.0.2:2380
 //! ```
 //!
@@ -27,7 +28,7 @@
 //! | 101 | the stream begins |
 //! | 400 | this is no greeting, or one of another protocol version |
 //! | 403 | the greeting is for another member |
-//! | 409 | the sender's [`Origin`](super::Origin) conflicts with this member's |
+//! | 409 | the sender's [`Origin`](super::Origin) conflicts with this member's, or its incarnation changed |
 //! | 410 | the sender was removed from the cluster, or the cluster has gone on without it |
 //! | 412 | the sender belongs to another cluster |
 //!

@@ -133,6 +133,12 @@ pub fn accept(
         report::origin_conflict(greeting.from, own, peer);
         return status(StatusCode::CONFLICT);
     }
+    let mut incarnations = arrivals.ways.incarnations.lock();
+    if incarnations.as_mut().is_some_and(|known| !known.admit(greeting.from, request.headers())) {
+        report::other_incarnation(greeting.from);
+        return status(StatusCode::CONFLICT);
+    }
+    drop(incarnations);
     let met = Event::Met { id: NodeId(greeting.from), urls: greeting.urls.clone() };
     (arrivals.listener)(met);
     let at = dialled(request.headers());

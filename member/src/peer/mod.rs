@@ -30,6 +30,7 @@ mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
 mod greeting;
+mod incarnation;
 mod incoming;
 mod latency;
 mod lending;
@@ -55,6 +56,8 @@ use tokio::task::JoinSet;
 pub(crate) use greeting::write_host;
 pub use greeting::{Acquaintance, GENERATION};
 use greeting::{Greeting, Kind};
+pub use incarnation::INCARNATIONS_FILE;
+pub(crate) use incarnation::Incarnations;
 pub use incoming::{Arrivals, PATH, Presence, accept};
 pub use latency::Latency;
 pub use origin::Origin;

@@ -241,7 +241,7 @@ pub(super) async fn reach(target: &Target) -> Result<(String, Upgraded), DialErr
             Ok(None) => return Err(first.unwrap_or(DialError::NoAddress)),
             Ok(Some((_, Err(error)))) => Err(error.into()),
             Ok(Some((way, Ok(connection)))) => {
-                let handshake = greet(connection, &way, greeting, ways.origin());
+                let handshake = greet(connection, &way, greeting, ways);
                 let greeted = tokio::time::timeout(DIAL, handshake).await;
                 greeted.unwrap_or(Err(DialError::Timeout)).map(|upgraded| (way, upgraded))
             }
@@ -257,14 +257,15 @@ async fn greet(
     connection: Connection,
     way: &str,
     greeting: &Greeting,
-    origin: Option<Origin>,
+    ways: &Ways,
 ) -> Result<Upgraded, DialError> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
     tokio::spawn(connection.with_upgrades());
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.uri_mut() = http::Uri::from_static(incoming::PATH);
     greeting.write(request.headers_mut());
-    Origin::write_header(origin, request.headers_mut());
+    Origin::write_header(ways.origin(), request.headers_mut());
+    ways.incarnations.lock().iter().for_each(|own| own.write_header(request.headers_mut()));
     write_dialled(request.headers_mut(), way);
     let response = sender.send_request(request).await?;
     match response.status() {

@@ -54,3 +54,12 @@ pub(super) fn origin_conflict(from: u64, own: Origin, peer: Origin) {
          snapshot"
     );
 }
+
+/// A stream was rejected because its sender's directory is not the one that this member knows.
+pub(super) fn other_incarnation(from: u64) {
+    tracing::error!(
+        "remote-peer-id" = %format_args!("{from:x}"),
+        "rejected a peer that was restored or imported again without this member; do the same on \
+         all members, or remove one of the two and add it again with an empty data directory"
+    );
+}

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::Origin;
+use super::{Incarnations, Origin};
 use crate::connection::Connection;
 use crate::tls::Dialler;
 
@@ -49,6 +49,7 @@ pub(crate) struct Ways {
     own: Arc<Mutex<Vec<String>>>,
     /// This member's origin, which it names in each handshake.
     origin: Arc<Mutex<Option<Origin>>>,
+    pub(crate) incarnations: Arc<Mutex<Option<Incarnations>>>,
     dialler: Dialler,
 }
 

@@ -105,6 +105,38 @@ async fn a_member_with_another_snapshot_or_restore_command_stops() {
     }
 }
 
+#[tokio::test]
+async fn a_member_that_misses_a_second_restore_of_the_same_snapshot_stays_out() {
+    let (_source, [snapshot, _]) = snapshots().await;
+    let mut cluster = Cluster::found(3, "http", &TIMEOUTS);
+    (0..3).for_each(|n| restore(&cluster, n, Restorer::Revd, &snapshot));
+    (0..3).for_each(|n| cluster.bring_up(n));
+    // The forgotten member has met both peers, and has the longest log.
+    for n in [1, 2, 1, 2] {
+        write(cluster.server(n), "undone").await;
+    }
+    let peers = [cluster.id(1).await, cluster.id(2).await];
+    for peer in peers {
+        let line = format!(r#"with remote peer","remote-peer-id":"{peer:x}","stream-reader"#);
+        cluster.server(0).logs(&line).await;
+    }
+    assert_eq!(read(cluster.server(0)).await.as_deref(), Some("undone"));
+    // Without a leader it will only show what its last checkpoint has.
+    cluster.members[0].server.take().unwrap().terminate();
+    (1..3).for_each(|n| cluster.kill(n));
+    for n in 1..3 {
+        std::fs::remove_dir_all(cluster.members[n].dir.path().join("data/member")).unwrap();
+        restore(&cluster, n, Restorer::Revd, &snapshot);
+    }
+    (1..3).for_each(|n| cluster.bring_up(n));
+    assert_eq!(read(cluster.server(1)).await.as_deref(), Some("one"));
+    cluster.bring_up(0);
+    cluster.server(0).logs("restored or imported again without this member").await;
+    write(cluster.server(1), "new").await;
+    assert_eq!(cluster.status(0).await.leader, 0);
+    assert_eq!(value_of_first(&mut cluster).await.as_deref(), Some("undone"));
+}
+
 #[requires(last_release)]
 #[tokio::test]
 async fn a_restored_member_does_not_rejoin_its_running_cluster() {

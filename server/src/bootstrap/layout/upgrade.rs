@@ -7,14 +7,15 @@
 use std::path::PathBuf;
 
 use revd_disk::{Error, Kind};
-use revd_member::peer::Origin;
+use revd_member::peer::{INCARNATIONS_FILE, Origin};
 use revd_replica::recover::TREE_FILE;
 use revd_replica::refill::DAMAGED;
 
 use super::{DirectoryError, LOG, Layout, UPGRADE, VOTE, directory, files};
 
 /// The files that hold state, except the vote.
-const STATE_FILES: [&str; 4] = [TREE_FILE, "refill", revd_etcd::MARK, Origin::FILE_NAME];
+const STATE_FILES: [&str; 5] =
+    [TREE_FILE, "refill", revd_etcd::MARK, Origin::FILE_NAME, INCARNATIONS_FILE];
 
 /// Incomplete files of an interrupted operation, which a member never reads after a restart.
 const TEMPORARY_FILES: [&str; 6] = [
