@@ -87,11 +87,11 @@ fn leased(number: u64) -> String {
     format!("leased/{number:040}")
 }
 
-fn put(key: &str, lease: i64) -> Step {
+pub(super) fn put(key: &str, lease: i64) -> Step {
     Plain(Command::Put(Put { lease, prev_kv: true, ..Put::new(key.to_owned(), "value") }))
 }
 
-fn lease(id: i64) -> Step {
+pub(super) fn lease(id: i64) -> Step {
     Plain(Command::LeaseGrant { id, ttl: 60 })
 }
 
@@ -128,7 +128,7 @@ fn migration_state() -> Step {
     Migration(state.step())
 }
 
-fn peer(id: u64) -> revd_replica::Member {
+pub(super) fn peer(id: u64) -> revd_replica::Member {
     let peer_urls = vec![long(&format!("http://peer-{id}"))];
     revd_replica::Member { id, peer_urls, is_learner: id == 4, ..Default::default() }
 }
@@ -167,7 +167,7 @@ fn add_user(name: &str) -> Step {
     change(Change::AddUser { name: name.to_owned(), hash, no_password: false })
 }
 
-fn add_role(name: &str) -> Step {
+pub(super) fn add_role(name: &str) -> Step {
     change(Change::AddRole { name: long(name) })
 }
 

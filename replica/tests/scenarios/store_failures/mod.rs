@@ -11,6 +11,7 @@
 mod cases;
 mod kinds;
 mod member;
+mod migration;
 mod planted;
 mod state;
 
