@@ -91,8 +91,13 @@ pub(super) async fn take_over(flags: CutoverFlags, cluster: &Cluster) -> Result<
             Err(status) => return Err(told(status)),
         }
     }
-    let remedy = "name all members with --endpoints, and run the command again";
-    Err(format!("no endpoint could serve the request; {remedy}:{}", failures.concat()).into())
+    Err(format!(
+        "no endpoint leads the cluster. Name all members with --endpoints, make sure that a \
+         majority runs, and run the command again. After an interrupted cutover, the source may \
+         reject writes until this cluster has a leader:{}",
+        failures.concat()
+    )
+    .into())
 }
 
 fn not_revd(endpoint: &str) -> Failure {
@@ -142,21 +147,51 @@ fn describe_status(status: &MigrationStatusResponse) -> String {
     )
 }
 
+async fn request_status(
+    connection: &mut Option<Connection>,
+    cluster: &Cluster,
+) -> Result<MigrationStatusResponse, Failure> {
+    let connection = match connection {
+        Some(connection) => connection,
+        None => connection.insert(cluster.connect(cluster.endpoints.clone()).await?),
+    };
+    let mut client = MigrationClient::new(connection.clone());
+    client.migration_status(MigrationStatusRequest::default()).await.map_or_else(
+        |status| match status.code() {
+            Code::Unimplemented => Err(not_revd(&redact::addresses(&cluster.endpoints.join(",")))),
+            _ => Err(told(status)),
+        },
+        |response| Ok(response.into_inner()),
+    )
+}
+
 /// Fails if the migration has a problem, so that scripts notice.
 pub(super) async fn status(wait: bool, cluster: &Cluster) -> Result<String, Failure> {
-    let mut client = MigrationClient::new(cluster.connect(cluster.endpoints.clone()).await?);
     let (is_terminal, mut well_at) = (std::io::stderr().is_terminal(), Instant::now());
-    let mut shown = String::new();
+    let (mut connection, mut shown, mut shown_problem) = (None, String::new(), String::new());
+    let mut show_problem = |problem: String| {
+        if problem != shown_problem && !problem.is_empty() {
+            eprintln!(
+                "{}waiting: {}",
+                if is_terminal { "\r\x1b[K" } else { "" },
+                redact::urls(&problem)
+            );
+        }
+        shown_problem = problem;
+    };
     loop {
-        let call = client.migration_status(MigrationStatusRequest::default());
-        let response = tokio::time::timeout(STATUS_TIMEOUT, call).await;
-        let status = match response.map_err(|_| "the member has not responded; is it starting?")? {
-            Ok(response) => response.into_inner(),
-            Err(status) if status.code() == Code::Unimplemented => {
-                return Err(not_revd(&redact::addresses(&cluster.endpoints.join(","))));
-            }
-            Err(status) => return Err(told(status)),
-        };
+        let response =
+            tokio::time::timeout(STATUS_TIMEOUT, request_status(&mut connection, cluster));
+        let status =
+            match response.await.map_err(|_| "the member has not responded; is it starting?")? {
+                Ok(status) => status,
+                Err(error) if !wait || well_at.elapsed() > PROBLEM_TIMEOUT => return Err(error),
+                Err(error) => {
+                    show_problem(error.to_string());
+                    tokio::time::sleep(2 * POLL_INTERVAL).await;
+                    continue;
+                }
+            };
         let (line, problem) = (describe_status(&status), &status.problem);
         let is_done = match status.phase.as_str() {
             "none" | "completed" | "diverged" => true,
@@ -172,6 +207,7 @@ pub(super) async fn status(wait: bool, cluster: &Cluster) -> Result<String, Fail
                 false => Err(format!("{problem}\n{line}").trim_start().into()),
             };
         }
+        show_problem(problem.clone());
         if problem.is_empty() {
             well_at = Instant::now();
         }

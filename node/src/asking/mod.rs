@@ -186,7 +186,12 @@ fn dial_url(endpoint: &str, default_scheme: &str) -> String {
 
 /// What a server has said.
 fn told(status: Status) -> Failure {
-    status.message().to_owned().into()
+    match status.message() {
+        text @ "etcdserver: user name is empty" => {
+            format!("{text}; authentication is on, so add --user and --password-file").into()
+        }
+        text => text.into(),
+    }
 }
 
 async fn rotate_token_keys(cluster: &Cluster) -> Result<String, Failure> {

@@ -22,6 +22,7 @@ use revd_client::{Connection, FORWARDED};
 use revd_replica::Caller;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
+use super::source::is_connection_error;
 use super::{Error, Migration, POLL_INTERVAL};
 use crate::auth::Visitor;
 use crate::call::{Call, Voucher};
@@ -72,6 +73,11 @@ pub(crate) fn forwarded_metadata(headers: &HeaderMap) -> MetadataMap {
 
 /// An error status of the source, for the caller.
 pub(crate) fn source_status(status: &tonic::Status) -> Status {
+    if is_connection_error(status) {
+        // As on a connection of their own, clients then retry and reopen their streams.
+        let text = format!("the connection to the source cluster was lost: {}", status.message());
+        return Status::new(Code::Unavailable, text);
+    }
     let code = Code::ALL.into_iter().find(|code| *code as i32 == status.code() as i32);
     Status::new(code.unwrap_or(Code::Unknown), status.message().to_owned())
 }

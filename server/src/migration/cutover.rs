@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use super::reports::name;
 use super::session::Session;
-use super::source::Source;
+use super::source::{Source, first_listening};
 use super::{Error, Migration, POLL_INTERVAL};
 
 /// How long the source's writes may be blocked, besides three times what the comparison has taken.
@@ -30,6 +30,9 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 /// The TTLs of all leases are read before writes are blocked, and again afterwards if that takes no
 /// longer than this.
 const BLOCKED_TTL_READS_MAX: Duration = Duration::from_millis(100);
+
+/// For the last request after cutover. Renewals at the source are not honoured until it ends.
+const USERS_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a repeated request waits for a source that may have been stopped.
 const COMPLETED_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,6 +78,7 @@ impl Migration {
     /// Serves a cutover request. It waits for a first copy that is in progress.
     pub(crate) async fn cut_over(&self, options: CutoverOptions) -> Result<Outcome, Error> {
         let result = match self.term() {
+            _ if self.conflicts_with_own_data() => Err(Error::OwnData),
             None => Err(Error::NotLeader),
             Some(term) if options.source_gone => self.promote(term, options.dry_run).await,
             Some(_) => {
@@ -139,6 +143,17 @@ impl Migration {
         {
             return rejected(format!("the source cluster still responds; {stop}"));
         }
+        // Missing or mistyped flags must not make a running source look gone.
+        let recorded = self.0.member.migration().map(|state| state.endpoints.clone());
+        let own = self.0.source.as_ref().map(Source::endpoints);
+        if let Some(recorded) = recorded.filter(|recorded| own.as_ref() != Some(recorded))
+            && let Some(url) = first_listening(&recorded).await
+        {
+            return rejected(format!(
+                "the source's endpoint {url} accepts connections; stop it, or restart the leader \
+                 with --follow={recorded} so that it can check"
+            ));
+        }
         let revision = self.0.member.view().revision().0;
         let lost = format!("whatever the source accepted after revision {revision} is lost");
         let mut outcome = Outcome { warnings: vec![lost], ..Outcome::default() };
@@ -169,6 +184,18 @@ impl Migration {
             }
         }
         Ok(())
+    }
+
+    /// Checks that none of the source's CORRUPT alarms is another cluster's.
+    pub(super) fn check_source_alarms(&self, alarms: &[u64]) -> Result<(), String> {
+        let own = alarm_id(self.0.member.status().cluster_id, 0, 0) >> 32;
+        match alarms.iter().all(|id| id >> 32 == own) {
+            true => Ok(()),
+            false => Err("the source has a CORRUPT alarm, so another cluster may have cut over \
+                          from it and have newer data: make sure that none runs, then run `etcdctl \
+                          alarm disarm` at the source"
+                .to_owned()),
+        }
     }
 
     /// Proposes the final step. Once it may be in flight, this fails only after the term has ended.
@@ -214,7 +241,7 @@ impl Session<'_> {
         let mut outcome = self.preflight(options).await?;
         if migration.0.member.migration().is_none() {
             // All members have been upgraded, so the next session records a state.
-            return Err(Error::NotCompared);
+            return Err(Error::Upgraded);
         }
         let users = self.users_version().await?;
         self.compare_users(users).await?;
@@ -247,8 +274,8 @@ impl Session<'_> {
         outcome.blocked = begun.elapsed();
         tracing::info!(revision = outcome.revision, took = ?outcome.blocked, "completed cutover");
         // etcd accepts changes of users in spite of the alarm.
-        let users = self.source.users_version().await;
-        if users.is_ok_and(|now| has_version && now.is_some() && now != self.history.users) {
+        let users = tokio::time::timeout(USERS_CHECK_TIMEOUT, self.source.users_version()).await;
+        if matches!(users, Ok(Ok(now @ Some(_))) if has_version && now != self.history.users) {
             let text =
                 "users or roles changed at the source during cutover: repeat the change here";
             outcome.warnings.push(text.to_owned());
@@ -270,8 +297,9 @@ impl Session<'_> {
             self.compare_users(users).await?;
         }
         // `etcdctl alarm disarm`, for example in a maintenance job, clears every alarm.
-        let is_blocked = self.source.alarm(AlarmAction::Get, 0).await?.contains(&alarm);
-        match is_blocked && self.source.header().await?.revision == revision {
+        let alarms = self.source.alarm(AlarmAction::Get, 0).await?;
+        self.migration.check_source_alarms(&alarms).map_err(Error::Precondition)?;
+        match alarms.contains(&alarm) && self.source.header().await?.revision == revision {
             true => Ok(revision),
             false => Err(Error::Precondition(
                 "the source's alarm was disarmed during cutover; run the command again".to_owned(),

@@ -37,6 +37,11 @@ pub(crate) enum Error {
         "{0} differs from the source cluster and cannot be copied: create it again at the source"
     )]
     Account(String),
+    #[error(
+        "all members are upgraded now, so the source is copied again: run `revd follow-status \
+         --wait`, and then this command"
+    )]
+    Upgraded,
     #[error("the live migration has not begun: `revd follow-status` says why")]
     NotBegun,
     #[error(
@@ -70,7 +75,10 @@ pub(crate) enum Error {
     Unknown(#[source] Box<Error>),
     #[error("this member is not the leader")]
     NotLeader,
-    #[error("the cluster follows no other one")]
+    #[error(
+        "the cluster follows no other one: to begin a live migration, start all members with \
+         --follow on empty data directories"
+    )]
     NotMigrating,
     /// A precondition of a cutover request does not hold.
     #[error("{0}")]

@@ -51,6 +51,12 @@ impl Monitor {
         self.auth.filter(|(at, _)| at.elapsed() < OBSERVATION_LIFETIME).map(|(_, is_on)| is_on)
     }
 
+    /// Whether a whole probe has succeeded recently.
+    pub(super) fn is_current(&self) -> bool {
+        let is_recent = self.header.is_some_and(|(at, _)| at.elapsed() < OBSERVATION_LIFETIME);
+        is_recent && self.recent_auth().is_some()
+    }
+
     /// The cluster id of the source, if the last probe succeeded.
     pub(super) fn reached_cluster(&self) -> Option<u64> {
         self.header.filter(|_| self.error.is_none()).map(|(_, header)| header.cluster_id)

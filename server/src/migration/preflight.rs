@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use revd_api::etcdserverpb::alarm_request::AlarmAction;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::request_op::Request;
 use revd_api::etcdserverpb::{RangeRequest, RequestOp, TxnRequest};
@@ -17,7 +18,7 @@ use crate::rpc::GRPC_OVERHEAD_BYTES;
 /// The data may take this share of the quota, so that the first writes do not raise an alarm.
 const QUOTA_PERCENT_MAX: u64 = 90;
 
-/// Each disk must have this much free space, and a tenth of the data's size.
+/// Each disk must have this much free space, besides the data's size for a snapshot of the source.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
 /// The source's limits are measured up to these values.
@@ -51,7 +52,7 @@ fn check_member(report: &Report, leader: &Report, source_id: u64) -> Result<(), 
             ));
         }
     }
-    let needed = FREE_BYTES_MIN + report.used_bytes / 10;
+    let needed = FREE_BYTES_MIN + report.used_bytes;
     match report.free_bytes {
         Some(free) if free < needed => {
             Err(format!("has {free} bytes of free disk space, and needs {needed}: make space"))
@@ -156,6 +157,8 @@ impl Session<'_> {
                         disarm it";
             checks.push(Err(text.to_owned()));
         }
+        let alarms = self.source.alarm(AlarmAction::Get, 0).await?;
+        checks.extend(migration.check_source_alarms(&alarms).err().map(Err));
         checks.push(Limit::RequestBytes.check(self.source, leader.flags[1]).await?);
         checks.push(Limit::TxnOps.check(self.source, leader.flags[2]).await?);
         match self.check_clients().await? {
@@ -222,7 +225,7 @@ mod tests {
             source_cluster_id: Some(7),
             flags: [1_000_000_000, 1_572_864, 128],
             used_bytes: 900_000_000,
-            free_bytes: Some(FREE_BYTES_MIN + 90_000_000),
+            free_bytes: Some(FREE_BYTES_MIN + 900_000_000),
             ..Report::default()
         }
     }

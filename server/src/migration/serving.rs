@@ -78,8 +78,8 @@ impl Migration {
         }
         self.check_source()?;
         self.check_mismatch()?;
-        let auth = self.0.monitor.lock().recent_auth();
-        auth.ok_or_else(|| self.probe_error())?;
+        let is_current = self.0.monitor.lock().is_current();
+        is_current.then_some(()).ok_or_else(|| self.probe_error())?;
         self.has_copy().then_some(()).ok_or(Error::NotCopied)
     }
 

@@ -78,6 +78,24 @@ pub(super) async fn within<T>(
     result.map_err(|status| Error::Source { what, status })
 }
 
+/// Whether a status comes from a broken connection, and not from the source.
+pub(super) fn is_connection_error(status: &Status) -> bool {
+    let is_vague = matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled);
+    is_vague && std::error::Error::source(status).is_some()
+}
+
+/// The first of these URLs at which a TCP connection is accepted.
+pub(super) async fn first_listening(endpoints: &str) -> Option<&str> {
+    for url in endpoints.split(',') {
+        let plain = url.replacen("https://", "http://", 1);
+        let dial = revd_member::connection::Connection::dial(&plain);
+        if matches!(tokio::time::timeout(IDENTIFY_TIMEOUT, dial).await, Ok(Ok(_))) {
+            return Some(url);
+        }
+    }
+    None
+}
+
 /// The cheapest read: it counts one key that need not exist.
 pub(super) fn empty_range(serializable: bool) -> RangeRequest {
     RangeRequest { key: "\0".into(), count_only: true, serializable, ..RangeRequest::default() }

@@ -33,6 +33,10 @@ pub(super) async fn convert(
     let (layout, contents) = (directory.layout().clone(), directory.contents());
     match contents {
         Contents::Empty => return Ok(None),
+        // Before the import, after which etcd could not start here.
+        Contents::Etcd if config.follow.is_some() => {
+            return Err(StartError::FollowWithOwnData { path: layout.root().to_owned() });
+        }
         Contents::Etcd => ports.start_goes_on("it takes over the data of an etcd member"),
         _ if config.discovery.is_some() => {
             tracing::warn!("discovery is ignored: the member has been initialized already");

@@ -65,6 +65,18 @@ async fn follow_is_an_error_on_a_cluster_with_data_of_its_own() {
     }
 }
 
+#[requires(etcd)]
+#[tokio::test]
+async fn follow_on_the_directory_of_etcd_leaves_it_to_etcd() {
+    let mut etcd = Etcd::start(Release::Debian, &[]).await;
+    etcd.server = None;
+    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut mistake = Server::start_on(etcd.ports, command, etcd.dir.path(), &[&etcd.follow()]);
+    assert!(mistake.ended().await.1.contains("of its own"));
+    etcd.restart(&[]);
+    assert_eq!(get(&mut KvClient::new(etcd.connect().await), "k", false).await.unwrap(), "first");
+}
+
 #[requires(newest_etcd)]
 #[tokio::test]
 async fn a_member_is_not_ready_until_its_password_file_is_corrected() {
@@ -99,10 +111,11 @@ async fn root_promotes_a_cluster_whose_source_is_gone() {
     let promote = |user: &str| format!("take-over --source-gone --user={user}");
     let root = format!("root:{PASSWORD}");
     fails_with(&cluster, &promote(&root), "still responds").await;
-    etcd.server = None;
     cluster.kill(0);
     cluster.more.clear();
     cluster.bring_up(0);
+    fails_with(&cluster, &promote(&root), "accepts connections").await;
+    etcd.server = None;
     fails_with(&cluster, "take-over --source-gone", "user name is empty").await;
     fails_with(&cluster, &promote("root:wrong"), "authentication failed").await;
     fails_with(&cluster, &promote(&format!("ada:{PASSWORD}")), "permission denied").await;

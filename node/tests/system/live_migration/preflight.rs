@@ -88,3 +88,23 @@ async fn only_clients_that_have_not_moved_block_cutover() {
         assert!(cut_over(&cluster, "--force").await.contains("Now stop the source cluster"));
     }
 }
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn only_one_cluster_cuts_over_from_a_source() {
+    let etcd = Etcd::start(Release::Newest, &[]).await;
+    let (first, second) = (follow(1, &[etcd.follow()]).await, follow(1, &[etcd.follow()]).await);
+    cut_over(&first, "--force").await;
+    fails_with(&second, "take-over --force", "another cluster may have cut over").await;
+}
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn a_forwarded_stream_ends_with_a_status_that_clients_retry() {
+    let mut etcd = Etcd::start(Release::Newest, &[]).await;
+    let mut cluster = follow(1, &[etcd.follow()]).await;
+    let (_requests, mut responses) = watch(cluster.connect(0).await).await;
+    etcd.server = None;
+    let status = responses.message().await.unwrap_err();
+    assert_eq!(status.code(), tonic::Code::Unavailable, "{status}");
+}
