@@ -59,7 +59,7 @@ impl Server {
         let client = Client::new(&process.client_url);
         let mut server = Self { name, client, process, dir };
         let started = Instant::now();
-        while !server.client.is_ready().await {
+        while !server.client.is_ready().await || server.has_initial_storage_version().await {
             assert!(
                 server.is_alive() && started.elapsed() < START_LIMIT,
                 "{name} does not answer; its log:\n{}",
@@ -68,6 +68,13 @@ impl Server {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         server
+    }
+
+    /// A new etcd serves clients before it has raised its storage version.
+    async fn has_initial_storage_version(&self) -> bool {
+        let request = http::Request::post("/v3/maintenance/status", "{}");
+        let status = self.json_client().ask(&request).await.map(|(_, body)| body);
+        String::from_utf8_lossy(&status.unwrap_or_default()).contains(r#""storageVersion":"3.5"#)
     }
 
     /// The same server, whose client speaks JSON from now on.
