@@ -169,6 +169,8 @@ impl<'a> Session<'a> {
             self.history.user_sync = Throttle::after(begun.elapsed());
         }
         if self.history.client_count.is_due(CLIENTS_RATE, now) {
+            // The source may apply the alarm of a failed attempt after this session has begun.
+            self.migration.unblock_source(self.source, self.term).await?;
             let (begun, counted) = (Instant::now(), self.count_other_clients().await?);
             let [_, last] = self.history.other_clients;
             self.history.other_clients = [last, counted.ok().map(|counted| (begun, counted))];
