@@ -169,7 +169,9 @@ async fn a_cluster_begins_with_a_snapshot_of_etcd_and_one_of_revd() {
     source.connect().await;
     let lease = fill(release, &source.client_url);
     let expected = state(release, &source.client_url, &lease, "");
-    for in_own_form in [false, false, true] {
+    // The directories must outlast each round, because one of its members is the next source.
+    let trios = [(); 3].map(|()| Trio::new());
+    for (in_own_form, trio) in [false, false, true].into_iter().zip(&trios) {
         let file = here.path().join("backup.db");
         if in_own_form {
             let endpoint = format!("--endpoints={}", source.client_url);
@@ -178,7 +180,6 @@ async fn a_cluster_begins_with_a_snapshot_of_etcd_and_one_of_revd() {
             let save = format!("snapshot save {}", file.display());
             etcdctl(release, &source.client_url, &save);
         }
-        let trio = Trio::new();
         for (n, dir) in trio.dirs.iter().enumerate() {
             run(revd()
                 .arg("restore")
