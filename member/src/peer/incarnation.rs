@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue};
-use revd_disk::{Access, Disk, Error, Open};
+use revd_disk::{Disk, Error, Open};
 
-use super::Origin;
+use super::origin::{Origin, replace_file};
 
 const HEADER: &str = "x-revd-incarnation";
 
@@ -29,7 +29,7 @@ const OWN: u64 = 0;
 
 pub(crate) struct Incarnations {
     disk: Arc<dyn Disk>,
-    path: PathBuf,
+    dir: PathBuf,
     by_member: BTreeMap<u64, u64>,
 }
 
@@ -44,11 +44,12 @@ impl Incarnations {
         if matches!(origin, None | Some(Origin::Empty)) {
             return Ok(None);
         }
-        let (disk, path) = (Arc::clone(disk), dir.join(INCARNATIONS_FILE));
-        let mut this = Self { disk, path, by_member: BTreeMap::new() };
-        if this.disk.exists(&this.path)? {
+        let path = dir.join(INCARNATIONS_FILE);
+        let mut this =
+            Self { disk: Arc::clone(disk), dir: dir.to_owned(), by_member: BTreeMap::new() };
+        if disk.exists(&path)? {
             let mut text = vec![0; PEERS_MAX * LINE_BYTES];
-            let len = this.disk.open(&this.path, Open::read())?.read_at(&mut text, 0)?;
+            let len = disk.open(&path, Open::read())?.read_at(&mut text, 0)?;
             let hex = |text| u64::from_str_radix(text, 16).ok();
             let text = String::from_utf8_lossy(&text[..len]);
             let lines = text.lines().filter_map(|line| line.split_once(' '));
@@ -64,13 +65,8 @@ impl Incarnations {
 
     fn store(&self) -> Result<(), Error> {
         let line = |(id, number): (&u64, &u64)| format!("{id:016x} {number:016x}\n");
-        let temporary = self.path.with_extension("new");
-        let file = self.disk.open(&temporary, Open::either(Access::Buffered))?;
-        file.truncate(0)?;
-        file.write_at(self.by_member.iter().map(line).collect::<String>().as_bytes(), 0)?;
-        file.sync_data()?;
-        self.disk.rename(&temporary, &self.path)?;
-        self.disk.sync_dir(self.path.parent().unwrap_or(Path::new("")))
+        let text: String = self.by_member.iter().map(line).collect();
+        replace_file(&*self.disk, &self.dir, INCARNATIONS_FILE, &text)
     }
 
     pub(super) fn write_header(&self, headers: &mut HeaderMap) {

@@ -64,13 +64,7 @@ impl Origin {
     /// # Errors
     /// Errors of the disk.
     pub fn store(self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
-        let temporary = dir.join("origin.new");
-        let file = disk.open(&temporary, Open::either(Access::Buffered))?;
-        file.truncate(0)?;
-        file.write_at(format!("{}\n", self.encode()).as_bytes(), 0)?;
-        file.sync_data()?;
-        disk.rename(&temporary, &dir.join(Self::FILE_NAME))?;
-        disk.sync_dir(dir)
+        replace_file(disk, dir, Self::FILE_NAME, &format!("{}\n", self.encode()))
     }
 
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
@@ -101,6 +95,22 @@ impl Origin {
             }
         }
     }
+}
+
+/// Creates or replaces a file in `dir`, atomically and durably.
+pub(super) fn replace_file(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: &str,
+    text: &str,
+) -> Result<(), Error> {
+    let temporary = dir.join(format!("{name}.new"));
+    let file = disk.open(&temporary, Open::either(Access::Buffered))?;
+    file.truncate(0)?;
+    file.write_at(text.as_bytes(), 0)?;
+    file.sync_data()?;
+    disk.rename(&temporary, &dir.join(name))?;
+    disk.sync_dir(dir)
 }
 
 impl fmt::Display for Origin {

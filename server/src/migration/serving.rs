@@ -41,14 +41,11 @@ impl Migration {
         }
         let Some(state) = self.0.member.migration() else { return Ok(()) };
         let header = self.0.monitor.lock().header;
-        match (header.map(|(_, header)| header.cluster_id), state.source_cluster_id) {
-            (None, _) => Err(self.probe_error()),
-            (_, 0) => Err(Error::NotBegun),
-            (Some(found), expected) if found != expected => {
-                Err(Error::OtherCluster { found, expected })
-            }
-            _ => Ok(()),
+        let (_, header) = header.ok_or_else(|| self.probe_error())?;
+        if state.source_cluster_id == 0 {
+            return Err(Error::NotBegun);
         }
+        self.check_cluster_id(header.cluster_id)
     }
 
     pub(super) fn probe_error(&self) -> Error {

@@ -13,8 +13,8 @@ use crate::bootstrap::{self, JoinError};
 /// The time between two checks, and the timeout of one request.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Checks the peers that are not connected, and logs each finding once. Resolves if so many voters
-/// started with different data that this member can never be part of a quorum.
+/// Checks the peers that are not connected, and logs each finding once. Resolves if at least half
+/// of the voters started with different data, so that this member can never be part of a quorum.
 pub(super) async fn watch(member: Handle, origin: Option<Origin>) -> JoinError {
     let mut logged: BTreeMap<u64, String> = BTreeMap::new();
     loop {
