@@ -197,6 +197,7 @@ impl AsyncRead for Connection {
             return Poll::Ready(Ok(()));
         }
         either!(&mut self.stream, stream => Pin::new(stream).poll_read(cx, buffer))
+            .map_err(crate::tls::explained)
     }
 }
 

@@ -1,20 +1,29 @@
 //! Accepting connections at a port.
 
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
+use rustls::pki_types::ServerName;
+use rustls::{HandshakeKind, ProtocolVersion, ServerConnection};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
-use super::certificate::Certificate;
-use super::refusal::Refusal;
+use super::hello::{ClientHello, HANDSHAKE_RECORD};
+use super::rejection::{Attempt, is_disconnect};
 use super::side::Side;
-use super::{HANDSHAKE, address};
+use super::{HANDSHAKE, address, sni, timed_out};
 use crate::connection::{Accepted, Connection};
 use crate::socket::Socket;
 
+/// How long, and how much, a listener reads from a client after it has sent a fatal alert.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const DRAIN_BYTES_MAX: u64 = 256 << 10;
+
 /// The first byte of a TLS connection. No request of HTTP begins with it.
-pub const TLS_FIRST: u8 = 0x16;
+pub const TLS_FIRST: u8 = HANDSHAKE_RECORD;
 
 /// Makes connections of what a port has accepted. [`Acceptor::default`] is for a port without TLS.
 /// Cheap to clone.
@@ -57,60 +66,133 @@ impl Acceptor {
             }
         };
         let Some(secure) = &self.0 else { return Some(socket.into()) };
-        let from = socket.peer_address().ok();
-        // Boxed, because whoever serves the connection holds the place for this all the time.
-        let shaken = timeout(HANDSHAKE, Box::pin(secure.shake_hands(socket, from))).await;
-        let late = || {
-            let error = format!("no handshake within {HANDSHAKE:?}");
-            Err(Refusal { error, has_gone: true, ..Refusal::default() })
-        };
-        match shaken.unwrap_or_else(|_| late()) {
-            Ok(connection) => Some(connection),
-            Err(refusal) => {
-                refusal.log(secure.side.towards(), from);
-                None
-            }
-        }
+        // Boxed, because the task of a connection would otherwise keep this size for its lifetime.
+        Box::pin(secure.accept(socket)).await
+    }
+}
+
+/// Why a handshake failed, and the socket if an alert was sent on it.
+struct Failure(io::Error, Option<Socket>);
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self(error, None)
     }
 }
 
 impl Secure {
-    async fn shake_hands(
+    async fn accept(&self, socket: Socket) -> Option<Connection> {
+        let mut attempt = Attempt { from: socket.peer_address().ok(), ..Attempt::default() };
+        let result = timeout(HANDSHAKE, self.establish(socket, &mut attempt)).await;
+        let Failure(error, socket) = match result {
+            Ok(Ok(connection)) => return Some(connection),
+            Ok(Err(failure)) => failure,
+            // Only the address check can be this slow after a valid certificate was presented.
+            Err(_) if attempt.certificate.is_some() => io::Error::other(format!(
+                "the DNS lookups for the certificate's names did not finish within {HANDSHAKE:?}"
+            ))
+            .into(),
+            Err(_) => timed_out().into(),
+        };
+        attempt.log(self.side.towards(), &error);
+        // Closing a socket with unread data resets the connection, and the client loses the alert.
+        if let Some(mut socket) = socket.filter(|_| !is_disconnect(&error)) {
+            let drain = async {
+                socket.shutdown().await?;
+                tokio::io::copy(&mut socket.take(DRAIN_BYTES_MAX), &mut tokio::io::sink()).await
+            };
+            // The connection is closed either way.
+            let _ = timeout(DRAIN_TIMEOUT, drain).await;
+        }
+        None
+    }
+
+    async fn establish(
         &self,
         socket: Socket,
-        from: Option<SocketAddr>,
-    ) -> Result<Connection, Refusal> {
+        attempt: &mut Attempt,
+    ) -> Result<Connection, Failure> {
         let mut first = [0];
         match socket.peek(&mut first).await? {
             0 => return Err(io::Error::from(ErrorKind::UnexpectedEof).into()),
             _ if first[0] == TLS_FIRST => {}
             _ if self.also_plain => return Ok(socket.into()),
             _ => {
-                let error = "tls: first record does not look like a TLS handshake".to_owned();
-                return Err(Refusal { error, ..Refusal::default() });
+                let why = "tls: first record does not look like a TLS handshake";
+                return Err(io::Error::other(why).into());
             }
         }
-        let begun = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), socket).await?;
-        let server_name = begun.client_hello().server_name().unwrap_or_default().to_owned();
-        let refused = |refusal| Refusal { server_name: server_name.clone(), ..refusal };
-        let config = self.side.current().accepting.ok_or_else(|| {
-            refused(io::Error::other("the port has no certificate to show").into())
-        })?;
-        let stream = begun.into_stream(config).await.map_err(|error| refused(error.into()))?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let shown = shown.map(|leaf| Certificate::read(leaf).unwrap_or_default());
-        if let (Some(shown), Some(from), true) = (&shown, from, self.checks_address) {
-            address::check(shown, from.ip()).await.map_err(|error| {
-                refused(Refusal {
-                    error,
-                    shown: Some(Box::new(shown.clone())),
-                    ..Refusal::default()
-                })
-            })?;
+        let stream = self.handshake(socket, attempt).await?;
+        if let (Some(leaf), Some(from), true) =
+            (&attempt.certificate, attempt.from, self.checks_address)
+        {
+            address::check(leaf, from.ip()).await.map_err(io::Error::other)?;
         }
-        let name = shown.map(|shown| shown.common_name.unwrap_or_default());
+        let name = attempt.certificate.take().map(|leaf| leaf.common_name.unwrap_or_default());
         Ok(Connection::secure(stream.into(), name))
     }
+
+    async fn handshake(
+        &self,
+        mut socket: Socket,
+        attempt: &mut Attempt,
+    ) -> Result<TlsStream<Socket>, Failure> {
+        let mut hello = ClientHello::read(&mut socket).await?;
+        let mut is_masked = false;
+        if let Some((name, is_alone)) = hello.server_name()? {
+            attempt.server_name =
+                String::from_utf8_lossy(&name[..name.len().min(255)]).into_owned();
+            is_masked = !is_alone || ServerName::try_from(name).is_err();
+        }
+        let (config, verifier) = self.side.server_config(is_masked)?;
+        let config = Arc::new(config);
+        let mut tls = ServerConnection::new(Arc::clone(&config)).map_err(io::Error::other)?;
+        let is_fallback = hello.is_fallback();
+        if is_masked {
+            sni::mask(&mut hello);
+        }
+        respond(&mut tls, &hello, &mut socket).await?;
+        if is_masked && tls.handshake_kind() == Some(HandshakeKind::FullWithHelloRetryRequest) {
+            hello = ClientHello::read(&mut socket).await?;
+            sni::mask(&mut hello);
+            respond(&mut tls, &hello, &mut socket).await?;
+        }
+        if is_fallback
+            && self.side.offers_tls13()
+            && tls.protocol_version() == Some(ProtocolVersion::TLSv1_2)
+        {
+            return Err(
+                io::Error::other("tls: client using inappropriate protocol fallback").into()
+            );
+        }
+        let rest = TlsAcceptor::from(config).accept_with(socket, |fresh| *fresh = tls);
+        let result = rest.into_fallible().await;
+        let outcome = verifier.take_outcome();
+        attempt.certificate = outcome.leaf;
+        result.map_err(|(error, socket)| {
+            Failure(outcome.error.map_or(error, io::Error::other), Some(socket))
+        })
+    }
+}
+
+/// Passes a hello to rustls and sends its response, which is an alert if this fails.
+async fn respond(
+    tls: &mut ServerConnection,
+    hello: &ClientHello,
+    socket: &mut Socket,
+) -> io::Result<()> {
+    let records = hello.records();
+    let (mut unread, mut result) = (records.as_slice(), Ok(()));
+    while !unread.is_empty() && result.is_ok() {
+        tls.read_tls(&mut unread)?;
+        result = tls.process_new_packets().map(drop);
+    }
+    let mut response = Vec::new();
+    while tls.wants_write() {
+        tls.write_tls(&mut response)?;
+    }
+    let sent = socket.write_all(&response).await;
+    result.map_err(|error| io::Error::new(ErrorKind::InvalidData, error)).and(sent)
 }
 
 #[cfg(test)]
@@ -121,7 +203,6 @@ mod tests {
         BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose,
         IsCa, KeyPair, PKCS_ECDSA_P521_SHA512,
     };
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::certificate::Certificate;
+use super::x509::Certificate;
 
 /// Looks for an address in a certificate, if need be by the names that a name server knows for it.
 /// The caller bounds the time. A certificate without names and addresses belongs everywhere.

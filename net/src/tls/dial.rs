@@ -1,14 +1,16 @@
 //! Dialling others.
 
 use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use rustls::pki_types::ServerName;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::HANDSHAKE;
-use super::refusal::words;
+use super::rejection::{explain, is_disconnect};
 use super::side::Side;
+use super::{HANDSHAKE, timed_out};
 use crate::connection::Connection;
 use crate::socket::Socket;
 use crate::url::Url;
@@ -74,17 +76,24 @@ impl Dialler {
             ("", None) => url.host(),
             (name, _) => name,
         };
-        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let socket = Socket::dial(&url).await?;
-        let config = side.current().dialling;
-        let offered = match protocols {
-            [] => config.alpn_protocols.clone(),
-            some => some.iter().map(|name| name.as_bytes().to_vec()).collect(),
-        };
-        let connector = TlsConnector::from(config);
-        let stream = timeout(HANDSHAKE, connector.with_alpn(offered).connect(name, socket)).await?;
+        let (mut config, verifier) = side.client_config(host)?;
+        if !protocols.is_empty() {
+            config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+        }
+        // The name is only for SNI. rustls sends none for an IP address.
+        let name = ServerName::try_from(host.to_owned()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let handshake = TlsConnector::from(Arc::new(config)).connect(name, socket);
+        let stream = timeout(HANDSHAKE, handshake).await.unwrap_or_else(|_| Err(timed_out()));
         let stream = stream.map_err(|error| {
-            io::Error::new(error.kind(), format!("no TLS with {url}: {}", words(&error)))
+            let why = match verifier.take_outcome().error {
+                Some(why) => why,
+                None if is_disconnect(&error) && error.kind() != io::ErrorKind::TimedOut => {
+                    format!("{}; does that port use http://?", explain(&error))
+                }
+                None => explain(&error),
+            };
+            io::Error::new(error.kind(), format!("TLS handshake with {url} failed: {why}"))
         })?;
         Ok(Connection::secure(stream.into(), None))
     }

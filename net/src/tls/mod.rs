@@ -1,56 +1,60 @@
-//! TLS for all connections: those that a server accepts, and those that it dials.
+//! TLS and mutual TLS for incoming and outgoing connections.
 //!
-//! A server has two sides: towards clients, with the ports for monitoring, and towards the other
-//! members. Each has options of its own ([`Settings`]), and one [`Side`] is made of them. It makes
-//! every [`Acceptor`] and the [`Dialler`], so no port can lack a check that another one has.
+//! A server has one [`Side`] for clients and monitoring, and one for its peers, each with its own
+//! [`Settings`]. A side creates every [`Acceptor`] and [`Dialler`], so all listeners apply the same
+//! checks.
 //!
-//! | about | where |
+//! | subject | modules |
 //! |---|---|
-//! | the options of a side | `settings` |
-//! | versions and cipher suites | `protocol` |
-//! | files, and what is made of them anew when they change | `side`, `kept`, `read` |
-//! | whether a certificate is accepted | `judge`, `certificate`; its names against an address: `address` |
-//! | chains, and the constraints of CA certificates | `trust` |
-//! | handshakes | `accept`, `dial`; their errors in etcd's words: `refusal` |
-//! | certificates that a server makes for itself | [`self_made`] |
+//! | options, versions and cipher suites | `settings`, `protocol`, `p521` |
+//! | files and certificate reload | `side`, `reload`, `files`, `pem` |
+//! | certificate verification | `verifier`, `x509`; against the remote address: `address` |
+//! | handshakes | `accept`, `hello`, `sni`, `dial`; their errors: `rejection` |
+//! | automatic TLS | [`self_made`] |
 //!
-//! # Files that change
+//! # Certificate reload
 //!
-//! The files are looked at when a connection comes or is dialled, at most once a second. What has
-//! changed holds for new connections; those that are open go on.
+//! A new connection checks the files for changes, at most once a second. Changes apply to new
+//! connections; open ones continue.
 //!
-//! | a file that cannot be used | at the start | later |
+//! | invalid file | at startup | later |
 //! |---|---|---|
-//! | certificate, key, CA bundle | refuses the start | the old one stays in use, with a warning |
-//! | revocation list | as later | whoever shows a certificate is refused, with a warning |
+//! | certificate, key, CA file | startup fails | the old one stays in use, with a warning |
+//! | revocation list | as later | all certificates are rejected, with a warning |
 //!
-//! The old certificate is as good as it was, so nobody need be refused for the new one. An old
-//! revocation list may let in somebody who was just locked out.
-//!
-//! No session is ever resumed: that would spare a client the look at its certificate.
+//! The old certificate is still valid, but an old revocation list could admit a client that was
+//! just revoked. Sessions are never resumed, because resumption skips certificate verification.
 
 mod accept;
 mod address;
-mod certificate;
 mod dial;
-mod judge;
-mod kept;
+mod files;
+mod hello;
+mod p521;
+mod pem;
 mod protocol;
-mod read;
-mod refusal;
+mod rejection;
+mod reload;
 pub mod self_made;
 mod settings;
 mod side;
-mod trust;
+mod sni;
+mod verifier;
+mod x509;
 
+use std::io;
 use std::time::Duration;
 
 pub use accept::{Acceptor, TLS_FIRST};
 pub use dial::Dialler;
 pub use protocol::{Protocol, ProtocolError};
+pub(crate) use rejection::explained;
 pub use settings::{Settings, SettingsError, Towards};
 pub use side::{End, Side, TlsError};
 
-/// How long a new connection may take until it is ready for use: for its first bytes, the
-/// handshake, and questions to a name server (etcd's figure).
+/// The timeout for a new connection's first bytes, handshake and DNS lookups together, as in etcd.
 pub const HANDSHAKE: Duration = Duration::from_secs(10);
+
+fn timed_out() -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("no handshake within {HANDSHAKE:?}"))
+}

@@ -6,8 +6,11 @@
 use std::sync::Arc;
 
 use rustls::SupportedProtocolVersion;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1MLKEM768, SECP384R1MLKEM1024};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
+
+use super::p521::P521;
 
 /// The versions and cipher suites of all connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,6 +126,9 @@ impl Protocol {
         let versions = all.iter().filter(|(name, _)| (min..=max).contains(name));
         let versions = versions.map(|(_, version)| *version).collect();
         let mut provider = aws_lc_rs::default_provider();
+        // The remaining groups of etcd. They come last, so outgoing connections do not prefer them.
+        let more: [&dyn SupportedKxGroup; 3] = [&P521, SECP256R1MLKEM768, SECP384R1MLKEM1024];
+        provider.kx_groups.extend(more);
         if !self.cipher_suites.is_empty() {
             if min == NEWEST {
                 return Err(ProtocolError::NoChoice);

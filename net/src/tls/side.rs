@@ -1,26 +1,30 @@
-//! One side of a server: its files, and what acceptors and the dialler use of them.
+//! The TLS state for one kind of connection: its files, and the rustls configuration from them.
 
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::client::Resumption;
 use rustls::server::NoServerSessionStorage;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 
 use super::accept::Acceptor;
-use super::certificate::Certificate;
 use super::dial::Dialler;
-use super::judge::{Judge, Revocation, Trust};
-use super::kept::Kept;
+use super::files::{Identity, Serials, identity, revoked, trust_store};
 use super::protocol::{Offer, Protocol};
-use super::read::{Serials, pair, revoked, roots};
+use super::reload::Reloadable;
 use super::settings::{Settings, Towards};
-use super::trust::TrustStore;
+use super::sni;
+use super::verifier::{Revocation, Rules, Trust, Verifier};
+use super::x509::TrustStore;
 
-/// How often files are looked at, at most.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// The shortest time between two checks of the files.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The protocol names for ALPN.
+const HTTP2: &[u8] = b"h2";
+const HTTP1: &[u8] = b"http/1.1";
 
 /// Why a side cannot be made of its options.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,26 +65,18 @@ struct Inner {
 
 struct State {
     files: Files,
-    looked_at: Instant,
-    current: Current,
+    refreshed_at: Instant,
+    rules: Arc<Rules>,
 }
 
-/// The files of a side, as far as there are any.
+/// The files that are configured.
 struct Files {
-    /// What the ports show.
-    own: Option<Kept<Arc<CertifiedKey>>>,
-    /// What is shown to whom this side dials, if not the same.
-    dialling: Option<Kept<Arc<CertifiedKey>>>,
-    roots: Option<Kept<Arc<TrustStore>>>,
-    revoked: Option<Kept<Arc<Serials>>>,
-}
-
-/// What connections use that begin now.
-#[derive(Clone)]
-pub(super) struct Current {
-    /// None without a certificate.
-    pub(super) accepting: Option<Arc<ServerConfig>>,
-    pub(super) dialling: Arc<ClientConfig>,
+    /// Presented by listeners.
+    own: Option<Reloadable<Arc<Identity>>>,
+    /// Presented in outgoing connections instead of `own`.
+    client: Option<Reloadable<Arc<Identity>>>,
+    roots: Option<Reloadable<Arc<TrustStore>>>,
+    revoked: Option<Reloadable<Arc<Serials>>>,
 }
 
 impl Side {
@@ -100,17 +96,16 @@ impl Side {
         if settings.auto_tls && towards != Towards::Clients {
             tracing::warn!(
                 endpoint = towards.endpoint(),
-                "nobody's certificate is checked: connections are encrypted, but with whomever"
+                "certificates are not verified: connections are encrypted, but not authenticated"
             );
         }
         let mut files = Files::of(towards, &settings);
-        let (_, unusable) = files.look();
-        if let Some(error) = unusable.into_iter().next() {
+        let (_, errors) = files.refresh();
+        if let Some(error) = errors.into_iter().next() {
             return Err(error);
         }
-        let current = files.current(towards, &settings, &offer);
-        let current = current.map_err(|why| TlsError::about(&[], why))?;
-        let state = Mutex::new(State { files, looked_at: Instant::now(), current });
+        let rules = files.rules(&settings);
+        let state = Mutex::new(State { files, refreshed_at: Instant::now(), rules });
         Ok(Self(Arc::new(Inner { towards, settings, offer, state })))
     }
 
@@ -131,20 +126,17 @@ impl Side {
     /// When the certificates end that the server shows.
     #[must_use]
     pub fn ends(&self) -> Vec<End> {
-        self.current();
-        let Files { own, dialling, .. } = &self.0.state.lock().files;
-        let end = |kept: &Kept<Arc<CertifiedKey>>| {
-            let leaf = kept.value()?.cert.first()?;
-            Some(End { file: kept.path().to_owned(), at: Certificate::read(leaf)?.valid.1 })
+        let Files { own, client, .. } = &self.state().files;
+        let end = |file: &Reloadable<Arc<Identity>>| {
+            Some(End { file: file.path().to_owned(), at: file.value()?.leaf.valid.1 })
         };
-        own.iter().chain(dialling).filter_map(end).collect()
+        own.iter().chain(client).filter_map(end).collect()
     }
 
     /// When the first CA in the CA file expires; `None` without such a file.
     #[must_use]
     pub fn ca_end(&self) -> Option<End> {
-        self.current();
-        let state = self.0.state.lock();
+        let state = self.state();
         let file = state.files.roots.as_ref()?;
         Some(End { file: file.path().to_owned(), at: file.value()?.first_expiry()? })
     }
@@ -153,10 +145,13 @@ impl Side {
     /// the caller for the user of this name.
     #[must_use]
     pub fn common_name(&self) -> Option<String> {
-        let Files { own, dialling, .. } = &self.0.state.lock().files;
-        let shown = dialling.as_ref().and_then(Kept::value).or(own.as_ref().and_then(Kept::value));
-        let leaf = Certificate::read(shown?.cert.first()?)?;
-        leaf.common_name.filter(|name| !name.is_empty())
+        self.state()
+            .files
+            .client_identity()?
+            .leaf
+            .common_name
+            .clone()
+            .filter(|name| !name.is_empty())
     }
 
     /// Whether both sides require client certificates and accept those of one CA. CAs are compared
@@ -191,32 +186,85 @@ impl Side {
         self.0.towards
     }
 
-    /// What a connection uses that begins now. Looks at the files, if that was not done just now.
-    pub(super) fn current(&self) -> Current {
-        let Inner { towards, settings, offer, state } = &*self.0;
+    pub(super) fn offers_tls13(&self) -> bool {
+        self.0.offer.versions.contains(&&rustls::version::TLS13)
+    }
+
+    /// The configuration and the verifier for one incoming connection.
+    pub(super) fn server_config(
+        &self,
+        is_sni_masked: bool,
+    ) -> io::Result<(ServerConfig, Arc<Verifier>)> {
+        let Inner { towards, settings, offer, .. } = &*self.0;
+        let state = self.state();
+        let own = state.files.own.as_ref().and_then(Reloadable::value).cloned();
+        let verifier = Verifier::new(Arc::clone(&state.rules), "");
+        drop(state);
+        let own = own.ok_or_else(|| io::Error::other("the listener has no certificate"))?;
+        let provider = if is_sni_masked {
+            Arc::new(sni::provider(&offer.provider))
+        } else {
+            Arc::clone(&offer.provider)
+        };
+        let builder = ServerConfig::builder_with_provider(provider);
+        let builder = builder.with_protocol_versions(&offer.versions).map_err(io::Error::other)?;
+        let builder = if settings.asks_for_certificate() {
+            builder.with_client_cert_verifier(Arc::<Verifier>::clone(&verifier))
+        } else {
+            builder.with_no_client_auth()
+        };
+        let mut config = builder.with_cert_resolver(own.resolver());
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        config.alpn_protocols = match towards {
+            Towards::Clients => vec![HTTP2.to_vec(), HTTP1.to_vec()],
+            Towards::Members | Towards::Registry | Towards::Servers | Towards::Source => {
+                vec![HTTP1.to_vec()]
+            }
+        };
+        Ok((config, verifier))
+    }
+
+    /// The configuration and the verifier for one outgoing connection to `host`.
+    pub(super) fn client_config(&self, host: &str) -> io::Result<(ClientConfig, Arc<Verifier>)> {
+        let Inner { towards, offer, .. } = &*self.0;
+        let state = self.state();
+        let own = state.files.client_identity().cloned();
+        let verifier = Verifier::new(Arc::clone(&state.rules), host);
+        drop(state);
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&offer.provider));
+        let builder = builder.with_protocol_versions(&offer.versions).map_err(io::Error::other)?;
+        let builder =
+            builder.dangerous().with_custom_certificate_verifier(Arc::<Verifier>::clone(&verifier));
+        let mut config = match own {
+            Some(own) => builder.with_client_cert_resolver(own.resolver()),
+            None => builder.with_no_client_auth(),
+        };
+        config.resumption = Resumption::disabled();
+        config.alpn_protocols = match towards {
+            Towards::Registry | Towards::Servers | Towards::Source => vec![HTTP2.to_vec()],
+            Towards::Clients | Towards::Members => vec![HTTP1.to_vec()],
+        };
+        Ok((config, verifier))
+    }
+
+    /// The state, after reloading changed files if [`REFRESH_INTERVAL`] has passed.
+    fn state(&self) -> MutexGuard<'_, State> {
+        let Inner { towards, settings, state, .. } = &*self.0;
         let mut state = state.lock();
-        if state.looked_at.elapsed() < LOOK_AGAIN {
-            return state.current.clone();
+        if state.refreshed_at.elapsed() < REFRESH_INTERVAL {
+            return state;
         }
-        state.looked_at = Instant::now();
-        let (has_changed, unusable) = state.files.look();
-        for error in unusable {
-            tracing::warn!(
-                error = %error,
-                "a file for TLS has changed and cannot be used; the old one stays in use"
-            );
+        let (has_changed, errors) = state.files.refresh();
+        state.refreshed_at = Instant::now();
+        for error in errors {
+            tracing::warn!(error = %error, "cannot reload a TLS file; the old one stays in use");
         }
         if has_changed {
-            match state.files.current(*towards, settings, offer) {
-                Ok(current) => {
-                    state.current = current;
-                    let endpoint = towards.endpoint();
-                    tracing::info!(endpoint, "files for TLS have changed and were read again");
-                }
-                Err(why) => tracing::warn!(error = why, "the changed files for TLS are of no use"),
-            }
+            state.rules = state.files.rules(settings);
+            tracing::info!(endpoint = towards.endpoint(), "reloaded TLS files");
         }
-        state.current.clone()
+        state
     }
 }
 
@@ -228,126 +276,58 @@ impl Files {
         };
         let Settings { cert_file, key_file, client_cert_file, client_key_file, .. } = settings;
         let own = named(&[("cert-file", cert_file), ("key-file", key_file)]);
-        let dialling =
+        let client =
             named(&[("client-cert-file", client_cert_file), ("client-key-file", client_key_file)]);
         let bundle = named(&[("trusted-ca-file", &settings.trusted_ca_file)]);
         let list = named(&[("crl-file", &settings.crl_file)]);
         Self {
-            own: own.map(|files| Kept::new(files, pair)),
-            dialling: dialling.map(|files| Kept::new(files, pair)),
-            roots: bundle.map(|files| Kept::new(files, roots)),
-            revoked: list.map(|files| Kept::new(files, revoked)),
+            own: own.map(|files| Reloadable::new(files, identity)),
+            client: client.map(|files| Reloadable::new(files, identity)),
+            roots: bundle.map(|files| Reloadable::new(files, trust_store)),
+            revoked: list.map(|files| Reloadable::new(files, revoked)),
         }
     }
 
-    /// Reads what has changed. Returns whether there is anything new, and which files cannot be
-    /// used.
-    fn look(&mut self) -> (bool, Vec<TlsError>) {
-        let pairs = [&mut self.own, &mut self.dialling].into_iter().flatten().map(Kept::look);
-        let looked: Vec<_> = pairs.chain(self.roots.as_mut().map(Kept::look)).collect();
-        let mut has_changed = looked.iter().any(|looked| matches!(looked, Ok(true)));
+    fn client_identity(&self) -> Option<&Arc<Identity>> {
+        self.client.as_ref().or(self.own.as_ref())?.value()
+    }
+
+    /// Reloads what has changed. Returns whether anything is new, and the errors of invalid files.
+    fn refresh(&mut self) -> (bool, Vec<TlsError>) {
+        let identities = [&mut self.own, &mut self.client].into_iter().flatten();
+        let roots = self.roots.as_mut().map(Reloadable::refresh);
+        let results: Vec<_> = identities.map(Reloadable::refresh).chain(roots).collect();
+        let mut has_changed = results.iter().any(|result| matches!(result, Ok(true)));
         if let Some(revoked) = &mut self.revoked {
-            has_changed |= revoked.look().unwrap_or_else(|error| {
+            has_changed |= revoked.refresh().unwrap_or_else(|error| {
                 tracing::warn!(
                     error = %error,
-                    "without the list of revoked certificates, whoever shows one is refused"
+                    "all certificates are rejected until the revocation list can be read"
                 );
-                revoked.forget();
+                revoked.clear();
                 true
             });
         }
-        (has_changed, looked.into_iter().filter_map(Result::err).collect())
+        (has_changed, results.into_iter().filter_map(Result::err).collect())
     }
 
-    fn judge(&self, settings: &Settings, offer: &Offer) -> Judge {
-        let trust = match self.roots.as_ref().and_then(Kept::value) {
-            _ if settings.auto_tls => Trust::Anybody,
-            Some(roots) => Trust::Bundle(Arc::clone(roots)),
+    fn rules(&self, settings: &Settings) -> Arc<Rules> {
+        let trust = match self.roots.as_ref().and_then(Reloadable::value) {
+            _ if settings.auto_tls => Trust::Any,
+            Some(roots) => Trust::File(Arc::clone(roots)),
             None => Trust::System,
         };
-        let revocation = match self.revoked.as_ref().map(Kept::value) {
-            None => Revocation::Unlisted,
+        let revocation = match self.revoked.as_ref().map(Reloadable::value) {
+            None => Revocation::None,
             Some(None) => Revocation::Unreadable,
             Some(Some(serials)) => Revocation::Listed(Arc::clone(serials)),
         };
-        Judge {
+        Arc::new(Rules {
+            hints: trust.hints(),
             trust,
             revocation,
             common_names: settings.allowed_cn.clone(),
             host_names: settings.allowed_hostname.clone(),
-            algorithms: offer.provider.signature_verification_algorithms,
-        }
-    }
-
-    fn current(
-        &self,
-        towards: Towards,
-        settings: &Settings,
-        offer: &Offer,
-    ) -> Result<Current, String> {
-        let judge = Arc::new(self.judge(settings, offer));
-        let own = self.own.as_ref().and_then(Kept::value);
-        let shown = self.dialling.as_ref().and_then(Kept::value).or(own);
-        let accepting = own.map(|pair| accepting(towards, settings, offer, pair, &judge));
-        let accepting = accepting.transpose().map_err(|error| error.to_string())?;
-        let dialling = dialling(towards, offer, shown, judge).map_err(|error| error.to_string())?;
-        Ok(Current { accepting: accepting.map(Arc::new), dialling: Arc::new(dialling) })
+        })
     }
 }
-
-/// The library's form of what a port does.
-fn accepting(
-    towards: Towards,
-    settings: &Settings,
-    offer: &Offer,
-    pair: &Arc<CertifiedKey>,
-    judge: &Arc<Judge>,
-) -> Result<ServerConfig, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&offer.provider));
-    let builder = builder.with_protocol_versions(&offer.versions)?;
-    let builder = if settings.asks_for_certificate() {
-        builder.with_client_cert_verifier(Arc::<Judge>::clone(judge))
-    } else {
-        builder.with_no_client_auth()
-    };
-    let pair = SingleCertAndKey::from(Arc::clone(pair));
-    let mut config = builder.with_cert_resolver(Arc::new(pair));
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
-    config.alpn_protocols = match towards {
-        Towards::Clients => vec![HTTP2.to_vec(), HTTP1.to_vec()],
-        Towards::Members | Towards::Registry | Towards::Servers | Towards::Source => {
-            vec![HTTP1.to_vec()]
-        }
-    };
-    Ok(config)
-}
-
-/// The library's form of what a dialler does.
-fn dialling(
-    towards: Towards,
-    offer: &Offer,
-    shown: Option<&Arc<CertifiedKey>>,
-    judge: Arc<Judge>,
-) -> Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&offer.provider));
-    let builder = builder.with_protocol_versions(&offer.versions)?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(judge);
-    let mut config = match shown {
-        Some(pair) => {
-            let pair = SingleCertAndKey::from(Arc::clone(pair));
-            builder.with_client_cert_resolver(Arc::new(pair))
-        }
-        None => builder.with_no_client_auth(),
-    };
-    config.resumption = Resumption::disabled();
-    config.alpn_protocols = match towards {
-        Towards::Registry | Towards::Servers | Towards::Source => vec![HTTP2.to_vec()],
-        Towards::Clients | Towards::Members => vec![HTTP1.to_vec()],
-    };
-    Ok(config)
-}
-
-/// The names of protocols in the list from which client and server choose.
-const HTTP2: &[u8] = b"h2";
-const HTTP1: &[u8] = b"http/1.1";

@@ -1,0 +1,179 @@
+//! Loads certificates, keys, CA files and revocation lists.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
+
+use super::pem::{self, Block};
+use super::reload::File;
+use super::x509::der::{Der, INTEGER, OCTET_STRING, OID, SEQUENCE, nested};
+use super::x509::{Certificate, PublicKey, TrustStore, revoked_serials};
+
+/// The serial numbers of revoked certificates.
+pub(super) type Serials = BTreeSet<Vec<u8>>;
+
+/// A certificate chain with its private key.
+pub(super) struct Identity {
+    pub(super) leaf: Certificate,
+    key: Arc<CertifiedKey>,
+}
+
+impl Identity {
+    /// Presents this chain whatever the other side asks for, as etcd does.
+    pub(super) fn resolver(&self) -> Arc<SingleCertAndKey> {
+        Arc::new(SingleCertAndKey::from(Arc::clone(&self.key)))
+    }
+}
+
+/// Loads a chain from the first file, and its private key from the second.
+pub(super) fn identity(files: &[File]) -> Result<Arc<Identity>, String> {
+    let [chain_file, key_file] = files else { unreachable!("a certificate comes with its key") };
+    let mut chain = blocks(chain_file);
+    let has_key = chain.iter().any(is_key);
+    chain.retain(|block| block.label == "CERTIFICATE");
+    let leaf = match chain.first() {
+        Some(block) => certificate(block)?,
+        None if has_key => {
+            return Err(
+                "the certificate file has only a private key; are the files swapped?".into()
+            );
+        }
+        None => return Err(missing("certificate", chain_file)),
+    };
+    if let Some(defect) = leaf.key.defect() {
+        return Err(format!("certificate {} has {defect}", leaf.label()));
+    }
+    let key = blocks(key_file).into_iter().find(is_key);
+    let key = private_key(&key.ok_or_else(|| missing("private key", key_file))?)?;
+    let public = key.public_key().and_then(|info| PublicKey::read(&mut Der(&info)).ok());
+    if public.as_ref() != Some(&leaf.key) {
+        return Err(format!(
+            "the private key does not match {}, the first certificate in its file; the \
+             certificate of the key must come before those of its CAs",
+            leaf.label()
+        ));
+    }
+    let chain = chain.into_iter().map(|block| CertificateDer::from(block.der)).collect();
+    Ok(Arc::new(Identity { leaf, key: Arc::new(CertifiedKey::new(chain, key)) }))
+}
+
+fn is_key(block: &Block) -> bool {
+    block.label == "PRIVATE KEY" || block.label.ends_with(" PRIVATE KEY")
+}
+
+/// The content decides between PKCS #1, PKCS #8 and SEC 1, because tools mislabel keys.
+fn private_key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
+    let der =
+        PrivateKeyDer::try_from(block.der.as_slice()).ok().filter(|der| !has_explicit_curve(der));
+    der.and_then(|der| any_supported_type(&der).ok()).ok_or_else(|| {
+        if block.has_headers || block.label.starts_with("ENCRYPTED") {
+            "the private key is encrypted; decrypt it with `openssl pkey`".to_owned()
+        } else {
+            format!(
+                "the private key at line {} is malformed or unsupported; use RSA with two primes \
+                 and 2048 to 8192 bits, the named curve P-256, P-384 or P-521, or Ed25519",
+                block.line
+            )
+        }
+    })
+}
+
+/// aws-lc accepts the parameters of a curve in place of its name, and etcd does not.
+fn has_explicit_curve(key: &PrivateKeyDer<'_>) -> bool {
+    let check = || {
+        let mut fields = Der(key.secret_der()).read(SEQUENCE)?;
+        fields.read(INTEGER)?;
+        if matches!(key, PrivateKeyDer::Pkcs8(_)) {
+            return Some(Der(fields.algorithm()?.1).next_is(SEQUENCE));
+        }
+        fields.read(OCTET_STRING)?;
+        Some(!fields.read(nested(0)).is_some_and(|curve| curve.next_is(OID)))
+    };
+    check().unwrap_or(false)
+}
+
+/// Loads a CA file. As in etcd, every block must be a certificate, whatever its label.
+pub(super) fn trust_store(files: &[File]) -> Result<Arc<TrustStore>, String> {
+    let [file] = files else { unreachable!("there is one CA file") };
+    let certificates = blocks(file).iter().map(certificate).collect::<Result<Vec<_>, _>>()?;
+    if certificates.is_empty() {
+        return Err(missing("certificate", file));
+    }
+    for certificate in &certificates {
+        if let Some(defect) = certificate.key.defect() {
+            let error = format!("CA certificate {} has {defect}", certificate.label());
+            tracing::warn!(file = file.name, error, "certificates of this CA will be rejected");
+        }
+    }
+    Ok(Arc::new(TrustStore { source: file.name.clone(), certificates }))
+}
+
+/// Loads the certificates that the system trusts.
+pub(super) fn system_trust_store() -> Result<Arc<TrustStore>, String> {
+    let found = rustls_native_certs::load_native_certs();
+    // Systems have very old certificates, too, of which some are malformed.
+    let certificates: Vec<_> = found.certs.iter().flat_map(|der| Certificate::parse(der)).collect();
+    if certificates.is_empty() {
+        let why = found.errors.iter().map(|error| format!(": {error}")).collect::<String>();
+        return Err(format!("no CA file is set, and the system has no trusted certificates{why}"));
+    }
+    let source = "the system's CA store, and no CA file is set".to_owned();
+    Ok(Arc::new(TrustStore { source, certificates }))
+}
+
+/// Loads revocation lists in PEM format, or one in DER format.
+pub(super) fn revoked(files: &[File]) -> Result<Arc<Serials>, String> {
+    let [file] = files else { unreachable!("there is one revocation file") };
+    let pem = pem::parse(&file.bytes);
+    // Skipping a block would admit the certificates that it revokes.
+    if let Some(line) = pem.damaged.first() {
+        return Err(format!("the PEM block at line {line} is truncated or malformed"));
+    }
+    let lists = pem.blocks.iter().filter(|block| block.label == "X509 CRL");
+    let mut lists: Vec<&[u8]> = lists.map(|block| block.der.as_slice()).collect();
+    if lists.is_empty() {
+        lists.push(&file.bytes);
+    }
+    let mut serials = Serials::new();
+    for list in lists {
+        let list =
+            revoked_serials(list).ok_or("it is not a revocation list in PEM or DER format")?;
+        serials.extend(list.into_iter().map(<[u8]>::to_vec));
+    }
+    Ok(Arc::new(serials))
+}
+
+fn blocks(file: &File) -> Vec<Block> {
+    let pem = pem::parse(&file.bytes);
+    if let (Some(line), false) = (pem.damaged.first(), pem.blocks.is_empty()) {
+        tracing::warn!(file = file.name, line, "skipped a truncated or malformed PEM block");
+    }
+    pem.blocks
+}
+
+fn certificate(block: &Block) -> Result<Certificate, String> {
+    let Block { label, line, der, .. } = block;
+    Certificate::parse(der).map_err(|why| match label.as_str() {
+        "CERTIFICATE" => format!("the certificate at line {line} is invalid: {why}; reissue it"),
+        _ => format!("the {label:?} block at line {line} is not a plain certificate; remove it"),
+    })
+}
+
+/// The error for a file without the expected block.
+fn missing(what: &str, file: &File) -> String {
+    let hint = match (file.bytes.as_slice(), pem::parse(&file.bytes).damaged.first()) {
+        ([], _) => "the file is empty".to_owned(),
+        ([0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => {
+            "the file starts with a byte order mark; save it as plain ASCII".to_owned()
+        }
+        ([SEQUENCE, 0x81..=0x84, ..], _) => {
+            "the file seems to be DER; convert it to PEM".to_owned()
+        }
+        (_, Some(line)) => format!("the block at line {line} is truncated, indented or malformed"),
+        _ => "check the path".to_owned(),
+    };
+    format!("found no {what} in PEM format: {hint}")
+}

@@ -1,0 +1,47 @@
+//! Key exchange on the curve P-521, which etcd supports and the provider of rustls leaves out.
+
+use aws_lc_rs::agreement::{ECDH_P521, PrivateKey, PublicKey, UnparsedPublicKey, agree};
+use rustls::crypto::{ActiveKeyExchange, GetRandomFailed, SharedSecret, SupportedKxGroup};
+use rustls::{Error, NamedGroup, PeerMisbehaved};
+
+/// The first byte of an uncompressed point, the only format that TLS allows.
+const UNCOMPRESSED: u8 = 4;
+
+#[derive(Debug)]
+pub(super) struct P521;
+
+struct Exchange {
+    private: PrivateKey,
+    public: PublicKey,
+}
+
+impl SupportedKxGroup for P521 {
+    fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
+        let private = PrivateKey::generate(&ECDH_P521).map_err(|_| GetRandomFailed)?;
+        let public = private.compute_public_key().map_err(|_| GetRandomFailed)?;
+        Ok(Box::new(Exchange { private, public }))
+    }
+
+    fn name(&self) -> NamedGroup {
+        NamedGroup::secp521r1
+    }
+}
+
+impl ActiveKeyExchange for Exchange {
+    fn complete(self: Box<Self>, peer: &[u8]) -> Result<SharedSecret, Error> {
+        let invalid = Error::from(PeerMisbehaved::InvalidKeyShare);
+        if peer.first() != Some(&UNCOMPRESSED) {
+            return Err(invalid);
+        }
+        let peer = UnparsedPublicKey::new(&ECDH_P521, peer);
+        agree(&self.private, peer, invalid, |secret| Ok(SharedSecret::from(secret)))
+    }
+
+    fn pub_key(&self) -> &[u8] {
+        self.public.as_ref()
+    }
+
+    fn group(&self) -> NamedGroup {
+        NamedGroup::secp521r1
+    }
+}
