@@ -147,7 +147,7 @@ async fn ghsa_3wh4_j44w_pg92_revoked_certificates_are_refused_on_every_port() {
         assert!(health(http, &good) && health(metrics, &good));
         assert!(!health(metrics, &bad));
         let grpc = openssl(secure.port, &showing(&bad), "/health");
-        assert!(grpc.contains("alert certificate unknown"), "{grpc}");
+        assert!(grpc.contains("alert certificate revoked"), "{grpc}");
     }
     let why = format!("transport: certificate serial {:x} revoked", bad.serial);
     secure.server.logs(&why).await;

@@ -2,6 +2,8 @@
 
 mod clients;
 
+mod differential;
+
 mod members;
 
 mod migration;

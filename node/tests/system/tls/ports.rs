@@ -247,7 +247,7 @@ fn tob_17_one_place_decides_about_certificates() {
         for room in ["net", "client", "member", "server", "proxy", "node"] {
             having(text, &root.join(room).join("src"), &mut found);
         }
-        let expected = if text == ".dangerous()" { "side.rs" } else { "judge.rs" };
+        let expected = if text == ".dangerous()" { "side.rs" } else { "verifier.rs" };
         assert_eq!(found, [expected], "{text}");
     }
 }
