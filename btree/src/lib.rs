@@ -62,6 +62,7 @@ mod sweep;
 mod tree;
 mod verify;
 // The file.
+mod file_map;
 mod format;
 mod open;
 mod pages;

@@ -10,7 +10,8 @@ pub struct Options {
     /// Identity of the store, written into the file and compared at open.
     pub owner: [u8; 16],
     /// Address space to reserve for the file, in bytes, and so the largest size of the file.
-    /// Reserved space that is not used costs neither memory nor disk. Default: 64 GiB.
+    /// Reserved space that is not used costs neither memory nor disk. A process with an
+    /// address-space limit reserves it in steps, as the file grows. Default: 64 GiB.
     pub map_bytes: u64,
     /// The most free bytes on the disk to hold back from growth, so that checkpoints, deletes and
     /// sweeps still work when the disk is full. A small file holds back less: a 32nd of the bytes

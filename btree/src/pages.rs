@@ -58,8 +58,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use revd_disk::{Buffer, File, Mapping};
+use revd_disk::{Buffer, File};
 
+use crate::file_map::{FileMap, Retained};
 use crate::format::{BLOCK_BYTES, Pointer, Run};
 use crate::planted::{Bug, planted};
 use crate::{Corruption, Error};
@@ -67,13 +68,13 @@ use crate::{Corruption, Error};
 /// The number of bytes to read at once when checking a long extent.
 const CHECK_BYTES: usize = 256 * 1024;
 
-/// The time between two checkpoints of a tree; see the pin rule.
+/// The time between two checkpoints of a tree; see the pin rule. It belongs to one file.
 #[derive(Debug)]
-pub(crate) struct Epoch(());
+pub(crate) struct Epoch(Retained);
 
 impl Epoch {
     pub(crate) fn new() -> Arc<Epoch> {
-        Arc::new(Epoch(()))
+        Arc::new(Epoch(Retained::default()))
     }
 }
 
@@ -87,7 +88,7 @@ pub(crate) struct Pages {
     pub(crate) direct: Option<Arc<dyn File>>,
     /// The buffer in which checkpoints gather their writes.
     pub(crate) write_buffer: Mutex<Buffer>,
-    mapping: Mapping,
+    mapping: FileMap,
     /// The length of the file in blocks.
     blocks: AtomicU32,
     /// One bit for each block: the node or extent that begins there was checked.
@@ -106,8 +107,9 @@ impl Pages {
         map_bytes: u64,
     ) -> Result<Pages, Error> {
         let direct = direct.filter(|direct| direct.is_direct());
-        let mapping = file.map(map_bytes)?;
+        // In this order, the mapping covers these blocks even if another process extends the file.
         let blocks = (file.len()?.min(map_bytes) / BLOCK_BYTES as u64) as u32;
+        let mapping = FileMap::new(&*file, map_bytes)?;
         let words = (map_bytes / BLOCK_BYTES as u64).div_ceil(64) as usize;
         let mut checked = Vec::new();
         checked.resize_with(words, AtomicU64::default);
@@ -129,7 +131,12 @@ impl Pages {
         self.blocks.load(Ordering::Relaxed)
     }
 
-    /// Records that the file has grown.
+    /// Makes sure that the mapping covers a file of this many blocks.
+    pub(crate) fn map_up_to(&self, blocks: u32) -> Result<(), revd_disk::Error> {
+        self.mapping.extend_to(&*self.file, u64::from(blocks) * BLOCK_BYTES as u64)
+    }
+
+    /// Records that the file has grown. [`Pages::map_up_to`] must have succeeded for this length.
     pub(crate) fn grown_to(&self, blocks: u32) {
         self.blocks.store(blocks, Ordering::Relaxed);
     }
@@ -259,10 +266,11 @@ impl Pages {
 
     /// The bytes of checked blocks. Checked blocks lie within the file.
     #[expect(unsafe_code, reason = "reads borrow from the mapping instead of copying")]
-    fn slice<'a>(&'a self, run: Run, _reachable_in: &'a Epoch) -> &'a [u8] {
+    fn slice<'a>(&'a self, run: Run, reachable_in: &'a Epoch) -> &'a [u8] {
+        let mapping = self.mapping.covering(run.offset() + run.bytes(), &reachable_in.0);
         // SAFETY: the blocks lie within the file, since they have been read from it, and the file
         // is never cut. Nobody writes to them or punches them out while the epoch is borrowed: the
         // pin rule, above.
-        unsafe { self.mapping.slice(run.offset(), run.bytes() as usize) }
+        unsafe { mapping.slice(run.offset(), run.bytes() as usize) }
     }
 }

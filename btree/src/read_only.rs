@@ -153,7 +153,9 @@ fn load(
         if !(oldest..=oldest + 1).contains(&newest) || (!slots.is_whole() && attempt < ATTEMPTS) {
             continue;
         }
-        pages.grown_to((pages.file.len()?.min(options.map_bytes) / BLOCK_BYTES as u64) as u32);
+        let blocks = (pages.file.len()?.min(options.map_bytes) / BLOCK_BYTES as u64) as u32;
+        pages.map_up_to(blocks)?;
+        pages.grown_to(blocks);
         let found = find_roots(&pages, slots, options.owner)?;
         let sequence = found.root.slot.sequence;
         pages.file.mark(sequence)?;

@@ -107,6 +107,8 @@ pub(crate) struct Space {
     retired: u64,
     /// True if the file system had no space at the last request.
     is_full: bool,
+    /// True if the mapping could not grow with the file at the last request.
+    lacks_address_space: bool,
 }
 
 /// A page of the allocation map that a checkpoint will write.
@@ -149,6 +151,7 @@ impl Space {
             batches: VecDeque::new(),
             retired: 0,
             is_full: false,
+            lacks_address_space: false,
             pages,
         };
         space.mark(Run { block: 0, blocks: FIRST_FREE_BLOCK }, true);
@@ -411,10 +414,21 @@ impl Space {
         (blocks > 0).then_some(Run { block: end, blocks: blocks as u32 })
     }
 
+    /// See [`Stats::is_at_size_limit`](crate::Stats::is_at_size_limit).
+    pub(crate) fn is_at_size_limit(&self) -> bool {
+        self.lacks_address_space || self.pages.blocks() >= self.limit
+    }
+
     /// Asks the file system to allocate space for a run.
     fn allocate(&mut self, run: Run) -> Result<(), Error> {
-        let done = self.pages.file.allocate(run.offset(), run.bytes());
         let needed = u64::from(run.blocks);
+        if run.end() > self.pages.blocks() {
+            self.lacks_address_space = self.pages.map_up_to(run.end()).is_err();
+            if self.lacks_address_space {
+                return Err(full(0, needed));
+            }
+        }
+        let done = self.pages.file.allocate(run.offset(), run.bytes());
         done.map_err(|error| if error.is_full() { full(0, needed) } else { error.into() })?;
         if run.end() > self.pages.blocks() {
             self.pages.grown_to(run.end());

@@ -48,6 +48,9 @@ pub struct Stats {
     pub rows: u64,
     /// True while a checkpoint is outstanding.
     pub checkpointing: bool,
+    /// True if the file cannot grow however much space the disk has: it has reached
+    /// [`Options::map_bytes`](crate::Options::map_bytes), or the process lacks address space.
+    pub is_at_size_limit: bool,
 }
 
 impl Stats {
@@ -79,6 +82,7 @@ impl Stats {
             records: tree.records,
             rows: tree.rows,
             checkpointing: tree.outstanding.is_some(),
+            is_at_size_limit: space.is_at_size_limit(),
         }
     }
 }

@@ -9,7 +9,8 @@
 //! contract promises.
 //!
 //! The crate knows no file format, no clock and none of the crates above it, and starts no thread.
-//! One function is not about files: [`take_short_turns`], for threads that wait for a disk.
+//! Two functions are not about files: [`take_short_turns`], for threads that wait for a disk, and
+//! [`address_space_limit`], for code that maps files.
 //!
 //! ```
 //! use std::path::Path;
@@ -70,7 +71,7 @@ pub use buffer::Buffer;
 pub use disk::{Access, Create, Disk, Lock, Open};
 pub use error::{Error, Kind, Operation};
 pub use file::File;
-pub use mapping::{Mapping, report_bus_errors};
+pub use mapping::{Mapping, address_space_limit, report_bus_errors};
 pub use real::Real;
 pub use sim::{Chances, Effect, Fault, Sim, Survivors};
 pub use system::take_short_turns;

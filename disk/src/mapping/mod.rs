@@ -166,6 +166,16 @@ impl Memory {
     }
 }
 
+/// The limit on the address space of this process in bytes (`RLIMIT_AS`, `ulimit -v`), if there is
+/// one. Mappings count towards it with their full length, used or not.
+#[must_use]
+pub fn address_space_limit() -> Option<u64> {
+    if cfg!(miri) {
+        return None;
+    }
+    rustix::process::getrlimit(rustix::process::Resource::As).current
+}
+
 fn map(file: &fs::File, len: u64) -> io::Result<MmapRaw> {
     MmapOptions::new().len(address_space(len)?).no_reserve_swap().map_raw_read_only(file)
 }

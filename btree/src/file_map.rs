@@ -1,0 +1,117 @@
+//! The memory mapping of a tree's file.
+//!
+//! Normally one mapping covers the largest size that the file may reach. In a process with an
+//! address-space limit the mapping grows with the file instead. A mapping cannot move while slices
+//! borrow from it, so it grows by replacement: each epoch keeps the mappings that its readers have
+//! used, and an old mapping ends with the last such epoch.
+
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+use revd_disk::{Error, File, Mapping};
+
+/// A growing mapping gains a quarter of its length at a time, but at least this much.
+const STEP_BYTES_MIN: u64 = 64 << 20;
+
+/// The address space that growth leaves to the rest of the process, which would abort if an
+/// allocation failed.
+const HEADROOM_BYTES: u64 = 256 << 20;
+
+/// The mapping of one file.
+#[derive(Debug)]
+pub(crate) enum FileMap {
+    Fixed(Mapping),
+    Growing { newest: Mutex<Mapping>, bytes_max: u64 },
+}
+
+/// The mappings of one file that an epoch keeps alive: a list that only grows, shortest first.
+#[derive(Debug, Default)]
+pub(crate) struct Retained(OnceLock<Box<(Mapping, Retained)>>);
+
+impl FileMap {
+    /// Maps a file that may grow to `bytes_max`.
+    pub(crate) fn new(file: &dyn File, bytes_max: u64) -> Result<Self, Error> {
+        match revd_disk::address_space_limit() {
+            None => file.map(bytes_max).map(Self::Fixed),
+            Some(_) => Self::growing(file, bytes_max),
+        }
+    }
+
+    fn growing(file: &dyn File, bytes_max: u64) -> Result<Self, Error> {
+        let first = file.map(file.len()?.max(STEP_BYTES_MIN).min(bytes_max))?;
+        Ok(Self::Growing { newest: Mutex::new(first), bytes_max })
+    }
+
+    /// Makes sure that the first `bytes` of the file are mapped. They are at most `bytes_max`.
+    ///
+    /// # Errors
+    ///
+    /// There is too little address space. The present mapping stays usable.
+    pub(crate) fn extend_to(&self, file: &dyn File, bytes: u64) -> Result<(), Error> {
+        let Self::Growing { newest, bytes_max } = self else { return Ok(()) };
+        let mut newest = newest.lock();
+        if bytes > newest.len() {
+            let step = (newest.len() / 4).max(STEP_BYTES_MIN);
+            let len = bytes.max(newest.len() + step).min(*bytes_max);
+            // Only a trial shows how much address space is left.
+            drop(file.map(len + HEADROOM_BYTES)?);
+            *newest = file.map(len)?;
+        }
+        Ok(())
+    }
+
+    /// A mapping of at least `bytes`, up to which [`FileMap::extend_to`] must have succeeded.
+    #[inline]
+    pub(crate) fn covering<'a>(&'a self, bytes: u64, retained: &'a Retained) -> &'a Mapping {
+        match self {
+            Self::Fixed(mapping) => mapping,
+            Self::Growing { newest, .. } => retained.covering(bytes, newest),
+        }
+    }
+}
+
+impl Retained {
+    fn covering(&self, bytes: u64, newest: &Mutex<Mapping>) -> &Mapping {
+        let mut list = self;
+        loop {
+            let (mapping, rest) = &**list.0.get_or_init(|| {
+                let mapping = newest.lock().clone();
+                assert!(bytes <= mapping.len(), "the file has grown beyond its mapping");
+                Box::new((mapping, Retained::default()))
+            });
+            if bytes <= mapping.len() {
+                return mapping;
+            }
+            list = rest;
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(not(miri))]
+mod tests {
+    use std::path::Path;
+
+    use revd_disk::{Access, Disk, Open, Sim};
+
+    use super::*;
+
+    #[test]
+    fn an_epoch_keeps_its_mappings_and_a_new_one_starts_with_the_newest() {
+        let disk = Sim::new(1);
+        let file = disk.open(Path::new("tree"), Open::new_file(Access::Buffered)).unwrap();
+        let bytes_max = 2 * STEP_BYTES_MIN + 4096;
+        let map = FileMap::growing(&*file, bytes_max).unwrap();
+        let epoch = Retained::default();
+        let first = map.covering(1, &epoch);
+        assert_eq!(first.len(), STEP_BYTES_MIN);
+
+        map.extend_to(&*file, STEP_BYTES_MIN + 1).unwrap();
+        assert_eq!(map.covering(STEP_BYTES_MIN + 1, &epoch).len(), 2 * STEP_BYTES_MIN);
+        assert!(std::ptr::eq(map.covering(STEP_BYTES_MIN, &epoch), first));
+        assert_eq!(map.covering(1, &Retained::default()).len(), 2 * STEP_BYTES_MIN);
+
+        map.extend_to(&*file, bytes_max - 1).unwrap();
+        assert_eq!(map.covering(bytes_max, &epoch).len(), bytes_max);
+    }
+}
