@@ -13,6 +13,7 @@ use revd_replica::comparison::{HashAt, Judgement, judge};
 use revd_replica::{Alarm, AlarmAction, AlarmType, Command, Fatal};
 
 use crate::driver::Handle;
+use crate::names;
 
 /// The time after a comparison without a result, because other members did not answer or lag. After
 /// one with a result, the setting counts.
@@ -45,6 +46,7 @@ pub async fn compare(handle: Handle) {
                 tracing::error!(
                     "local-member-id" = %format_args!("{:x}", status.member_id),
                     index = difference.index,
+                    "agreeing-member-names" = names::list(&difference.by).as_slice(),
                     "this member has diverged: {difference}"
                 );
                 if status.leader == status.member_id {
@@ -90,8 +92,10 @@ async fn disagree(handle: &Handle, index: u64, hashes: &[(u64, u64)]) {
     if status.leader != status.member_id || handle.alarms().contains(&alarm) {
         return;
     }
-    let hashes: Vec<String> =
-        hashes.iter().map(|(member, hash)| format!("{member:x}: {hash:016x}")).collect();
+    let hashes: Vec<String> = hashes
+        .iter()
+        .map(|(member, hash)| format!("{}: {hash:016x}", names::label(*member)))
+        .collect();
     tracing::error!(
         index,
         hashes = crate::fields::list(hashes).as_slice(),

@@ -27,7 +27,10 @@ pub mod driver;
 pub mod membership;
 pub mod memory;
 pub mod metric;
+#[doc(hidden)]
+pub mod names;
 mod options;
+mod outage;
 pub mod peer;
 pub mod port;
 pub mod questions;

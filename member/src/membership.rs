@@ -9,6 +9,7 @@
 use std::time::{Duration, Instant};
 
 use revd_net::url::Url;
+use revd_replica::auth::Refused;
 use revd_replica::{Caller, Command, Member, Membership, Rejected};
 
 use crate::driver::{CallError, Handle, Leader};
@@ -167,10 +168,31 @@ pub async fn change_here(
                 return Err(CallError::Rejected(Rejected::MemberNotFound));
             }
         }
-        Membership::Promote(id) => return promote(handle, *id, caller).await,
+        Membership::Promote(id) => {
+            let outcome = promote(handle, *id, caller).await;
+            count_promotion(handle, &outcome);
+            return outcome;
+        }
         _ => {}
     }
     handle.propose_for(caller, Command::Membership(change.clone())).await.map(drop)
+}
+
+/// As in etcd, only the leader counts promotions, at whichever member the client has called.
+fn count_promotion(handle: &Handle, outcome: &Result<(), CallError>) {
+    match outcome {
+        Ok(()) => handle.meters().promotions.add(1),
+        Err(CallError::NotLeader) => {}
+        Err(_) if !matches!(handle.leader(), Some(Leader::Here)) => {}
+        Err(error) => handle.promotion_failures().count(error),
+    }
+}
+
+/// Counts a promotion that the caller has no permission for. As in etcd, the member that the client
+/// has called counts it.
+#[doc(hidden)] // Public for `revd_server`.
+pub fn count_denied_promotion(handle: &Handle, why: Refused) {
+    handle.promotion_failures().count(&CallError::Rejected(Rejected::Auth(why)));
 }
 
 /// Promotes a learner, as soon as it has caught up.

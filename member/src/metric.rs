@@ -3,10 +3,14 @@
 
 mod durations;
 mod histogram;
+mod promotions;
 
 use revd_mvcc::HubStats;
+use revd_replica::Member;
 
 use crate::driver::{Handle, Meters};
+use crate::questions::version::REVD_VERSION;
+pub(crate) use promotions::PromotionFailures;
 
 pub use durations::{Durations, Operation};
 pub use histogram::Histogram;
@@ -137,6 +141,30 @@ impl Handle {
     pub fn families(&self) -> Vec<Family> {
         let mut all = self.durations().families();
         all.extend(self.peer_traffic().families());
+        all.extend([self.promotion_failures().family(), self.member_versions()]);
         all
     }
+
+    fn member_versions(&self) -> Family {
+        let own = self.status().member_id;
+        let row = |member: &Member| {
+            let version = match member.id == own {
+                true => Some(REVD_VERSION.to_owned()),
+                false => self.peer_traffic().version(member.id),
+            };
+            let (id, name) = (member.id, escaped(&member.name));
+            let version = escaped(version.as_deref().unwrap_or("unknown"));
+            (format!("id=\"{id:x}\",name=\"{name}\",version=\"{version}\""), Value::Gauge(1))
+        };
+        Family {
+            name: "revd_member_info",
+            help: "The revd version of each member; unknown while it is not connected.",
+            rows: self.members().iter().map(row).collect(),
+        }
+    }
+}
+
+/// A text as the value of a label.
+fn escaped(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

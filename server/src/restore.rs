@@ -1,6 +1,7 @@
 //! Makes a member of a new cluster from a snapshot. The server is started afterwards, with the same
 //! settings. Also returns a converted data directory to etcd.
 
+use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use revd_member::peer::Origin;
 use revd_replica::begin;
 
 use crate::bootstrap::{self, DataDir, DirectoryError};
+use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Config};
 
 /// The snapshot with which a new cluster begins. All its members use the same one.
@@ -26,25 +28,47 @@ pub struct Snapshot {
 }
 
 /// Why no member was made.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 #[non_exhaustive]
 pub enum RestoreError {
     /// The data directory cannot be used.
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
+    Directory(DirectoryError),
     /// There is a member already.
-    #[error(
-        "data directory {} has a member already; name an empty one with --data-dir",
-        .0.display()
-    )]
     NotEmpty(PathBuf),
     /// The settings describe no cluster that can start.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
+    Cluster(ClusterError),
     /// The snapshot cannot be read, or the files of the member cannot be written.
-    #[error("cannot restore the snapshot: {0}")]
-    Snapshot(#[from] revd_etcd::Error),
+    Snapshot(revd_etcd::Error),
 }
+
+impl FlagError for RestoreError {
+    fn flag_text(&self) -> String {
+        match self {
+            Self::Directory(error) => error.to_string(),
+            Self::NotEmpty(path) => format!(
+                "data directory {} has a member already; name an empty one with --data-dir",
+                path.display()
+            ),
+            Self::Cluster(error) => error.to_string(),
+            Self::Snapshot(error) => format!("cannot restore the snapshot: {error}"),
+        }
+    }
+
+    fn flag_source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Directory(error) => error.source(),
+            Self::NotEmpty(_) => None,
+            Self::Cluster(error) => error.source(),
+            Self::Snapshot(error) => Some(error),
+        }
+    }
+}
+
+setting_names::impl_error!(RestoreError {
+    Directory(DirectoryError),
+    Cluster(ClusterError),
+    Snapshot(revd_etcd::Error),
+});
 
 /// Makes the member that `config` describes. Blocks until everything is durable.
 ///

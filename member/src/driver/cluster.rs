@@ -347,6 +347,10 @@ impl Core {
     pub(super) fn members_changed(&mut self, now: Instant) {
         let identity = self.consensus.log().identity();
         report::members(identity, &self.shared.facts.read().members, self.machine.members());
+        let version = self.machine.members().version();
+        if version != self.shared.facts.read().cluster_version.as_deref() {
+            version.into_iter().for_each(report::capabilities);
+        }
         self.publish_facts();
         let members = self.machine.members();
         self.peers.set(members);

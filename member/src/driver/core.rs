@@ -24,10 +24,11 @@ use super::cluster::Unsealed;
 use super::handle::{CallError, PendingCall, Proposal, Request, Shared, Slot, Status};
 use super::jobs::Jobs;
 use super::report;
-use super::room::Room;
+use super::room::{Room, Shortage};
 use super::snapshot::Measured;
 use super::trails::Trails;
 use super::upkeep::{CHECKPOINT_AFTER, Upkeep};
+use crate::outage::Outage;
 use crate::peer::Peers;
 
 /// The tick of raft's clock.
@@ -58,6 +59,8 @@ pub(super) struct Core {
     pub(super) clock: Clock,
     pub(super) waiting: Waiting,
     pub(super) role: RoleChange,
+    /// The time without a leader; `None` while there is one.
+    pub(super) leaderless: Option<Outage>,
     pub(super) next_tick: Instant,
     /// When the next checkpoint is due; `None` while nothing is new.
     pub(super) checkpoint_at: Option<Instant>,
@@ -190,6 +193,7 @@ impl Core {
             self.look_after_heartbeats(self.next_tick, now);
             self.next_tick = now + TICK;
             self.input(Input::Tick);
+            self.report_quorum(now);
             self.look_after_disk(now);
             self.look_after_own_urls(now);
             self.ask_again(now);
@@ -214,8 +218,8 @@ impl Core {
                     self.trails.proposed(request, || self.consensus.status().last.index);
                 }
             }
-            Request::RefusedRoom => {
-                self.refused_room();
+            Request::RefusedRoom { is_over_quota } => {
+                self.refused_room(is_over_quota.then_some(Shortage::Quota));
                 // Before the caller's next question, which may be about the alarms.
                 self.look_after_room(now)?;
             }
@@ -474,6 +478,7 @@ impl Core {
             self.peers.stop_snapshots();
         }
         self.role = role;
+        self.report_quorum(Instant::now());
         self.transferred();
     }
 

@@ -27,7 +27,7 @@ use super::patience::within;
 use super::report;
 use super::statistics::Statistics;
 use crate::memory::MemoryGuard;
-use crate::metric::Durations;
+use crate::metric::{Durations, PromotionFailures};
 use crate::options::Options;
 use crate::peer::{Event, Presence, Reception, Traffic, Ways};
 use crate::questions::{AskError, Calls};
@@ -153,7 +153,7 @@ pub(super) enum Request {
     /// Wait until the data that compactions have given up is removed.
     PhysicallyCompacted(Slot<()>),
     /// A request was refused for want of room before it came to the core.
-    RefusedRoom,
+    RefusedRoom { is_over_quota: bool },
     /// The log's thread has made entries durable, or has found the disk full.
     Persisted(Persisted),
     /// Another job has ended.
@@ -211,7 +211,8 @@ pub(super) struct Shared {
     pub(super) durations: Durations,
     pub(super) facts: RwLock<Facts>,
     pub(super) presence: Presence,
-    peer_traffic: Traffic,
+    pub(super) peer_traffic: Traffic,
+    promotion_failures: PromotionFailures,
     reception: Reception,
     pub(super) ways: Ways,
     pub(super) calls: Calls,
@@ -277,6 +278,7 @@ impl Shared {
             facts: RwLock::default(),
             presence: Presence::default(),
             peer_traffic: Traffic::default(),
+            promotion_failures: PromotionFailures::default(),
             reception: Reception::new(machine.file().clone()),
             calls: Calls::new(runtime).borrowing(ways.clone()),
             ways,
@@ -589,13 +591,17 @@ impl Handle {
         }
         // If the inbox is full, the next refusal tells the core. If it is closed, the member has
         // ended.
-        let _ = self.send(Request::RefusedRoom);
+        let _ = self.send(Request::RefusedRoom { is_over_quota: !is_within });
         false
     }
 
     /// The member's counters.
     pub fn meters(&self) -> &Meters {
         &self.shared.meters
+    }
+
+    pub(crate) fn promotion_failures(&self) -> &PromotionFailures {
+        &self.shared.promotion_failures
     }
 
     /// How long the member's operations take.

@@ -55,6 +55,13 @@ impl Jobs {
         Ok(())
     }
 
+    /// Runs slow work whose result the core does not need, on a thread that ends before the member
+    /// does. If the system refuses a thread, the work is dropped.
+    pub(super) fn run_aside(&mut self, work: impl FnOnce() + Send + 'static) {
+        self.threads.retain(|thread| !thread.is_finished());
+        drop(self.spawn("revd-aside", work));
+    }
+
     /// Runs a job after all jobs that were started before it.
     pub(super) fn start(&self, job: Job) {
         let sender = self.upkeep.as_ref().expect("taken only by drop");

@@ -136,7 +136,7 @@ meters! {
     hash_kv seconds(10 * MS, 15) "etcd_mvcc_hash_rev_duration_seconds"
         "How long it took to answer HashKV.";
     promotions counter "etcd_server_learner_promote_successes"
-        "Learners that clients have promoted at this member.";
+        "Learners that clients have promoted while this member was the leader.";
     leases_granted counter "etcd_debugging_lease_granted_total"
         "Leases that this member has seen granted.";
     leases_revoked counter "etcd_debugging_lease_revoked_total"

@@ -23,6 +23,7 @@ mod meters;
 mod own_urls;
 mod patience;
 mod propose;
+mod quorum;
 mod report;
 mod room;
 mod snapshot;
@@ -133,6 +134,7 @@ pub fn start(
     }
     let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
     let incarnations = Incarnations::open(&disk, dir, origin).map_err(OpenError::from)?;
+    let room = Room::new(&*disk, dir);
     let opened = recover::open(disk, dir, settings)?;
     let (report, machine) = (opened.report, opened.machine);
     report::opened(&options, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
@@ -158,9 +160,10 @@ pub fn start(
         clock: shared.clock,
         waiting: Waiting::default(),
         role: RoleChange::default(),
+        leaderless: None,
         next_tick: now,
         checkpoint_at: None,
-        room: Room::default(),
+        room,
         upkeep: Upkeep::new(auto, now),
         unsealed,
         promote_at: shared.options.promote_learners.then_some(now),
@@ -174,14 +177,7 @@ pub fn start(
     };
     shared.ways.set_origin(origin);
     *shared.ways.incarnations.lock() = incarnations;
-    shared.facts.write().status = first_status(&report);
-    if !report.is_new {
-        // Members that are known from the files are no news for the log.
-        core.publish_facts();
-    }
-    core.members_changed(now);
-    core.publish_sizes();
-    core.lead_if_lone()?;
+    core.begin(&report, now)?;
     let (sender, ended) = oneshot::channel();
     let thread = std::thread::Builder::new().name("revd-core".into()).spawn(move || {
         let _ = sender.send(run(core));
@@ -191,6 +187,20 @@ pub fn start(
 }
 
 impl Core {
+    /// Publishes the state that the files had, and starts the streams to the peers.
+    fn begin(&mut self, report: &Report, now: Instant) -> std::io::Result<()> {
+        self.shared.facts.write().status = first_status(report);
+        if !report.is_new {
+            // Members that are known from the files are no news for the log. Scripts wait for the
+            // line about the version at every start.
+            self.publish_facts();
+            self.machine.members().version().into_iter().for_each(report::capabilities);
+        }
+        self.members_changed(now);
+        self.publish_sizes();
+        self.lead_if_lone()
+    }
+
     /// A lone member has nobody to wait for.
     fn lead_if_lone(&mut self) -> std::io::Result<()> {
         if self.consensus.is_lone() {
@@ -216,6 +226,7 @@ fn first_status(report: &Report) -> Status {
 
 /// The streams to other members. Their events go into the inbox.
 fn peers(identity: Identity, met: (Vec<Member>, u64), handle: Handle) -> Peers {
+    met.0.iter().for_each(crate::names::record_member);
     let urls = handle.options().peer_urls.clone();
     let (traffic, ways) = (handle.peer_traffic().clone(), handle.ways().clone());
     let port = Port::new(handle.clone());

@@ -7,9 +7,11 @@ use revd_mvcc::Revision;
 use revd_raft::{Index, Position, Refused, Role, RoleChange};
 use revd_replica::slow_disk::Slow;
 use revd_replica::survivor::Survival;
-use revd_replica::{AlarmAction, Fatal, Identity, Lost, Member, Members, Report, refill};
+use revd_replica::{Fatal, Identity, Lost, Member, Members, Report, refill};
 
+use super::room::Shortage;
 use crate::fields::{causes, list, took};
+use crate::names;
 use crate::options::Options;
 
 /// A sync that takes longer is logged as a warning.
@@ -81,6 +83,7 @@ pub(super) fn survived(survival: Option<&Survival>) {
             "commit-index" = index,
             "forcing restart member"
         );
+        removed.iter().for_each(names::record_member);
         removed.iter().for_each(|member| removed_member(*identity, member));
     }
     tracing::warn!("--force-new-cluster has taken effect; remove it from the settings");
@@ -141,6 +144,7 @@ pub(super) fn applied_snapshot(position: Position, revision: Revision) {
 /// The members of the cluster have changed. Logs a line for each difference.
 pub(super) fn members(identity: Identity, before: &[Member], now: &Members) {
     for member in now.iter() {
+        names::record_member(member);
         match before.iter().find(|earlier| earlier.id == member.id) {
             None => added_member(identity, member),
             Some(earlier) if earlier.is_learner && !member.is_learner => {
@@ -248,16 +252,23 @@ pub(super) fn published(identity: Identity, name: &str, client_urls: &[String], 
     );
 }
 
-/// The cluster version is decided for the first time.
+/// This member has proposed the first cluster version.
 pub(super) fn cluster_version(identity: Identity, version: &str) {
-    let short = version.rsplit_once('.').map_or(version, |(short, _)| short);
     tracing::info!(
         "cluster-id" = %format_args!("{:x}", identity.cluster),
         "local-member-id" = %format_args!("{:x}", identity.member),
-        "cluster-version" = short,
+        "cluster-version" = without_patch(version),
         "set initial cluster version"
     );
-    tracing::info!("cluster-version" = short, "enabled capabilities for version");
+}
+
+/// This member has learned the cluster version: from its files, an entry or a snapshot.
+pub(super) fn capabilities(version: &str) {
+    tracing::info!("cluster-version" = without_patch(version), "enabled capabilities for version");
+}
+
+fn without_patch(version: &str) -> &str {
+    version.rsplit_once('.').map_or(version, |(short, _)| short)
 }
 
 /// A batch of entries is durable. Logs a warning if that took too long.
@@ -335,30 +346,32 @@ pub(super) fn leader(member: u64, before: RoleChange, now: RoleChange) {
     if now.role == Role::Leader {
         tracing::info!("{member:x} became leader at term {term}");
     }
-    match (before.leader, now.leader) {
-        (None, Some(leader)) => {
-            tracing::info!("raft.node: {member:x} elected leader {:x} at term {term}", leader.0);
-        }
-        (Some(old), Some(new)) => {
-            tracing::info!(
-                "raft.node: {member:x} changed leader from {:x} to {:x} at term {term}",
-                old.0,
-                new.0
-            );
-        }
-        (Some(old), None) => {
-            tracing::info!("raft.node: {member:x} lost leader {:x} at term {term}", old.0);
-        }
-        (None, None) => {}
-    }
+    let [old, new] = [before, now].map(|role| role.leader.map(|id| format!("{:x}", id.0)));
+    let change = match (&old, &new) {
+        (None, Some(new)) => format!("elected leader {new}"),
+        (Some(old), Some(new)) => format!("changed leader from {old} to {new}"),
+        (Some(old), None) => format!("lost leader {old}"),
+        (None, None) => return,
+    };
+    tracing::info!(
+        "previous-leader-member-id" = old,
+        "leader-member-id" = new,
+        "raft.node: {member:x} {change} at term {term}"
+    );
 }
 
-/// Work that cannot be refused found the disk full. Logged once, until there is room again.
-pub(super) fn disk_full(fatal: &Fatal) {
-    tracing::warn!(
-        error = causes(fatal),
-        "the disk is full: growth is refused, and writes under way wait until there is room"
-    );
+/// Work that cannot be refused found no space. Logged once, until there is space again.
+pub(super) fn writes_wait(shortage: &Shortage, fatal: &Fatal) {
+    if let Shortage::Disk(path) = shortage {
+        tracing::warn!(
+            path = %path.display(),
+            error = causes(fatal),
+            "the disk is full: growth is refused, and writes under way wait until there is room; \
+             {FREE_SPACE}"
+        );
+    } else {
+        tracing::warn!("{AT_SIZE_LIMIT}; writes in progress wait. {SHRINK}");
+    }
 }
 
 /// All work that waited for room has gone on.
@@ -366,14 +379,37 @@ pub(super) fn disk_not_full() {
     tracing::info!("there is room on the disk again, and the writes that waited have gone on");
 }
 
-/// The member proposes to raise or to clear its NOSPACE alarm.
-pub(super) fn space_alarm(action: AlarmAction, options: &Options) {
-    let quota = options.quota().unwrap_or(0);
-    if action == AlarmAction::Activate {
-        tracing::warn!("quota-size-bytes" = quota, "message exceeded backend quota; raising alarm");
-    } else {
-        tracing::info!("quota-size-bytes" = quota, "there is room again; clearing alarm");
+const FREE_SPACE: &str = "free up space on the file system of this path, or enlarge it";
+const AT_SIZE_LIMIT: &str =
+    "the database cannot grow: it has reached 64 GiB, or the address-space limit of the process";
+const SHRINK: &str = "Delete keys and compact, or raise the limit (ulimit -v, LimitAS)";
+
+/// The member proposes to raise its NOSPACE alarm.
+pub(super) fn raising_space_alarm(shortage: &Shortage, options: &Options, in_use: u64) {
+    match shortage {
+        Shortage::Quota => tracing::warn!(
+            "quota-size-bytes" = options.quota().unwrap_or(0),
+            "db-size-in-use-bytes" = in_use,
+            "message exceeded backend quota; raising alarm"
+        ),
+        Shortage::Disk(path) => tracing::warn!(
+            path = %path.display(),
+            "db-size-in-use-bytes" = in_use,
+            "the disk is full; raising alarm. To accept writes again, {FREE_SPACE}; the alarm \
+             clears a minute later"
+        ),
+        Shortage::AddressSpace => tracing::warn!(
+            "address-space-limit-bytes" = revd_disk::address_space_limit(),
+            "db-size-in-use-bytes" = in_use,
+            "{AT_SIZE_LIMIT}; raising alarm. {SHRINK}"
+        ),
     }
+}
+
+/// The member proposes to clear its NOSPACE alarm.
+pub(super) fn clearing_space_alarm(options: &Options) {
+    let quota = options.quota().unwrap_or(0);
+    tracing::info!("quota-size-bytes" = quota, "there is room again; clearing alarm");
 }
 
 /// The scrub has read all of the tree.

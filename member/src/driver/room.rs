@@ -11,9 +11,11 @@
 //! every tenth of a second. Reads go on meanwhile.
 
 use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use revd_disk::Disk;
 use revd_raft::Role;
 use revd_replica::job::PersistJob;
 use revd_replica::{Alarm, AlarmAction, AlarmType, Command, Demand, Fatal, SpaceAlarm, Verdict};
@@ -25,9 +27,24 @@ use super::report;
 /// How long work that found the disk full waits before it is tried again.
 const RETRY: Duration = Duration::from_millis(100);
 
+/// Why there is no space. Clients get the same error for each, but the remedies differ.
+#[derive(Debug, Default)]
+pub(super) enum Shortage {
+    #[default]
+    Quota,
+    /// The file system of this directory is full.
+    Disk(PathBuf),
+    /// The tree's file cannot be mapped any further.
+    AddressSpace,
+}
+
 /// What the core knows about room.
 #[derive(Debug, Default)]
 pub(super) struct Room {
+    tree_dir: PathBuf,
+    wal_dir: PathBuf,
+    /// The cause of the last rejection.
+    shortage: Shortage,
     /// The room for the proposals that were let in and are not applied yet. The same proposals are
     /// among the calls that wait.
     let_in: Demand,
@@ -38,6 +55,16 @@ pub(super) struct Room {
     is_writing: bool,
     /// When to try again what found the disk full; `None` if nothing did.
     retry_at: Option<Instant>,
+}
+
+impl Room {
+    /// For the member whose files are in `dir`.
+    pub(super) fn new(disk: &dyn Disk, dir: &Path) -> Self {
+        let wal = dir.join(revd_replica::log_store::FOLDER);
+        // The path is only for log lines, in which the link will do, too.
+        let wal_dir = disk.link_target(&wal).ok().flatten().unwrap_or(wal);
+        Self { tree_dir: dir.to_owned(), wal_dir, ..Self::default() }
+    }
 }
 
 impl Core {
@@ -53,15 +80,28 @@ impl Core {
         let mut sum = self.room.let_in;
         sum.add(demand);
         let quota = self.shared.options.quota();
-        let has_room = self.room.retry_at.is_none()
-            && self.consensus.has_room(sum.cost)
-            && self.machine.has_room(sum, quota)?;
-        if has_room {
-            self.room.let_in = sum;
+        let used = self.machine.store().bytes_in_use().saturating_add(sum.cost);
+        let shortage = if self.room.retry_at.is_some() {
+            None
+        } else if quota.is_some_and(|quota| used >= quota) {
+            Some(Shortage::Quota)
+        } else if !self.consensus.has_room(sum.cost) {
+            Some(Shortage::Disk(self.room.wal_dir.clone()))
+        } else if !self.machine.has_room(sum, None)? {
+            Some(self.tree_shortage())
         } else {
-            self.refused_room();
+            self.room.let_in = sum;
+            return Ok(true);
+        };
+        self.refused_room(shortage);
+        Ok(false)
+    }
+
+    fn tree_shortage(&self) -> Shortage {
+        match self.machine.store().stats().tree.is_at_size_limit {
+            true => Shortage::AddressSpace,
+            false => Shortage::Disk(self.room.tree_dir.clone()),
         }
-        Ok(has_room)
     }
 
     /// Notes that a proposal that was let in is applied or given up.
@@ -70,7 +110,11 @@ impl Core {
     }
 
     /// Notes that a request was refused for want of room, here or before it came to the core.
-    pub(super) fn refused_room(&mut self) {
+    /// `None` means that earlier writes still wait, so the cause is the same as theirs.
+    pub(super) fn refused_room(&mut self, shortage: Option<Shortage>) {
+        if let Some(shortage) = shortage {
+            self.room.shortage = shortage;
+        }
         if !self.has_space_alarm() {
             self.room.alarm.refused();
         }
@@ -129,11 +173,15 @@ impl Core {
 
     /// Notes that work that cannot be refused found the disk full.
     pub(super) fn found_full(&mut self, now: Instant, fatal: &Fatal) {
+        let shortage = match fatal {
+            Fatal::Log(_) => Shortage::Disk(self.room.wal_dir.clone()),
+            _ => self.tree_shortage(),
+        };
         if !self.shared.is_full.swap(true, Relaxed) {
-            report::disk_full(fatal);
+            report::writes_wait(&shortage, fatal);
         }
         self.room.retry_at = Some(now + RETRY);
-        self.refused_room();
+        self.refused_room(Some(shortage));
     }
 
     /// When the core must look at room again.
@@ -155,12 +203,19 @@ impl Core {
             return Ok(());
         }
         let is_ample = stands && self.has_ample_room()?;
+        let options = &self.shared.options;
         let action = match self.room.alarm.look(at, stands, is_ample) {
             Verdict::Nothing => return Ok(()),
-            Verdict::Raise => AlarmAction::Activate,
-            Verdict::Clear => AlarmAction::Deactivate,
+            Verdict::Raise => {
+                let in_use = self.machine.store().bytes_in_use();
+                report::raising_space_alarm(&self.room.shortage, options, in_use);
+                AlarmAction::Activate
+            }
+            Verdict::Clear => {
+                report::clearing_space_alarm(options);
+                AlarmAction::Deactivate
+            }
         };
-        report::space_alarm(action, &self.shared.options);
         let Alarm { member, alarm } = self.space_alarm();
         self.propose_unasked(Command::Alarm { action, member, alarm });
         self.turn(now)

@@ -81,7 +81,7 @@ impl Core {
 
     fn throw_away_received(&mut self) {
         let (received, file) = (self.received.take(), self.machine.file().clone());
-        aside(move || {
+        self.jobs.run_aside(move || {
             drop(received);
             if let Err(error) = Incoming::clear(&file) {
                 tracing::warn!(error = %error, "an unused snapshot could not be removed");
@@ -123,7 +123,7 @@ impl Core {
         }
         self.reconfigured_by_snapshot();
         // Dropping a large index takes longer than a leader waits for an answer.
-        aside(move || drop(retired));
+        self.jobs.run_aside(move || drop(retired));
         report::applied_snapshot(position, self.machine.store().revision());
         self.members_changed(now);
         self.publish_status();
@@ -131,10 +131,4 @@ impl Core {
         self.checkpoint_at.get_or_insert(now + CHECKPOINT_AFTER);
         Ok(())
     }
-}
-
-/// Runs work that may take a while and that nobody waits for. If the system refuses a thread, the
-/// work is dropped.
-fn aside(work: impl FnOnce() + Send + 'static) {
-    drop(std::thread::Builder::new().name("revd-aside".into()).spawn(work));
 }

@@ -231,9 +231,8 @@ impl Peers {
         let mut beside = JoinSet::new();
         if let Some(port) = &self.port {
             let (lend, link) = (self.target(id, Kind::Lend), self.traffic.of(id));
-            let calls = port.handle().calls().clone();
             beside.spawn_on(lending::lend(lend, port.clone()), &self.runtime);
-            let measure = measuring::measure(id, self.ways.clone(), calls, link);
+            let measure = measuring::measure(id, self.ways.clone(), port.handle().clone(), link);
             beside.spawn_on(measure, &self.runtime);
         }
         Peer { is_leaving: false, append, rest, snapshot: None, _beside: beside }

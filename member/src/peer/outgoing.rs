@@ -106,6 +106,19 @@ pub(super) enum DialError {
     Stranger,
 }
 
+impl DialError {
+    /// Whether a peer that is stopped or still starting causes this error. Others need an operator.
+    fn may_be_restart(&self) -> bool {
+        match self {
+            // TLS errors have this kind.
+            Self::Connect(error) => error.kind() != ErrorKind::InvalidData,
+            // A proxy in front of the peer responds with 502 or 504.
+            Self::Refused(status) => status.is_server_error(),
+            other => matches!(other, Self::NoAddress | Self::Timeout | Self::Http(_)),
+        }
+    }
+}
+
 impl Stream {
     /// Starts a task on `runtime` that keeps a stream up for as long as the returned value lives.
     /// At most `waiting` messages may wait.
@@ -187,36 +200,34 @@ struct Queue {
 async fn keep(target: Target, mut queue: Queue, listener: Listener) {
     let (to, kind) = (target.greeting.to, target.greeting.kind);
     let mut pauses = target.ways.pauses(to);
-    let mut is_up = None;
+    let mut outage = None;
     while !queue.items.is_closed() {
         let reached = reach(&target).await;
-        let error = match reached.and_then(|(way, upgraded)| Ok((way, bare(upgraded)?))) {
-            Ok((way, socket)) => {
-                report::stream_begins(to, kind, &way);
-                is_up = Some(true);
-                if kind == Kind::Rest {
-                    target.ways.stream_to(to, way);
+        let (error, may_be_restart) =
+            match reached.and_then(|(way, upgraded)| Ok((way, bare(upgraded)?))) {
+                Ok((way, socket)) => {
+                    report::stream_begins(to, kind, &way);
+                    outage = None;
+                    if kind == Kind::Rest {
+                        target.ways.stream_to(to, way);
+                    }
+                    pauses.reached();
+                    let outcome = queue.fill(socket).await;
+                    if kind == Kind::Rest {
+                        target.ways.stream_ended(to);
+                    }
+                    match outcome {
+                        Ok(()) => return,
+                        Err(error) => (error.to_string(), report::is_closed_by_peer(error.kind())),
+                    }
                 }
-                pauses.reached();
-                let outcome = queue.fill(socket).await;
-                if kind == Kind::Rest {
-                    target.ways.stream_ended(to);
+                Err(DialError::Refused(StatusCode::GONE)) => {
+                    listener(Event::Removed);
+                    return;
                 }
-                match outcome {
-                    Ok(()) => return,
-                    Err(error) => error.to_string(),
-                }
-            }
-            Err(DialError::Refused(StatusCode::GONE)) => {
-                listener(Event::Removed);
-                return;
-            }
-            Err(error) => error.to_string(),
-        };
-        if is_up != Some(false) {
-            is_up = Some(false);
-            report::stream_ends(to, kind, &error);
-        }
+                Err(error) => (error.to_string(), error.may_be_restart()),
+            };
+        report::stream_fails((to, kind), &error, may_be_restart, &mut outage);
         queue.shared.link.not_sent();
         if !listener(Event::Unreachable(NodeId(to))) {
             return;

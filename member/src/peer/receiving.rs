@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use super::greeting::Greeting;
 use super::{Event, Listener};
 use crate::background;
+use crate::driver::Counter;
 
 /// A sender that is silent for this long is gone.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -29,6 +30,7 @@ const KEPT: Duration = Duration::from_secs(60);
 pub struct Reception {
     file: TreeFile,
     kept: Arc<Mutex<Kept>>,
+    in_progress: Arc<Counter>,
 }
 
 /// The received part of an interrupted snapshot.
@@ -67,7 +69,13 @@ impl Reception {
     /// Receives snapshots beside this tree.
     #[must_use]
     pub fn new(file: TreeFile) -> Self {
-        Self { file, kept: Arc::default() }
+        Self { file, kept: Arc::default(), in_progress: Arc::default() }
+    }
+
+    /// Whether a snapshot is being received.
+    #[must_use]
+    pub fn is_receiving(&self) -> bool {
+        self.in_progress.get() > 0
     }
 
     /// Receives a snapshot on a connection that has been greeted, and tells the core when it is
@@ -80,6 +88,7 @@ impl Reception {
         stopping: impl Future<Output = ()>,
     ) {
         let Ok(connection) = upgrade.await else { return };
+        let _in_progress = self.in_progress.hold();
         let from = format!("{:x}", greeting.from);
         tracing::info!("remote-snapshot-sender-id" = from, "receiving database snapshot");
         let outcome = tokio::select! {
@@ -116,11 +125,11 @@ impl Reception {
             Some(incoming) => incoming,
             None => {
                 let file = self.file.clone();
-                background::run(move || Incoming::begin(&file)).await??
+                background::run_to_completion(move || Incoming::begin(&file)).await??
             }
         };
         let incoming = self.fill(incoming, &mut stream).await?;
-        let received = background::run(move || incoming.finish()).await??;
+        let received = background::run_to_completion(move || incoming.finish()).await??;
         tracing::info!(
             "remote-snapshot-sender-id" = %format_args!("{:x}", greeting.from),
             "incoming-snapshot-index" = received.position().index.0,
@@ -153,7 +162,7 @@ impl Reception {
                 }
             };
             let pushed;
-            (incoming, pushed) = background::run(move || {
+            (incoming, pushed) = background::run_to_completion(move || {
                 let pushed = incoming.push(&chunk);
                 (incoming, pushed)
             })
@@ -185,7 +194,7 @@ impl Reception {
                 let file = reception.file;
                 // What cannot be removed now is removed by the next reception, or at the next
                 // start.
-                let _ = background::run(move || Incoming::clear(&file)).await;
+                let _ = background::run_to_completion(move || Incoming::clear(&file)).await;
             }
         });
     }

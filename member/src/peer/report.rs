@@ -4,9 +4,19 @@
 //! they read that the member was removed, or that an id does not match, they delete its data. So
 //! those words must not appear here in any other sense.
 
-use super::Origin;
-use super::greeting::Kind;
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
 
+use super::Origin;
+use super::frame::FrameError;
+use super::greeting::Kind;
+use crate::outage::{Outage, START_GRACE};
+
+/// The time between two warnings about a peer that stays unreachable.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+const INACTIVE: &str = "peer became inactive (message send to peer failed)";
+const LOST: &str = "lost TCP streaming connection with remote peer";
 const ESTABLISHED: &str = "established TCP streaming connection with remote peer";
 
 /// A stream to another member is up, and has taken this way.
@@ -16,13 +26,37 @@ pub(super) fn stream_begins(to: u64, kind: Kind, way: &str) {
     tracing::info!("remote-peer-id" = peer, "stream-writer-type" = ?kind, way, "{ESTABLISHED}");
 }
 
-/// A stream to another member has ended, or could not be made.
-pub(super) fn stream_ends(to: u64, kind: Kind, error: &str) {
-    tracing::warn!(
-        "remote-peer-id" = %format_args!("{to:x}"),
-        stream = ?kind,
-        error,
-        "peer became inactive (message send to peer failed)"
+/// Whether an established connection ends like this when the peer's process stops.
+pub(super) const fn is_closed_by_peer(kind: ErrorKind) -> bool {
+    use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
+    matches!(kind, BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | UnexpectedEof)
+}
+
+/// A stream to another member has ended, or could not be made. `outage` is `None` at the first
+/// failure. An error that a restart of the peer explains is a warning only if it lasts.
+pub(super) fn stream_fails(
+    (to, stream): (u64, Kind),
+    error: &str,
+    may_be_restart: bool,
+    outage: &mut Option<Outage>,
+) {
+    let (peer, now, is_first) = (format!("{to:x}"), Instant::now(), outage.is_none());
+    let outage = outage.get_or_insert(Outage::new(now));
+    let grace = if may_be_restart { START_GRACE } else { Duration::ZERO };
+    if outage.warns(now, grace, WARNING_INTERVAL) {
+        let duration = outage.duration(now);
+        tracing::warn!("remote-peer-id" = peer, ?stream, error, duration, "{INACTIVE}");
+    } else if is_first {
+        tracing::info!("remote-peer-id" = peer, ?stream, error, "{INACTIVE}");
+    }
+}
+
+/// The first response of a peer since it has connected.
+pub(super) fn version(peer: u64, version: &str) {
+    tracing::info!(
+        "remote-peer-id" = %format_args!("{peer:x}"),
+        "remote-peer-revd-version" = version,
+        "detected the version of a peer"
     );
 }
 
@@ -36,13 +70,17 @@ pub(super) fn arrives(from: u64, kind: Kind) {
 }
 
 /// A stream from another member has broken.
-pub(super) fn breaks(from: u64, kind: Kind, error: &dyn std::fmt::Display) {
-    tracing::warn!(
-        "remote-peer-id" = %format_args!("{from:x}"),
-        stream = ?kind,
-        error = %error,
-        "lost TCP streaming connection with remote peer"
-    );
+pub(super) fn breaks(from: u64, stream: Kind, error: &FrameError) {
+    let peer = format!("{from:x}");
+    let may_be_restart = match error {
+        FrameError::Broken(error) => is_closed_by_peer(error.kind()),
+        other => matches!(other, FrameError::Short),
+    };
+    if may_be_restart {
+        tracing::info!("remote-peer-id" = peer, ?stream, %error, "{LOST}");
+    } else {
+        tracing::warn!("remote-peer-id" = peer, ?stream, %error, "{LOST}");
+    }
 }
 
 /// A stream was rejected because its sender started with different data.

@@ -35,6 +35,9 @@ pub(super) struct Link {
     /// How long the member takes to answer: 0.1 ms to 3.3 s.
     pub(super) round_trips: Histogram<100_000, 16>,
     latency: Mutex<Latency>,
+    last_response: Mutex<Option<Instant>>,
+    /// The member's revd version, once it has responded since it last connected.
+    version: Mutex<Option<String>>,
     /// How long complete snapshots took to the member, and from it: 0.1 s to 51 s.
     sending: Histogram<100_000_000, 10>,
     receiving: Histogram<100_000_000, 10>,
@@ -88,6 +91,16 @@ impl Traffic {
         self.0.lock().get(&member).map(|link| *link.latency.lock()).unwrap_or_default()
     }
 
+    /// The time since a member last responded to a round-trip probe, if it ever has.
+    pub(crate) fn since_last_response(&self, member: u64) -> Option<Duration> {
+        self.0.lock().get(&member)?.last_response.lock().map(|at| at.elapsed())
+    }
+
+    /// The revd version of a member, if it is known.
+    pub(crate) fn version(&self, member: u64) -> Option<String> {
+        self.0.lock().get(&member)?.version.lock().clone()
+    }
+
     /// The durations of all members, for monitoring.
     pub(crate) fn families(&self) -> Vec<Family> {
         let links = self.0.lock();
@@ -121,6 +134,12 @@ impl Link {
     pub(super) fn answered(&self, took: Duration) {
         self.round_trips.record(took);
         self.latency.lock().record(took);
+        *self.last_response.lock() = Some(Instant::now());
+    }
+
+    /// Returns whether this is news.
+    pub(super) fn set_version(&self, version: &str) -> bool {
+        self.version.lock().replace(version.to_owned()).as_deref() != Some(version)
     }
 
     pub(super) fn sent(&self, bytes: usize) {
@@ -137,6 +156,8 @@ impl Link {
 
     pub(super) fn disconnected(&self) {
         self.disconnections.fetch_add(1, Relaxed);
+        // The member may come back upgraded.
+        *self.version.lock() = None;
     }
 
     /// Counts a snapshot that begins now, and its outcome when `listener` is told.

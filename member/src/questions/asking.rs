@@ -83,10 +83,14 @@ impl Calls {
     }
 
     /// The time from a question to its answer, without the time that a new connection takes.
-    /// Members of all releases answer this question.
-    pub(crate) async fn round_trip(&self, urls: &[String]) -> Result<Duration, AskError> {
+    /// Members of all releases answer this question. Also returns the member's revd version.
+    pub(crate) async fn round_trip(
+        &self,
+        urls: &[String],
+    ) -> Result<(Duration, Option<String>), AskError> {
         let question = |url: &str| request(Method::GET, url, "/version", Bytes::new());
-        self.exchange(urls, question).await.map(|(_, took)| took)
+        let (response, took) = self.exchange(urls, question).await?;
+        Ok((took, super::version::read(response.body())))
     }
 
     /// Asks at the first address that can be reached.

@@ -282,7 +282,7 @@ async fn verify(handle: &Handle, request: &Forwarded, is_protected: bool) -> Res
     }
 }
 
-fn refusal_text(why: &CallError) -> String {
+pub(crate) fn refusal_text(why: &CallError) -> String {
     let known = REFUSALS.iter().find(|(_, refusal, _)| refusal == why);
     known.map_or_else(|| format!("{why:?}"), |(_, _, text)| (*text).to_owned())
 }

@@ -32,14 +32,16 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub enum Unready {
     /// A member would stop at it.
     #[error(
-        "member {0:x} runs an earlier release of revd, which cannot read this change: upgrade it \
-         first"
+        "member {} runs an earlier release of revd, which cannot read this change: upgrade it \
+         first",
+        crate::names::label(*.0)
     )]
     Earlier(u64),
     /// Nobody knows whether a member can read it.
     #[error(
-        "member {id:x} does not say whether its release can read this change ({why}): start it, \
-         or remove it from the cluster"
+        "member {} does not say whether its release can read this change ({why}): start it, or \
+         remove it from the cluster",
+        crate::names::label(*id)
     )]
     Silent {
         /// The member.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 use revd_server::fields::{redact, timestamp, truncated};
+use revd_server::member::names;
 use serde_json::Value;
 use tracing::field::{Field, Visit};
 
@@ -42,6 +43,7 @@ pub(crate) struct Fields {
     pub(crate) json: Vec<u8>,
     /// Whether the field `outcome` is `refused`.
     pub(crate) is_denial: bool,
+    member_names: Vec<u8>,
 }
 
 impl Fields {
@@ -51,6 +53,31 @@ impl Fields {
         }
         string(&mut self.json, field.name());
         self.json.push(b':');
+    }
+
+    /// The fields of an event. The names of members come last, so that etcd's fields keep their
+    /// order.
+    pub(crate) fn of(event: &tracing::Event<'_>) -> Self {
+        let mut fields = Self::default();
+        event.record(&mut fields);
+        fields.json.append(&mut fields.member_names);
+        fields
+    }
+
+    /// For the id of another member, adds its name: `remote-peer-name` for `remote-peer-id`.
+    fn member_name(&mut self, field: &Field, value: &str) {
+        let Some(role) = field.name().strip_suffix("-id") else { return };
+        let is_member = ["member", "peer", "sender"].iter().any(|end| role.ends_with(end));
+        if is_member
+            && role != "local-member"
+            && let Some(name) = u64::from_str_radix(value, 16).ok().and_then(names::of)
+        {
+            let json = &mut self.member_names;
+            json.push(b',');
+            string(json, &format!("{role}-name"));
+            json.push(b':');
+            string(json, &truncated(&redact::urls(&name), TEXT_BYTES_MAX));
+        }
     }
 
     fn plain(&mut self, field: &Field, value: impl fmt::Display) {
@@ -79,6 +106,7 @@ impl Visit for Fields {
         self.is_denial |= field.name() == "outcome" && value == "refused";
         self.name(field);
         string(&mut self.json, &value);
+        self.member_name(field, &value);
     }
 
     fn record_bytes(&mut self, field: &Field, value: &[u8]) {

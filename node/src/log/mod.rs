@@ -16,6 +16,8 @@
 //! ```
 //!
 //! - A field that is a byte slice holds JSON that is already encoded: see [`list`].
+//! - A field `…member-id`, `…peer-id` or `…sender-id` with another member's id adds a field
+//!   `…-name` with its name to the end of the line.
 //! - A fatal line is `revd::log::fatal!`, for which `tracing` has no level.
 //! - Events of revd's crates are logged from the set level on, those of other crates only from
 //!   warnings on.

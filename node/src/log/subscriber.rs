@@ -113,8 +113,7 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
-        let mut fields = Fields::default();
-        event.record(&mut fields);
+        let fields = Fields::of(event);
         let (format, level, caller) = (self.settings.format, level(metadata), caller(metadata));
         let line = encode::line(format, level, SystemTime::now(), &caller, &fields);
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
@@ -194,6 +193,25 @@ mod tests {
              \"shown\":\"x\",\"took\":\"1.5ms\",\"urls\":[\"a\",\"b\"]}\n"
         );
         assert!(text.starts_with("{\"level\":\"info\",\"ts\":\"20"), "{text}");
+    }
+
+    #[test]
+    fn a_line_with_the_id_of_another_member_has_its_name() {
+        revd_server::member::names::record(0xabc, "m\"1");
+        let text = logged(Settings::default(), || {
+            tracing::info!(
+                "local-member-id" = "abc",
+                "remote-peer-id" = %format_args!("{:x}", 0xabc),
+                "remote-peer-cluster-id" = "abc",
+                "learner-member-id" = "abd",
+                "m"
+            );
+        });
+        let expected = concat!(
+            r#""local-member-id":"abc","remote-peer-id":"abc","remote-peer-cluster-id":"abc","#,
+            r#""learner-member-id":"abd","remote-peer-name":"m\"1"}"#
+        );
+        assert!(text.trim_end().ends_with(expected), "{text}");
     }
 
     #[test]

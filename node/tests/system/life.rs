@@ -116,7 +116,11 @@ fn both_ports_have_etcds_http_endpoints() {
     assert!(head.contains("content-type: text/plain; charset=utf-8"), "{head}");
     assert!(head.contains("access-control-allow-origin: *"), "{head}");
     assert_eq!(body, "{\"health\":\"true\",\"reason\":\"\"}");
-    let version = "{\"etcdserver\":\"3.7.0\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}";
+    let version = concat!(
+        r#"{"etcdserver":"3.7.0","etcdcluster":"3.7.0","storage":"3.7.0","revd":""#,
+        env!("CARGO_PKG_VERSION"),
+        r#""}"#
+    );
     assert_eq!(ask(&client, "GET /version").1, version);
     assert!(ask(&client, "POST /version").0.contains("allow: get"));
     assert!(ask(&client, "OPTIONS /").0.contains("content-length: 0"));

@@ -4,6 +4,7 @@ mod auth;
 mod cluster;
 mod discovery;
 mod follow;
+pub(crate) mod setting_names;
 mod validate;
 
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ pub use revd_member::DEFAULT_QUOTA;
 pub use revd_member::auto_compaction::{AutoCompaction, CompactionMode};
 pub use revd_member::tls::{Protocol, Settings as TlsSettings};
 pub use revd_member::url::{Scheme, Url, UrlError, Urls};
+pub use setting_names::name_flags_in_errors;
 pub use validate::Invalid;
 
 use revd_member::Options;

@@ -139,7 +139,11 @@ pub(crate) mod tests {
     async fn the_cluster_version_is_shown_once_it_is_decided() {
         let reply = get(Method::GET, "/version").await;
         assert_eq!(reply.headers()["content-type"], "application/json");
-        let expected = "{\"etcdserver\":\"3.7.0\",\"etcdcluster\":\"3.7.0\",\"storage\":\"3.7.0\"}";
+        let expected = concat!(
+            r#"{"etcdserver":"3.7.0","etcdcluster":"3.7.0","storage":"3.7.0","revd":""#,
+            env!("CARGO_PKG_VERSION"),
+            r#""}"#
+        );
         assert_eq!(content(reply).await, expected);
         let mut member = Fake::leading();
         member.facts.cluster_version = None;

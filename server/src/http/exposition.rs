@@ -19,6 +19,7 @@ use super::member::MemberFacts;
 use super::verdicts::{Check, Kind, Verdicts};
 use crate::ETCD_VERSION;
 use revd_member::questions::reply::{self, Reply};
+use revd_member::questions::version::REVD_VERSION;
 
 /// Answers `/metrics`.
 pub(crate) fn answer(member: &impl Member) -> Reply {
@@ -40,6 +41,10 @@ fn server(page: &mut Page, facts: &MemberFacts) {
         page.label("etcd_cluster_version", "Running version of the cluster.", &minor.join("."));
     }
     page.label("etcd_server_version", "Version of etcd that this server follows.", ETCD_VERSION);
+    page.head("revd_build_info", "Version of revd, and of etcd that it implements.", "gauge");
+    page.line(format_args!(
+        "revd_build_info{{version=\"{REVD_VERSION}\",etcd_version=\"{ETCD_VERSION}\"}} 1"
+    ));
     if facts.starting.is_none() {
         page.label("etcd_server_id", "Id of this member.", &format!("{:x}", facts.member_id));
     }

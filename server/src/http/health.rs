@@ -21,7 +21,11 @@ pub async fn answer(member: &impl Member, query: &str) -> Reply {
         }
         Err(reason) => {
             let output = body("false", &reason);
-            tracing::warn!(output = %output, "status-code" = 503, "/health error");
+            if member.is_starting() {
+                tracing::info!(output = %output, "status-code" = 503, "/health error");
+            } else {
+                tracing::warn!(output = %output, "status-code" = 503, "/health error");
+            }
             reply::failure(StatusCode::SERVICE_UNAVAILABLE, &output)
         }
     }

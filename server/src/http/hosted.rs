@@ -62,6 +62,10 @@ impl Member for Hosted {
         all
     }
 
+    fn is_starting(&self) -> bool {
+        !self.member.has_had_leader()
+    }
+
     fn has_profiles(&self) -> bool {
         self.config.profiling
     }

@@ -21,6 +21,11 @@ pub trait Member: Clone + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Whether the member is still starting, so that failed health checks are expected.
+    fn is_starting(&self) -> bool {
+        self.facts().starting.is_some()
+    }
+
     /// Whether profiles of the process are served.
     fn has_profiles(&self) -> bool {
         false

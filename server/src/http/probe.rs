@@ -47,7 +47,11 @@ pub(super) async fn answer(
     let chosen = if name.is_none() { query.without_excluded(&chosen) } else { chosen };
     let (lines, is_well) = run(member, kind, &chosen).await;
     if !is_well {
-        tracing::error!(path, reason = lines, "status-code" = 503, "Health check error");
+        if member.is_starting() {
+            tracing::info!(path, reason = lines, "status-code" = 503, "Health check error");
+        } else {
+            tracing::error!(path, reason = lines, "status-code" = 503, "Health check error");
+        }
         return Some(reply::failure(StatusCode::SERVICE_UNAVAILABLE, &lines));
     }
     tracing::debug!(path, reason = lines, "status-code" = 200, "Health check OK");

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use revd_api::etcdserverpb as pb;
 use revd_member::membership::{self, are_peer_urls};
+use revd_replica::auth::Refused;
 use revd_replica::{Caller, Command, Member, Membership};
 
 use super::audit;
@@ -147,10 +148,15 @@ impl ClusterService {
         &self,
         call: Call<pb::MemberPromoteRequest>,
     ) -> Result<pb::MemberPromoteResponse, Status> {
-        let caller = self.door.admit(&call)?;
+        let caller = self.door.admit(&call).inspect_err(|status| {
+            let denials = [Refused::Denied, Refused::Anonymous, Refused::UserNotFound];
+            let is_it = |why: &Refused| errors::refused(*why).text() == status.message();
+            if let Some(why) = denials.into_iter().find(is_it) {
+                membership::count_denied_promotion(&self.door.member, why);
+            }
+        })?;
         let pb::MemberPromoteRequest { id } = call.message;
         let members = self.change("MemberPromote", Membership::Promote(id), &caller).await?;
-        self.door.member.meters().promotions.add(1);
         let header = self.door.header.without_revision(&self.door.member);
         Ok(pb::MemberPromoteResponse { header, members })
     }

@@ -12,7 +12,8 @@ use revd_member::peer::Origin;
 use revd_replica::vote::VoteFile;
 use revd_replica::{OpenError, begin};
 
-use super::life::StartError;
+use super::blocking;
+use super::error::StartError;
 use super::ports::Ports;
 use crate::bootstrap::{Contents, DataDir, DirectoryError, Layout};
 use crate::config::Config;
@@ -45,7 +46,7 @@ pub(super) async fn convert(
     }
     let etcd = Directory::new(layout.root(), config.wal_dir.as_deref());
     let etcd = etcd.with_max_learners(config.max_learners);
-    let converted = tokio::task::spawn_blocking(move || {
+    let converted = blocking::run_to_completion(move || {
         let _etcd_lock = layout.lock_etcd()?;
         match contents {
             Contents::Etcd => import(&layout, &etcd)?,

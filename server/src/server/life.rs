@@ -18,25 +18,24 @@
 //! last checkpoint, release the lock.
 
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use revd_disk::Disk;
 use revd_member::driver::{self, Birth, CallError, Driver, DriverError, Ended, Handle};
-use revd_member::fields::took;
 use revd_member::peer::Origin;
-use revd_member::tls::{Dialler, TlsError};
-use revd_member::{Options, comparing};
+use revd_member::tls::Dialler;
+use revd_member::{Options, comparing, names};
 use revd_replica::vote::VoteFile;
 use revd_replica::{Lost, OpenError, Report, refill};
 use tokio::task::JoinSet;
 
 use super::ports::Ports;
-use super::{Security, exposure, inherited, peer_check, report};
-use crate::bootstrap::{self, DataDir, DirectoryError, DiscoveryError, JoinError};
-use crate::config::{ClusterError, ClusterState, Config, Invalid};
-use crate::http::listen::{self, ListenError};
+use super::{Security, StartError, blocking, exposure, inherited, peer_check, report};
+use crate::bootstrap::{self, DataDir};
+use crate::config::{ClusterState, Config, InitialCluster};
+use crate::http::listen;
 use crate::migration::Migration;
 use crate::{ETCD_VERSION, rpc};
 
@@ -53,108 +52,6 @@ const ELECTIONS: u32 = 3;
 
 /// How often a stop checks whether there is still a majority of voters.
 const MAJORITY_POLL: Duration = Duration::from_millis(10);
-
-/// Why a server could not start. Each text is one line for the operator.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum StartError {
-    /// The settings contradict each other, or ask for something that is not built.
-    #[error(transparent)]
-    Invalid(#[from] Invalid),
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    /// The files of an etcd member cannot be taken over.
-    #[error("cannot take over the data of the etcd member in {}: {error}", path.display())]
-    Etcd {
-        /// The data directory.
-        path: PathBuf,
-        /// Why not.
-        #[source]
-        error: revd_etcd::Error,
-    },
-    /// etcd has run on its files again after this member took them over.
-    #[error(
-        "etcd has written to {path}/member after this revd member took it over, so the two differ. \
-         To go on with etcd's data, remove vote, tree, wal and {} in {path}, and start again; to \
-         go on with revd's, move {path}/member away and remove {}",
-        revd_etcd::MARK, revd_etcd::MARK, path = path.display()
-    )]
-    EtcdWentOn {
-        /// The data directory.
-        path: PathBuf,
-    },
-    /// `--follow` is set, and the cluster has data that did not come from a live migration.
-    #[error(
-        "cannot begin a live migration: the cluster of the member in {} has keys, leases or users \
-         of its own. To migrate, start all members with --follow on empty data directories; to \
-         serve this data, remove --follow",
-        path.display()
-    )]
-    FollowWithOwnData {
-        /// The member's directory.
-        path: PathBuf,
-    },
-    /// The settings describe no cluster that can start.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// The cluster has no place for this member.
-    #[error(transparent)]
-    Join(#[from] JoinError),
-    /// Discovery did not find the other members.
-    #[error(transparent)]
-    Discovery(#[from] DiscoveryError),
-    /// A certificate, a key or another file for TLS cannot be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// A port is in use, or an address does not belong to this machine.
-    #[error(transparent)]
-    Listen(#[from] ListenError),
-    /// The member's files cannot be opened, or its threads not started.
-    #[error(transparent)]
-    Driver(#[from] DriverError),
-    /// The process may open too few files.
-    #[error("file descriptor limit[{limit}] is too low; it must be above {reserved}")]
-    Descriptors {
-        /// How many files the process may open.
-        limit: u64,
-        /// How many of them are kept for the member's own files and for other members.
-        reserved: u64,
-    },
-    /// The member stopped before it could serve.
-    #[error("the member has stopped: {0}")]
-    Stopped(String),
-    /// The cluster has removed the member.
-    #[error("the member has been permanently removed from the cluster")]
-    Removed,
-    /// The member has lost data, and has to start again to be refilled.
-    #[error("the member has lost data and has to be started again")]
-    Lost,
-    /// The member has lost data again and again, so that somebody has to look at its machine.
-    #[error("it has lost what it had too often")]
-    LostTooOften,
-    /// The tree is damaged, and the other members cannot replace it.
-    #[error(
-        "{damage}; nothing was changed. Others cannot refill this member: {why}. Name members that \
-         run in --initial-cluster, or restore the data directory from a backup, or remove the \
-         member from its cluster and add it again with an empty one"
-    )]
-    Damaged {
-        /// What is damaged.
-        damage: OpenError,
-        /// Why the other members cannot help.
-        why: JoinError,
-    },
-    /// The member could not be announced to its cluster.
-    #[error("cannot publish the member: {0}")]
-    Publish(String),
-    /// The system refused to start a thread.
-    #[error("cannot start the threads that serve connections: {0}")]
-    Threads(#[from] std::io::Error),
-    /// The thread that opened the files has panicked.
-    #[error("opening the member failed: {0}")]
-    Opening(#[from] tokio::task::JoinError),
-}
 
 /// The settings, and what dials other members with those for TLS.
 type Settings<'a> = (&'a Config, &'a Dialler);
@@ -228,7 +125,8 @@ impl Life {
 
     /// Ends everything, in the reverse order of the start.
     pub(super) async fn stop(self) {
-        let Life { config, member, driver, ports, directory, .. } = self;
+        // If the stop is cancelled, the directory is dropped last.
+        let Life { directory, config, member, driver, ports, .. } = self;
         report::ends(&config, "closing etcd server");
         hand_over(&member).await;
         let peer_places = ports.peer_places();
@@ -239,7 +137,7 @@ impl Life {
         }
         let streams = peer_stopper.stop_accepting(Duration::ZERO).await;
         // Stopping the driver blocks until the last checkpoint is written.
-        if let Err(error) = tokio::task::spawn_blocking(move || driver.stop()).await {
+        if let Err(error) = blocking::run_to_completion(move || driver.stop()).await {
             tracing::error!(error = %error, "failed to stop the member");
         }
         drop(directory);
@@ -260,6 +158,7 @@ async fn bring_up(
     (directory, ports): (&DataDir, &Ports),
     beside: &mut JoinSet<()>,
 ) -> Result<(Handle, Driver), StartError> {
+    record_initial_names(config);
     let (files, birth) = match inherited::convert(config, directory, ports).await? {
         Some(files) => (files, Birth::default()),
         None => {
@@ -431,14 +330,14 @@ async fn open_files(
 ) -> Result<(Handle, Driver, Report), StartError> {
     let options = Options { dialler: dialler.clone(), ..config.member_options() };
     let path = files.to_owned();
-    let opening = tokio::task::spawn_blocking(move || driver::start(options, disk, &path, birth));
-    Ok(opening.await??)
+    Ok(blocking::run_to_completion(move || driver::start(options, disk, &path, birth)).await??)
 }
 
 /// What a new member has to know at its first start.
 async fn birth((config, dialler): Settings<'_>) -> Result<Birth, StartError> {
     let mut config = config.clone();
     bootstrap::discover(&mut config).await?;
+    record_initial_names(&config);
     if config.initial_cluster_state == ClusterState::Existing {
         return Ok(bootstrap::join(&config, dialler).await?);
     }
@@ -447,10 +346,20 @@ async fn birth((config, dialler): Settings<'_>) -> Result<Birth, StartError> {
     Ok(birth)
 }
 
+/// Lets log lines name the initial members, even those that have not started yet.
+fn record_initial_names(config: &Config) {
+    // A member with data does not need a valid initial cluster.
+    let Ok(cluster) = InitialCluster::parse(&config.initial_cluster) else { return };
+    for (name, urls) in cluster.iter() {
+        names::record(bootstrap::member_id(urls, &config.initial_cluster_token), name);
+    }
+}
+
 /// Announces the member to its cluster. Tries again until that succeeds or the member ends.
 async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError> {
     loop {
         lead(handle).await;
+        let begun = Instant::now();
         let error = match handle.publish(ETCD_VERSION).await {
             Ok(()) => return Ok(()),
             Err(error) => error,
@@ -470,11 +379,7 @@ async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError>
             | CallError::NoLeader
             | CallError::NoLeaderInTime
             | CallError::Dropped
-            | CallError::LeaderChanged => tracing::warn!(
-                error = text,
-                "publish-timeout" = took(handle.request_timeout()),
-                "failed to publish local member to cluster through raft"
-            ),
+            | CallError::LeaderChanged => report::not_published(handle, &text, begun.elapsed()),
             _ => return Err(StartError::Publish(text)),
         }
     }

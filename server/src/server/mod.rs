@@ -5,6 +5,8 @@
 //! another (`life.rs`): a member that has lost data ends, starts again by itself, and is refilled
 //! by the other members.
 
+mod blocking;
+mod error;
 mod exposure;
 mod inherited;
 mod life;
@@ -33,7 +35,7 @@ use crate::grpc::{Answer, Services};
 use crate::http::workers::Worker;
 use life::Life;
 
-pub use life::StartError;
+pub use error::StartError;
 pub(crate) use security::Security;
 
 /// After this many lives, a member that loses data again before it serves stays down: an operator
@@ -70,6 +72,10 @@ impl Current {
 impl Server {
     /// Starts a server, and returns when it serves clients. Must be called in a tokio runtime.
     ///
+    /// Cancel safe: dropping the future ends the server's threads, closes its ports and unlocks the
+    /// data directory. The drop blocks until a file operation in progress has ended, which may be
+    /// the replay of the WAL or the import of etcd's data.
+    ///
     /// # Errors
     /// [`StartError`]. Nothing is left running.
     pub async fn start(config: impl Into<Config>) -> Result<Self, StartError> {
@@ -84,7 +90,7 @@ impl Server {
     }
 
     /// Starts a server on a given disk, such as the simulated one of `revd_disk`. Whether that disk
-    /// syncs is its own affair.
+    /// syncs is its own affair. Cancel safe, like [`Server::start`].
     ///
     /// # Errors
     /// [`StartError`]. Nothing is left running.

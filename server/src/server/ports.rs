@@ -20,7 +20,7 @@ use revd_member::tls::Side;
 use tokio::sync::Semaphore;
 
 use super::Security;
-use super::life::StartError;
+use super::error::StartError;
 use crate::config::{Config, Url, Urls};
 use crate::gateway::Gateway;
 use crate::grpc::{Services, Traffic};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use revd_member::Handle;
 use revd_member::fields::{list, took};
+use revd_member::{Handle, names};
 
 use crate::ETCD_VERSION;
 use crate::bootstrap::DataDir;
@@ -71,14 +71,30 @@ pub(super) fn config(config: &Config, directory: &DataDir) {
     );
 }
 
-/// Logs that the member has started without the others.
+/// Logs a failed attempt to publish the member, which has taken `elapsed`. It is a warning only if
+/// nothing explains it: the member itself warns of a missing quorum, and a snapshot takes its time
+/// and then fails the proposals that have waited for it.
+pub(super) fn not_published(member: &Handle, error: &str, elapsed: Duration) {
+    const MESSAGE: &str = "failed to publish local member to cluster through raft";
+    let timeout = member.request_timeout();
+    let gets_snapshot =
+        member.reception().is_receiving() || member.meters().installations.get() > 0;
+    if elapsed >= timeout && member.status().leader != 0 && !gets_snapshot {
+        tracing::warn!(error, "publish-timeout" = took(timeout), "{MESSAGE}");
+    } else {
+        tracing::info!(error, "publish-timeout" = took(timeout), "{MESSAGE}");
+    }
+}
+
+/// Logs that the member has started without the others. The member warns if that lasts.
 pub(super) fn alone(member: &Handle) {
     let (status, members) = (member.status(), member.members());
     let is_there = |id: &u64| member.is_connected(*id);
-    let missing = members.iter().map(|member| member.id).filter(|id| !is_there(id));
-    tracing::warn!(
+    let missing: Vec<_> = members.iter().map(|peer| peer.id).filter(|id| !is_there(id)).collect();
+    tracing::info!(
         "local-member-id" = %format_args!("{:x}", status.member_id),
-        "missing-member-ids" = list(missing.map(|id| format!("{id:x}"))).as_slice(),
+        "missing-member-ids" = list(missing.iter().map(|id| format!("{id:x}"))).as_slice(),
+        "missing-member-names" = names::list(&missing).as_slice(),
         "there is no leader, because too few members are running; clients get what needs none"
     );
 }

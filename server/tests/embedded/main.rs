@@ -3,7 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 #![allow(unreachable_pub, reason = "a test binary has no public interface")]
 
+mod address_space;
 mod calls;
+mod cancellation;
+mod errors;
 mod log_dir;
 mod ports;
 mod power;

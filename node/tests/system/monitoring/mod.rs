@@ -2,6 +2,8 @@
 //! log.
 
 mod audit;
+mod logs;
+mod members;
 mod metrics;
 mod secrets;
 

@@ -1,0 +1,51 @@
+//! When a failure that is normal for a short while, such as an unreachable peer, becomes a warning.
+
+use std::time::{Duration, Instant};
+
+/// How long a member may take to start, or to restart, before the others warn.
+pub(crate) const START_GRACE: Duration = Duration::from_secs(15);
+
+/// A failure that has lasted since some moment.
+#[derive(Debug)]
+pub(crate) struct Outage {
+    since: Instant,
+    warned_at: Option<Instant>,
+}
+
+impl Outage {
+    pub(crate) const fn new(since: Instant) -> Self {
+        Self { since, warned_at: None }
+    }
+
+    /// Whether to warn now: first after `grace`, and from then on once per `interval`.
+    pub(crate) fn warns(&mut self, now: Instant, grace: Duration, interval: Duration) -> bool {
+        let is_due = now >= self.warned_at.map_or(self.since + grace, |at| at + interval);
+        if is_due {
+            self.warned_at = Some(now);
+        }
+        is_due
+    }
+
+    pub(crate) const fn has_warned(&self) -> bool {
+        self.warned_at.is_some()
+    }
+
+    /// How long the failure has lasted, in whole seconds, as a log field.
+    pub(crate) fn duration(&self, now: Instant) -> String {
+        crate::fields::took(Duration::from_secs(now.duration_since(self.since).as_secs()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_begin_after_the_grace_period_and_repeat() {
+        let (start, seconds) = (Instant::now(), Duration::from_secs);
+        let mut outage = Outage::new(start);
+        let warns = |at: &u64| outage.warns(start + seconds(*at), seconds(5), seconds(10));
+        assert_eq!((0..30).filter(warns).collect::<Vec<_>>(), [5, 15, 25]);
+        assert_eq!(outage.duration(start + Duration::from_millis(61_500)), "1m1s");
+    }
+}

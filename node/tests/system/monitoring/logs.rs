@@ -1,0 +1,205 @@
+//! What the log output tells an operator, and when it warns.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_requires::requires;
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+use serde_json::{Value, json};
+
+use super::get;
+use crate::support::cluster::{self, Cluster, PATIENCE, put, put_at_last};
+use crate::support::disk::{Kind, SmallDisk};
+use crate::support::{Server, scratch};
+
+const READY: &str = "ready to serve client requests";
+
+/// Warnings that a busy machine causes, and rightly so.
+const OVERLOAD: [&str; 3] = ["slow fdatasync", "took too long", "request stats"];
+
+/// The complete lines whose message has this text.
+fn lines(server: &Server, text: &str) -> Vec<Value> {
+    let log = std::fs::read_to_string(&server.log).unwrap();
+    let lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    lines.filter(|line| line["msg"].as_str().unwrap().contains(text)).collect()
+}
+
+fn warnings(server: &Server, text: &str) -> Vec<Value> {
+    let is_warning = |line: &Value| {
+        let message = line["msg"].as_str().unwrap();
+        (line["level"] == "warn" || line["level"] == "error")
+            && !OVERLOAD.iter().any(|text| message.contains(text))
+    };
+    lines(server, text).into_iter().filter(is_warning).collect()
+}
+
+async fn wait_for(count: usize, found: impl Fn() -> Vec<Value>) -> Vec<Value> {
+    let start = Instant::now();
+    while found().len() < count {
+        assert!(start.elapsed() < PATIENCE, "fewer than {count}: {:#?}", found());
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    found()
+}
+
+fn pid(server: &Server) -> Pid {
+    Pid::from_raw(server.id().try_into().unwrap()).unwrap()
+}
+
+/// Checks the log of a member that has started this often without any failure.
+async fn assert_normal(server: &Server, starts: usize) {
+    wait_for(starts, || lines(server, READY)).await;
+    assert_eq!(warnings(server, ""), [] as [Value; 0]);
+    assert_eq!(lines(server, "enabled capabilities for version").len(), starts);
+    assert!(lines(server, "published local member").len() >= starts);
+    for line in lines(server, "") {
+        let roles = line.as_object().unwrap().keys().filter_map(|key| key.strip_suffix("-id"));
+        for role in roles.filter(|role| !role.ends_with("cluster") && *role != "local-member") {
+            let is_member = line[format!("{role}-id")].as_str().is_some_and(|id| id != "0");
+            assert!(!is_member || line[format!("{role}-name")].is_string(), "{line}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_staggered_start_and_a_rolling_restart_log_no_warnings() {
+    let mut cluster = Cluster::found(3, "http", &[]);
+    cluster.bring_up(0);
+    let alone = cluster.server(0).logs("too few members are running").await;
+    assert!(alone.contains(r#""m1""#) && alone.contains(r#""m2""#), "{alone}");
+    assert!(cluster.server(0).logs("peer became inactive").await.contains(r#"-name":"m"#));
+    for path in ["/health", "/readyz"] {
+        assert_eq!(get(cluster.members[0].ports.0, path).0, 503);
+    }
+    for n in 1..3 {
+        cluster.bring_up(n);
+        cluster.server(n).logs(READY).await;
+    }
+    for n in 0..3 {
+        assert_normal(cluster.server(n), 1).await;
+    }
+    for n in 0..3 {
+        cluster.members[n].server.take().unwrap().terminate();
+        cluster.bring_up(n);
+        assert_normal(cluster.server(n), 2).await;
+    }
+    for n in 0..3 {
+        assert_normal(cluster.server(n), 2).await;
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_starts_with_a_snapshot_logs_the_usual_lines_and_no_warnings() {
+    let flags = ["--snapshot-catchup-entries=1", "--log-level=debug"];
+    let mut cluster = Cluster::start_with(1, &flags);
+    let (mut kv, start) = (cluster.kv(0).await, Instant::now());
+    while lines(cluster.server(0), "compacted Raft logs").len() < 3 {
+        assert!(start.elapsed() < PATIENCE, "the log keeps its entries");
+        put_at_last(&mut kv, "k", "v").await;
+    }
+    let (joined, _) = cluster.add(0, true).await.unwrap();
+    cluster.bring_up(joined);
+    assert!(cluster.server(joined).logs("saved database snapshot").await.contains(r#":"m0""#));
+    cluster.server(joined).logs("applied snapshot").await;
+    for n in [joined, 0] {
+        assert_normal(cluster.server(n), 1).await;
+    }
+}
+
+#[tokio::test]
+async fn a_lost_quorum_is_repeated_with_the_missing_members_until_it_ends() {
+    let mut cluster = Cluster::start(3);
+    for n in 0..3 {
+        cluster.server(n).logs(READY).await;
+    }
+    cluster.kill(1);
+    let frozen = pid(cluster.server(2));
+    kill_process(frozen, Signal::STOP).unwrap();
+    let server = &*cluster.server(0);
+    for mut line in wait_for(2, || warnings(server, "no quorum")).await {
+        line["missing-member-names"].as_array_mut().unwrap().sort_by_key(Value::to_string);
+        assert_eq!(line["missing-member-names"], json!(["m1", "m2"]), "{line}");
+    }
+    let unreachable = wait_for(1, || warnings(server, "peer became inactive")).await;
+    assert_eq!(unreachable[0]["remote-peer-name"], "m1");
+    assert!(lines(server, "quorum restored").is_empty());
+    kill_process(frozen, Signal::CONT).unwrap();
+    let restored = wait_for(1, || lines(server, "quorum restored")).await;
+    assert!(restored[0]["leader-member-name"].is_string(), "{restored:?}");
+}
+
+/// Writes until a put is rejected, and returns the line about the alarm.
+async fn fill(server: &mut Server) -> Value {
+    let (mut kv, value) = (KvClient::new(server.connect().await), "v".repeat(1 << 20));
+    for n in 0.. {
+        assert!(n < 400, "there is no limit");
+        if let Err(status) = put(&mut kv, &format!("k{n}"), &value).await {
+            assert_eq!(status.message(), "etcdserver: mvcc: database space exceeded");
+            break;
+        }
+    }
+    assert_eq!(cluster::get(&mut kv, "k0", false).await, Some(value));
+    wait_for(1, || warnings(server, "raising alarm")).await.remove(0)
+}
+
+#[tokio::test]
+async fn a_full_quota_is_called_a_full_quota() {
+    let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
+    let mut server = Server::start_with(command, dir.path(), &["--quota-backend-bytes=3000000"]);
+    assert_eq!(fill(&mut server).await["msg"], "message exceeded backend quota; raising alarm");
+}
+
+#[requires(mounts)]
+#[tokio::test]
+async fn a_full_disk_is_called_a_full_disk_with_its_path() {
+    for flag in ["--data-dir", "--wal-dir"] {
+        let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
+        let disk = SmallDisk::of(Kind::Tmpfs, dir.path(), 300);
+        // Only the directory of this flag is on the small disk.
+        let small = format!("{flag}={}", disk.data().display());
+        let large = format!("--wal-dir={}", dir.path().join("wal").display());
+        let mut server = Server::start_with(command, dir.path(), &[&large, &small]);
+        server.logs(READY).await;
+        disk.fill();
+        let line = if flag == "--data-dir" {
+            fill(&mut server).await
+        } else {
+            // A write that has been admitted waits for space in the WAL, and gets no response.
+            let (mut kv, value) = (KvClient::new(server.connect().await), "v".repeat(1 << 20));
+            let writes =
+                tokio::spawn(async move { while put(&mut kv, "k", &value).await.is_ok() {} });
+            let line = wait_for(1, || warnings(&server, "raising alarm")).await.remove(0);
+            writes.abort();
+            line
+        };
+        let (message, path) = (line["msg"].as_str().unwrap(), line["path"].as_str().unwrap());
+        assert!(message.contains("the disk is full") && message.contains("free up"), "{line}");
+        assert!(path.starts_with(disk.data().to_str().unwrap()), "{line}");
+        assert!(lines(&server, "exceeded backend quota").is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_lack_of_address_space_is_called_that_and_does_not_end_the_member() {
+    let (dir, mut command) = (scratch(), Command::new("sh"));
+    command.args(["-c", r#"ulimit -v 16000000 && exec "$0" "$@""#, env!("CARGO_BIN_EXE_revd")]);
+    let mut server = Server::start_with(command, dir.path(), &["--unsafe-no-fsync"]);
+    put_at_last(&mut KvClient::new(server.connect().await), "k", "v").await;
+    // What the process needs depends on the number of CPUs. 300 MiB more allow no second mapping.
+    let statm = std::fs::read_to_string(format!("/proc/{}/statm", server.id())).unwrap();
+    let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
+    let bytes = Some(pages * rustix::param::page_size() as u64 + (300 << 20));
+    prlimit(Some(pid(&server)), Resource::As, Rlimit { current: bytes, maximum: bytes }).unwrap();
+    let line = fill(&mut server).await;
+    assert!(line["msg"].as_str().unwrap().contains("address-space limit"), "{line}");
+    assert_eq!(line["address-space-limit-bytes"].as_u64(), bytes);
+}
+
+#[tokio::test]
+async fn errors_of_a_start_name_flags() {
+    let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
+    let occupied = format!("--wal-dir={}", dir.path().display());
+    let (_, log) = Server::start_with(command, dir.path(), &[&occupied]).ended().await;
+    assert!(log.contains(r#""error":"--wal-dir "#) && !log.contains("Config::"), "{log}");
+}

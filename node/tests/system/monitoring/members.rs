@@ -1,0 +1,109 @@
+//! Metrics about the members of a cluster: their versions, and promotions of learners.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb::MemberPromoteRequest;
+use revd_api::etcdserverpb::cluster_client::ClusterClient;
+use revd_requires::requires;
+
+use super::get;
+use crate::support::Server;
+use crate::support::cluster::{Cluster, PATIENCE, put_at_last, wait_or_fail};
+use crate::support::etcds::{Release, last_release};
+use crate::support::users::add_users;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+fn start_other(cluster: &mut Cluster, n: usize, program: impl AsRef<std::ffi::OsStr>) {
+    let member = &mut cluster.members[n];
+    let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
+    let command = Command::new(program);
+    member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
+}
+
+/// The samples of a member that start like this and are not 0.
+fn samples(cluster: &Cluster, n: usize, start: &str) -> Vec<String> {
+    let (_, page) = get(cluster.members[n].ports.0, "/metrics");
+    let lines = page.lines().filter(|line| line.starts_with(start) && !line.ends_with(" 0"));
+    lines.map(str::to_owned).collect()
+}
+
+async fn wait_for_version(cluster: &Cluster, name: &str, version: &str) {
+    let (start, end) = (Instant::now(), format!(r#"name="{name}",version="{version}"}} 1"#));
+    loop {
+        let samples = samples(cluster, 0, "revd_member_info");
+        if samples.iter().any(|sample| sample.ends_with(&end)) {
+            return;
+        }
+        assert!(start.elapsed() < PATIENCE, "{end} is not in {samples:#?}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[requires(last_release)]
+#[tokio::test]
+async fn the_version_of_each_member_is_visible_during_an_upgrade() {
+    let mut cluster = Cluster::found(3, "http", &[]);
+    (0..2).for_each(|n| cluster.bring_up(n));
+    start_other(&mut cluster, 2, last_release());
+    for n in 0..3 {
+        put_at_last(&mut cluster.kv(n).await, "k", "v").await;
+    }
+    let build = format!(r#"revd_build_info{{version="{VERSION}",etcd_version="3.7.0"}} 1"#);
+    assert_eq!(samples(&cluster, 0, "revd_build_info"), [build]);
+    for (name, version) in [("m0", VERSION), ("m1", VERSION), ("m2", "fd2efc3-or-earlier")] {
+        wait_for_version(&cluster, name, version).await;
+    }
+    let logged = r#""remote-peer-revd-version":"fd2efc3-or-earlier","remote-peer-name":"m2""#;
+    cluster.server(0).logs(logged).await;
+    cluster.kill(2);
+    wait_for_version(&cluster, "m2", "unknown").await;
+    cluster.bring_up(2);
+    wait_for_version(&cluster, "m2", VERSION).await;
+}
+
+/// Lets promotions through a follower fail in four ways. Returns the samples of the leader and of
+/// that follower.
+async fn fail_promotions(mut cluster: Cluster) -> [Vec<String>; 2] {
+    for n in 0..2 {
+        put_at_last(&mut cluster.kv(n).await, "k", "v").await;
+    }
+    let start = Instant::now();
+    let learner = loop {
+        match cluster.add(0, true).await {
+            Ok((_, id)) => break id,
+            Err(status) => wait_or_fail(start, &status).await,
+        }
+    };
+    let leader = cluster.leader().await;
+    let (follower, voter) = (1 - leader, cluster.id(leader).await);
+    for id in [learner, learner, voter, 1] {
+        cluster.promote(follower, id).await.unwrap_err();
+    }
+    cluster.remove_at_last(follower, learner).await;
+    add_users(cluster.connect(follower).await, "ada", "a").await.unwrap();
+    let mut anonymous = ClusterClient::new(cluster.connect(follower).await);
+    anonymous.member_promote(MemberPromoteRequest { id: learner }).await.unwrap_err();
+    [leader, follower].map(|n| samples(&cluster, n, "etcd_server_learner_promote_"))
+}
+
+#[requires(newest_etcd)]
+#[tokio::test]
+async fn failed_promotions_are_counted_as_in_etcd() {
+    // With a long election timeout, the leader stays the same.
+    let found = || {
+        let mut cluster = Cluster::found(2, "http", &[]);
+        let flags = ["--strict-reconfig-check=false", "--election-timeout=3000", "--bcrypt-cost=4"];
+        cluster.members.iter_mut().for_each(|member| member.flags.extend(flags.map(str::to_owned)));
+        cluster
+    };
+    let (mut etcd, mut revd) = (found(), found());
+    for n in 0..2 {
+        start_other(&mut etcd, n, Release::Newest.program("etcd"));
+        revd.bring_up(n);
+    }
+    let (theirs, ours) = tokio::join!(fail_promotions(etcd), fail_promotions(revd));
+    assert_eq!(ours, theirs);
+    assert_eq!(ours.map(|samples| samples.len()), [3, 1]);
+}

@@ -1,0 +1,226 @@
+//! Makes errors name the fields of [`Config`](super::Config) in place of flags.
+//!
+//! Error texts are written once, in several crates, with the flags of the `revd` binary. They are
+//! translated here, when the errors that leave this crate are displayed.
+
+use std::error::Error;
+use std::iter::successors;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use revd_member::tls::Towards;
+
+static NAMES_FLAGS: AtomicBool = AtomicBool::new(false);
+
+/// Makes the errors of starts and restores in this process name etcd's flags, such as `--wal-dir`,
+/// in place of settings, such as `Config::wal_dir`. For applications that take those flags.
+pub fn name_flags_in_errors() {
+    NAMES_FLAGS.store(true, Relaxed);
+}
+
+/// The flags whose field has the same name, with underscores.
+const SAME_NAME: &[&str] = &[
+    "advertise-client-urls",
+    "cors",
+    "data-dir",
+    "discovery",
+    "election-timeout",
+    "follow",
+    "force-new-cluster",
+    "heartbeat-interval",
+    "host-whitelist",
+    "initial-advertise-peer-urls",
+    "initial-cluster",
+    "initial-cluster-state",
+    "initial-cluster-token",
+    "listen-client-http-urls",
+    "listen-client-urls",
+    "listen-metrics-urls",
+    "listen-peer-urls",
+    "max-request-bytes",
+    "name",
+    "quota-backend-bytes",
+    "self-signed-cert-validity",
+    "wal-dir",
+];
+
+const OTHER_NAME: &[(&str, &str)] = &[
+    ("auth-token", "auth.token"),
+    ("cipher-suites", "tls.cipher_suites"),
+    ("discovery-endpoints", "discovery.endpoints"),
+    ("discovery-password", "registry_user.password"),
+    ("discovery-srv", "discovery.domain"),
+    ("discovery-token", "discovery.token"),
+    ("discovery-user", "registry_user.name"),
+    ("follow-password-file", "follow.user.password_file"),
+    ("socket-reuse-port", "reuse_port"),
+    ("tls-max-version", "tls.max_version"),
+    ("tls-min-version", "tls.min_version"),
+];
+
+const TLS_SIDES: [(Towards, &str); 4] = [
+    (Towards::Clients, "client_tls"),
+    (Towards::Members, "peer_tls"),
+    (Towards::Registry, "discovery.tls"),
+    (Towards::Source, "follow.tls"),
+];
+
+/// The options of a TLS side, as [`Towards::flag`] takes them.
+const TLS_OPTIONS: &[&str] = &[
+    "auto-tls",
+    "cert-allowed-cn",
+    "cert-allowed-hostname",
+    "cert-file",
+    "client-cert-auth",
+    "client-cert-file",
+    "client-key-file",
+    "crl-file",
+    "key-file",
+    "skip-client-san-verification",
+    "trusted-ca-file",
+];
+
+/// The field behind a flag, which is given with its dashes.
+fn field(flag: &str) -> Option<String> {
+    let name = flag.strip_prefix("--")?;
+    if SAME_NAME.contains(&name) {
+        return Some(name.replace('-', "_"));
+    }
+    if let Some((_, field)) = OTHER_NAME.iter().find(|(other, _)| *other == name) {
+        return Some((*field).to_owned());
+    }
+    TLS_SIDES.iter().find_map(|(towards, side)| {
+        let option = TLS_OPTIONS.iter().find(|option| towards.flag(option) == flag)?;
+        Some(format!("{side}.{}", option.replace("cert-allowed", "allowed").replace('-', "_")))
+    })
+}
+
+/// Replaces each known flag that begins a word. So paths and quoted values stay as they are.
+fn translate(text: &str) -> String {
+    let word = |word: &str| {
+        let rest = word.trim_start_matches(['(', '`']);
+        let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+        let (flag, after) = rest.split_at(end.unwrap_or(rest.len()));
+        let before = &word[..word.len() - rest.len()];
+        field(flag)
+            .map_or_else(|| word.to_owned(), |field| format!("{before}Config::{field}{after}"))
+    };
+    text.split(' ').map(word).collect::<Vec<_>>().join(" ")
+}
+
+/// An error whose text and causes may name flags. [`impl_error`] makes it an [`Error`].
+pub(crate) trait FlagError {
+    fn flag_text(&self) -> String;
+
+    fn flag_source(&self) -> Option<&(dyn Error + 'static)>;
+
+    /// The text to display. A cause cannot be translated in place, so the causes up to the last one
+    /// that names a flag become part of this text.
+    fn text(&self) -> String {
+        let mut text = self.flag_text();
+        if NAMES_FLAGS.load(Relaxed) {
+            return text;
+        }
+        for cause in causes(self).take(merged_causes(self)).map(ToString::to_string) {
+            if !text.contains(&cause) {
+                text = format!("{text}: {cause}");
+            }
+        }
+        translate(&text)
+    }
+
+    /// The first cause that [`FlagError::text`] has not taken in.
+    fn remaining_source(&self) -> Option<&(dyn Error + 'static)> {
+        causes(self).nth(if NAMES_FLAGS.load(Relaxed) { 0 } else { merged_causes(self) })
+    }
+}
+
+fn causes(error: &(impl FlagError + ?Sized)) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    successors(error.flag_source(), |cause| (*cause).source())
+}
+
+fn merged_causes(error: &(impl FlagError + ?Sized)) -> usize {
+    let texts: Vec<String> = causes(error).map(ToString::to_string).collect();
+    texts.iter().rposition(|text| translate(text) != *text).map_or(0, |last| last + 1)
+}
+
+/// Implements `Display` and `Error` for a [`FlagError`], and `From` for the listed variants.
+macro_rules! impl_error {
+    ($error:ident { $($variant:ident($inner:ty),)* }) => {
+        impl std::fmt::Display for $error {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(&self.text())
+            }
+        }
+
+        impl std::error::Error for $error {
+            fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+                self.remaining_source()
+            }
+        }
+
+        $(impl From<$inner> for $error {
+            fn from(inner: $inner) -> Self {
+                Self::$variant(inner)
+            }
+        })*
+    };
+}
+
+pub(crate) use impl_error;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[test]
+    fn only_flags_that_begin_a_word_are_replaced() {
+        for (text, translated) in [
+            ("--wal-dir /a/--wal-dir is \"--cors\"", "Config::wal_dir /a/--wal-dir is \"--cors\""),
+            ("(--election-timeout[1ms])", "(Config::election_timeout[1ms])"),
+            ("--initial-cluster-state=existing", "Config::initial_cluster_state=existing"),
+            ("--client-crl-file, --other.", "Config::client_tls.crl_file, --other."),
+            ("--peer-cert-allowed-cn", "Config::peer_tls.allowed_cn"),
+            ("--follow-cacert é", "Config::follow.tls.trusted_ca_file é"),
+        ] {
+            assert_eq!(translate(text), translated);
+        }
+    }
+
+    #[test]
+    fn the_fields_exist() {
+        let config = format!("{:#?}", Config::default());
+        let flags = SAME_NAME.iter().chain(OTHER_NAME.iter().map(|(flag, _)| flag));
+        let tls = TLS_OPTIONS.iter().map(|option| Towards::Members.flag(option));
+        for flag in flags.map(|flag| format!("--{flag}")).chain(tls) {
+            let field = field(&flag).unwrap();
+            // The default has no value for an optional setting, and so none of its fields.
+            for name in field.split('.') {
+                assert!(config.contains(&format!(" {name}: ")), "{field}");
+                if config.contains(&format!(" {name}: None")) {
+                    break;
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_cause_that_names_a_flag_becomes_part_of_the_text() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("check --wal-dir")]
+        struct Cause(#[source] std::io::Error);
+        struct Outer(Cause);
+        impl FlagError for Outer {
+            fn flag_text(&self) -> String {
+                "failed".to_owned()
+            }
+
+            fn flag_source(&self) -> Option<&(dyn Error + 'static)> {
+                Some(&self.0)
+            }
+        }
+        let error = Outer(Cause(std::io::Error::other("gone")));
+        assert_eq!(error.text(), "failed: check Config::wal_dir");
+        assert_eq!(error.remaining_source().unwrap().to_string(), "gone");
+    }
+}

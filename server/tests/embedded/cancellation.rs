@@ -1,0 +1,116 @@
+//! `Server::start` is cancel safe.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use revd_api::etcdserverpb::PutRequest;
+use revd_api::etcdserverpb::kv_client::KvClient;
+use revd_disk::{Disk, Error, File, Lock, Open, Real};
+use revd_server::config::Urls;
+use revd_server::{Config, Server};
+use tokio::sync::Notify;
+
+/// The real disk. One call is slow, and tells the test to cancel the start meanwhile.
+#[derive(Debug, Default)]
+struct Stalling {
+    stall_at: usize,
+    calls: AtomicUsize,
+    stalls: Notify,
+    is_stalled: AtomicBool,
+}
+
+impl Stalling {
+    fn real(&self) -> Real {
+        if self.calls.fetch_add(1, SeqCst) == self.stall_at {
+            self.is_stalled.store(true, SeqCst);
+            self.stalls.notify_one();
+            std::thread::sleep(Duration::from_millis(20));
+            self.is_stalled.store(false, SeqCst);
+        }
+        Real::without_sync()
+    }
+}
+
+macro_rules! forward {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
+        $(fn $name(&self, $($argument: $type),*) -> Result<$result, Error> {
+            self.real().$name($($argument),*)
+        })*
+    };
+}
+
+impl Disk for Stalling {
+    forward! {
+        open(path: &Path, how: Open) -> Arc<dyn File>;
+        create_dir(path: &Path) -> ();
+        rename(from: &Path, to: &Path) -> ();
+        rename_dir(from: &Path, to: &Path) -> ();
+        remove(path: &Path) -> ();
+        remove_dir(path: &Path) -> ();
+        list(dir: &Path) -> Vec<String>;
+        exists(path: &Path) -> bool;
+        sync_dir(dir: &Path) -> ();
+        lock(path: &Path) -> Lock;
+        link_dir(at: &Path, to: &Path) -> Option<PathBuf>;
+        link_target(path: &Path) -> Option<PathBuf>;
+    }
+}
+
+fn config(dir: &Path) -> Config {
+    let mut config = Config::new("n1", dir.join("data"));
+    config.listen_client_urls = Urls::parse(&format!("unix://{}/client", dir.display())).unwrap();
+    config.without_sync = true;
+    config
+}
+
+/// Cancels a start during one call to the disk, and starts again at once. Returns false if the
+/// start needs fewer calls.
+async fn cancel_and_start(config: &Config, stall_at: usize) -> bool {
+    let disk = Arc::new(Stalling { stall_at, ..Stalling::default() });
+    let is_cancelled = tokio::select! {
+        started = Server::start_on(disk.clone(), config.clone()) => started.map(|_| false).unwrap(),
+        () = disk.stalls.notified() => true,
+    };
+    assert!(!disk.is_stalled.load(SeqCst), "call {stall_at} has outlived the start");
+    let calls = disk.calls.load(SeqCst);
+    let server = Server::start(config.clone()).await;
+    let server = server.unwrap_or_else(|error| panic!("after call {stall_at}: {error}"));
+    let put = PutRequest { key: "k".into(), ..Default::default() };
+    KvClient::new(server.channel()).put(put).await.unwrap();
+    server.stop().await;
+    assert_eq!(disk.calls.load(SeqCst), calls, "the start went on after call {stall_at}");
+    is_cancelled
+}
+
+#[tokio::test]
+async fn a_cancelled_start_leaves_nothing_behind() {
+    let step = revd_sim::sample(3) as usize;
+    for is_first_start in [true, false] {
+        let (mut dir, mut call) = (tempfile::tempdir().unwrap(), 0);
+        while cancel_and_start(&config(dir.path()), call).await {
+            call += step;
+            if is_first_start {
+                dir = tempfile::tempdir().unwrap();
+            }
+        }
+        assert!(call > 20, "a start has only {call} calls");
+    }
+}
+
+#[tokio::test]
+async fn a_start_that_waits_for_its_peers_can_be_cancelled() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = |name: &str| format!("unix://{}/{name}", dir.path().display());
+    let mut config = config(dir.path());
+    config.initial_cluster = format!("n1={},n2={}", url("n1"), url("n2"));
+    config.initial_advertise_peer_urls = Urls::parse(&url("n1")).unwrap();
+    config.listen_peer_urls = config.initial_advertise_peer_urls.clone();
+    for milliseconds in [0, 1, 5, 20, 100, 300, 300] {
+        let start = Server::start(config.clone());
+        let outcome = tokio::time::timeout(Duration::from_millis(milliseconds), start).await;
+        assert!(outcome.is_err(), "{:?}", outcome.map(Result::err));
+        assert!(std::os::unix::net::UnixStream::connect(dir.path().join("n1")).is_err());
+    }
+}
