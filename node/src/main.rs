@@ -35,6 +35,7 @@ new cluster this way, each with an empty data directory. `revd --help` lists all
 
 fn main() -> ExitCode {
     revd_server::report_bus_errors();
+    revd_server::config::name_flags_in_errors();
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     if std::env::args_os().nth(1).as_ref().is_some_and(proxies::are_named_by) {
@@ -270,9 +271,14 @@ async fn serve(config: Config) -> End {
         }
     };
     let data_dir = config.data_dir.display().to_string();
+    let mut start = Box::pin(Server::start(config));
     let started = tokio::select! {
-        started = Server::start(config) => started,
-        number = any(&mut terminate, &mut interrupt) => return End::Signal(number),
+        started = &mut start => started,
+        number = any(&mut terminate, &mut interrupt) => {
+            // Dropping the start would wait for a replay or an import. Both survive a kill.
+            std::mem::forget(start);
+            return End::Signal(number);
+        }
     };
     let mut server = match started {
         Ok(server) => server,
