@@ -1,7 +1,7 @@
 //! Dialling others.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use rustls::pki_types::ServerName;
@@ -18,7 +18,7 @@ use crate::url::Url;
 /// Dials others, with TLS where their URLs ask for it. [`Dialler::default`] has no options for TLS
 /// and refuses such URLs. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Dialler(Option<Side>);
+pub struct Dialler(Option<Side>, Option<IpAddr>);
 
 impl std::fmt::Debug for Dialler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -26,10 +26,11 @@ impl std::fmt::Debug for Dialler {
     }
 }
 
-/// Two are equal if they are of the same side.
+/// Two are equal if they have the same side and source address.
 impl PartialEq for Dialler {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
+            _ if self.1 != other.1 => false,
             (Some(one), Some(other)) => one.is(other),
             (one, other) => one.is_none() && other.is_none(),
         }
@@ -40,7 +41,13 @@ impl Eq for Dialler {}
 
 impl Dialler {
     pub(super) const fn new(side: Side) -> Self {
-        Self(Some(side))
+        Self(Some(side), None)
+    }
+
+    /// Sets the local IP address of TCP connections. With `None`, the kernel chooses it.
+    #[must_use]
+    pub fn with_source_address(self, source: Option<IpAddr>) -> Self {
+        Self(self.0, source)
     }
 
     /// Whether there are options for TLS, so that others can be expected to have it.
@@ -65,7 +72,7 @@ impl Dialler {
     pub async fn dial_offering(&self, url: &str, protocols: &[&str]) -> io::Result<Connection> {
         let url = Url::parse(url).map_err(io::Error::other)?;
         if !url.is_secure() {
-            return Ok(Socket::dial(&url).await?.into());
+            return Ok(Socket::dial(&url, self.1).await?.into());
         }
         let Some(side) = &self.0 else {
             return Err(io::Error::other(format!("no options for TLS, which {url} needs")));
@@ -76,7 +83,7 @@ impl Dialler {
             ("", None) => url.host(),
             (name, _) => name,
         };
-        let socket = Socket::dial(&url).await?;
+        let socket = Socket::dial(&url, self.1).await?;
         let (mut config, verifier) = side.client_config(host)?;
         if !protocols.is_empty() {
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
