@@ -1,7 +1,7 @@
 //! A connection as the system has it: over TCP, or within this machine.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -11,6 +11,7 @@ use rustix::net::{RecvFlags, SendFlags, sockopt};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::connect::connect;
 use crate::connection::Accepted;
 use crate::url::Url;
 
@@ -37,12 +38,13 @@ macro_rules! either {
 }
 
 impl Socket {
-    /// Connects to the host and port of a URL, or to its Unix socket.
-    pub(crate) async fn dial(url: &Url) -> io::Result<Self> {
+    /// Connects to the host and port of a URL, or to its Unix socket. `source` is the local IP
+    /// address, unless the kernel is to choose it.
+    pub(crate) async fn dial(url: &Url, source: Option<IpAddr>) -> io::Result<Self> {
         if let Some(path) = url.socket() {
             return Ok(Self::Unix(UnixStream::connect(path).await?));
         }
-        let stream = TcpStream::connect((url.host(), url.port())).await?;
+        let stream = connect(url.host(), url.port(), source).await?;
         stream.set_nodelay(true)?;
         Ok(Self::Tcp(stream))
     }

@@ -1,4 +1,4 @@
-//! Hosts and ports from SRV records in the DNS.
+//! Hosts and ports from SRV records in the DNS, and the reverse names of an address.
 //!
 //! The name servers are the system's, unless another one is named, on any port. A domain without a
 //! final dot is also looked up below the domains that `resolv.conf` lists, before or after the
@@ -6,30 +6,45 @@
 //! service of that name in Kubernetes.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use hickory_resolver::TokioResolver;
 use hickory_resolver::config::{NameServerConfig, ResolverConfig, ResolverOpts};
 use hickory_resolver::net::NetError;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
-use hickory_resolver::proto::rr::{RData, RecordType};
+use hickory_resolver::proto::op::Query;
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::system_conf::read_system_conf;
+use hickory_resolver::{Hosts, TokioResolver};
 
 use crate::fields::causes;
 
 /// Why there is no answer, in a few words.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct LookupError(String);
+#[error("{reason}")]
+pub struct LookupError {
+    reason: String,
+    is_not_found: bool,
+}
+
+impl LookupError {
+    /// Whether a name server has stated that there are no such records. Otherwise there may be
+    /// some.
+    #[must_use]
+    pub const fn is_not_found(&self) -> bool {
+        self.is_not_found
+    }
+}
 
 impl From<NetError> for LookupError {
     /// The resolver's own text repeats the whole question.
     fn from(error: NetError) -> Self {
-        Self(match error {
+        let is_not_found = error.is_nx_domain() || error.is_no_records_found();
+        let reason = match error {
             _ if error.is_nx_domain() => "no such name".to_owned(),
             _ if error.is_no_records_found() => "no records".to_owned(),
             other => causes(&other),
-        })
+        };
+        Self { reason, is_not_found }
     }
 }
 
@@ -93,5 +108,61 @@ impl Resolver {
         };
         let targets = answer.answers().iter().filter_map(|record| target(&record.data));
         Ok(targets.collect::<BTreeSet<_>>().into_iter().collect())
+    }
+}
+
+/// All names of an address: those in the hosts file, or else its PTR records. Empty if the lookup
+/// fails.
+pub(crate) async fn reverse_names(address: IpAddr, name_server: Option<SocketAddr>) -> Vec<String> {
+    let query = Query::query(Name::from(address), RecordType::PTR);
+    // The hosts file also counts on a machine without name servers.
+    let mut response = Hosts::from_system().ok().and_then(|hosts| hosts.lookup_static_host(&query));
+    if response.is_none()
+        && let Ok(Resolver(resolver)) = Resolver::new(name_server)
+    {
+        response = resolver.lookup(query.name, query.query_type).await.ok();
+    }
+    let name = |data: &RData| match data {
+        RData::PTR(name) => Some(name.0.to_ascii()),
+        _ => None,
+    };
+    response
+        .iter()
+        .flat_map(|found| found.answers())
+        .filter_map(|record| name(&record.data))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_resolver::proto::op::{Message, OpCode};
+    use hickory_resolver::proto::rr::Record;
+    use hickory_resolver::proto::rr::rdata::PTR;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn every_ptr_record_is_a_name() {
+        const NAMES: [&str; 2] = ["pod.test.", "m0.peers.test."];
+        let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let name_server = socket.local_addr().unwrap();
+        tokio::spawn(async move {
+            let mut buffer = [0; 512];
+            while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
+                let query = Message::from_vec(&buffer[..length]).unwrap();
+                let mut response = Message::response(query.metadata.id, OpCode::Query);
+                for name in NAMES {
+                    let data = RData::PTR(PTR(Name::from_ascii(name).unwrap()));
+                    response.add_answer(Record::from_rdata(
+                        query.queries[0].name.clone(),
+                        60,
+                        data,
+                    ));
+                }
+                response.queries = query.queries;
+                socket.send_to(&response.to_vec().unwrap(), from).await.unwrap();
+            }
+        });
+        assert_eq!(reverse_names([192, 0, 2, 77].into(), Some(name_server)).await, NAMES);
     }
 }

@@ -6,6 +6,8 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
+use crate::dns::{self, ResolveError};
+
 /// How the traffic of a URL is carried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
@@ -188,6 +190,30 @@ impl Url {
         Some(SocketAddr::new(host, self.port))
     }
 
+    /// Whether the host is a name whose addresses may appear late or change: neither an IP address
+    /// nor `localhost`.
+    #[must_use]
+    pub fn has_dns_name(&self) -> bool {
+        !self.host.is_empty() && self.listen_address().is_none()
+    }
+
+    /// Whether two URLs have the same scheme and port, and their hosts have an address in common.
+    /// Blocks for DNS lookups if only the hosts differ.
+    ///
+    /// # Errors
+    /// [`ResolveError`] if the result depends on a host name that cannot be resolved.
+    pub fn is_same_endpoint(&self, other: &Url) -> Result<bool, ResolveError> {
+        if self.socket().is_some() || (self.scheme, self.port) != (other.scheme, other.port) {
+            return Ok(self == other);
+        }
+        if self.host.eq_ignore_ascii_case(&other.host) {
+            return Ok(true);
+        }
+        let (own, others) = (dns::lookup_blocking(&self.host)?, dns::lookup_blocking(&other.host)?);
+        let ip = |address: &SocketAddr| address.ip().to_canonical();
+        Ok(own.iter().map(ip).any(|own| others.iter().map(ip).any(|other| other == own)))
+    }
+
     /// The URL with the host's address in place of its name, an IPv4 address if there is one.
     /// Unchanged if the name cannot be resolved.
     #[must_use]
@@ -262,6 +288,26 @@ impl Urls {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether a URL in the list [is the same endpoint](Url::is_same_endpoint) as `url`. Blocks for
+    /// DNS lookups unless the list has that very URL.
+    ///
+    /// # Errors
+    /// [`ResolveError`] if none matches, and a lookup has failed.
+    pub fn has_endpoint(&self, url: &Url) -> Result<bool, ResolveError> {
+        if self.0.contains(url) {
+            return Ok(true);
+        }
+        let mut result = Ok(false);
+        for own in self {
+            match own.is_same_endpoint(url) {
+                Ok(true) => return Ok(true),
+                Ok(false) => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
     }
 
     /// The URLs as text, in order.
@@ -374,5 +420,15 @@ mod tests {
     #[test]
     fn localhost_resolves_to_the_loopback_address() {
         assert_eq!(Url::parse("http://localhost:1").unwrap().resolved(), "http://127.0.0.1:1");
+    }
+
+    #[test]
+    fn endpoints_are_compared_without_dns_where_the_text_decides() {
+        let has = |list, url| Urls::parse(list).unwrap().has_endpoint(&Url::parse(url).unwrap());
+        assert_eq!(has("http://a.invalid:1,http://b.invalid:1", "http://b.invalid:1"), Ok(true));
+        assert_eq!(has("http://A.invalid:1", "http://a.invalid:1"), Ok(true));
+        assert_eq!(has("http://a.invalid:1,https://a.invalid:2", "http://b.invalid:2"), Ok(false));
+        assert_eq!(has("http://[::ffff:127.0.0.1]:1", "http://127.0.0.1:1"), Ok(true));
+        assert_eq!(has("unix://a", "unix://b"), Ok(false));
     }
 }

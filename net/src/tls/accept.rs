@@ -87,11 +87,6 @@ impl Secure {
         let Failure(error, socket) = match result {
             Ok(Ok(connection)) => return Some(connection),
             Ok(Err(failure)) => failure,
-            // Only the address check can be this slow after a valid certificate was presented.
-            Err(_) if attempt.certificate.is_some() => io::Error::other(format!(
-                "the DNS lookups for the certificate's names did not finish within {HANDSHAKE:?}"
-            ))
-            .into(),
             Err(_) => timed_out().into(),
         };
         attempt.log(self.side.towards(), &error);

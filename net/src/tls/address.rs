@@ -1,37 +1,78 @@
 //! Whether a certificate belongs to the address from which it is shown.
 
 use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
 
 use super::x509::Certificate;
+use crate::dns;
 
-/// Looks for an address in a certificate, if need be by the names that a name server knows for it.
-/// The caller bounds the time. A certificate without names and addresses belongs everywhere.
+/// Shorter than the handshake timeout, so that the error can name DNS as the cause.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The maximum number of concurrent lookups for one certificate.
+const LOOKUPS_MAX: usize = 16;
+
+/// How many failed lookups an error quotes.
+const QUOTED_FAILURES_MAX: usize = 3;
+
+/// Looks for an address in a certificate: among its IP addresses, the addresses of its DNS names,
+/// and by any reverse name. A certificate without names and addresses belongs everywhere.
 pub(super) async fn check(shown: &Certificate, from: IpAddr) -> Result<(), String> {
     let Certificate { names, addresses, .. } = shown;
     // A port for both families sees the addresses of the older one in the form of the newer one.
     let from = from.to_canonical();
-    if (names.is_empty() && addresses.is_empty()) || addresses.contains(&from) {
+    let is_listed = addresses.iter().any(|address| address.to_canonical() == from);
+    if is_listed || (names.is_empty() && addresses.is_empty()) {
         return Ok(());
     }
     if names.is_empty() {
         let valid: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         return Err(format!("x509: certificate is valid for {}, not {from}", valid.join(", ")));
     }
-    // The system's functions for names block.
-    let known = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&from)).await;
-    if let Ok(Ok(known)) = known
-        && names.iter().any(|name| is_meant(name, &known))
-    {
-        return Ok(());
+    let mut failures = Vec::new();
+    match tokio::time::timeout(LOOKUP_TIMEOUT, has_name(names, from, &mut failures)).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => {}
+        Err(_) => failures.insert(0, format!("DNS lookups timed out after {LOOKUP_TIMEOUT:?}")),
     }
-    for name in names.iter().filter(|name| !name.starts_with('*')) {
-        let found = tokio::net::lookup_host((name.as_str(), 0)).await;
-        if found.is_ok_and(|mut found| found.any(|address| address.ip().to_canonical() == from)) {
-            return Ok(());
+    failures.truncate(QUOTED_FAILURES_MAX);
+    let cause =
+        if failures.is_empty() { String::new() } else { format!(" ({})", failures.join("; ")) };
+    let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
+    Err(format!("tls: \"{from}\" does not match any of DNSNames [{}]{cause}", names.join(" ")))
+}
+
+/// Whether DNS ties one of `names` to `address`. The lookups run concurrently, so that a reverse
+/// zone that does not respond cannot delay a forward match. Each yields names of the address.
+async fn has_name(names: &[String], address: IpAddr, failures: &mut Vec<String>) -> bool {
+    let mut lookups = JoinSet::new();
+    // The system resolver knows every name service, but returns only one name.
+    lookups.spawn_blocking(move || {
+        let name = dns_lookup::lookup_addr(&address);
+        name.map(|name| vec![name]).map_err(|error| format!("reverse lookup of {address}: {error}"))
+    });
+    #[cfg(feature = "srv")]
+    lookups.spawn(async move { Ok(crate::srv::reverse_names(address, None).await) });
+    let mut hosts = names.iter().filter(|name| !name.starts_with('*'));
+    loop {
+        for host in hosts.by_ref().take(LOOKUPS_MAX - lookups.len()).cloned() {
+            lookups.spawn(async move {
+                let found = dns::lookup(&host, 0).await.map_err(|error| error.to_string())?;
+                let is_its = found.iter().any(|found| found.ip().to_canonical() == address);
+                Ok(if is_its { vec![host] } else { Vec::new() })
+            });
+        }
+        let Some(ended) = lookups.join_next().await else { return false };
+        match ended.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(found) if found.iter().any(|host| names.iter().any(|n| is_meant(n, host))) => {
+                return true;
+            }
+            Ok(_) => {}
+            Err(failure) => failures.push(failure),
         }
     }
-    let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
-    Err(format!("tls: \"{from}\" does not match any of DNSNames [{}]", names.join(" ")))
 }
 
 /// Whether a name in a certificate, perhaps with a star for its first part, means a host.
@@ -39,7 +80,7 @@ fn is_meant(name: &str, host: &str) -> bool {
     let (name, host) = (name.to_lowercase(), host.trim_end_matches('.').to_lowercase());
     match name.strip_prefix('*') {
         Some(rest) => rest.starts_with('.') && host.ends_with(rest),
-        None => name == host,
+        None => name.trim_end_matches('.') == host,
     }
 }
 
