@@ -43,6 +43,11 @@ impl Credit {
             std::mem::take(&mut self.released)
         })
     }
+
+    /// Releases all bytes that have arrived, as [`Credit::release`] does.
+    pub(crate) fn release_all(&mut self) -> Option<u32> {
+        self.release((self.whole - self.left - self.released) as usize)
+    }
 }
 
 /// How an answer ends.

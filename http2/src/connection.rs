@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 
 use crate::call::{Call, Credit};
+use crate::drain::Drains;
 use crate::error::{Code, Fatal};
 use crate::fields::Fields;
 use crate::frame;
@@ -89,6 +90,7 @@ pub struct Connection<H> {
     /// The sum of [`Call::moved`].
     pub(crate) moved: usize,
     pub(crate) closed: Closed,
+    pub(crate) drains: Drains,
     /// The highest number of a call that the client has made.
     pub(crate) last: u32,
     pub(crate) decoder: Decoder,
@@ -158,6 +160,7 @@ impl<H: Head> Connection<H> {
             waiting: 0,
             moved: 0,
             closed: Closed::default(),
+            drains: Drains::default(),
             last: 0,
             decoder: Decoder::new(),
             encoder: Encoder::new(),
@@ -351,6 +354,7 @@ impl<H: Head> Connection<H> {
             self.go_away(self.last, code, reason);
             self.state = State::Over;
             self.calls = CallMap::default();
+            self.drains = Drains::default();
             self.waiting = 0;
             self.input = BytesMut::new();
             self.block = None;

@@ -103,6 +103,7 @@ impl<H: Head> Connection<H> {
     fn refuse(&mut self, call: u32, code: Code) -> Option<Call> {
         self.output.owe(frame::RST_STREAM, 0, call, &code.0.to_be_bytes());
         self.closed.add(call, true);
+        self.drains.remove(call);
         self.forget(call)
     }
 
@@ -177,6 +178,10 @@ impl<H: Head> Connection<H> {
         }
         let Some(call) = self.calls.get_mut(&number) else {
             self.release_to_all(whole);
+            if self.drains.contains(number) {
+                self.drain(number, whole, ends);
+                return if whole == 0 { self.idle() } else { Ok(None) };
+            }
             return match self.closed.find(number) {
                 Some(true) => self.idle(),
                 _ => Err(Fault::Call(number, Code::STREAM_CLOSED)),
@@ -256,7 +261,8 @@ impl<H: Head> Connection<H> {
     fn read_fields(&mut self, number: u32, ends: bool, block: &[u8]) -> Outcome<H> {
         let malformed = Fatal::new(Code::COMPRESSION_ERROR, "header fields cannot be read");
         if number <= self.last {
-            let early = self.closed.find(number);
+            // Trailers end a request that is being drained.
+            let early = self.drains.remove(number).then_some(true).or(self.closed.find(number));
             if !self.calls.contains_key(&number) && early != Some(true) {
                 let code = early.map_or(Code::PROTOCOL_ERROR, |_| Code::STREAM_CLOSED);
                 return Err(Fatal::new(code, "a call begins twice").into());
@@ -272,7 +278,8 @@ impl<H: Head> Connection<H> {
         let is_new = self.state != State::Left;
         if is_new && self.fields.is_cut() {
             self.last = number;
-            self.calls.insert(number, Call::new(ends, 0, None, i64::from(self.call_window)));
+            let call = Call::new(ends, self.limits.call_window, None, i64::from(self.call_window));
+            self.calls.insert(number, call);
             self.answer(number, 431, &[Field::usual("content-length", "0")], true);
             return self.idle();
         }
@@ -347,6 +354,7 @@ impl<H: Head> Connection<H> {
         if self.is_unborn(number) {
             return Err(Fatal::protocol("the end of a call that has not begun").into());
         }
+        self.drains.remove(number);
         let Some(call) = self.forget(number) else { return self.idle() };
         self.closed.add(number, false);
         self.give_up(&call)?;

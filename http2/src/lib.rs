@@ -34,12 +34,14 @@
 //!
 //! - [`Connection::next_event`] is called until it returns `None`, after each read and each write.
 //! - The data of a call count against its window until [`Connection::release`].
+//! - [`Connection::set_drain_bytes_max`] lets early responses reach clients that mishandle a reset.
 //! - [`Limits`] bounds all that a client can make the server keep or do.
 
 #![forbid(unsafe_code)]
 
 mod call;
 mod connection;
+mod drain;
 mod error;
 mod fields;
 mod frame;

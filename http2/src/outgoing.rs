@@ -136,10 +136,7 @@ impl<H: Head> Connection<H> {
         self.cancelled = self.cancelled.saturating_sub(1);
         self.closed.add(call, !open.has_asked);
         if !open.has_asked {
-            // The client need not send the rest of its question.
-            self.output.frame(frame::RST_STREAM, 0, call, |payload| {
-                payload.extend_from_slice(&Code::NO_ERROR.0.to_be_bytes());
-            });
+            self.begin_drain(call, open.credit);
         }
     }
 

@@ -339,6 +339,51 @@ fn an_answer_before_the_end_of_the_question_spares_the_rest() {
     assert_eq!(end_after(&mut connection, &late), End::No);
 }
 
+/// A connection that drains 100,000 bytes, after early responses on the first `streams` streams.
+fn draining(streams: u32) -> (Connection<Path>, End) {
+    let mut connection = open(Limits { call_window: 65_535, ..Limits::default() });
+    connection.set_drain_bytes_max(100_000);
+    for stream in (1..2 * streams).step_by(2) {
+        connection.receive(&call(stream, false));
+        events(&mut connection).unwrap();
+        connection.answer(stream, 401, &[], true);
+    }
+    let end = end_after(&mut connection, &[]);
+    (connection, end)
+}
+
+#[test]
+fn a_drained_request_ends_without_a_reset() {
+    let cancel = frame(3, 0, 1, &Code::CANCEL.0.to_be_bytes());
+    for last in [frame(0, 1, 1, b"end"), frame(1, 5, 1, &[]), cancel] {
+        // More streams than the connection remembers as closed.
+        let (mut connection, end) = draining(100);
+        assert_eq!(end, End::No);
+        assert_eq!(end_after(&mut connection, &[frame(0, 0, 1, b"body"), last]), End::No);
+        (0..2).for_each(|_| connection.expire_drains());
+        let reset: Vec<u32> = drain(&mut connection).iter().map(|frame| frame.2).collect();
+        assert!(reset.len() == 99 && !reset.contains(&1), "{reset:?}");
+    }
+}
+
+#[test]
+fn draining_is_limited_in_bytes_time_and_streams() {
+    let stopped = |stream| End::Call(stream, Code::NO_ERROR);
+    let (mut connection, _) = draining(1);
+    let data = vec![frame(0, 0, 1, &[0; 10_000]); 9];
+    assert_eq!(end_after(&mut connection, &data), End::No, "the window is refilled");
+    assert_eq!(end_after(&mut connection, &data[..2]), stopped(1));
+    assert!(!connection.is_draining());
+
+    let (mut connection, _) = draining(1);
+    connection.expire_drains();
+    assert_eq!((end_after(&mut connection, &[]), connection.is_draining()), (End::No, true));
+    connection.expire_drains();
+    assert_eq!((end_after(&mut connection, &[]), connection.is_draining()), (stopped(1), false));
+
+    assert_eq!((draining(256).1, draining(257).1), (End::No, stopped(513)));
+}
+
 #[test]
 fn a_connection_is_left_without_losing_a_call() {
     let mut connection = open(Limits::default());
