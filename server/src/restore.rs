@@ -78,7 +78,8 @@ setting_names::impl_error!(RestoreError {
 pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     let Snapshot { file, bump_revision: bump, skip_hash_check } = snapshot;
-    let Birth { identity, founders, .. } = bootstrap::found(config)?;
+    let Birth { identity, founders, .. } =
+        bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
     let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
     if !directory.is_new() || directory.has_etcd() {
         return Err(RestoreError::NotEmpty(config.data_dir.clone()));

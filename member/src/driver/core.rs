@@ -194,6 +194,7 @@ impl Core {
             self.next_tick = now + TICK;
             self.input(Input::Tick);
             self.report_quorum(now);
+            self.advance_first_election(now);
             self.look_after_disk(now);
             self.look_after_own_urls(now);
             self.ask_again(now);

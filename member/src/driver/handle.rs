@@ -230,6 +230,8 @@ pub(super) struct Shared {
     pub(super) opened: Instant,
     /// A leader has been known since the member was opened.
     pub(super) has_had_leader: AtomicBool,
+    /// See [`Handle::advance_first_election`].
+    pub(super) advances_election: AtomicBool,
     next_request: AtomicU64,
 }
 
@@ -290,6 +292,7 @@ impl Shared {
             is_full: AtomicBool::new(false),
             opened: Instant::now(),
             has_had_leader: AtomicBool::new(false),
+            advances_election: AtomicBool::new(false),
             next_request: AtomicU64::new(first_request),
         }
     }

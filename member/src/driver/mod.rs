@@ -14,6 +14,7 @@
 mod clock;
 mod cluster;
 mod core;
+mod first_election;
 mod handle;
 mod inbox;
 mod jobs;

@@ -115,6 +115,7 @@ pub fn accept(
     mut request: Request<Incoming>,
 ) -> Response<()> {
     let Some(greeting) = Greeting::read(request.headers()) else {
+        super::greeting::warn_if_upgrade_was_removed(request.headers());
         return status(StatusCode::BAD_REQUEST);
     };
     if let Err(refused) = greeting.judge(known) {

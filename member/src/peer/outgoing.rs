@@ -100,7 +100,7 @@ pub(super) enum DialError {
     OtherCluster,
     #[error("the member started with different data than this one")]
     OtherOrigin,
-    #[error("the member answers {0}")]
+    #[error("the member answers {0}{hint}", hint = super::greeting::upgrade_hint(*.0))]
     Refused(StatusCode),
     #[error("the connection was upgraded to something else")]
     Stranger,

@@ -172,6 +172,12 @@ pub struct Config {
     pub tls: Protocol,
     /// For how many years certificates are made that the server makes itself; above zero.
     pub self_signed_cert_validity: u32,
+    /// How long each step of the first start waits for DNS records that are missing or stale.
+    pub dns_wait: Duration,
+    /// Whether the first election timeout is shortened once a quorum is connected.
+    pub initial_election_tick_advance: bool,
+    /// The local IP address of connections to peers; by default the kernel chooses it.
+    pub peer_source_address: Option<std::net::IpAddr>,
 }
 
 /// How the spans of calls are exported, by OTLP over gRPC.
@@ -249,6 +255,9 @@ impl Default for Config {
             peer_tls: TlsSettings::default(),
             tls: Protocol::default(),
             self_signed_cert_validity: 1,
+            dns_wait: revd_net::dns::STARTUP_WAIT,
+            initial_election_tick_advance: true,
+            peer_source_address: None,
         }
     }
 }

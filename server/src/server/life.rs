@@ -84,7 +84,7 @@ impl Life {
         let security = Security::open(&config, &directory)?;
         exposure::warn_of_shared_ca(&config, &security);
         report::small_budget(&config);
-        let dialler = security.members.dialler();
+        let dialler = security.members.dialler().with_source_address(config.peer_source_address);
         let ports = Ports::open(&config, security.clone(), limit).await?;
         report::config(&config, &directory);
         let mut beside = JoinSet::new();
@@ -176,6 +176,9 @@ async fn bring_up(
     let is_joining = !birth.met.is_empty();
     ports.start_goes_on("it opens its files");
     let (member, mut driver, report) = open((config, dialler), disk, &files, birth).await?;
+    if config.initial_election_tick_advance {
+        member.advance_first_election();
+    }
     let migration = Migration::new(&member, config, ports.source_side(), &files);
     let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
     if migration.conflicts_with_own_data() {
@@ -338,6 +341,7 @@ async fn birth((config, dialler): Settings<'_>) -> Result<Birth, StartError> {
     let mut config = config.clone();
     bootstrap::discover(&mut config).await?;
     record_initial_names(&config);
+    let config = bootstrap::with_listed_urls(config).await?;
     if config.initial_cluster_state == ClusterState::Existing {
         return Ok(bootstrap::join(&config, dialler).await?);
     }
