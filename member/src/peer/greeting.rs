@@ -37,8 +37,18 @@
 //! member dials it at the URLs in the greeting. But if the sender is of an earlier generation, the
 //! cluster has gone on without it (`revd_replica::survivor`), and it is refused.
 
+use std::time::{Duration, Instant};
+
 use http::header::{CONNECTION, HOST, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode};
+use parking_lot::Mutex;
+
+/// What an operator has to do about an HTTP proxy between two members.
+const UPGRADE_REMEDY: &str = "an HTTP proxy between members must use HTTP/1.1 and forward the \
+                              Upgrade and Connection headers, or forward TCP instead";
+
+/// Peers retry twice a second, so the warning about a removed header is rate limited.
+const UPGRADE_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The protocol after the greeting. Another version of it gets another name.
 const PROTOCOL: &str = "revd-peer/1";
@@ -179,6 +189,28 @@ impl Greeting {
 pub(super) fn write_upgrade(headers: &mut HeaderMap) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static(PROTOCOL));
+}
+
+/// What to append to the error for a status that a proxy without `Upgrade` can cause.
+pub(super) fn upgrade_hint(status: StatusCode) -> String {
+    match status.as_u16() {
+        200 | 400 | 426 | 501 => format!(" instead of upgrading the connection; {UPGRADE_REMEDY}"),
+        _ => String::new(),
+    }
+}
+
+/// Warns if a peer's handshake has arrived without its `Upgrade` header.
+pub(super) fn warn_if_upgrade_was_removed(headers: &HeaderMap) {
+    static LAST_WARNING: Mutex<Option<Instant>> = Mutex::new(None);
+    let Some(from) = headers.get(FROM).filter(|_| !headers.contains_key(UPGRADE)) else { return };
+    let mut last = LAST_WARNING.lock();
+    if last.is_none_or(|last| last.elapsed() >= UPGRADE_WARNING_INTERVAL) {
+        *last = Some(Instant::now());
+        tracing::warn!(
+            "remote-peer-id" = from.to_str().unwrap_or_default(),
+            "rejected a peer connection without an Upgrade header; {UPGRADE_REMEDY}"
+        );
+    }
 }
 
 /// Writes at which URL the other member was dialled.

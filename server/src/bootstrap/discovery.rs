@@ -63,6 +63,12 @@ pub enum DiscoveryError {
         /// The peer URLs of this member.
         advertised: String,
     },
+    /// This member was not found in the SRV records, and lookups that might have found it have
+    /// failed.
+    #[error(
+        "discovery: cannot find this member in the SRV records, because DNS lookups failed: {0}"
+    )]
+    Lookup(String),
     /// A certificate, a key or another file for TLS cannot be used.
     #[error("discovery: {0}")]
     Tls(#[from] TlsError),
@@ -116,7 +122,8 @@ pub enum DiscoveryError {
 /// for a new member.
 ///
 /// This waits without a time limit for a registry or service to answer, and for the other members
-/// to register. SRV records also work for a member that joins a running cluster; the others do not.
+/// to register, and for [`Config::dns_wait`] for SRV records and the addresses of their targets. SRV
+/// records also work for a member that joins a running cluster; the others do not.
 ///
 /// # Errors
 /// [`DiscoveryError`].

@@ -7,6 +7,7 @@ use revd_member::Birth;
 use revd_member::peer::Origin;
 use revd_member::questions::members::{self, PeerServer, Roll};
 use revd_member::tls::Dialler;
+use revd_net::dns::{ResolveError, Retry};
 use revd_replica::{Identity, Member};
 
 use crate::config::{ClusterError, Config, InitialCluster, Url, Urls};
@@ -53,6 +54,17 @@ pub enum JoinError {
         name: String,
         /// The member's URLs in `--initial-cluster`.
         urls: String,
+    },
+    /// The URLs of a member cannot be compared, because a host name cannot be resolved.
+    #[error(
+        "error validating peerURLs: cannot match {name} in --initial-cluster with a member: {error}; \
+         create the DNS record, or write the URLs as `etcdctl member list` shows them"
+    )]
+    Unresolved {
+        /// The member's name in `--initial-cluster`.
+        name: String,
+        /// The failed lookup.
+        error: ResolveError,
     },
     /// The member has run before. What it has promised since (votes, entries) is lost with its old
     /// data directory.
@@ -118,23 +130,50 @@ pub enum JoinError {
 }
 
 /// Asks the other members of `--initial-cluster` for the id and the members of their cluster, and
-/// finds this member among them by its peer URLs.
+/// finds this member among them by its peer URLs. If `--initial-cluster` has DNS names, failures that
+/// a late or stale record can cause are retried for [`Config::dns_wait`].
 ///
 /// # Errors
 /// [`JoinError`] if the settings do not fit the cluster, or nobody answers.
 pub async fn join(config: &Config, dialler: &Dialler) -> Result<Birth, JoinError> {
     let listed = InitialCluster::parse(&config.initial_cluster)?;
+    let has_names = listed.iter().flat_map(|(_, urls)| urls).any(Url::has_dns_name);
+    let mut retry = Retry::new(config.dns_wait);
+    loop {
+        let result = try_join(config, &listed, dialler).await;
+        let error = match &result {
+            Err(error @ JoinError::Unresolved { .. }) => error,
+            Err(error @ (JoinError::Unreachable(_) | JoinError::Unmatched { .. })) if has_names => {
+                error
+            }
+            _ => return result,
+        };
+        if !retry.wait_after(error).await {
+            return result;
+        }
+    }
+}
+
+async fn try_join(
+    config: &Config,
+    listed: &InitialCluster,
+    dialler: &Dialler,
+) -> Result<Birth, JoinError> {
     let own_urls = listed.own_urls(config)?;
-    let Roll { cluster, generation, members } = ask_others(&listed, &config.name, dialler).await?;
+    let Roll { cluster, generation, members } = ask_others(listed, &config.name, dialler).await?;
     let found = members.len();
     if found != listed.iter().count() {
         return Err(JoinError::Count { listed: listed.iter().count(), found });
     }
     let mut own = None;
     for (name, urls) in listed.iter() {
-        let member = members.iter().find(|member| is_at(member, urls)).ok_or_else(|| {
-            JoinError::Unmatched { name: name.to_owned(), urls: urls.to_string() }
-        })?;
+        let (all, wanted, name) = (members.clone(), urls.clone(), name.to_owned());
+        let found = tokio::task::spawn_blocking(move || position(&all, &wanted)).await;
+        let member = match found.expect("the comparison of URLs does not panic") {
+            Ok(Some(position)) => &members[position],
+            Ok(None) => return Err(JoinError::Unmatched { name, urls: urls.to_string() }),
+            Err(error) => return Err(JoinError::Unresolved { name, error }),
+        };
         if urls == own_urls {
             own = Some(member);
         }
@@ -249,16 +288,19 @@ async fn ask_others(
     dialler: &Dialler,
 ) -> Result<Roll, JoinError> {
     let others = listed.iter().filter(|(name, _)| *name != own_name);
-    let mut last = "--initial-cluster has no other member".to_owned();
+    let mut failures = Vec::new();
     let mut etcd = None;
     for url in others.flat_map(|(_, urls)| urls.iter()) {
         match identify(dialler, url.as_str(), ASK).await {
             Ok(PeerServer::Revd(roll, _)) => return Ok(roll),
             Ok(_) => etcd = Some(JoinError::Etcd { url: url.to_string() }),
-            Err(error) => last = format!("{url}: {error}"),
+            Err(error) => failures.push(format!("{url}: {error}")),
         }
     }
-    Err(etcd.unwrap_or(JoinError::Unreachable(last)))
+    if failures.is_empty() {
+        failures.push("--initial-cluster has no other member".to_owned());
+    }
+    Err(etcd.unwrap_or_else(|| JoinError::Unreachable(failures.join("; "))))
 }
 
 /// Finds out which server has a peer URL, within a timeout.
@@ -272,12 +314,28 @@ pub(crate) async fn identify(
     answer.map_err(|error| error.to_string())
 }
 
-/// Whether `member` has exactly these peer URLs, after all host names are resolved.
-fn is_at(member: &Member, urls: &Urls) -> bool {
-    let resolve = |url: &String| Url::parse(url).map_or_else(|_| url.clone(), |u| u.resolved());
-    let mut there: Vec<String> = member.peer_urls.iter().map(resolve).collect();
-    let mut here: Vec<String> = urls.iter().map(Url::resolved).collect();
-    there.sort_unstable();
-    here.sort_unstable();
-    there == here
+/// Finds the member with these peer URLs. Blocks for DNS lookups unless a member has the same text,
+/// so that the name of a member that is down need not resolve.
+fn position(members: &[Member], urls: &Urls) -> Result<Option<usize>, ResolveError> {
+    let parse = |member: &Member| Urls::parse(&member.peer_urls.join(",")).unwrap_or_default();
+    let members: Vec<Urls> = members.iter().map(parse).collect();
+    if let Some(position) = members.iter().position(|member| member == urls) {
+        return Ok(Some(position));
+    }
+    let covers = |one: &Urls, other: &Urls| {
+        other
+            .iter()
+            .map(|url| one.has_endpoint(url))
+            .find(|has| *has != Ok(true))
+            .unwrap_or(Ok(true))
+    };
+    let mut result = Ok(None);
+    for (position, member) in members.iter().enumerate() {
+        match covers(member, urls).and_then(|has_all| Ok(has_all && covers(urls, member)?)) {
+            Ok(true) => return Ok(Some(position)),
+            Ok(false) => {}
+            Err(error) => result = Err(error),
+        }
+    }
+    result
 }

@@ -11,6 +11,7 @@ mod discovery;
 mod identity;
 mod join;
 mod layout;
+mod names;
 
 pub(crate) use directory::lock_layout;
 pub use directory::{DataDir, DirectoryError};
@@ -19,6 +20,7 @@ pub use identity::{added_member_id, cluster_id, member_id};
 pub use join::{JoinError, check_spare, check_unknown, join};
 pub(crate) use join::{check_first_start, check_origin, identify};
 pub(crate) use layout::{Contents, Layout};
+pub(crate) use names::{with_listed_urls, with_listed_urls_blocking};
 
 use revd_member::Birth;
 use revd_replica::{Identity, Member};

@@ -1,6 +1,7 @@
 //! The initial cluster: the members at the first start, as `name=url,name=url`.
 
 use super::{Config, UrlError, Urls};
+use revd_net::dns::ResolveError;
 use std::collections::BTreeMap;
 
 /// The URLs of the members of a new cluster, by the members' names.
@@ -35,6 +36,12 @@ pub enum ClusterError {
         /// The value of the flag that lacks it.
         listed: String,
     },
+    /// This member's URLs cannot be compared, because a host name cannot be resolved.
+    #[error(
+        "cannot match --initial-advertise-peer-urls with --initial-cluster: {0}; create the DNS \
+         record, or write the same URLs in both flags"
+    )]
+    Unresolved(ResolveError),
 }
 
 impl InitialCluster {
@@ -81,7 +88,8 @@ impl InitialCluster {
     /// The URLs of this member, after checking that it advertises the same ones.
     ///
     /// # Errors
-    /// This member is missing, or the URLs differ even after their host names have been resolved.
+    /// This member is missing, the URLs differ even after their host names have been resolved, or a
+    /// lookup has failed. Blocks for the lookups, if the URLs are not spelled alike.
     pub fn own_urls(&self, config: &Config) -> Result<&Urls, ClusterError> {
         let own = self
             .0
@@ -98,24 +106,21 @@ impl InitialCluster {
     }
 }
 
-/// Refuses a URL of `urls` that `others` lacks. URLs are equal if their hosts resolve to the same
-/// address.
+/// Refuses a URL of `urls` that `others` lacks. URLs are equal if their hosts have an address in
+/// common.
 fn missing(
     urls: &Urls,
     others: &Urls,
     flag: &'static str,
     other: &'static str,
 ) -> Result<(), ClusterError> {
-    let resolved: Vec<String> = others.iter().map(|url| url.resolved()).collect();
-    match urls.iter().find(|url| !resolved.contains(&url.resolved())) {
-        None => Ok(()),
-        Some(url) => Err(ClusterError::Mismatch {
-            flag,
-            found: url.to_string(),
-            other,
-            listed: others.to_string(),
-        }),
+    for url in urls {
+        if !others.has_endpoint(url).map_err(ClusterError::Unresolved)? {
+            let (found, listed) = (url.to_string(), others.to_string());
+            return Err(ClusterError::Mismatch { flag, found, other, listed });
+        }
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -8,10 +8,15 @@
 //! The name servers are the system's, unless the settings name another one: see
 //! [`revd_net::srv`]. The system resolves the hosts in the records in either case, as it will when
 //! members connect.
+//!
+//! Members that see different records would compute different cluster ids. So the search is
+//! repeated until this member has a record and every target resolves. A target that still does not
+//! resolve after `Config::dns_wait` is left out, as in etcd.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use revd_net::dns::{self, Retry};
 use revd_net::srv::Resolver;
 
 use super::DiscoveryError;
@@ -23,10 +28,22 @@ const SERVICES: [(&str, Scheme); 2] =
 
 /// The initial cluster from the records.
 pub(super) async fn find(config: &Config, srv: &Srv) -> Result<String, DiscoveryError> {
+    let mut retry = Retry::new(config.dns_wait);
+    loop {
+        let search = search(config, srv).await?;
+        let Some(missing) = search.missing() else { return search.cluster(config, srv) };
+        if !retry.wait_after(&missing).await {
+            return search.cluster(config, srv);
+        }
+    }
+}
+
+async fn search(config: &Config, srv: &Srv) -> Result<Search, DiscoveryError> {
+    // A new resolver has no cached negative responses.
     let resolver = Resolver::new(srv.name_server)
         .map_err(|error| DiscoveryError::Resolver(error.to_string()))?;
-    let mut search = Search { own: BTreeSet::new(), found: Vec::new(), failed: Vec::new() };
-    for url in &config.initial_advertise_peer_urls {
+    let mut search = Search::default();
+    for url in config.initial_advertise_peer_urls.iter().filter(|url| url.socket().is_none()) {
         search.add_own(url).await;
     }
     for (service, scheme) in SERVICES {
@@ -37,38 +54,62 @@ pub(super) async fn find(config: &Config, srv: &Srv) -> Result<String, Discovery
                     search.add(scheme, &host, port).await;
                 }
             }
-            Err(error) => search.failed.push(format!("{name}: {error}")),
+            Err(error) if error.is_not_found() => search.failed.push(format!("{name}: {error}")),
+            Err(error) => search.lookup_failed(format!("{name}: {error}")),
         }
     }
-    search.cluster(config, srv)
+    Ok(search)
 }
 
 /// The results of the search so far.
+#[derive(Default)]
 struct Search {
     /// The addresses of this member, each with the scheme of the advertised URL.
     own: BTreeSet<(SocketAddr, &'static str)>,
     /// The URLs of members, and whether the member is this one.
     found: Vec<(String, bool)>,
     failed: Vec<String>,
+    /// Those of the failures that may hide a member.
+    failed_lookups: Vec<String>,
+    /// Whether this member's record has another scheme, which waiting does not change.
+    has_wrong_scheme: bool,
 }
 
 impl Search {
+    /// What a later search may still find.
+    fn missing(&self) -> Option<String> {
+        if !self.failed_lookups.is_empty() {
+            return Some(self.failed_lookups.join("; "));
+        }
+        let is_listed = self.has_wrong_scheme || self.found.iter().any(|(_, is_own)| *is_own);
+        (!is_listed).then(|| "no SRV record names this member".to_owned())
+    }
+
+    fn lookup_failed(&mut self, error: String) {
+        self.failed.push(error.clone());
+        self.failed_lookups.push(error);
+    }
+
     async fn add_own(&mut self, url: &Url) {
-        match tokio::net::lookup_host((url.host(), url.port())).await {
-            Ok(found) => self.own.extend(found.map(|address| (address, url.scheme().text()))),
-            Err(error) => self.failed.push(format!("{url}: {error}")),
+        match dns::lookup(url.host(), url.port()).await {
+            Ok(found) => self.own.extend(found.into_iter().map(|it| (it, url.scheme().text()))),
+            Err(error) => self.lookup_failed(error.to_string()),
         }
     }
 
     async fn add(&mut self, scheme: Scheme, host: &str, port: u16) {
-        let found: Vec<SocketAddr> = match tokio::net::lookup_host((host, port)).await {
-            Ok(found) => found.collect(),
-            Err(error) => return self.failed.push(format!("{host:?}: {error}")),
+        if host.is_empty() {
+            return self.failed.push(format!("{host:?}: the domain does not offer this service"));
+        }
+        let found = match dns::lookup(host, port).await {
+            Ok(found) => found,
+            Err(error) => return self.lookup_failed(error.to_string()),
         };
         let url = format!("{scheme}://{host}:{port}");
-        let mut own = self.own.iter().filter(|(address, _)| found.contains(address));
-        match own.next() {
+        let own = self.own.iter().filter(|(address, _)| found.contains(address));
+        match own.max_by_key(|(_, advertised)| *advertised == scheme.text()) {
             Some((_, advertised)) if *advertised != scheme.text() => {
+                self.has_wrong_scheme = true;
                 self.failed.push(format!("{url} is this member, but it advertises {advertised}"));
             }
             own => self.found.push((url, own.is_some())),
@@ -85,6 +126,9 @@ impl Search {
             return Err(DiscoveryError::NoRecords { domain, why });
         }
         if !self.found.iter().any(|(_, is_own)| *is_own) {
+            if !self.failed_lookups.is_empty() {
+                return Err(DiscoveryError::Lookup(self.failed_lookups.join("; ")));
+            }
             let urls: Vec<String> = self.found.into_iter().map(|(url, _)| url).collect();
             return Err(DiscoveryError::NoOwnRecord {
                 name: config.name.clone(),
