@@ -1,7 +1,7 @@
 //! Sends the spans of finished calls to the collector, in batches.
 //!
-//! While the collector is away or slow, one batch is tried again and again, and later calls wait in
-//! the queue, whose bound is the only thing that grows. What the collector refuses is given up.
+//! While the collector is away or slow, one batch is retried with backoff, and later calls wait in
+//! the bounded queue. A batch that [`retry`] does not consider retryable is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use http::header::{CONTENT_TYPE, HeaderMap, TE};
 use http::{Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::otlp::{self, KeyValue, Resource};
-use super::{Counts, Finished, QUEUE};
+use super::{Counts, Finished, QUEUE, retry};
 use crate::config::Spans;
 use crate::http::serve::Stopping;
 use crate::status::Code;
@@ -36,9 +36,6 @@ const LAST: Duration = Duration::from_millis(50);
 /// How long the collector may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The pause after a batch could not be sent.
-const PAUSE: Duration = Duration::from_secs(1);
-
 /// The longest answer that is read, in bytes.
 const ANSWER: usize = 64 << 10;
 
@@ -52,24 +49,21 @@ enum Failure {
     #[error("it has not answered within {} s", PATIENCE.as_secs())]
     Slow,
     #[error("it has refused them with {}: {message}", code.text())]
-    Refused { code: Code, message: String },
+    Refused { code: Code, message: String, retry_after: Option<Duration> },
+    #[error("it has responded with HTTP status {0}")]
+    Http(StatusCode),
+    #[error("its response is longer than {ANSWER} bytes")]
+    TooLong,
 }
 
 impl Failure {
-    /// Whether the same batch may be taken later, by OTLP's specification.
-    const fn may_pass(&self) -> bool {
+    /// The minimum delay before the batch is sent again, or `None` if it must be dropped.
+    fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::Away(_) | Self::Slow => true,
-            Self::Refused { code, .. } => matches!(
-                code,
-                Code::Cancelled
-                    | Code::DeadlineExceeded
-                    | Code::ResourceExhausted
-                    | Code::Aborted
-                    | Code::OutOfRange
-                    | Code::Unavailable
-                    | Code::DataLoss
-            ),
+            Self::Away(_) | Self::Slow => Some(Duration::ZERO),
+            Self::Refused { retry_after, .. } => *retry_after,
+            Self::Http(status) => retry::is_retryable_status(*status).then_some(Duration::ZERO),
+            Self::TooLong => None,
         }
     }
 }
@@ -130,11 +124,11 @@ impl Exporter {
         }
     }
 
-    /// Sends a batch, as often as it takes.
+    /// Sends a batch until the collector accepts it or rejects it for good.
     async fn deliver(&mut self, batch: Vec<Finished>, stopping: &mut Stopping) {
         let calls = batch.len() as u64;
         let message = framed(&otlp::Request::new(self.resource.clone(), batch));
-        loop {
+        for failures in 0.. {
             let sent = timeout(PATIENCE, self.send(message.clone())).await;
             let failure = match sent.unwrap_or(Err(Failure::Slow)) {
                 Ok(()) => {
@@ -145,16 +139,13 @@ impl Exporter {
                 Err(failure) => failure,
             };
             self.report(Some(&failure));
-            let goes_on = failure.may_pass()
-                && tokio::select! {
-                    () = sleep(PAUSE) => true,
-                    () = stopping.requested() => false,
-                };
-            if !goes_on {
-                self.counts.lost.fetch_add(calls, Relaxed);
-                return;
+            let Some(minimum) = failure.retry_after() else { break };
+            tokio::select! {
+                () = sleep(minimum.max(retry::backoff(failures))) => {}
+                () = stopping.requested() => break,
             }
         }
+        self.counts.lost.fetch_add(calls, Relaxed);
     }
 
     fn report(&mut self, failure: Option<&Failure>) {
@@ -186,9 +177,11 @@ impl Exporter {
             .map_err(away)?;
         let (head, body) = connection.send_request(request).await.map_err(away)?.into_parts();
         if head.status != StatusCode::OK {
-            return Err(Failure::Away(format!("it answers with HTTP status {}", head.status)));
+            return Err(Failure::Http(head.status));
         }
-        let body = Limited::new(body, ANSWER).collect().await.map_err(away)?;
+        let body = Limited::new(body, ANSWER).collect().await.map_err(|error| {
+            if error.is::<LengthLimitError>() { Failure::TooLong } else { away(error) }
+        })?;
         // An answer without a message has its status in the headers.
         let trailers = body.trailers().filter(|trailers| trailers.contains_key(GRPC_STATUS));
         outcome(trailers.unwrap_or(&head.headers))?;
@@ -207,7 +200,8 @@ fn outcome(trailers: &HeaderMap) -> Result<(), Failure> {
         Code::Ok => Ok(()),
         code => {
             let message = text("grpc-message").unwrap_or_default().to_owned();
-            Err(Failure::Refused { code, message })
+            let retry_after = retry::minimum_delay(code, trailers);
+            Err(Failure::Refused { code, message, retry_after })
         }
     }
 }
@@ -272,6 +266,16 @@ mod tests {
 
     /// Starts a collector that gives these answers in turn, and then takes everything.
     async fn collector(answers: &[Code]) -> (Spans, Requests) {
+        scripted_collector(answers.iter().map(|code| response(*code)).collect()).await
+    }
+
+    type Response = http::Response<Full<Bytes>>;
+
+    fn response(code: Code) -> Response {
+        http::Response::builder().header(GRPC_STATUS, code as i32).body(Full::default()).unwrap()
+    }
+
+    async fn scripted_collector(answers: VecDeque<Response>) -> (Spans, Requests) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let settings = Spans {
             address: listener.local_addr().unwrap().to_string(),
@@ -280,17 +284,17 @@ mod tests {
             sampling_rate: 0,
         };
         let (sender, requests) = mpsc::unbounded_channel();
-        let answers = Arc::new(Mutex::new(VecDeque::from(answers.to_vec())));
+        let answers = Arc::new(Mutex::new(answers));
         let answer = move |request: Request<Incoming>| {
-            let (sender, code) = (sender.clone(), answers.lock().pop_front().unwrap_or(Code::Ok));
+            let (sender, next) = (sender.clone(), answers.lock().pop_front());
+            let response = next.unwrap_or_else(|| response(Code::Ok));
             async move {
                 assert_eq!(request.uri().path(), PATH);
                 let frame = request.into_body().collect().await.unwrap().to_bytes();
-                if code == Code::Ok {
+                if response.headers().get(GRPC_STATUS).is_some_and(|code| code == "0") {
                     sender.send(otlp::Request::decode(&frame[5..]).unwrap()).unwrap();
                 }
-                let response = http::Response::builder().header(GRPC_STATUS, code as i32);
-                response.body(Full::new(Bytes::new())).unwrap()
+                response
             }
         };
         tokio::spawn(async move {
@@ -367,5 +371,32 @@ mod tests {
         assert!(ended, "the exporter ends with the server");
         let counts = &tracer.counts;
         assert_eq!((counts.sent.load(Relaxed), counts.lost.load(Relaxed)), (1, 1));
+    }
+
+    #[tokio::test]
+    async fn a_rejected_batch_is_dropped_or_retried_as_the_collector_says() {
+        let http = |status| http::Response::builder().status(status).body(Full::default()).unwrap();
+        let mut throttled = response(Code::ResourceExhausted);
+        throttled.headers_mut().extend(retry::tests::retry_after(2));
+        for (first, is_retried, delay) in [
+            (response(Code::ResourceExhausted), false, Duration::ZERO),
+            (http(404), false, Duration::ZERO),
+            (http(503), true, Duration::from_millis(750)),
+            (throttled, true, Duration::from_secs(2)),
+        ] {
+            let (settings, _requests) = scripted_collector([first].into()).await;
+            let (server, counts) = (Stopper::default(), Arc::<Counts>::default());
+            let (queue, mut finished) = mpsc::channel(1);
+            let tracer =
+                Arc::new(Tracer { threshold: u64::MAX, queue, counts: Arc::clone(&counts) });
+            let traffic = crate::grpc::Traffic::default();
+            let put = traffic.of("/etcdserverpb.KV/Put").unwrap();
+            tracer.begin(put, &HeaderMap::new()).unwrap().end(Code::Ok);
+            let (batch, started) = (vec![finished.recv().await.unwrap()], Instant::now());
+            Exporter::new(&settings, Arc::clone(&counts)).deliver(batch, &mut server.share()).await;
+            let expected = (u64::from(is_retried), u64::from(!is_retried));
+            assert_eq!((counts.sent.load(Relaxed), counts.lost.load(Relaxed)), expected);
+            assert!(started.elapsed() >= delay);
+        }
     }
 }

@@ -17,6 +17,7 @@
 mod export;
 mod otlp;
 pub(crate) mod request;
+mod retry;
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
