@@ -86,6 +86,11 @@ pub(crate) fn has(path: &str) -> bool {
     inner(path).is_some()
 }
 
+/// Whether the method at a path waits for other clients, without a time limit.
+pub(crate) fn is_open_ended(path: &str) -> bool {
+    matches!(inner(path), Some("watch" | "lock/lock" | "election/campaign" | "election/observe"))
+}
+
 /// A path without its beginning. etcd 3.3 had another one, which clients still use.
 fn inner(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))

@@ -20,6 +20,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use revd_net::closing::DRAIN_TIMEOUT;
 use sha1::{Digest, Sha1};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
@@ -98,7 +99,7 @@ impl Gateway {
                 .write_buffer_size(0)
                 .max_message_size(Some(limits::WEBSOCKET_MESSAGE))
                 .max_frame_size(Some(limits::WEBSOCKET_MESSAGE));
-            let socket = Socket::from_raw_socket(stream, Role::Server, Some(config)).await;
+            let mut socket = Socket::from_raw_socket(stream, Role::Server, Some(config)).await;
             let inflow = Inflow::default();
             let body = RequestBody::Inflow(inflow.clone());
             let question = Question { body, account: account.clone(), held: None };
@@ -109,12 +110,14 @@ impl Gateway {
                 tell(answer, &mut reservation, texts).await;
                 pending().await
             };
-            tokio::select! {
+            let frame = tokio::select! {
                 // First it takes requests, and then there is room for more.
                 biased;
-                () = answer => {}
-                () = talk(socket, &inflow, takes_stream, answers) => {}
-            }
+                frame = answer => frame,
+                frame = talk(&mut socket, &inflow, takes_stream, answers) => frame,
+            };
+            // The call has been dropped, so a client that is slow to close holds no watch or lock.
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, close(socket, frame)).await;
         });
 
         let mut answer = Response::new(AnswerBody::from(Full::default()));
@@ -176,13 +179,14 @@ async fn tell(
     }
 }
 
-/// Passes messages on in both directions, until one side has said all.
+/// Passes messages on in both directions, until one side has said all. Returns the Close frame to
+/// send, unless the client has sent one first.
 async fn talk(
-    mut socket: Socket,
+    socket: &mut Socket,
     inflow: &Inflow,
     takes_stream: bool,
     mut answers: mpsc::Receiver<String>,
-) {
+) -> Option<CloseFrame> {
     loop {
         let has_room = poll_fn(|cx| {
             inflow.taken(cx.waker());
@@ -198,7 +202,7 @@ async fn talk(
                     inflow.receive(&message.into_data(), !takes_stream);
                     Ok(())
                 }
-                Some(Ok(Message::Close(_))) | None => return,
+                Some(Ok(Message::Close(_))) | None => return None,
                 // Otherwise pongs would pile up for a client that pings and does not read.
                 Some(Ok(Message::Ping(_))) => socket.flush().await,
                 Some(Ok(_)) => Ok(()),
@@ -206,21 +210,37 @@ async fn talk(
             },
             answer = answers.recv() => match answer {
                 Some(answer) => socket.send(Message::text(answer)).await,
-                None => {
-                    // It does not matter whether the client still hears it.
-                    let _ = socket.close(None).await;
-                    return;
-                }
+                None => return Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }),
             },
         };
-        let Err(error) = ended else { continue };
-        tracing::debug!(error = %error, "a websocket ends");
-        if let Error::Capacity(_) = error {
-            let reason = format!("a request may have {} bytes here", limits::WEBSOCKET_MESSAGE);
-            let why = CloseFrame { code: CloseCode::Size, reason: reason.into() };
-            // As above.
-            let _ = socket.close(Some(why)).await;
+        if let Err(error) = ended {
+            tracing::debug!(error = %error, "a websocket ends");
+            return close_frame(&error);
         }
-        return;
     }
+}
+
+/// The Close frame that reports an error, if the client has caused it.
+fn close_frame(error: &Error) -> Option<CloseFrame> {
+    let (code, reason) = match error {
+        Error::Capacity(_) => (
+            CloseCode::Size,
+            format!("a request may have {} bytes here", limits::WEBSOCKET_MESSAGE),
+        ),
+        Error::Utf8(_) => (CloseCode::Invalid, "a text message is not valid UTF-8".to_owned()),
+        Error::Protocol(_) => (CloseCode::Protocol, "a frame violates RFC 6455".to_owned()),
+        _ => return None,
+    };
+    Some(CloseFrame { code, reason: reason.into() })
+}
+
+/// Completes the closing handshake (RFC 6455, section 7.1.2).
+async fn close(mut socket: Socket, frame: Option<CloseFrame>) -> Result<(), Error> {
+    if frame.is_none() {
+        // The library has queued the reply to the client's Close frame.
+        return socket.flush().await;
+    }
+    socket.close(frame).await?;
+    while socket.next().await.transpose()?.is_some() {}
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! A connection of a client, from its first bytes on, which tell its protocol.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::BytesMut;
 use http::Request;
@@ -8,10 +9,11 @@ use hyper::body::Incoming;
 use revd_http2::PREFACE;
 use revd_member::connection::Connection;
 use revd_member::tls::TLS_FIRST;
+use revd_net::closing::SharedStream;
 use tokio::io::AsyncReadExt;
 
 use super::body::RequestBody;
-use super::door::{Entrance, Offer, Origin, PageRequest};
+use super::door::{Entrance, Offer, Origin, PageRequest, is_open_ended};
 use super::http1;
 use super::http1_memory::{MeteredConnection, charged};
 use super::http2::{self, Rules};
@@ -60,21 +62,38 @@ impl Clients {
             }
             return http2::serve(stream, &first, &self, origin).await;
         }
+        stream.unread(first.freeze());
+        match MeteredConnection::new(stream, &origin.account) {
+            Ok(stream) => self.serve_http1(SharedStream::new(stream), &origin).await,
+            Err(error) => tracing::warn!(error = %error, "a connection is closed at once"),
+        }
+    }
+
+    async fn serve_http1(&self, stream: SharedStream<MeteredConnection>, origin: &Origin) {
         let (entrance, successor) = (&self.entrance, Successor::default());
+        let ends_at_eof = AtomicBool::new(false);
         let answer = |request: Request<Incoming>| {
             let (mut head, body) = request.into_parts();
             let upgrade = successor.offer(&mut head);
+            ends_at_eof.store(is_open_ended(&head.uri), Relaxed);
             let body = RequestBody::Incoming(body);
             let (request, account) =
-                (PageRequest::new(head, body, &origin, upgrade), &origin.account);
+                (PageRequest::new(head, body, origin, upgrade), &origin.account);
             async move { charged(entrance.page(request).await, account.clone()).await }
         };
-        stream.unread(first.freeze());
-        match MeteredConnection::new(stream, &origin.account) {
-            Ok(stream) => http1::serve(stream, stopping, answer).await,
-            Err(error) => tracing::warn!(error = %error, "a connection is closed at once"),
+        let mut stopping = origin.stopping.clone();
+        tokio::select! {
+            biased;
+            () = http1::serve(stream.clone(), stopping.clone(), answer) => {}
+            // A half-close looks the same as a disconnect, which must end a watch or a lock wait.
+            () = stream.eof(|| ends_at_eof.load(Relaxed)) => return,
         }
         successor.take_over().await;
+        tokio::select! {
+            biased;
+            () = stream.linger() => {}
+            () = stopping.requested() => {}
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use revd_member::questions::reply::{self, Reply};
 
 use super::body::{AnswerBody, Inflow, RequestBody};
@@ -261,6 +261,14 @@ impl Entrance {
 /// Whether a stop waits for the page at a path. A profile takes as long as its client likes.
 fn is_short(path: &str) -> bool {
     !path.ends_with("/profile")
+}
+
+/// Whether a request may wait indefinitely, so that it must be cancelled when its client leaves.
+pub(super) fn is_open_ended(uri: &Uri) -> bool {
+    let mut query = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    gateway::is_open_ended(uri.path())
+        || !is_short(uri.path())
+        || (v2::has(uri.path()) && query.any(|(name, _)| name == "wait"))
 }
 
 /// Refuses a request that is no gRPC call, as grpc-go does.

@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::serve::Stopping;
 use crate::limits;
 
-/// Answers the requests of a connection until it ends, or the server stops.
+/// Answers the requests of a connection until it ends, or the server stops. A client that closes
+/// its sending side still gets its response.
 pub(super) async fn serve<S, F, A, B>(stream: S, mut stopping: Stopping, answer: F)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -29,6 +30,7 @@ where
     });
     let connection = Builder::new()
         .timer(TokioTimer::new())
+        .half_close(true)
         .header_read_timeout(limits::HEADER_TIMEOUT)
         .max_buf_size(limits::HTTP1_BUFFER)
         .serve_connection(TokioIo::new(stream), service)

@@ -10,7 +10,7 @@
 //! - [`door`]: decides whether a client's request is gRPC or plain HTTP;
 //! - `front`: what stands behind the ports;
 //! - [`access`]: which web pages may use the endpoints for HTTP/1.1;
-//! - [`endpoints`], [`health`], [`probe`], [`exposition`], `vars`, `profiles`: these
+//! - [`endpoints`], [`health`], [`probe`], [`exposition`], `vars`, [`profiles`]: these
 //!   endpoints;
 //! - [`verdicts`]: the results of health checks.
 //!
@@ -34,7 +34,7 @@ pub(crate) mod http2;
 pub mod listen;
 pub mod member;
 pub mod probe;
-mod profiles;
+pub mod profiles;
 pub mod serve;
 pub mod starting;
 pub(crate) mod upgrade;

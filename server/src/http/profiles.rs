@@ -10,8 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering::AcqRel, Ordering::Release};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::header::HeaderValue;
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Uri};
 use pprof::ProfilerGuardBuilder;
 use revd_member::questions::reply::{self, Reply};
 use tokio::sync::oneshot;
@@ -44,6 +45,11 @@ static IS_BUSY: AtomicBool = AtomicBool::new(false);
 /// Whether a path is one of these.
 pub(super) fn has(path: &str) -> bool {
     path.strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Responds to a request below `/debug/pprof`, for a process with an HTTP server of its own.
+pub fn serve(method: Method, uri: Uri) -> BoxFuture<'static, Reply> {
+    Box::pin(async move { answer(&method, uri.path(), uri.query()).await })
 }
 
 /// Answers a request to a path that [`has`] accepts.

@@ -29,6 +29,7 @@
 //! | time until a new connection shows its protocol | [`BEGINNING_TIMEOUT`] | the connection is closed |
 //! | connections of gRPC while the member starts | as above, all connections | they wait, unread ([`Gate`]) |
 //! | time to close a connection that the server has ended | 1 s, and 1 MiB of further words | it is cut |
+//! | the rest of a request that already has its response | 16 MiB, and 2 s (HTTP/1.1) or up to 4 s (HTTP/2) | the connection is closed, or the stream is reset |
 //! | time that a call with JSON waits while the member starts | [`START`] | status 503 |
 //! | the body of a request with JSON | [`JSON_TIMES`] as long as the largest message | status 429 |
 //! | time for such a body, if it comes in pieces | [`BODY_TIMEOUT`] | status 400 |

@@ -36,6 +36,8 @@ pub(super) struct Clock {
     pinged: Option<Instant>,
     /// When the connection ends, whatever is under way.
     end: Option<Instant>,
+    /// When to check the streams that are being drained.
+    drains: Option<Instant>,
     /// The client's pings that came too early, and when the last one came.
     strikes: u32,
     ping: Option<Instant>,
@@ -46,6 +48,8 @@ pub(super) struct Clock {
 pub(super) enum Due {
     /// The client stops waiting for this call.
     Deadline(u32),
+    /// Streams have been drained for a whole period.
+    Drains,
     /// The client was silent for long, and is to be pinged.
     Ping,
     /// The client has not answered the ping, or takes too long over its last answers.
@@ -66,6 +70,7 @@ impl Clock {
             heard: now,
             pinged: None,
             end: None,
+            drains: None,
             strikes: 0,
             ping: None,
         }
@@ -95,6 +100,16 @@ impl Clock {
         self.wake_at(at);
     }
 
+    /// Schedules [`Due::Drains`]. Returns false if it is scheduled already.
+    pub(super) fn expire_drains_in(&mut self, time: Duration) -> bool {
+        if self.drains.is_some() {
+            return false;
+        }
+        let at = *self.drains.insert(Instant::now() + time);
+        self.wake_at(at);
+        true
+    }
+
     fn wake_at(&mut self, at: Instant) {
         if at < self.due {
             (self.due, self.wakes) = (at, false);
@@ -118,6 +133,9 @@ impl Clock {
         }
         if self.end.is_some_and(|end| end <= now) {
             return Some(Due::Dead);
+        }
+        if self.drains.take_if(|at| *at <= now).is_some() {
+            return Some(Due::Drains);
         }
         let silent = self.silent(now);
         if silent.is_none() {
@@ -145,7 +163,7 @@ impl Clock {
             self.pinged.map_or(self.heard + interval.min(FAR), |since| since + timeout.min(FAR))
         });
         let deadlines = self.deadlines.iter().map(|(at, _)| *at);
-        self.due = deadlines.chain(self.end).fold(sign, Instant::min);
+        self.due = deadlines.chain(self.end).chain(self.drains).fold(sign, Instant::min);
         self.sleep.as_mut().reset(self.due.into());
         // Only a sleep that was looked at wakes the task.
         if self.sleep.as_mut().poll(cx).is_ready() {

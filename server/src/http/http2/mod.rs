@@ -30,6 +30,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use revd_http2::{CallMap, Code, Connection as Http, Event, Field, Limits, forget_call};
 use revd_member::connection::Connection;
+use revd_net::closing::{DRAIN_BYTES_MAX, DRAIN_TIMEOUT};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::{coop, yield_now};
 
@@ -128,6 +129,7 @@ pub(super) async fn serve(stream: Connection, first: &[u8], clients: &Clients, o
         unaware: Some(stopping.call()),
         origin,
     };
+    conversation.http.set_drain_bytes_max(DRAIN_BYTES_MAX as usize);
     conversation.http.receive(first);
     // The task takes turns with others by itself: see `READS`.
     let ended = coop::unconstrained(async {
@@ -235,6 +237,10 @@ impl Conversation {
                 self.unaware = None;
             }
             self.go_on();
+            if self.http.is_draining() && self.clock.expire_drains_in(DRAIN_TIMEOUT) {
+                // The timer wakes this task only after it has been polled.
+                cx.waker().wake_by_ref();
+            }
             let was_held_back = self.http.is_held_back();
             let is_all_sent = self.write(cx)?;
             if self.http.is_over() {
@@ -332,6 +338,7 @@ impl Conversation {
             match due {
                 Due::Deadline(ITSELF) => self.unaware = None,
                 Due::Deadline(call) => self.expire(call),
+                Due::Drains => self.http.expire_drains(),
                 Due::Ping => self.http.ping(*b"alive?  "),
                 Due::Dead => return Err(io::ErrorKind::TimedOut.into()),
             }
