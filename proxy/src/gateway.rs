@@ -25,6 +25,7 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
+use crate::ExtraOptions;
 use crate::listener::{self, ListenError};
 use crate::places::{self, PlaceError, Places};
 
@@ -94,20 +95,34 @@ impl Gateway {
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: Options) -> Result<Self, StartError> {
-        Self::start_boxed(options).await
+        Self::start_with(options, ExtraOptions::default()).await
+    }
+
+    /// As [`Gateway::start`], with further options.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_with(options: Options, extra: ExtraOptions) -> Result<Self, StartError> {
+        Self::start_boxed(options, extra.dns_wait).await
     }
 
     /// The trait object keeps this code from being compiled again in each crate that awaits it.
     #[inline(never)]
-    fn start_boxed(options: Options) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::listen(options))
+    fn start_boxed(
+        options: Options,
+        dns_wait: Duration,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::listen(options, dns_wait))
     }
 
-    async fn listen(options: Options) -> Result<Self, StartError> {
-        let servers = options.places.find("http").await?;
+    async fn listen(options: Options, dns_wait: Duration) -> Result<Self, StartError> {
+        let servers = options.places.find("http", dns_wait).await?;
         let checks = checks(&options)?;
-        let (listener, address) = listener::listen(&options.listen_addr, "--listen-addr").await?;
-        places::refuse_itself(address, &servers).await?;
+        let (listener, address) =
+            listener::listen(&options.listen_addr, "--listen-addr", dns_wait).await?;
+        for own in &listener.addresses {
+            places::refuse_itself(*own, &servers).await?;
+        }
         let names: Vec<&str> = servers.iter().map(Url::as_str).collect();
         tracing::info!(
             address = %address,

@@ -8,11 +8,13 @@
 //! before etcd as well as before revd. They run in the caller's tokio runtime, and tell what they
 //! do as events of `tracing`.
 
+mod extra;
 pub mod gateway;
 pub mod grpc;
 mod listener;
 mod places;
 
+pub use extra::{ExtraOptions, ProfileHandler};
 pub use listener::ListenError;
 pub use places::{Discovery, PlaceError, Places};
 

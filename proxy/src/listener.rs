@@ -1,10 +1,13 @@
 //! A port, and how many connections it has at a time.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use revd_net::dns::{self, Retry};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -31,27 +34,75 @@ pub struct ListenError {
     pub source: io::Error,
 }
 
-/// Starts listening on `host:port`. Without a host, that is every address of this machine. Returns
-/// the address with the port that the system has chosen if it was 0.
+/// The sockets of one listen address: one for each local address of its host.
+#[derive(Debug)]
+pub(crate) struct Listener {
+    sockets: Vec<TcpListener>,
+    pub(crate) addresses: Vec<SocketAddr>,
+}
+
+impl Listener {
+    async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
+        // A busy socket must not starve the others.
+        self.sockets.rotate_left(1);
+        poll_fn(|cx| {
+            let mut polls = self.sockets.iter().map(|socket| socket.poll_accept(cx));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        })
+        .await
+    }
+}
+
+/// Starts listening on `host:port`, and waits for at most `dns_wait` for the host to resolve.
+/// Without a host, that is every address of this machine. Returns the first address, with the port
+/// that the system has chosen if it was 0.
 pub(crate) async fn listen(
     address: &str,
     flag: &'static str,
-) -> Result<(TcpListener, SocketAddr), ListenError> {
+    dns_wait: Duration,
+) -> Result<(Listener, SocketAddr), ListenError> {
     let refused = |source| ListenError { address: address.to_owned(), flag, source };
-    let listener = match address.strip_prefix(':') {
-        None => TcpListener::bind(address).await,
-        Some(port) => {
-            let port = port.parse().map_err(|error| refused(io::Error::other(error)))?;
+    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = parts.ok_or_else(|| refused(io::Error::other("it is not host:port")))?;
+    let sockets = match host.trim_start_matches('[').trim_end_matches(']') {
+        "" => {
             let all: [SocketAddr; 2] =
                 [(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()];
-            TcpListener::bind(&all[..]).await
+            TcpListener::bind(&all[..]).await.map(|socket| vec![socket])
+        }
+        host => bind_all(host, port, Retry::new(dns_wait)).await,
+    };
+    let mut listener = Listener { sockets: sockets.map_err(refused)?, addresses: Vec::new() };
+    for socket in &listener.sockets {
+        // Thousands of clients may come back in the same moment.
+        rustix::net::listen(socket, BACKLOG).map_err(|error| refused(error.into()))?;
+        listener.addresses.push(socket.local_addr().map_err(refused)?);
+    }
+    let first = listener.addresses[0];
+    Ok((listener, first))
+}
+
+/// Binds those addresses of a host that belong to this machine, at least one.
+async fn bind_all(host: &str, mut port: u16, mut retry: Retry) -> io::Result<Vec<TcpListener>> {
+    let addresses = loop {
+        match dns::lookup(host, port).await {
+            Err(error) if retry.wait_after(&error).await => {}
+            found => break found?,
         }
     };
-    let listener = listener.map_err(refused)?;
-    // Thousands of clients may come back in the same moment.
-    rustix::net::listen(&listener, BACKLOG).map_err(|error| refused(error.into()))?;
-    let own = listener.local_addr().map_err(refused)?;
-    Ok((listener, own))
+    let (mut sockets, mut last_error) = (Vec::new(), None);
+    for mut address in addresses {
+        address.set_port(port);
+        match TcpListener::bind(address).await {
+            Ok(socket) => {
+                port = socket.local_addr()?.port();
+                sockets.push(socket);
+            }
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
+            Err(error) => last_error = Some(error),
+        }
+    }
+    last_error.filter(|_| sockets.is_empty()).map_or(Ok(sockets), Err)
 }
 
 /// How many clients there may be at a time, each of which takes so many file descriptors.
@@ -63,7 +114,7 @@ pub(crate) fn most_clients(descriptors: u64) -> usize {
 
 /// Serves each connection in a task of its own, at most `most` of them. Further clients wait until
 /// one has gone. All connections end with this future.
-pub(crate) async fn serve<F>(listener: TcpListener, most: usize, serve: impl Fn(TcpStream) -> F)
+pub(crate) async fn serve<F>(mut listener: Listener, most: usize, serve: impl Fn(TcpStream) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -99,7 +150,8 @@ mod tests {
 
     #[tokio::test]
     async fn clients_beyond_the_bound_wait_until_one_has_gone() {
-        let (listener, address) = listen("127.0.0.1:0", "--listen-addr").await.unwrap();
+        let (listener, address) =
+            listen("127.0.0.1:0", "--listen-addr", Duration::ZERO).await.unwrap();
         let echo = |mut stream: TcpStream| async move {
             let (mut near, mut far) = stream.split();
             let _ = tokio::io::copy(&mut near, &mut far).await;
@@ -122,10 +174,12 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_in_use_is_named_with_its_flag() {
-        let (_first, address) = listen("127.0.0.1:0", "--listen-addr").await.unwrap();
+        let (_first, address) =
+            listen("127.0.0.1:0", "--listen-addr", Duration::ZERO).await.unwrap();
         let address = address.to_string();
-        let error = listen(&address, "--listen-addr").await.unwrap_err().to_string();
+        let error =
+            listen(&address, "--listen-addr", Duration::ZERO).await.unwrap_err().to_string();
         assert!(error.contains(&address) && error.contains("--listen-addr"), "{error}");
-        assert!(listen(":x", "--listen-addr").await.is_err());
+        assert!(listen(":x", "--listen-addr", Duration::ZERO).await.is_err());
     }
 }

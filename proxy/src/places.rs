@@ -1,7 +1,9 @@
 //! Where the servers are.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
 
+use revd_net::dns::{self, Retry};
 use revd_net::srv::{self, LookupError, Resolver};
 use revd_net::url::{Url, UrlError};
 
@@ -72,10 +74,21 @@ pub enum PlaceError {
 }
 
 impl Places {
-    /// The URLs of the servers. Those without a scheme get this one.
-    pub(crate) async fn find(&self, scheme: &str) -> Result<Vec<Url>, PlaceError> {
+    /// The URLs of the servers. Those without a scheme get this one. SRV records may take
+    /// `dns_wait` to appear.
+    pub(crate) async fn find(
+        &self,
+        scheme: &str,
+        dns_wait: Duration,
+    ) -> Result<Vec<Url>, PlaceError> {
         if let Some(discovery) = &self.discovery {
-            return discovery.find().await;
+            let mut retry = Retry::new(dns_wait);
+            loop {
+                match discovery.find().await {
+                    Err(error) if retry.wait_after(&error).await => {}
+                    found => return found,
+                }
+            }
         }
         let given = self.endpoints.iter().map(|text| text.trim()).filter(|text| !text.is_empty());
         let urls = given.map(|text| {
@@ -122,7 +135,7 @@ impl Discovery {
 /// left to later attempts to connect.
 pub(crate) async fn refuse_itself(own: SocketAddr, servers: &[Url]) -> Result<(), PlaceError> {
     for url in servers.iter().filter(|url| url.socket().is_none()) {
-        let Ok(found) = tokio::net::lookup_host((url.host(), url.port())).await else { continue };
+        let Ok(found) = dns::lookup(url.host(), url.port()).await else { continue };
         if found.into_iter().any(|address| reaches(own, address)) {
             return Err(PlaceError::Itself { endpoint: url.to_string(), own });
         }
@@ -144,7 +157,8 @@ mod tests {
     async fn find(endpoints: &[&str]) -> Result<Vec<String>, String> {
         let endpoints = endpoints.iter().map(|text| (*text).to_owned()).collect();
         let places = Places { endpoints, discovery: None };
-        let found = places.find("https").await.map_err(|error| error.to_string())?;
+        let found =
+            places.find("https", Duration::ZERO).await.map_err(|error| error.to_string())?;
         Ok(found.iter().map(ToString::to_string).collect())
     }
 

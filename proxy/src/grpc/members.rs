@@ -10,7 +10,6 @@ use revd_api::etcdserverpb::{
     LeaseGrantRequest, Member, MemberListResponse, PutRequest, RangeRequest,
 };
 use revd_api::mvccpb::KeyValue;
-use revd_client::Connection;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tonic::Status;
@@ -18,6 +17,7 @@ use tonic::Status;
 use super::identity::Identity;
 use super::namespace::Namespace;
 use super::renewals::Renewals;
+use super::upstream::Upstream;
 
 /// How many proxies a list has at most.
 const PROXIES: i64 = 1000;
@@ -39,17 +39,13 @@ pub struct Registration {
 
 pub(super) struct Members {
     registration: Registration,
-    servers: Connection,
+    servers: Upstream,
     namespace: Namespace,
     host: String,
 }
 
 impl Members {
-    pub(super) fn new(
-        registration: Registration,
-        servers: Connection,
-        namespace: Namespace,
-    ) -> Self {
+    pub(super) fn new(registration: Registration, servers: Upstream, namespace: Namespace) -> Self {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let host = match host.trim() {
             "" => registration.advertise_client_url.clone(),

@@ -1,9 +1,13 @@
 //! The messages of gRPC in a body, and answers that the proxy makes itself.
 
+use std::io::Read;
+
 use bytes::{Buf, Bytes, BytesMut};
+use flate2::read::MultiGzDecoder;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use http::header::CONTENT_TYPE;
-use http::{Extensions, HeaderMap, HeaderValue, Response};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
@@ -13,13 +17,16 @@ use tonic::{Code, Status};
 use super::memory::{ConnectionMemory, Reservation};
 
 /// What comes before a message: whether it is compressed, and its length.
-const HEAD: usize = 5;
+pub(super) const HEAD: usize = 5;
 
 /// The largest request that the proxy reads itself. Servers take 1.5 MiB, if nothing else is set.
-const LARGEST: usize = 64 << 20;
+pub(super) const LARGEST: usize = 64 << 20;
 
 /// A read buffer of up to this size is kept for the next message.
 const KEPT_BYTES: usize = 4 << 10;
+
+/// How much is decompressed before more memory is reserved.
+const INFLATE_STEP_BYTES: usize = 64 << 10;
 
 /// Reads the messages in a body.
 pub(super) struct Messages {
@@ -30,17 +37,27 @@ pub(super) struct Messages {
     largest: usize,
     /// Pays for `read`, if the messages come from a client.
     reservation: Option<Reservation>,
+    /// The value of `grpc-encoding`.
+    encoding: Option<HeaderValue>,
 }
 
 impl Messages {
     pub(super) fn new(body: Body, largest: usize) -> Self {
-        Self { body, read: BytesMut::new(), allocated: 0, largest, reservation: None }
+        Self {
+            body,
+            read: BytesMut::new(),
+            allocated: 0,
+            largest,
+            reservation: None,
+            encoding: None,
+        }
     }
 
     /// The messages of a client's request, which are charged to its connection.
-    pub(super) fn of_client(body: Body, extensions: &Extensions) -> Self {
-        let memory = extensions.get::<ConnectionMemory>().cloned().unwrap_or_default();
-        Self { reservation: Some(memory.reservation()), ..Self::new(body, LARGEST) }
+    pub(super) fn of_client(body: Body, head: &Parts) -> Self {
+        let encoding = head.headers.get("grpc-encoding").cloned();
+        let memory = head.extensions.get::<ConnectionMemory>().cloned().unwrap_or_default();
+        Self { reservation: Some(memory.reservation()), encoding, ..Self::new(body, LARGEST) }
     }
 
     /// The next message; `None` at the end.
@@ -108,23 +125,53 @@ impl Messages {
     fn take(&mut self) -> Result<Option<Bytes>, Status> {
         let Some((head, _)) = self.read.split_first_chunk::<HEAD>() else { return Ok(None) };
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-        if head[0] != 0 {
+        let is_compressed = head[0] != 0;
+        if is_compressed && self.encoding.as_ref().is_none_or(|encoding| encoding != "gzip") {
             return Err(Status::unimplemented(
-                "the proxy reads this call and knows no compression: send it without",
+                "a message is compressed, and grpc-encoding is not gzip: use gzip or no compression",
             ));
         }
         if length > self.largest {
-            let largest = self.largest;
-            return Err(Status::resource_exhausted(format!(
-                "grpc: received message larger than max ({length} vs. {largest})"
-            )));
+            return Err(too_large(length, self.largest));
         }
         if self.read.len() < HEAD + length {
             return Ok(None);
         }
-        let mut message = self.read.split_to(HEAD + length).freeze();
-        Ok(Some(message.split_off(HEAD)))
+        let message = self.read.split_to(HEAD + length).freeze().split_off(HEAD);
+        if is_compressed { self.inflate(&message).map(Some) } else { Ok(Some(message)) }
     }
+
+    /// Decompresses a message. Like the read buffer, the result is charged until the next read.
+    fn inflate(&mut self, compressed: &[u8]) -> Result<Bytes, Status> {
+        let (mut decoder, mut message) = (MultiGzDecoder::new(compressed), Vec::new());
+        loop {
+            let mut step = decoder.by_ref().take(INFLATE_STEP_BYTES as u64);
+            let read = step.read_to_end(&mut message).map_err(|error| {
+                Status::internal(format!(
+                    "grpc: failed to decompress the received message: {error}"
+                ))
+            })?;
+            if message.len() > self.largest {
+                return Err(Status::resource_exhausted(format!(
+                    "grpc: received message after decompression larger than max {}",
+                    self.largest
+                )));
+            }
+            if let Some(reservation) = &mut self.reservation {
+                reservation.resize(self.allocated + message.capacity())?;
+            }
+            if read < INFLATE_STEP_BYTES {
+                return Ok(message.into());
+            }
+        }
+    }
+}
+
+/// The error for a received message above a limit, in grpc-go's words.
+pub(super) fn too_large(length: usize, largest: usize) -> Status {
+    Status::resource_exhausted(format!(
+        "grpc: received message larger than max ({length} vs. {largest})"
+    ))
 }
 
 pub(super) fn decoded<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
@@ -198,17 +245,37 @@ mod tests {
 
     #[tokio::test]
     async fn buffered_messages_count_against_the_memory_of_their_connection() {
-        let (memory, mut extensions) = (ConnectionMemory::default(), Extensions::new());
-        extensions.insert(memory.clone());
+        let (memory, mut head) =
+            (ConnectionMemory::default(), http::Request::new(()).into_parts().0);
+        head.extensions.insert(memory.clone());
         let mut others = memory.reservation();
         others.resize(crate::grpc::memory::CONNECTION_BYTES_MAX - 150_000).unwrap();
-        let request =
-            || Messages::of_client(Body::new(Full::new(frame(&[7; 100_000]))), &extensions);
+        let request = || Messages::of_client(Body::new(Full::new(frame(&[7; 100_000]))), &head);
         let mut first = request();
         assert!(first.only().await.is_ok());
         assert_eq!(request().only().await.unwrap_err().code(), Code::ResourceExhausted);
         // A stream gives the memory back when it waits for its next message.
         assert!(first.next().await.unwrap().is_none());
         assert!(request().only().await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn decompression_is_limited_and_charged() {
+        let mut compressed = Vec::new();
+        let plain = vec![7; 3 * INFLATE_STEP_BYTES];
+        let mut encoder = flate2::read::GzEncoder::new(&plain[..], flate2::Compression::fast());
+        encoder.read_to_end(&mut compressed).unwrap();
+        let inflate = |compressed: &[u8], largest, free| {
+            let memory = ConnectionMemory::default();
+            let mut others = memory.reservation();
+            others.resize(crate::grpc::memory::CONNECTION_BYTES_MAX - free).unwrap();
+            let reservation = Some(memory.reservation());
+            let mut messages = Messages { reservation, ..Messages::new(Body::empty(), largest) };
+            messages.inflate(compressed).map_err(|status| status.code())
+        };
+        assert_eq!(inflate(&compressed, plain.len(), 1 << 20), Ok(plain.clone().into()));
+        assert_eq!(inflate(&compressed, plain.len() - 1, 1 << 20), Err(Code::ResourceExhausted));
+        assert_eq!(inflate(&compressed, plain.len(), 1 << 10), Err(Code::ResourceExhausted));
+        assert_eq!(inflate(b"no gzip", plain.len(), 1 << 20), Err(Code::Internal));
     }
 }

@@ -13,6 +13,8 @@
 //! Answers are not cached. A serializable read may be old, but never older than one that the same
 //! client has had; with several proxies and servers, a cache could not promise that.
 
+mod auto_sync;
+mod call_log;
 mod calls;
 mod front;
 mod identity;
@@ -21,12 +23,14 @@ mod memory;
 mod messages;
 mod meters;
 mod namespace;
+mod ordering;
 mod pages;
 mod renewals;
+mod response_limit;
 mod txn_size;
+mod upstream;
 mod watch;
 
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,21 +38,25 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use revd_client::{ConnectError, Connection};
+use revd_client::ConnectError;
 use revd_net::tls::{Acceptor, Protocol, Settings, Side, TlsError, Towards, self_made};
 use revd_net::url::{Url, UrlError, Urls};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::listener::{self, ListenError};
+use crate::ExtraOptions;
+use crate::listener::{self, ListenError, Listener};
 use crate::places::{self, PlaceError, Places};
+use auto_sync::AutoSync;
 use calls::{Calls, Door};
 use front::Rules;
 use members::Members;
 use meters::Meters;
 use namespace::Namespace;
+use ordering::Ordering;
 use pages::Pages;
 use renewals::Renewals;
+use upstream::{Connector, Upstream};
 use watch::Feeds;
 
 pub use front::{CALL_WINDOW, CALLS, CONNECTION_WINDOW, UNSENT};
@@ -181,34 +189,62 @@ impl Proxy {
     /// # Errors
     /// [`StartError`].
     pub async fn start(options: Options) -> Result<Self, StartError> {
-        Self::start_boxed(options).await
+        Self::start_with(options, ExtraOptions::default()).await
+    }
+
+    /// As [`Proxy::start`], with further options.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_with(options: Options, extra: ExtraOptions) -> Result<Self, StartError> {
+        Self::start_boxed(options, extra).await
     }
 
     /// The trait object keeps this code from being compiled again in each crate that awaits it.
     #[inline(never)]
-    fn start_boxed(options: Options) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::listen(options))
+    fn start_boxed(
+        options: Options,
+        extra: ExtraOptions,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::listen(options, extra))
     }
 
-    async fn listen(options: Options) -> Result<Self, StartError> {
+    async fn listen(options: Options, extra: ExtraOptions) -> Result<Self, StartError> {
         let Registration { resolver_prefix, resolver_ttl, .. } = &options.registration;
         if !resolver_prefix.is_empty() && *resolver_ttl == 0 {
             return Err(StartError::Ttl);
         }
         let has_tls = options.servers != Settings::default();
-        let urls = options.places.find(if has_tls { "https" } else { "http" }).await?;
+        let urls =
+            options.places.find(if has_tls { "https" } else { "http" }, extra.dns_wait).await?;
         let side = clients_side(&options)?;
-        let servers = servers_side(&options)?;
-        let (listener, address) = listener::listen(&options.listen_addr, "--listen-addr").await?;
-        places::refuse_itself(address, &urls).await?;
-        let monitoring = monitoring(&options.metrics_addr).await?;
+        let connector = Connector {
+            side: servers_side(&options)?,
+            cert_file: options.servers.cert_file.clone(),
+        };
+        let (listener, address) =
+            listener::listen(&options.listen_addr, "--listen-addr", extra.dns_wait).await?;
+        for own in &listener.addresses {
+            places::refuse_itself(*own, &urls).await?;
+        }
+        let monitoring = monitoring(&options.metrics_addr, extra.dns_wait).await?;
 
-        let calls = Arc::new(calls(&options, urls, servers).await?);
+        let connection = connector.open(&urls).await?;
+        let servers = Upstream::new(urls, connection, extra.receive_bytes_max);
+        let calls = Arc::new(calls(&options, &extra, servers.clone(), &connector.side));
         let rules = Rules {
             calls: options.max_concurrent_streams.unwrap_or(CALLS),
             keepalive: options.keepalive,
+            ping_interval_min: extra.client_ping_interval_min,
         };
         let mut tasks = JoinSet::new();
+        if let Some(interval) = extra.auto_sync_interval {
+            let own = listener.addresses.clone();
+            tasks.spawn(AutoSync::new(servers.clone(), connector, own).run(interval));
+        }
+        if let Some(keepalive) = extra.server_keepalive {
+            tasks.spawn(servers.keep_alive(keepalive));
+        }
         let acceptor = side.as_ref().map_or_else(Acceptor::default, |side| side.acceptor(false));
         tasks.spawn(serve(listener, acceptor, Door::All(Arc::clone(&calls)), rules.clone()));
         let mut metrics = Vec::new();
@@ -266,46 +302,39 @@ fn servers_side(options: &Options) -> Result<Side, StartError> {
 }
 
 /// Listens on the addresses for monitoring.
-async fn monitoring(addresses: &str) -> Result<Vec<(Url, (TcpListener, SocketAddr))>, StartError> {
+async fn monitoring(
+    addresses: &str,
+    dns_wait: Duration,
+) -> Result<Vec<(Url, (Listener, SocketAddr))>, StartError> {
     let urls = Urls::parse(addresses);
     let urls = urls.map_err(|why| StartError::Metrics { url: addresses.to_owned(), why })?;
     let mut listeners = Vec::new();
     for url in &urls {
         let address = url.as_str().split_once("://").map_or("", |(_, address)| address);
-        listeners.push((url.clone(), listener::listen(address, "--metrics-addr").await?));
+        listeners.push((url.clone(), listener::listen(address, "--metrics-addr", dns_wait).await?));
     }
     Ok(listeners)
 }
 
-async fn calls(options: &Options, urls: Vec<Url>, side: Side) -> Result<Calls, StartError> {
-    let (file, dialler) = (options.servers.cert_file.clone(), side.dialler());
-    let dial = move |url: String| {
-        let (side, file) = (side.clone(), file.clone());
-        async move {
-            // The file may have changed since the start.
-            let name = side.common_name();
-            let named = name.map(|name| io::Error::other(StartError::Named { file, name }));
-            named.map_or(Ok(()), Err)?;
-            side.dialler().dial(&url).await
-        }
-    };
-    let mut endpoints = revd_client::Options::new(urls.iter().map(ToString::to_string));
-    endpoints.unread_bytes = ANSWER_WINDOW;
-    let servers = Connection::open_with(endpoints, dial).await?;
+fn calls(options: &Options, extra: &ExtraOptions, servers: Upstream, side: &Side) -> Calls {
     let (namespace, meters) = (Namespace::new(&options.namespace), Arc::new(Meters::default()));
-    let registration = options.registration.clone();
-    Ok(Calls {
+    let (registration, dialler) = (options.registration.clone(), side.dialler());
+    Calls {
         feeds: Feeds::new(servers.clone(), namespace.clone(), Arc::clone(&meters)),
         renewals: Renewals::new(servers.clone(), Arc::clone(&meters)),
         members: Arc::new(Members::new(registration, servers.clone(), namespace.clone())),
-        pages: Pages { servers: servers.clone(), urls, dialler, meters, turn: AtomicUsize::new(0) },
+        pages: Pages { servers: servers.clone(), dialler, meters, turn: AtomicUsize::new(0) },
         servers,
         namespace,
-    })
+        ordering: extra.serializable_ordering.then(Ordering::default),
+        send_bytes_max: extra.send_bytes_max.filter(|bytes| *bytes <= messages::LARGEST),
+        log_calls: extra.log_calls,
+        profiles: extra.profiles,
+    }
 }
 
 /// Serves a port for as long as the proxy lives.
-async fn serve(listener: TcpListener, acceptor: Acceptor, door: Door, rules: Rules) {
+async fn serve(listener: Listener, acceptor: Acceptor, door: Door, rules: Rules) {
     let serve = |stream: TcpStream| {
         let (acceptor, door, rules) = (acceptor.clone(), door.clone(), rules.clone());
         async move {

@@ -11,7 +11,6 @@ use http_body_util::{Empty, Full};
 use hyper_util::rt::TokioIo;
 use revd_api::etcdserverpb::RangeRequest;
 use revd_api::etcdserverpb::kv_client::KvClient;
-use revd_client::Connection;
 use revd_net::tls::Dialler;
 use revd_net::url::Url;
 use serde_json::json;
@@ -21,6 +20,7 @@ use tonic::body::Body;
 
 use super::identity::Identity;
 use super::meters::Meters;
+use super::upstream::Upstream;
 
 /// How long a server may take until its answer begins.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -30,8 +30,7 @@ const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 
 pub(super) struct Pages {
-    pub(super) servers: Connection,
-    pub(super) urls: Vec<Url>,
+    pub(super) servers: Upstream,
     pub(super) dialler: Dialler,
     pub(super) meters: Arc<Meters>,
     /// Which server is asked next, counted on for ever.
@@ -73,8 +72,9 @@ impl Pages {
 
     /// The answer of the first server that gives one.
     async fn relay(&self, request: &Request<()>) -> Response<Body> {
-        let first = self.turn.fetch_add(1, Ordering::Relaxed) % self.urls.len();
-        let (behind, ahead) = self.urls.split_at(first);
+        let urls = self.servers.urls();
+        let first = self.turn.fetch_add(1, Ordering::Relaxed) % urls.len();
+        let (behind, ahead) = urls.split_at(first);
         let mut failed = Vec::new();
         for url in ahead.iter().chain(behind) {
             match timeout(PATIENCE, self.ask(url, request)).await {

@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use revd_client::Connection;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tonic::body::Body;
@@ -29,6 +28,7 @@ use tonic::{Status, Streaming};
 use super::identity::Identity;
 use super::messages::{Messages, answer_with, decoded, frame};
 use super::meters::Meters;
+use super::upstream::Upstream;
 
 /// How many renewals of one call are under way at a time.
 pub const OF_A_CALL: usize = 64;
@@ -52,13 +52,13 @@ struct Wish {
 pub(super) struct Renewals(Arc<Shared>);
 
 struct Shared {
-    servers: Connection,
+    servers: Upstream,
     meters: Arc<Meters>,
     streams: Mutex<HashMap<Identity, mpsc::Sender<Wish>>>,
 }
 
 impl Renewals {
-    pub(super) fn new(servers: Connection, meters: Arc<Meters>) -> Self {
+    pub(super) fn new(servers: Upstream, meters: Arc<Meters>) -> Self {
         Self(Arc::new(Shared { servers, meters, streams: Mutex::default() }))
     }
 
@@ -66,7 +66,7 @@ impl Renewals {
     pub(super) fn serve(&self, request: Request<Body>) -> Response<Body> {
         let identity = Identity::of(request.headers());
         let (head, body) = request.into_parts();
-        let messages = Messages::of_client(body, &head.extensions);
+        let messages = Messages::of_client(body, &head);
         let renewals = self.clone();
         let answers = messages.into_stream().map(move |message| {
             let (renewals, identity) = (renewals.clone(), identity.clone());
@@ -141,7 +141,7 @@ impl Underway {
 
 /// Renews leases on one stream, until it fails or nobody needs it.
 async fn run(
-    servers: Connection,
+    servers: Upstream,
     meters: Arc<Meters>,
     identity: Identity,
     mut wishes: mpsc::Receiver<Wish>,

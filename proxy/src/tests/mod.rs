@@ -1,6 +1,7 @@
 //! Whole proxies before a server in this process.
 
 mod calls;
+mod extra_options;
 mod gateways;
 mod routes;
 mod watches;

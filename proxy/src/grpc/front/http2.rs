@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -14,7 +15,8 @@ use std::time::Duration;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
-use revd_http2::{CallMap, Connection as Http, Event, Fields, Limits, forget_call};
+use revd_http2::{CallMap, Code, Connection as Http, Event, Fields, Limits, forget_call};
+use revd_net::closing::{DRAIN_BYTES_MAX, DRAIN_TIMEOUT};
 use revd_net::connection::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
@@ -24,6 +26,7 @@ use super::super::Keepalive;
 use super::super::calls::Door;
 use super::super::memory::ConnectionMemory;
 use super::line::{Line, Question};
+use super::pings::PingPolicy;
 use super::{CALL_WINDOW, CONNECTION_WINDOW, Rules, UNSENT};
 
 /// How many bytes are read at a time.
@@ -74,6 +77,10 @@ struct Client {
     open: CallMap<AbortHandle>,
     memory: ConnectionMemory,
     life: Life,
+    peer: Option<SocketAddr>,
+    pings: Option<PingPolicy>,
+    /// Runs while streams are being drained.
+    drain_timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// Serves a connection to its end.
@@ -84,14 +91,19 @@ pub(super) async fn serve(stream: Connection, door: Door, rules: &Rules) -> io::
         connection_window: CONNECTION_WINDOW,
         ..Limits::default()
     };
+    let mut http = Http::new(limits);
+    http.set_drain_bytes_max(DRAIN_BYTES_MAX as usize);
     let mut client = Client {
+        peer: stream.peer_address().ok(),
         stream,
-        line: Arc::new(Line::new(Http::new(limits))),
+        line: Arc::new(Line::new(http)),
         door,
         answers: FuturesUnordered::new(),
         open: CallMap::default(),
         memory: ConnectionMemory::default(),
         life: Life::new(rules.keepalive),
+        pings: rules.ping_interval_min.map(PingPolicy::new),
+        drain_timer: None,
     };
     poll_fn(|cx| client.poll(cx)).await
 }
@@ -112,8 +124,11 @@ impl Client {
             while let Poll::Ready(Some(ended)) = self.answers.poll_next_unpin(cx) {
                 if let Ok(call) = ended {
                     forget_call(&mut self.open, call);
+                    // The request may still be on its way to a server, and would never end.
+                    self.line.lock().give_up(call);
                 }
             }
+            self.expire_drains(cx);
             let was_held_back = self.line.lock().http.is_held_back();
             self.write(cx)?;
             if self.line.lock().http.is_over() {
@@ -128,6 +143,20 @@ impl Client {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// Limits the time for which streams are drained.
+    fn expire_drains(&mut self, cx: &mut Context<'_>) {
+        let http = &mut self.line.lock().http;
+        while http.is_draining() {
+            let start = || Box::pin(tokio::time::sleep(DRAIN_TIMEOUT));
+            if self.drain_timer.get_or_insert_with(start).as_mut().poll(cx).is_pending() {
+                return;
+            }
+            self.drain_timer = None;
+            http.expire_drains();
+        }
+        self.drain_timer = None;
     }
 
     /// Takes what the client has sent, and begins its calls.
@@ -150,7 +179,14 @@ impl Client {
                     }
                 }
                 Ok(Some(Event::Room { .. })) => state.go_on(),
-                Ok(Some(Event::Ping | Event::Pong(_) | Event::Leaving)) => {}
+                Ok(Some(Event::Ping)) => {
+                    let (has_calls, has_responded) =
+                        (!self.open.is_empty(), state.http.take_answered());
+                    if self.pings.as_mut().is_some_and(|it| !it.allows(has_calls, has_responded)) {
+                        state.http.close(Code::ENHANCE_YOUR_CALM, "too_many_pings");
+                    }
+                }
+                Ok(Some(Event::Pong(_) | Event::Leaving)) => {}
                 Err(error) => {
                     tracing::debug!(error = %error, "a client's connection is closed");
                     self.open.drain().for_each(|(_, answer)| answer.abort());
@@ -173,7 +209,7 @@ impl Client {
             Ok(()) => {
                 *request.headers_mut() = headers.clone();
                 request.extensions_mut().insert(self.memory.clone());
-                self.door.answer(request)
+                self.door.answer(request, self.peer)
             }
             Err(status) => Box::pin(async move { status.into_http() }),
         };

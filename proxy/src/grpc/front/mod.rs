@@ -10,6 +10,8 @@
 //! | bytes of a call that nobody has read | [`CALL_WINDOW`] | the client waits |
 //! | the same, for all calls of a connection | [`CONNECTION_WINDOW`] | the client waits |
 //! | bytes that the client does not take | [`UNSENT`], and [`ANSWER_WINDOW`] for each call | its calls wait |
+//! | the rest of a request that already has its response | 16 MiB, and 2 s (HTTP/1.1) or up to 4 s (HTTP/2) | the connection is closed, or the stream is reset |
+//! | pings of a client | two come sooner than `--grpc-keepalive-min-time`, if set | GOAWAY at the next |
 //! | time without a sign of life | `--grpc-keepalive-interval`, `-timeout` | the connection is closed |
 //!
 //! [`ANSWER_WINDOW`]: super::ANSWER_WINDOW
@@ -19,9 +21,11 @@
 
 mod http2;
 mod line;
+mod pings;
 
 use std::convert::Infallible;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use http::Request;
@@ -29,6 +33,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use revd_http2::PREFACE;
+use revd_net::closing::SharedStream;
 use revd_net::connection::Connection;
 use revd_net::tls::{Acceptor, HANDSHAKE};
 use tokio::io::AsyncReadExt;
@@ -37,7 +42,7 @@ use tokio::time::timeout;
 use tonic::body::Body;
 
 use super::Keepalive;
-use super::calls::Door;
+use super::calls::{Door, is_open_ended};
 
 /// Open calls of a connection, if no other number is set.
 pub const CALLS: u32 = 10_000;
@@ -60,6 +65,8 @@ pub(super) struct Rules {
     /// How many calls a connection may have open.
     pub(super) calls: u32,
     pub(super) keepalive: Option<Keepalive>,
+    /// The minimum time between a client's pings.
+    pub(super) ping_interval_min: Option<Duration>,
 }
 
 /// Serves a connection to its end.
@@ -69,7 +76,7 @@ pub(super) async fn serve(stream: TcpStream, acceptor: Acceptor, door: Door, rul
     let Ok(Ok(is_http2)) = timeout(HANDSHAKE, speaks_http2(&mut stream)).await else { return };
     let served = match is_http2 {
         true => http2::serve(stream, door, &rules).await,
-        false => serve_http1(stream, door).await.map_err(io::Error::other),
+        false => Box::pin(serve_http1(stream, door)).await.map_err(io::Error::other),
     };
     if let Err(error) = served {
         tracing::debug!(error = %error, "a client's connection has ended with an error");
@@ -91,14 +98,26 @@ async fn speaks_http2(stream: &mut Connection) -> io::Result<bool> {
 }
 
 async fn serve_http1(stream: Connection, door: Door) -> hyper::Result<()> {
+    let (peer, ends_at_eof) = (stream.peer_address().ok(), AtomicBool::new(false));
     let answer = service_fn(|request: Request<Incoming>| {
-        let answered = door.answer(request.map(Body::new));
+        let request = request.map(Body::new);
+        ends_at_eof.store(is_open_ended(&request), Relaxed);
+        let answered = door.answer(request, peer);
         async { Ok::<_, Infallible>(answered.await) }
     });
-    hyper::server::conn::http1::Builder::new()
+    let stream = SharedStream::new(stream);
+    let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
+        .half_close(true)
         .header_read_timeout(Duration::from_secs(60))
         .max_buf_size(HTTP1_BUFFER)
-        .serve_connection(TokioIo::new(stream), answer)
-        .await
+        .serve_connection(TokioIo::new(stream.clone()), answer);
+    let served = tokio::select! {
+        biased;
+        served = connection => served,
+        // A half-close looks the same as a disconnect, which must end a watch.
+        () = stream.eof(|| ends_at_eof.load(Relaxed)) => return Ok(()),
+    };
+    stream.linger().await;
+    served
 }

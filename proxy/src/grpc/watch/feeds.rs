@@ -11,7 +11,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use revd_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use revd_api::mvccpb::Event;
-use revd_client::Connection;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tonic::Status;
@@ -21,6 +20,7 @@ use super::outlet::Outlet;
 use super::{Topic, following};
 use crate::grpc::meters::Meters;
 use crate::grpc::namespace::Namespace;
+use crate::grpc::upstream::Upstream;
 
 /// A watch joins a feed that is on its way through the history if it is at most so many revisions
 /// ahead. Otherwise it would wait for long.
@@ -64,7 +64,7 @@ struct Feed {
 pub(in crate::grpc) struct Feeds(Arc<Shared>);
 
 struct Shared {
-    servers: Connection,
+    servers: Upstream,
     namespace: Namespace,
     meters: Arc<Meters>,
     state: Mutex<State>,
@@ -98,7 +98,7 @@ impl Drop for Shared {
 
 impl Feeds {
     pub(in crate::grpc) fn new(
-        servers: Connection,
+        servers: Upstream,
         namespace: Namespace,
         meters: Arc<Meters>,
     ) -> Self {
@@ -106,7 +106,7 @@ impl Feeds {
         Self(Arc::new(Shared { servers, namespace, meters, state }))
     }
 
-    pub(super) fn servers(&self) -> Connection {
+    pub(super) fn servers(&self) -> Upstream {
         self.0.servers.clone()
     }
 
@@ -431,7 +431,8 @@ mod tests {
     async fn feeds() -> Feeds {
         let options = revd_client::Options::new(["http://nobody"]);
         let dial = |_| pending::<std::io::Result<tokio::io::DuplexStream>>();
-        let servers = Connection::open_with(options, dial).await.unwrap();
+        let connection = revd_client::Connection::open_with(options, dial).await.unwrap();
+        let servers = Upstream::new(Vec::new(), connection, None);
         Feeds::new(servers, Namespace::default(), Arc::default())
     }
 

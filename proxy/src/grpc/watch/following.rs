@@ -7,13 +7,13 @@ use futures_util::stream::{self, Stream, StreamExt};
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
-use revd_client::Connection;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use super::Topic;
 use super::feeds::{Then, Weak};
+use crate::grpc::upstream::Upstream;
 
 /// How long to wait after a watch has broken off, first and at most.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -27,7 +27,7 @@ const NO_LEADER: &str = "etcdserver: no leader";
 
 /// What a feed asks the servers for.
 pub(super) struct Question {
-    pub(super) servers: Connection,
+    pub(super) servers: Upstream,
     pub(super) topic: Arc<Topic>,
     /// Notified when somebody wants to know how far the feed is.
     pub(super) ask: Arc<Notify>,

@@ -61,7 +61,7 @@ pub(super) fn serve(feeds: &Feeds, request: Request<Body>) -> Response<Body> {
     let outlet = Arc::new(Outlet::default());
     let call = Call { feeds: feeds.clone(), outlet: Arc::clone(&outlet), identity };
     let (head, body) = request.into_parts();
-    let messages = Messages::of_client(body, &head.extensions);
+    let messages = Messages::of_client(body, &head);
     let listening = Some(Box::pin(call.listen(messages)) as Listening);
     respond(Body::new(Answer { feeds: feeds.clone(), outlet, listening, rest: Bytes::new() }))
 }

@@ -1,0 +1,115 @@
+//! The connection to the servers, whose endpoints can be replaced while the proxy runs.
+
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use http::header::{CONTENT_TYPE, TE};
+use http::{Request, Response};
+use http_body_util::Full;
+use parking_lot::RwLock;
+use revd_client::{ConnectError, Connection};
+use revd_net::tls::Side;
+use revd_net::url::Url;
+use tonic::Status;
+use tonic::body::Body;
+use tower_service::Service;
+
+use super::messages::frame;
+use super::response_limit::limited;
+use super::{ANSWER_WINDOW, Keepalive, StartError};
+
+/// Opens connections with the proxy's TLS options.
+#[derive(Clone)]
+pub(super) struct Connector {
+    pub(super) side: Side,
+    /// The file with the proxy's client certificate, for error messages.
+    pub(super) cert_file: String,
+}
+
+impl Connector {
+    /// A connection that dials its servers on demand.
+    pub(super) async fn open(&self, urls: &[Url]) -> Result<Connection, ConnectError> {
+        let Self { side, cert_file } = self.clone();
+        let dial = move |url: String| {
+            let (side, file) = (side.clone(), cert_file.clone());
+            async move {
+                // The file may have changed since the start.
+                let name = side.common_name();
+                let named = name.map(|name| io::Error::other(StartError::Named { file, name }));
+                named.map_or(Ok(()), Err)?;
+                side.dialler().dial(&url).await
+            }
+        };
+        let mut options = revd_client::Options::new(urls.iter().map(ToString::to_string));
+        options.unread_bytes = ANSWER_WINDOW;
+        Connection::open_with(options, dial).await
+    }
+}
+
+/// A gRPC channel to the current endpoints. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Upstream {
+    current: Arc<RwLock<(Vec<Url>, Connection)>>,
+    receive_bytes_max: Option<usize>,
+}
+
+impl Upstream {
+    pub(super) fn new(
+        urls: Vec<Url>,
+        connection: Connection,
+        receive_bytes_max: Option<usize>,
+    ) -> Self {
+        Self { current: Arc::new(RwLock::new((urls, connection))), receive_bytes_max }
+    }
+
+    pub(super) fn urls(&self) -> Vec<Url> {
+        self.current.read().0.clone()
+    }
+
+    /// The current connection, without the limit on responses.
+    pub(super) fn connection(&self) -> Connection {
+        self.current.read().1.clone()
+    }
+
+    /// Sends new calls to other endpoints. Calls in flight stay on their connection.
+    pub(super) fn replace(&self, urls: Vec<Url>, connection: Connection) {
+        *self.current.write() = (urls, connection);
+    }
+
+    /// Sends a health check at each interval. It keeps idle connections open through NAT and load
+    /// balancers, and its timeout makes the connection fail over before a client's call has to.
+    pub(super) async fn keep_alive(self, Keepalive { interval, timeout }: Keepalive) {
+        loop {
+            tokio::time::sleep(interval).await;
+            let mut deadline = tonic::Request::new(());
+            deadline.set_timeout(timeout);
+            let mut probe = Request::post("/grpc.health.v1.Health/Check")
+                .header(CONTENT_TYPE, "application/grpc")
+                .header(TE, "trailers")
+                .body(Body::new(Full::new(frame(&[]))))
+                .expect("the request is constant");
+            probe.headers_mut().extend(deadline.into_parts().0.into_headers());
+            if let Err(status) = self.connection().call(probe).await {
+                tracing::warn!(error = status.message(), "keepalive probe of a server failed");
+            }
+        }
+    }
+}
+
+impl Service<Request<Body>> for Upstream {
+    type Response = Response<Body>;
+    type Error = Status;
+    type Future = BoxFuture<'static, Result<Response<Body>, Status>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let response = self.connection().call(request);
+        let Some(bytes_max) = self.receive_bytes_max else { return response };
+        Box::pin(async move { Ok(response.await?.map(|body| limited(body, bytes_max))) })
+    }
+}
