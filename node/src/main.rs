@@ -1,5 +1,6 @@
 //! `revd`: reads its flags, starts the server or a proxy, and waits for a signal.
 
+mod memory_lock;
 mod revert;
 
 use std::error::Error;
@@ -9,6 +10,7 @@ use std::process::ExitCode;
 use revd::config::{self, Config, Parsed, Stop};
 use revd::proxies::{self, Start};
 use revd::{asking, log, readiness, restore};
+use revd_proxy::ExtraOptions;
 use revd_proxy::gateway::Gateway;
 use revd_proxy::grpc::Proxy;
 use revd_server::fields::redact;
@@ -40,7 +42,9 @@ fn main() -> ExitCode {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     if std::env::args_os().nth(1).as_ref().is_some_and(proxies::are_named_by) {
         return match config::name_server(&environment.collect::<Vec<_>>()) {
-            Ok(name_server) => run_proxy(proxies::read(std::env::args_os().skip(1), name_server)),
+            Ok(name_server) => {
+                run_proxy(proxies::read_all(std::env::args_os().skip(1), name_server))
+            }
             Err(error) => refuse(&error),
         };
     }
@@ -118,6 +122,9 @@ fn run(parsed: Parsed) -> ExitCode {
     tracing::info!(args = log::list(config::visible(arguments)).as_slice(), "Running: ");
     for notice in &parsed.notices {
         notice.log();
+    }
+    if parsed.config.lock_memory {
+        memory_lock::lock();
     }
     // For this thread and all that it starts. If other programs keep the processors busy, a request
     // would otherwise wait at each thread that it comes to, until another program's time slice
@@ -199,8 +206,8 @@ fn run_revert(environment: impl IntoIterator<Item = (String, String)>) -> ExitCo
 }
 
 /// Runs a proxy until a signal comes.
-fn run_proxy(parsed: Result<proxies::Parsed, proxies::Stop>) -> ExitCode {
-    let parsed = match parsed {
+fn run_proxy(parsed: Result<(proxies::Parsed, ExtraOptions), proxies::Stop>) -> ExitCode {
+    let (parsed, extra) = match parsed {
         Ok(parsed) => parsed,
         Err(proxies::Stop::Help(text)) => return print(&text),
         Err(proxies::Stop::Usage(text)) => {
@@ -223,8 +230,12 @@ fn run_proxy(parsed: Result<proxies::Parsed, proxies::Stop>) -> ExitCode {
         };
         let start = async {
             Ok(match parsed.start {
-                Start::Gateway(options) => Running::Gateway(Gateway::start(options).await?),
-                Start::GrpcProxy(options) => Running::GrpcProxy(Proxy::start(*options).await?),
+                Start::Gateway(options) => {
+                    Running::Gateway(Gateway::start_with(options, extra).await?)
+                }
+                Start::GrpcProxy(options) => {
+                    Running::GrpcProxy(Proxy::start_with(*options, extra).await?)
+                }
             })
         };
         let started: Result<Running, Box<dyn Error>> = tokio::select! {

@@ -12,7 +12,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use revd_proxy::grpc::{Keepalive, Registration};
-use revd_proxy::{Discovery, Places, gateway, grpc};
+use revd_proxy::{Discovery, ExtraOptions, Places, gateway, grpc};
 use revd_server::config::{Protocol, TlsSettings};
 use revd_server::fields::redact;
 
@@ -40,6 +40,7 @@ const COMMON: &[Flag] = &[
     ("discovery-srv", Kind::Text, "", "Domain whose SRV records name the servers"),
     ("discovery-srv-name", Kind::Text, "", "Suffix in the names of these records"),
     ("insecure-discovery", Kind::Switch, "false", "Also use records of servers without TLS"),
+    ("experimental-dns-wait", Kind::Time, "1m0s", "How long the start waits for DNS records"),
 ];
 
 const GATEWAY: &[Flag] = &[
@@ -95,28 +96,51 @@ const GRPC_PROXY: &[Flag] = &[
         "A silent client is asked for a sign of life",
     ),
     ("grpc-keepalive-timeout", Kind::Time, "20s", "So much time it has to give it"),
+    ("grpc-keepalive-min-time", Kind::Time, "0s", "Minimum time between a client's pings; 0: none"),
+    ("dial-keepalive-time", Kind::Time, "0s", "Time between probes of the server; 0: no probes"),
+    (
+        "dial-keepalive-timeout",
+        Kind::Time,
+        "20s",
+        "Time for a probe before the next server is used",
+    ),
+    (
+        "endpoints-auto-sync-interval",
+        Kind::Time,
+        "0s",
+        "Time between updates of the endpoints from the member list; 0: never",
+    ),
+    ("max-send-bytes", Kind::Number, "0", "Largest request to forward; 0: the servers' limit"),
+    ("max-recv-bytes", Kind::Number, "0", "Largest message to accept from a server; 0: no limit"),
+    (
+        "experimental-serializable-ordering",
+        Kind::Switch,
+        "false",
+        "Never return an older revision for a serializable read than before",
+    ),
+    ("experimental-enable-grpc-logging", Kind::Switch, "false", "Log each call, without messages"),
+    ("enable-pprof", Kind::Switch, "false", "Serve CPU profiles at /debug/pprof"),
     ("debug", Kind::Switch, "false", "Log everything"),
 ];
 
 /// Flags that etcd's proxy has and this one does not need, and why.
 const WITHOUT_EFFECT: &[Flag] = &[
-    ("endpoints-auto-sync-interval", Kind::Time, "0s", "the endpoints stay those that are given"),
-    ("max-send-bytes", Kind::Number, "1572864", "the servers judge how large a request may be"),
-    ("max-recv-bytes", Kind::Number, "2147483647", "answers of any size go through"),
-    ("dial-keepalive-time", Kind::Time, "0s", "silent servers are always asked for signs of life"),
-    ("dial-keepalive-timeout", Kind::Time, "20s", "silent servers have 5s to give it"),
-    ("permit-without-stream", Kind::Switch, "false", "servers are asked only while calls wait"),
-    ("grpc-keepalive-min-time", Kind::Time, "5s", "clients may ask for signs of life at any time"),
-    ("enable-pprof", Kind::Switch, "false", "the proxy has no profiles"),
     (
-        "experimental-serializable-ordering",
+        "permit-without-stream",
         Kind::Switch,
         "false",
-        "reads go to one server at a time",
+        "the probes of --dial-keepalive-time are always sent, also without open calls",
     ),
-    ("experimental-enable-grpc-logging", Kind::Switch, "false", "calls are not logged"),
-    ("experimental-leasing-prefix", Kind::Text, "", "reads are not cached"),
+    (
+        "experimental-leasing-prefix",
+        Kind::Text,
+        "",
+        "reads are not cached, and writes do not invalidate the caches of etcd's leasing clients",
+    ),
 ];
+
+/// What a keepalive timeout of 0 means, as in grpc-go.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What to start.
 #[derive(Debug)]
@@ -162,7 +186,18 @@ pub fn read(
     arguments: impl IntoIterator<Item = OsString>,
     name_server: Option<SocketAddr>,
 ) -> Result<Parsed, Stop> {
-    let words = std::iter::once(OsString::from("revd")).chain(arguments);
+    read_all(arguments, name_server).map(|(parsed, _)| parsed)
+}
+
+/// As [`read`], with the options for `start_with`.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_all(
+    arguments: impl IntoIterator<Item = OsString>,
+    name_server: Option<SocketAddr>,
+) -> Result<(Parsed, ExtraOptions), Stop> {
+    let words = std::iter::once(OsString::from("revd")).chain(subcommand_first(arguments));
     let matches = commands().try_get_matches_from(words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             Stop::Help(error.to_string())
@@ -172,16 +207,36 @@ pub fn read(
     let (command, matches) = matches.subcommand().expect("clap demands a command");
     let (_, flags) = matches.subcommand().expect("clap demands `start`");
     let (flags, mut level) = (Given(flags), log::Level::Info);
+    let mut extra = ExtraOptions::default();
+    extra.dns_wait = flags.time("experimental-dns-wait");
     let start = match command {
         "gateway" => Start::Gateway(flags.gateway(name_server)),
         _ => {
             if flags.is_on("debug") {
                 level = log::Level::Debug;
             }
+            flags.add_grpc_proxy(&mut extra);
             Start::GrpcProxy(Box::new(flags.grpc_proxy(name_server)))
         }
     };
-    Ok(Parsed { start, level, notices: flags.notices() })
+    Ok((Parsed { start, level, notices: flags.notices() }, extra))
+}
+
+/// Moves `start` in front of the flags, because etcd accepts it anywhere among them.
+fn subcommand_first(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let takes_value = |name: &str| {
+        let mut all = [COMMON, GATEWAY, GRPC_PROXY, WITHOUT_EFFECT].into_iter().flatten();
+        all.any(|(known, kind, ..)| *known == name && *kind != Kind::Switch)
+    };
+    let (mut words, mut next) = (arguments.into_iter().collect::<Vec<_>>(), 1);
+    while let Some(word) = words.get(next).map(|word| word.to_string_lossy()) {
+        if !word.starts_with('-') {
+            words[1..=next].rotate_right(1);
+            break;
+        }
+        next += 1 + usize::from(word.strip_prefix("--").is_some_and(takes_value));
+    }
+    words
 }
 
 fn commands() -> Command {
@@ -266,6 +321,28 @@ impl Given<'_> {
         self.0.get_one::<u32>(name).copied().unwrap_or_default()
     }
 
+    /// A duration for which 0 means "off".
+    fn positive_time(&self, name: &str) -> Option<Duration> {
+        Some(self.time(name)).filter(|time| !time.is_zero())
+    }
+
+    fn keepalive(&self, interval: &str, timeout: &str) -> Option<Keepalive> {
+        let timeout = self.positive_time(timeout).unwrap_or(KEEPALIVE_TIMEOUT);
+        self.positive_time(interval).map(|interval| Keepalive { interval, timeout })
+    }
+
+    fn add_grpc_proxy(&self, extra: &mut ExtraOptions) {
+        let limit = |name| Some(self.number(name) as usize).filter(|bytes| *bytes > 0);
+        extra.auto_sync_interval = self.positive_time("endpoints-auto-sync-interval");
+        extra.send_bytes_max = limit("max-send-bytes");
+        extra.receive_bytes_max = limit("max-recv-bytes");
+        extra.serializable_ordering = self.is_on("experimental-serializable-ordering");
+        extra.server_keepalive = self.keepalive("dial-keepalive-time", "dial-keepalive-timeout");
+        extra.client_ping_interval_min = self.positive_time("grpc-keepalive-min-time");
+        extra.log_calls = self.is_on("experimental-enable-grpc-logging");
+        extra.profiles = self.is_on("enable-pprof").then_some(revd_server::http::profiles::serve);
+    }
+
     fn places(&self, name_server: Option<SocketAddr>) -> Places {
         let domain = self.text("discovery-srv");
         let discovery = (!domain.is_empty()).then(|| Discovery {
@@ -290,8 +367,6 @@ impl Given<'_> {
     }
 
     fn grpc_proxy(&self, name_server: Option<SocketAddr>) -> grpc::Options {
-        let interval = self.time("grpc-keepalive-interval");
-        let keepalive = Keepalive { interval, timeout: self.time("grpc-keepalive-timeout") };
         grpc::Options {
             listen_addr: self.text("listen-addr"),
             metrics_addr: self.text("metrics-addr"),
@@ -325,7 +400,7 @@ impl Given<'_> {
             data_dir: self.text("data-dir").into(),
             self_signed_cert_validity: self.number("self-signed-cert-validity"),
             max_concurrent_streams: Some(self.number("max-concurrent-streams")),
-            keepalive: (!interval.is_zero()).then_some(keepalive),
+            keepalive: self.keepalive("grpc-keepalive-interval", "grpc-keepalive-timeout"),
         }
     }
 
@@ -386,9 +461,12 @@ mod tests {
 
     #[test]
     fn flags_without_an_effect_are_taken_and_told() {
-        let parsed = parse("grpc-proxy start --max-send-bytes 1 --enable-pprof --debug").unwrap();
+        let parsed = parse(
+            "grpc-proxy start --experimental-leasing-prefix a --permit-without-stream --debug",
+        )
+        .unwrap();
         assert_eq!(parsed.notices.len(), 2, "{:?}", parsed.notices);
-        assert!(parsed.notices[0].starts_with("--max-send-bytes has no effect: "));
+        assert!(parsed.notices[0].starts_with("--permit-without-stream has no effect: "));
         assert_eq!(parsed.level, log::Level::Debug);
     }
 
@@ -413,5 +491,39 @@ mod tests {
             let Err(Stop::Help(text)) = parse(line) else { panic!("{line} asks for help") };
             assert!(text.contains(word), "{line}: {text}");
         }
+    }
+
+    #[test]
+    fn start_may_stand_anywhere_among_the_flags() {
+        for command in ["gateway", "grpc-proxy"] {
+            let parsed =
+                |words: &str| format!("{:?}", parse(&format!("{command} {words}")).unwrap());
+            let expected =
+                parsed("start --endpoints a:1 --discovery-srv start --insecure-discovery");
+            for words in [
+                "--endpoints a:1 start --discovery-srv start --insecure-discovery",
+                "--discovery-srv start --endpoints=a:1 --insecure-discovery start",
+            ] {
+                assert_eq!(parsed(words), expected, "{words}");
+            }
+            assert!(parse(&format!("{command} --endpoints start")).is_err());
+        }
+    }
+
+    #[test]
+    fn flags_that_ask_for_behaviour_reach_the_proxy() {
+        let extra = |line: &str| read_all(line.split(' ').map(OsString::from), None).unwrap().1;
+        let defaults = format!("{:?}", ExtraOptions::default());
+        assert_eq!(format!("{:?}", extra("grpc-proxy start")), defaults);
+        let extra = extra(
+            "grpc-proxy start --max-send-bytes 1 --max-recv-bytes 2 --dial-keepalive-time 3s \
+             --dial-keepalive-timeout 0 --grpc-keepalive-min-time 4s \
+             --experimental-serializable-ordering",
+        );
+        assert_eq!((extra.send_bytes_max, extra.receive_bytes_max), (Some(1), Some(2)));
+        let keepalive = Keepalive { interval: Duration::from_secs(3), timeout: KEEPALIVE_TIMEOUT };
+        assert_eq!(extra.server_keepalive, Some(keepalive));
+        assert_eq!(extra.client_ping_interval_min, Some(Duration::from_secs(4)));
+        assert!(extra.serializable_ordering);
     }
 }

@@ -1,4 +1,5 @@
-//! The table of etcd's options that are accepted without an effect.
+//! The table of etcd's options that are accepted without an effect. Each needs its reason in
+//! `docs/configuration.md`.
 
 use super::options::{Other, Without};
 use super::value::Kind;
@@ -16,13 +17,10 @@ pub(crate) const OTHERS: &[Other] = &[
     other(Without::Meaning, "backend-batch-limit", Kind::Count, "0"),
     other(Without::Meaning, "raft-read-timeout", Kind::Duration, "5000000000ns"),
     other(Without::Meaning, "raft-write-timeout", Kind::Duration, "5000000000ns"),
-    other(Without::Meaning, "initial-election-tick-advance", Kind::Switch, "true"),
     other(Without::Meaning, "socket-reuse-address", Kind::Switch, "true"),
-    other(Without::Meaning, "memory-mlock", Kind::Switch, ""),
     other(Without::Meaning, "discovery-keepalive-time", Kind::Duration, "2000000000ns"),
     other(Without::Meaning, "discovery-keepalive-timeout", Kind::Duration, "6000000000ns"),
     other(Without::Meaning, "discovery-fallback", Kind::Text, "exit"),
-    other(Without::Meaning, "compact-hash-check-time", Kind::Duration, "60000000000ns"),
     other(Without::Meaning, "bootstrap-defrag-threshold-megabytes", Kind::Count, "0"),
     other(Without::Meaning, "downgrade-check-time", Kind::Duration, "5000000000ns"),
     other(Without::Meaning, "log-package-levels", Kind::Text, ""),

@@ -25,7 +25,8 @@ pub fn read(
     name_server(&environment).map_err(Stop::Refused)?;
     let variables = environment::variables(environment, &mut notices);
     variables.into_iter().try_for_each(|variable| variable.add(&mut given))?;
-    let mut config: Config = validate::assemble(&given, &mut notices)?;
+    let gates = super::gates::parse(&given, &mut notices).map_err(Stop::Refused)?;
+    let mut config: Config = validate::assemble(&given, &gates, &mut notices)?;
     // For a wildcard address, `complete` opens a socket to find the default route.
     let listeners = config.listen_client_urls.iter().chain(config.listen_peer_urls.iter());
     if listeners.into_iter().all(|url| matches!(url.host(), "localhost" | "127.0.0.1")) {

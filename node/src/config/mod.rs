@@ -60,6 +60,8 @@ pub struct Config {
     pub log: log::Settings,
     /// Where the log goes.
     pub log_outputs: log::Outputs,
+    /// Whether the memory of the process is locked, so that it is never paged out.
+    pub lock_memory: bool,
 }
 
 impl Deref for Config {
@@ -125,11 +127,16 @@ impl Config {
             variables.into_iter().try_for_each(|variable| variable.add(&mut given))?;
         }
         notices.append(&mut given.notices);
-        let mut config = validate::assemble(&given, &mut notices)?;
+        let gates = gates::parse(&given, &mut notices).map_err(Stop::Refused)?;
+        let mut config = validate::assemble(&given, &gates, &mut notices)?;
         if let Some(Discovery::Srv(srv)) = &mut config.discovery {
             srv.name_server = name_server;
         }
         validate::complete(&mut config, &given, &mut notices);
+        if gates.member_local_address {
+            config.peer_source_address =
+                validate::source_address(&config.initial_advertise_peer_urls);
+        }
         validate::check(&config)?;
         if only_checks {
             return Err(Stop::Checked { report: report::table(&config, &given), notices });

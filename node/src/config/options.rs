@@ -95,6 +95,17 @@ pub(crate) struct Known {
     pub(crate) help: &'static str,
 }
 
+/// A row of the table of options.
+pub(crate) const fn known(
+    group: &'static str,
+    name: &'static str,
+    place: Place,
+    default: &'static str,
+    help: &'static str,
+) -> Known {
+    Known { name, place, default, group, help }
+}
+
 /// Why revd accepts an option of etcd without doing anything for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Without {

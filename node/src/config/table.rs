@@ -1,17 +1,7 @@
 //! The table of options that revd has: etcd's, and a few of its own.
 
-use super::options::{Known, Place};
+use super::options::{Known, Place, known};
 use super::value::Kind;
-
-const fn known(
-    group: &'static str,
-    name: &'static str,
-    place: Place,
-    default: &'static str,
-    help: &'static str,
-) -> Known {
-    Known { name, place, default, group, help }
-}
 
 const MEMBER: &str = "Member";
 const CLUSTERING: &str = "Clustering";
@@ -292,6 +282,20 @@ pub(crate) const KNOWN: &[Known] = &[
         Place::Apart(Kind::Text),
         "",
         "File with the password of --follow-user.",
+    ),
+    known(
+        CLUSTERING,
+        "initial-election-tick-advance",
+        Place::Switch(|c| &mut c.initial_election_tick_advance),
+        "true",
+        "Shorten the first election timeout after a start, once a quorum is connected.",
+    ),
+    known(
+        CLUSTERING,
+        "experimental-dns-wait",
+        Place::Duration(|c| &mut c.dns_wait),
+        "1m0s",
+        "How long the first start waits for DNS records that are missing or stale.",
     ),
     known(
         CLUSTERING,
@@ -730,6 +734,14 @@ pub(crate) const KNOWN: &[Known] = &[
         "1m0s",
         "Time between two comparisons of the members' states; 0 means 1m0s.",
     ),
+    known(
+        CARE,
+        "compact-hash-check-time",
+        Place::Apart(Kind::Duration),
+        "",
+        "Upper limit for --corrupt-check-time.",
+    ),
+    known(CARE, "memory-mlock", Place::Apart(Kind::Switch), "false", "Never page out used memory."),
     known(
         CARE,
         "unsafe-no-fsync",

@@ -351,6 +351,27 @@ fn options_without_effect_are_told_once() {
 }
 
 #[test]
+fn every_option_without_effect_has_its_reason_in_the_documentation() {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/configuration.md");
+    let page = std::fs::read_to_string(page).unwrap();
+    let names = accepted::OTHERS.iter().map(|option| &option.name);
+    for name in names.chain(gates::ALWAYS).chain(gates::NOTHING).chain(old::IGNORED) {
+        assert!(page.contains(&format!("`{name}`")), "{name}");
+    }
+}
+
+#[test]
+fn hash_check_time_and_local_address_have_an_effect() {
+    let interval = |flag| read(&[flag]).comparison_interval.as_secs();
+    assert_eq!(interval("--experimental-compact-hash-check-time=5s"), 5);
+    assert_eq!(interval("--compact-hash-check-time=1h"), 60);
+    let urls = "--initial-advertise-peer-urls=http://127.0.0.1:1,http://192.0.2.1:1,http://a:1";
+    assert_eq!(read(&[urls]).peer_source_address, None);
+    let config = read(&[urls, "--feature-gates=SetMemberLocalAddr=true"]);
+    assert_eq!(config.peer_source_address, Some([192, 0, 2, 1].into()));
+}
+
+#[test]
 fn old_names_mean_what_they_mean_today() {
     let config = read(&["--experimental-watch-progress-notify-interval=5s", "--debug"]);
     assert_eq!(config.watch_progress_interval, Duration::from_secs(5));

@@ -2,20 +2,26 @@
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use revd_server::config::{InitialCluster, Spans};
 
+use super::gates::Gates;
 use super::given::{Given, Origin};
 use super::options::{self, Other, Standing, Without};
 use super::table::KNOWN;
 use super::{
     AutoCompaction, ClusterState, CompactionMode, Config, Error, LARGE_REQUEST, Notice, Stop, Url,
-    Urls, discovery, follow, gates, value,
+    Urls, discovery, follow, value,
 };
 use crate::log;
 
 /// Builds the settings from the given options and the defaults.
-pub(crate) fn assemble(given: &Given, notices: &mut Vec<Notice>) -> Result<Config, Stop> {
+pub(crate) fn assemble(
+    given: &Given,
+    gates: &Gates,
+    notices: &mut Vec<Notice>,
+) -> Result<Config, Stop> {
     let refused = |error| Stop::Refused(error);
     if let Some(other) = given.text("proxy").filter(|proxy| !matches!(*proxy, "" | "off")) {
         return Err(refused(Error::Proxy(other.to_owned())));
@@ -44,9 +50,12 @@ pub(crate) fn assemble(given: &Given, notices: &mut Vec<Notice>) -> Result<Confi
         Some("extensive") => true,
         Some(other) => return Err(refused(Error::Metrics(other.to_owned()))),
     };
-    let gates = given.text("feature-gates").unwrap_or_default();
-    if let Some(on) = gates::lease_checkpoint(gates, notices).map_err(refused)? {
-        config.lease_checkpoint |= on;
+    config.lease_checkpoint |= gates.lease_checkpoint;
+    config.lock_memory = given.is_on("memory-mlock");
+    let hash_check = given.text("compact-hash-check-time").and_then(value::time);
+    if let Some(nanoseconds @ 1..) = hash_check {
+        config.comparison_interval =
+            config.comparison_interval.min(Duration::from_nanos(nanoseconds));
     }
     config.spans = spans(given);
     if let Some(spans) = config.spans.as_ref().filter(|spans| spans.sampling_rate > 1_000_000) {
@@ -211,6 +220,12 @@ pub(crate) fn complete(config: &mut Config, given: &Given, notices: &mut Vec<Not
     if config.max_request_bytes > LARGE_REQUEST {
         notices.push(Notice::LargeRequests(config.max_request_bytes));
     }
+}
+
+/// The first advertised IP address that other machines can reach, as etcd chooses it.
+pub(crate) fn source_address(advertised: &Urls) -> Option<IpAddr> {
+    let mut addresses = advertised.iter().filter_map(|url| url.host().parse::<IpAddr>().ok());
+    addresses.find(|address| !address.is_loopback() && !address.is_unspecified())
 }
 
 /// Whether a listener takes connections for all addresses of the machine.
