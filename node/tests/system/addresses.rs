@@ -1,6 +1,9 @@
 //! Members that are not where the cluster believes them to be take part through the connections
 //! that they make themselves.
 
+pub mod names;
+mod upgrade;
+
 use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb as pb;

@@ -1,5 +1,7 @@
 //! What the program prints and how it exits if it does not start a server. Scripts rely on both.
 
+mod effects;
+
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};

@@ -14,6 +14,7 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest};
 use revd_requires::requires;
 
+use crate::addresses::names::{Hosts, WAITING};
 use crate::support::cluster::{get, put_at_last};
 use crate::support::proxies::Proxy;
 use crate::support::{Server, free_port, scratch};
@@ -146,12 +147,31 @@ async fn a_short_domain_is_looked_up_below_those_of_the_search_list() {
     assert_eq!(members(&mut server).await.len(), 1);
 }
 
+#[requires(mounts)]
+#[tokio::test]
+async fn a_member_waits_for_its_record_and_for_the_address_of_every_target() {
+    let (names, hosts, port) = (Names::serve(), Hosts::new(""), free_port());
+    let mut command = hosts.command();
+    command.env("REVD_NAME_SERVER", names.address.to_string());
+    let flags = ["--initial-cluster=", "--discovery-srv=test."];
+    let mut server = Server::start_on((free_port(), port), command, hosts.0.path(), &flags);
+    server.logs("no SRV record names this member").await;
+    names.add("_etcd-server._tcp.test.", free_port(), "m1.test.");
+    names.add("_etcd-server._tcp.test.", port, "m0.test.");
+    server.logs(r#"cannot resolve \"m0.test\""#).await;
+    hosts.set("127.0.0.1 m0.test");
+    server.logs(r#""error":"cannot resolve \"m1.test\""#).await;
+    hosts.set("127.0.0.1 m0.test m1.test");
+    let line = server.logs("discovered the members of the cluster").await;
+    assert!(line.contains("m0=http://m0.test") && line.contains("0=http://m1.test"), "{line}");
+}
+
 /// Starts a member that must fail, and returns the reason in its last line.
 fn refused(mut command: Command, domain: &str) -> String {
     let (dir, peer) = (scratch(), format!("http://127.0.0.1:{}", free_port()));
     let output = command
         .current_dir(dir.path())
-        .args(["--name=me", "--discovery-srv", domain])
+        .args(["--name=me", "--experimental-dns-wait=0s", "--discovery-srv", domain])
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
         .stdin(Stdio::null())
         .output()
@@ -199,9 +219,11 @@ async fn proxies_find_their_servers_by_the_records_for_clients() {
             tonic::transport::Endpoint::from_shared(url).unwrap().connect().await.unwrap();
         assert_eq!(get(&mut KvClient::new(channel), "k", false).await.as_deref(), Some("v"));
     }
-    let refused = names.command().args(["gateway", "start"]).args(&flags[..2]).output().unwrap();
+    let gateway = ["gateway", "start", "--experimental-dns-wait=200ms"];
+    let refused = names.command().args(gateway).args(&flags[..2]).output().unwrap();
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(refused.status.code() == Some(1) && said.contains("--insecure-discovery"), "{said}");
+    assert!(said.contains(WAITING), "{said}");
 }
 
 #[test]

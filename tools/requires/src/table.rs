@@ -96,6 +96,16 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         "run as root, with unshare, ip, and bridge and veth in the kernel",
     ),
     optional(
+        "memory_lock",
+        // CAP_IPC_LOCK is capability 14. It has no effect in a user namespace.
+        &[
+            Shell("test $((0x$(sed -n 's/^CapEff:\\s*//p' /proc/self/status) >> 14 & 1)) = 1"),
+            Shell("grep -q 4294967295 /proc/self/uid_map"),
+            Shell("prlimit --memlock=65536 setpriv --bounding-set=-ipc_lock true"),
+        ],
+        "run as root with CAP_IPC_LOCK, with prlimit and setpriv",
+    ),
+    optional(
         "ipv6",
         &[Shell("grep -q '^0*1 ' /proc/net/if_inet6")],
         "enable IPv6 on the loopback interface",

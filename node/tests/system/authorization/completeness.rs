@@ -149,7 +149,9 @@ const OTHER_FLAGS: &str = "
     watch-progress-notify-interval corrupt-check-time unsafe-no-fsync auth-token-ttl bcrypt-cost
     config-file check-config version
     listen-addr insecure-discovery insecure-skip-tls-verify namespace resolver- listen-cipher-suites
-    debug";
+    debug endpoints-auto-sync-interval dial-keepalive- experimental-serializable-ordering
+    experimental-enable-grpc-logging experimental-dns-wait initial-election-tick-advance
+    compact-hash-check-time memory-mlock";
 
 /// An operator selects a mode with a flag, so a new flag has to be classified.
 #[test]

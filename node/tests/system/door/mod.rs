@@ -6,4 +6,6 @@ mod authority;
 mod beside;
 mod bounds;
 mod calls;
+mod closing;
+mod early_responses;
 pub mod frames;

@@ -8,6 +8,7 @@ pub mod etcds;
 pub mod http;
 pub mod load;
 pub mod proxies;
+pub mod reverse_proxy;
 pub mod system;
 pub mod users;
 pub mod v2;

@@ -21,13 +21,25 @@ impl Proxy {
     }
 
     /// As [`Proxy::start`], with a command that runs the program.
-    pub fn start_with(mut command: Command, kind: &str, dir: &Path, flags: &[&str]) -> Self {
-        let address = format!("127.0.0.1:{}", free_port());
+    pub fn start_with(command: Command, kind: &str, dir: &Path, flags: &[&str]) -> Self {
+        Self::start_on("127.0.0.1", command, kind, dir, flags)
+    }
+
+    /// As [`Proxy::start_with`], on a host that has the address 127.0.0.1.
+    pub fn start_on(
+        host: &str,
+        mut command: Command,
+        kind: &str,
+        dir: &Path,
+        flags: &[&str],
+    ) -> Self {
+        let port = free_port();
+        let address = format!("127.0.0.1:{port}");
         let log = dir.join(format!("{kind}.log"));
         let output = std::fs::File::create(&log).expect("a log file");
         let child = command
             .current_dir(dir)
-            .args([kind, "start", "--listen-addr", &address])
+            .args([kind, "start", "--listen-addr", &format!("{host}:{port}")])
             .args(flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -1,0 +1,57 @@
+//! nginx and HAProxy in front of a server.
+
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use super::cluster::PATIENCE;
+
+/// A running reverse proxy.
+pub struct ReverseProxy(Child);
+
+impl ReverseProxy {
+    /// Starts nginx with these `server` blocks, and waits until it listens on `port`.
+    pub fn nginx(dir: &Path, port: u16, servers: &str) -> Self {
+        let paths = ["client_body", "fastcgi", "proxy", "scgi", "uwsgi"];
+        let paths = paths.map(|kind| format!("{kind}_temp_path unused;")).concat();
+        let text = format!(
+            "daemon off; master_process off; pid nginx.pid; events {{}} \
+             http {{ access_log off; {paths}\n{servers} }}"
+        );
+        let mut nginx = Command::new("nginx");
+        nginx.arg("-p").arg(dir).args(["-e", "stderr", "-c"]);
+        Self::start(nginx, dir, port, &text)
+    }
+
+    /// Starts HAProxy, which takes HTTP/1.1 or HTTP/2 at `port` and uses HTTP/2 towards `server`.
+    pub fn haproxy(dir: &Path, port: u16, server: &str) -> Self {
+        let text = include_str!("../clients/haproxy.cfg")
+            .replace("LISTEN proto h2", &format!("127.0.0.1:{port}"))
+            .replace("SERVER", server);
+        let mut haproxy = Command::new("haproxy");
+        haproxy.args(["-db", "-f"]);
+        Self::start(haproxy, dir, port, &text)
+    }
+
+    fn start(mut command: Command, dir: &Path, port: u16, configuration: &str) -> Self {
+        let (file, log) = (dir.join(format!("{port}.conf")), dir.join(format!("{port}.log")));
+        std::fs::write(&file, configuration).unwrap();
+        command.arg(file).stdin(Stdio::null()).stdout(Stdio::null());
+        let mut proxy = Self(command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap());
+        let start = Instant::now();
+        while TcpStream::connect(("127.0.0.1", port)).is_err() {
+            let is_starting = proxy.0.try_wait().unwrap().is_none() && start.elapsed() < PATIENCE;
+            assert!(is_starting, "{command:?}: {}", std::fs::read_to_string(&log).unwrap());
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        proxy
+    }
+}
+
+impl Drop for ReverseProxy {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
