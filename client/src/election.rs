@@ -13,8 +13,8 @@ use crate::channel::Channel;
 use crate::error::Error;
 use crate::keys::Keys;
 use crate::kv::Client;
-use crate::patience::{Underway, until_answered};
 use crate::queue::{LOOKING, Place, change, head};
+use crate::retry::{Underway, until_answered};
 use crate::session::Session;
 use crate::txn::{Txn, is_created_at};
 use crate::watch::{Changes, Watch};
@@ -36,14 +36,7 @@ impl<C: Channel> Session<C> {
         name: impl AsRef<[u8]>,
         value: impl Into<Bytes>,
     ) -> Result<Leadership<C>, Error> {
-        let queue = self.queue(name);
-        let value = value.into();
-        self.during(async {
-            let mut place = queue.enter(Some(value)).await?;
-            place.first().await?;
-            Ok(Leadership(place))
-        })
-        .await
+        self.wait_in_queue(name.as_ref(), Some(value.into())).await.map(Leadership)
     }
 }
 
@@ -199,8 +192,11 @@ impl<C: Channel> Observation<C> {
                     self.heard.extend(events.into_iter().map(|event| (header, event)));
                 }
                 // A new look tells who leads by now.
-                Err(Error::Compacted { .. }) => self.watch = None,
-                Err(error) => return Err(error),
+                Err(Error::Compacted { .. } | Error::RevisionWentBack { .. }) => self.watch = None,
+                Err(error) => {
+                    self.watch = None;
+                    return Err(error);
+                }
             }
         }
     }
@@ -214,10 +210,11 @@ impl<C: Channel> Observation<C> {
         let (header, leader) = self.looking.end(begin).await?;
         self.is_led = leader.is_some();
         let Some(kv) = leader else {
-            self.watch = Some(self.client.watch_from(self.candidates.clone(), header.revision + 1));
+            self.watch =
+                Some(self.client.watch_lazily(self.candidates.clone(), header.revision + 1));
             return Ok(None);
         };
-        self.watch = Some(self.client.watch_from(kv.key.clone(), header.revision + 1));
+        self.watch = Some(self.client.watch_lazily(kv.key.clone(), header.revision + 1));
         let is_new = self.told != Some((kv.key.clone(), kv.mod_revision));
         Ok(is_new.then(|| self.tell(header, kv)))
     }
@@ -231,7 +228,8 @@ impl<C: Channel> Observation<C> {
                 if !self.is_led {
                     // Whoever comes first leads. The others wait behind it.
                     self.is_led = true;
-                    self.watch = Some(self.client.watch_from(kv.key.clone(), kv.mod_revision + 1));
+                    self.watch =
+                        Some(self.client.watch_lazily(kv.key.clone(), kv.mod_revision + 1));
                     self.heard.clear();
                 }
                 Some(self.tell(pb::ResponseHeader { revision: kv.mod_revision, ..header }, kv))

@@ -4,6 +4,9 @@ use bytes::Bytes;
 
 use crate::error::shown;
 
+/// The lowest key. As the end of a range on the wire, it means that the range has no end.
+const ZERO: Bytes = Bytes::from_static(b"\0");
+
 /// One key, or a range of keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keys {
@@ -25,23 +28,30 @@ impl Keys {
         // The first key behind all of them: the prefix with its last byte raised by one. A byte
         // that cannot be raised leaves room behind the one before it only.
         let Some(last) = key.iter().rposition(|byte| *byte < u8::MAX) else {
-            return Self::from_on(if key.is_empty() { Bytes::from_static(b"\0") } else { key });
+            return Self::from_on(key);
         };
         let mut range_end = key[..=last].to_vec();
         range_end[last] += 1;
         Self { key, range_end: range_end.into() }
     }
 
-    /// This key and all behind it.
+    /// This key and all after it.
     #[must_use]
     pub fn from_on(key: impl Into<Bytes>) -> Self {
-        Self { key: key.into(), range_end: Bytes::from_static(b"\0") }
+        Self { key: key.into().max(ZERO), range_end: ZERO }
     }
 
-    /// The keys from the first to those before `end`.
+    /// The keys from `first` up to, but not including, `end`. There are none unless `end` is
+    /// greater than `first`: an `end` of `""` or `"\0"` has no special meaning.
     #[must_use]
     pub fn between(first: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
-        Self { key: first.into(), range_end: end.into() }
+        let (key, range_end) = (first.into().max(ZERO), end.into());
+        if key < range_end {
+            return Self { key, range_end };
+        }
+        // An empty range is sent as one that ends at its start, which therefore cannot be ZERO.
+        let key = if key == ZERO { Bytes::from_static(b"\x01") } else { key };
+        Self { range_end: key.clone(), key }
     }
 
     /// All keys.
@@ -49,13 +59,26 @@ impl Keys {
     pub fn all() -> Self {
         Self::prefix("")
     }
+
+    /// The keys that the fields `key` and `range_end` of a request or permission stand for. Here an
+    /// empty `range_end` means one key, and `"\0"` means all keys from `key` on.
+    #[must_use]
+    pub fn from_wire(key: impl Into<Bytes>, range_end: impl Into<Bytes>) -> Self {
+        Self { key: key.into(), range_end: range_end.into() }
+    }
+
+    /// The fields `key` and `range_end` of a request for these keys.
+    #[must_use]
+    pub fn into_wire(self) -> (Bytes, Bytes) {
+        (self.key, self.range_end)
+    }
 }
 
 impl fmt::Display for Keys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.range_end[..] {
             b"" => f.write_str(&shown(&self.key)),
-            b"\0" => write!(f, "{} and all behind it", shown(&self.key)),
+            b"\0" => write!(f, "{} and all after it", shown(&self.key)),
             end => write!(f, "{} to {}", shown(&self.key), shown(end)),
         }
     }
@@ -100,6 +123,26 @@ mod tests {
             let keys = Keys::prefix(prefix);
             assert_eq!((&keys.key[..], &keys.range_end[..]), (prefix, end));
         }
-        assert_eq!(Keys::all(), Keys::between("\0", "\0"));
+        assert_eq!(Keys::all(), Keys::from_wire("\0", "\0"));
+    }
+
+    #[test]
+    fn a_range_selects_exactly_the_keys_between_its_bounds() {
+        let bounds: [&[u8]; 7] = [b"", b"\0", b"\0\0", b"\x01", b"a", b"b", b"\xff"];
+        // As a server reads the fields. It rejects an empty key.
+        let selects = |keys: &Keys, key: &[u8]| match &keys.range_end[..] {
+            _ if keys.key.is_empty() => panic!("{keys:?} has an empty key"),
+            b"" => keys.key == key,
+            b"\0" => keys.key <= key,
+            end => keys.key <= key && key < end,
+        };
+        for (first, key) in bounds.iter().flat_map(|a| bounds[1..].iter().map(move |b| (*a, *b))) {
+            assert_eq!(selects(&Keys::from_on(first), key), first <= key);
+            assert_eq!(selects(&Keys::prefix(first), key), key.starts_with(first));
+            for end in bounds {
+                let keys = Keys::between(first, end);
+                assert_eq!(selects(&keys, key), first <= key && key < end, "{keys:?}, {key:?}");
+            }
+        }
     }
 }

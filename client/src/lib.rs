@@ -13,7 +13,7 @@
 //!
 //! let session = client.session(Duration::from_secs(10)).await?;
 //! let lock = session.lock("jobs").await?;
-//! println!("a change behind {found:?}: {:?}", changes.next().await?);
+//! println!("a change after {found:?}: {:?}", changes.next().await?);
 //! lock.release().await?;
 //! # Ok(())
 //! # }
@@ -24,34 +24,52 @@
 //!
 //! | about | where |
 //! | --- | --- |
-//! | connections to several servers, TLS, users | [`connect`] |
-//! | keys and transactions | `kv`, `txn`, `keys` |
-//! | watches | `watch` |
-//! | leases that are kept alive | `session` |
-//! | the queue of those who want a lock, or to lead | [`queue`] |
-//! | locks, elections | `lock`, [`election`] |
+//! | endpoints, failover, TLS, users | [`connect`] |
+//! | typed calls for all of etcd's API | [`Client`], with [`request`], [`Txn`] and [`compare`] |
+//! | watches | [`Watch`] |
+//! | leases that are kept alive | [`Session`] |
+//! | locks and elections | [`Lock`], [`election`], and the [`queue`] behind both |
+//! | why a call failed | [`Error`], [`FailureKind`] |
 
+mod auth;
+mod call;
 mod channel;
+mod cluster;
+pub mod compare;
 #[cfg(feature = "connect")]
 pub mod connect;
 pub mod election;
 mod error;
+#[cfg_attr(not(feature = "connect"), allow(dead_code, reason = "used by connections"))]
+mod failure;
 mod keys;
 mod kv;
+mod lease;
 mod lock;
-mod patience;
+mod maintenance;
 mod planted;
 pub mod queue;
+pub mod request;
+mod retry;
 #[cfg(test)]
 mod scripted;
 mod session;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
+mod testbed;
+#[cfg(test)]
 mod tests;
 mod txn;
 mod watch;
 
+pub use bytes::Bytes;
+pub use revd_api::mvccpb::{Event, KeyValue};
+pub use revd_api::{self as api, authpb, etcdserverpb, mvccpb, v3electionpb};
+pub use tokio_stream::Stream;
+pub use tonic::{self, Code, Status};
+
+pub use call::Parts;
 pub use channel::Channel;
 #[cfg(feature = "connect")]
 #[doc(inline)]
@@ -59,12 +77,14 @@ pub use connect::{ConnectError, Connection, Options, Tls};
 #[doc(inline)]
 pub use election::Leadership;
 pub use error::Error;
+pub use failure::{EndpointFailure, FailureKind};
 pub use keys::Keys;
 pub use kv::{Client, Listed};
 pub use lock::Lock;
+pub use maintenance::Snapshot;
 pub use session::Session;
 pub use txn::{Operation, Txn, is_created_at, is_value};
-pub use watch::{Changes, Watch};
+pub use watch::{Changes, Notification, Watch};
 
 /// The header with which a proxy marks a request that it forwards for another caller. A revd server
 /// takes no identity from the client certificate of such a request.

@@ -6,8 +6,8 @@ use crate::error::Error;
 use crate::queue::Place;
 use crate::session::Session;
 
-/// A lock that is held. Dropping it releases it in the background; [`Lock::release`] waits for
-/// that.
+/// A lock that is held. Dropping it, on any thread, releases it in the background;
+/// [`Lock::release`] waits for that.
 ///
 /// A lock is lost when its session ends, and its owner may be the last to know. What must not be
 /// done by two owners is done in transactions that compare [`Lock::is_held`], or carries
@@ -29,13 +29,25 @@ impl<C: Channel> Session<C> {
     /// [`Error::LeaseEnded`] and [`Error::PlaceLost`] as soon as the lock cannot be had any more;
     /// [`Error::Call`].
     pub async fn lock(&self, name: impl AsRef<[u8]>) -> Result<Lock<C>, Error> {
+        self.wait_in_queue(name.as_ref(), None).await.map(Lock)
+    }
+
+    /// Takes the lock with this name, or returns `None` if another session holds it.
+    ///
+    /// # Errors
+    /// As [`Session::lock`].
+    pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Option<Lock<C>>, Error> {
         let queue = self.queue(name);
-        self.during(async {
-            let mut place = queue.enter(None).await?;
-            place.first().await?;
-            Ok(Lock(place))
-        })
-        .await
+        let attempt = async {
+            // Entering would take over the place of a task that waits with the same session.
+            if queue.is_taken().await? {
+                return Ok(None);
+            }
+            let place = queue.enter(None).await?;
+            if place.is_first() { Ok(Some(place)) } else { place.leave().await.map(|()| None) }
+        };
+        let place = self.during(attempt).await?;
+        place.map(|place| self.acquired(place).map(Lock)).transpose()
     }
 }
 

@@ -18,6 +18,14 @@ pub(crate) enum Bug {
     ForgetLostEntry,
     /// A watch that resumes begins where it has begun before.
     RepeatChanges,
+    /// The TLS and HTTP/2 handshakes have no timeout.
+    NoHandshakeTimeout,
+    /// A watch does not require a leader.
+    WatchWithoutLeader,
+    /// A session relies on its renewal task, and does not read the clock.
+    IgnoreClock,
+    /// A watch resumes at a cluster whose revision went back.
+    IgnoreRollback,
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use revd_api::etcdserverpb::watch_create_request::FilterType;
 use revd_api::mvccpb::KeyValue;
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
 use tonic::Status;
@@ -33,9 +34,10 @@ use crate::channel::Channel;
 use crate::error::Error;
 use crate::keys::Keys;
 use crate::kv::{Client, found};
-use crate::patience::{Pauses, until_answered};
 use crate::planted::{Bug, planted};
+use crate::retry::{Backoff, until_answered};
 use crate::txn::{Txn, is_changed_at, is_created_at};
+use crate::watch::Subscription;
 
 /// How long somebody who waits asks for the state of the queue again if the answers are lost.
 pub(crate) const LOOKING: Duration = Duration::from_secs(10);
@@ -61,11 +63,13 @@ pub struct Queue<C> {
     is_held_by_lease: bool,
     /// Held by whoever enters or leaves.
     turn: Arc<Mutex<()>>,
+    /// Where a dropped place is left: the runtime of the session, or else that of the entry.
+    runtime: Option<Handle>,
 }
 
 type Entered<C> = Result<Place<C>, Error>;
 
-/// A place in a queue. Dropping it leaves the queue, in the background.
+/// A place in a queue. Dropping it, on any thread, leaves the queue in the background.
 #[derive(Debug)]
 pub struct Place<C: Channel> {
     queue: Queue<C>,
@@ -87,7 +91,7 @@ impl<C: Channel> Queue<C> {
         let key = [&prefix, end.as_bytes()].concat().into();
         let (sweeper, keys) = (client.clone(), Keys::prefix(prefix));
         let turn = Arc::default();
-        Self { client, sweeper, keys, key, lease, is_held_by_lease: false, turn }
+        Self { client, sweeper, keys, key, lease, is_held_by_lease: false, turn, runtime: None }
     }
 
     /// Lets the head of the queue belong to the lease, and not to the [`Place`]: it stays when that
@@ -105,10 +109,16 @@ impl<C: Channel> Queue<C> {
         Self { sweeper, ..self }
     }
 
-    /// Lets entries and exits with the same lease go one after the other with those of other
-    /// queues.
-    pub(crate) fn in_turn(self, turn: &Arc<Mutex<()>>) -> Self {
-        Self { turn: Arc::clone(turn), ..self }
+    /// Serializes entries and exits with those of a session's other queues, and runs the cleanup of
+    /// dropped places in the session's runtime.
+    pub(crate) fn of_session(self, turn: &Arc<Mutex<()>>, runtime: &Handle) -> Self {
+        Self { turn: Arc::clone(turn), runtime: Some(runtime.clone()), ..self }
+    }
+
+    /// Whether another lease is at the head.
+    pub(crate) async fn is_taken(&self) -> Result<bool, Error> {
+        let head = self.client.txn(Txn::new().then(self.head())).await?;
+        Ok(found(&head, 0)?.is_some_and(|head| head.key != self.key))
     }
 
     /// Enters the queue, and returns at once. Who is in it already with the same lease keeps its
@@ -118,7 +128,8 @@ impl<C: Channel> Queue<C> {
     ///
     /// # Errors
     /// [`Error::Call`].
-    pub async fn enter(self, value: Option<Bytes>) -> Result<Place<C>, Error> {
+    pub async fn enter(mut self, value: Option<Bytes>) -> Result<Place<C>, Error> {
+        self.runtime.get_or_insert_with(Handle::current);
         let (caller, entered) = oneshot::channel();
         tokio::spawn(self.enter_for(caller, value));
         entered.await.unwrap_or_else(|_| {
@@ -149,16 +160,25 @@ impl<C: Channel> Queue<C> {
         value: Option<Bytes>,
     ) -> Option<Entered<C>> {
         let limit = if planted(Bug::ForgetLostEntry) { Duration::ZERO } else { ENTERING };
-        let (begun, mut pauses, mut is_unknown) = (Instant::now(), Pauses::default(), false);
+        let (begun, mut backoff) = (Instant::now(), Backoff::default());
+        // The error of an attempt that may have created the key.
+        let mut uncertain = None;
         loop {
-            pauses.next().await;
+            backoff.next().await;
+            let is_unknown = uncertain.is_some();
             let is_over = || caller.is_closed() && !is_unknown;
-            match self.try_enter(value.clone(), is_over).await {
+            let error = match self.try_enter(value.clone(), is_over).await {
                 Ok(Some(place)) => return Some(Ok(place)),
                 Ok(None) if is_over() => return None,
-                Ok(None) => {}
-                Err(error) if error.is_uncertain() && begun.elapsed() < limit => is_unknown = true,
+                Ok(None) => continue,
+                Err(error) if error.is_transient() => error,
                 Err(error) => return Some(Err(error)),
+            };
+            if error.is_uncertain() {
+                uncertain = Some(error.clone());
+            }
+            if begun.elapsed() >= limit {
+                return Some(Err(uncertain.unwrap_or(error)));
             }
         }
     }
@@ -230,7 +250,7 @@ impl<C: Channel> Queue<C> {
                 let head = answer.kvs.iter().next().and_then(Result::ok);
                 Ok(head.is_some_and(|head| head.create_revision == created))
             }
-            Err(error) if error.is_uncertain() => Err(error),
+            Err(error) if error.is_transient() => Err(error),
             // It is too long ago.
             Err(_) => Ok(false),
         }
@@ -356,7 +376,7 @@ impl<C: Channel> Place<C> {
             };
             match self.changed_since(before.key, header.revision).await {
                 // A new look tells as much as the lost changes.
-                Ok(()) | Err(Error::Compacted { .. }) => {}
+                Ok(()) | Err(Error::Compacted { .. } | Error::RevisionWentBack { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -381,7 +401,8 @@ impl<C: Channel> Place<C> {
         Ok((answer.header.unwrap_or_default(), found(&answer, 0)?))
     }
 
-    /// Waits until the key before this one is deleted, or this one.
+    /// Waits until the key before this one is deleted, or this one. Also returns after a
+    /// reconnect: a cluster that was restored meanwhile has lost keys without an event.
     async fn changed_since(&self, before: Bytes, revision: i64) -> Result<(), Error> {
         let deletion = |key: &Bytes| pb::WatchCreateRequest {
             key: key.clone(),
@@ -390,7 +411,12 @@ impl<C: Channel> Place<C> {
             ..Default::default()
         };
         let deletions = vec![deletion(&before), deletion(self.key())];
-        self.queue.client.watch_all(deletions).next().await.map(drop)
+        Subscription::new(self.queue.client.clone(), deletions).change_or_reconnect().await
+    }
+
+    /// Whether the place is known to be at the head.
+    pub(crate) const fn is_first(&self) -> bool {
+        self.is_first
     }
 
     pub(crate) const fn client(&self) -> &Client<C> {
@@ -434,9 +460,12 @@ impl<C: Channel> Place<C> {
 impl<C: Channel> Drop for Place<C> {
     fn drop(&mut self) {
         let Some(own) = self.own.take().filter(|_| !planted(Bug::KeepPlace)) else { return };
-        // Without a runtime, the key goes with its lease.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(self.queue.clone().leave(own));
+        // A runtime that has shut down cancels a new task at once. If there is no other runtime,
+        // the key expires with its lease.
+        for runtime in self.queue.runtime.clone().into_iter().chain(Handle::try_current().ok()) {
+            if !runtime.spawn(self.queue.clone().leave(own.clone())).is_finished() {
+                return;
+            }
         }
     }
 }

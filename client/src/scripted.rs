@@ -1,7 +1,7 @@
 //! Servers that say what a test wants, where no real one would do so on demand.
 
 use std::collections::VecDeque;
-use std::future::{pending, poll_fn};
+use std::future::{Ready, pending, poll_fn, ready};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::io::DuplexStream;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -76,27 +77,31 @@ async fn answer(mut question: Request<Incoming>, reply: Reply) -> io::Result<Res
     })
 }
 
-/// A client of servers at these endpoints. `reply` gets the endpoint and the name of the method.
+/// A connector to scripted servers. `reply` gets the endpoint and the name of the method.
+pub(crate) fn connector(
+    reply: impl Fn(&str, &str) -> Reply + Clone + Send + Sync + 'static,
+) -> impl Fn(String) -> Ready<io::Result<DuplexStream>> + Clone + Send + 'static {
+    move |url: String| {
+        let reply = reply.clone();
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let service = service_fn(move |question: Request<Incoming>| {
+            let method = question.uri().path().rsplit('/').next().unwrap();
+            let reply = reply(&url, method);
+            answer(question, reply)
+        });
+        let server = Builder::new(TokioExecutor::new());
+        tokio::spawn(server.serve_connection(TokioIo::new(far), service));
+        ready(Ok(near))
+    }
+}
+
+/// A client of scripted servers at these endpoints.
 pub(crate) async fn client(
     endpoints: &[&str],
     reply: impl Fn(&str, &str) -> Reply + Clone + Send + Sync + 'static,
 ) -> Client<Connection> {
-    let dial = move |url: String| {
-        let reply = reply.clone();
-        async move {
-            let (near, far) = tokio::io::duplex(1 << 16);
-            let service = service_fn(move |question: Request<Incoming>| {
-                let method = question.uri().path().rsplit('/').next().unwrap();
-                let reply = reply(&url, method);
-                answer(question, reply)
-            });
-            let server = Builder::new(TokioExecutor::new());
-            tokio::spawn(server.serve_connection(TokioIo::new(far), service));
-            Ok(near)
-        }
-    };
     let options = Options::new(endpoints.iter().copied());
-    Client::new(Connection::open_with(options, dial).await.unwrap())
+    Client::new(Connection::open_with(options, connector(reply)).await.unwrap())
 }
 
 /// Says that the first watch of a call has begun.

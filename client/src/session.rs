@@ -1,65 +1,82 @@
-use std::future::Future;
+//! Sessions: leases that are kept alive, and that know when they may have expired.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use revd_api::etcdserverpb as pb;
-use revd_api::etcdserverpb::lease_client::LeaseClient;
+use bytes::Bytes;
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use tonic::{Request, Status};
 
 use crate::channel::Channel;
-use crate::error::{Error, is_lost};
+use crate::error::Error;
 use crate::kv::Client;
-use crate::queue::Queue;
+use crate::planted::{Bug, planted};
+use crate::queue::{Place, Queue};
 
-/// A lease is renewed when a third of its time has passed, so two renewals may fail.
+/// A lease is renewed after a third of its TTL, so two renewals may time out.
 const RENEWALS: u32 = 3;
 
-/// After a failed renewal, this part of the lease's time passes before the next one.
+/// After a failed renewal, this fraction of the TTL passes before the next one.
 const RETRIES: u32 = 20;
 
-/// A lease that is kept alive, and that says when it is lost. Keys with this lease show that its
-/// owner is there.
+/// A lease that is kept alive, and that reports when it may be lost. Keys with this lease show that
+/// its owner is running.
 ///
-/// When a session is dropped, nobody renews its lease any more, and its keys go when its time is
-/// over. [`Session::end`] deletes them at once.
+/// The renewals run in the runtime that created the session. When a session is dropped, they stop,
+/// and its keys expire with the lease. [`Session::end`] deletes them at once.
 #[derive(Debug)]
 pub struct Session<C> {
+    /// Has seen only the revisions of this session.
     client: Client<C>,
     lease: i64,
-    /// Closed when the lease may have ended.
-    alive: watch::Receiver<()>,
-    keeper: JoinHandle<()>,
-    /// Held by whoever enters or leaves a queue with this lease.
+    /// The earliest time at which the lease can expire. Closed when the renewals have ended.
+    expiry: watch::Receiver<Instant>,
+    /// The key of the last lock or leadership that the session has acquired.
+    last_key: LastKey,
+    renewals: JoinHandle<()>,
+    runtime: Handle,
+    /// Held while entering or leaving a queue with this lease.
     turn: Arc<Mutex<()>>,
 }
 
+type LastKey = Arc<parking_lot::Mutex<Option<Bytes>>>;
+
 impl<C: Channel> Client<C> {
-    /// Begins a session. Its lease lives on for `ttl`, in whole seconds, after the last sign of
-    /// life. Servers have a shortest time, which is two seconds by default.
+    /// Begins a session. Its lease expires `ttl`, in whole seconds, after the last renewal. Servers
+    /// have a minimum TTL, which is 2 s by default.
     ///
     /// # Errors
     /// [`Error::Call`].
     pub async fn session(&self, ttl: Duration) -> Result<Session<C>, Error> {
-        let begun = Instant::now();
-        let granted = self.grant(ttl).await?;
-        let (keeps, alive) = watch::channel(());
-        let (client, lease, ttl) = (self.clone(), granted.id, time(granted.ttl));
-        let keeper = tokio::spawn(async move {
-            keep(&client, lease, begun, ttl).await;
-            drop(keeps);
-        });
-        Ok(Session { client: self.clone(), lease, alive, keeper, turn: Arc::default() })
+        let mut sent = Instant::now();
+        let granted = self.lease_grant(whole_seconds(ttl), 0).await?;
+        let (lease, ttl) = (granted.id, duration(granted.ttl));
+        // The TTL counts from the request, which may have waited for a failover or an election.
+        if sent.elapsed() > ttl / RENEWALS {
+            let now = Instant::now();
+            if self.lease_keep_alive(lease).await?.ttl > 0 {
+                sent = now;
+            }
+        }
+        let client = self.seen_only(granted.header.unwrap_or_default().revision);
+        let ((sender, expiry), last_key) = (watch::channel(sent + ttl), LastKey::default());
+        let renewer =
+            Renewer { client: client.clone(), lease, expiry: sender, last_key: last_key.clone() };
+        let (renewals, runtime) = (tokio::spawn(renewer.run(ttl)), Handle::current());
+        Ok(Session { client, lease, expiry, last_key, renewals, runtime, turn: Arc::default() })
     }
 
-    /// Gets a lease that nobody renews.
+    /// Grants a lease that is not renewed.
     ///
     /// # Errors
     /// [`Error::Call`].
     pub async fn lease(&self, ttl: Duration) -> Result<i64, Error> {
-        Ok(self.grant(ttl).await?.id)
+        Ok(self.lease_grant(whole_seconds(ttl), 0).await?.id)
     }
 
     /// Ends a lease, and deletes its keys.
@@ -67,80 +84,72 @@ impl<C: Channel> Client<C> {
     /// # Errors
     /// [`Error::Call`].
     pub async fn revoke(&self, lease: i64) -> Result<(), Error> {
-        let request = self.timed(pb::LeaseRevokeRequest { id: lease });
-        let ended = LeaseClient::new(self.channel.clone()).lease_revoke(request).await;
-        let ended = ended.map_err(Error::of_call(format!("end lease {lease:x}")))?;
-        self.header(ended.into_inner().header);
-        Ok(())
-    }
-
-    async fn grant(&self, ttl: Duration) -> Result<pb::LeaseGrantResponse, Error> {
-        let ttl = i64::try_from(ttl.as_secs().max(1)).unwrap_or(i64::MAX);
-        let request = self.timed(pb::LeaseGrantRequest { id: 0, ttl });
-        let granted = LeaseClient::new(self.channel.clone()).lease_grant(request).await;
-        let granted = granted.map_err(Error::of_call("get a lease".to_owned()))?.into_inner();
-        self.header(granted.header);
-        Ok(granted)
+        self.lease_revoke(lease).await.map(drop)
     }
 }
 
-fn time(seconds: i64) -> Duration {
-    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+fn whole_seconds(ttl: Duration) -> i64 {
+    i64::try_from(ttl.as_secs().max(1)).unwrap_or(i64::MAX)
 }
 
-/// Renews a lease until it has ended, or may have ended without a word.
-async fn keep<C: Channel>(client: &Client<C>, lease: i64, begun: Instant, mut ttl: Duration) {
-    // The time runs from before the last request that was answered: the server's runs from later.
-    let mut renewed = begun;
-    let mut next = renewed + ttl / RENEWALS;
-    loop {
-        let end = renewed + ttl;
-        sleep_until(next.min(end)).await;
-        let asked = Instant::now();
-        if asked >= end {
-            return;
-        }
-        // The connection leaves a server that does not begin to answer in time. One that goes
-        // silent later leaves time for another attempt, too.
-        let limit = end.min(asked + ttl / 2);
-        match timeout_at(limit, renew(client, lease, ttl / RENEWALS)).await {
-            Ok(Ok(Some(left))) => {
-                (renewed, ttl) = (asked, left);
-                next = renewed + ttl / RENEWALS;
-            }
-            Ok(Ok(None)) => return,
-            Ok(Err(status)) if !is_lost(&status) => return,
-            Ok(Err(_)) | Err(_) => next = Instant::now() + ttl / RETRIES,
-        }
-    }
+/// A TTL from a server, limited to what the clock can add.
+fn duration(seconds: i64) -> Duration {
+    Duration::from_secs(seconds.clamp(0, i64::from(u32::MAX)).unsigned_abs())
 }
 
-/// Renews a lease. Returns the time that it has now; `None` if there is no such lease.
-///
-/// The server has until the limit to answer.
-async fn renew<C: Channel>(
-    client: &Client<C>,
+struct Renewer<C> {
+    client: Client<C>,
     lease: i64,
-    limit: Duration,
-) -> Result<Option<Duration>, Status> {
-    let mut leases = LeaseClient::new(client.channel.clone());
-    let mut ask = Request::new(tokio_stream::once(pb::LeaseKeepAliveRequest { id: lease }));
-    ask.set_timeout(limit);
-    let answer = async { leases.lease_keep_alive(ask).await?.into_inner().message().await };
-    match answer.await {
-        Ok(Some(answer)) => Ok((answer.ttl > 0).then(|| time(answer.ttl))),
-        Ok(None) => Err(Status::unavailable("the stream has ended without an answer")),
-        Err(status) if is_lost(&status) => Err(status),
-        // A stream has begun when the server looks at the user's token. With this call the
-        // connection notices that it needs a new one.
-        Err(_) => {
-            let mut ask = Request::new(pb::LeaseTimeToLiveRequest { id: lease, keys: false });
-            ask.set_timeout(limit);
-            let mut leases = LeaseClient::new(client.channel.clone());
-            let left = leases.lease_time_to_live(ask).await?.into_inner().ttl;
-            let again = || Status::unavailable("the renewal was refused");
-            if left > 0 { Err(again()) } else { Ok(None) }
+    expiry: watch::Sender<Instant>,
+    last_key: LastKey,
+}
+
+impl<C: Channel> Renewer<C> {
+    /// Renews the lease until it has ended or may have expired.
+    async fn run(self, mut ttl: Duration) {
+        let mut next = *self.expiry.borrow() - (ttl - ttl / RENEWALS);
+        loop {
+            let expiry = *self.expiry.borrow();
+            sleep_until(next.min(expiry)).await;
+            let sent = Instant::now();
+            if sent >= expiry {
+                return;
+            }
+            match timeout_at(expiry, self.renew(ttl / RENEWALS)).await {
+                Ok(Ok(Some(granted))) => {
+                    (ttl, next) = (granted, sent + granted / RENEWALS);
+                    // The server counts from later than `sent`. The check is under the channel's
+                    // lock, so a session that was seen as expired never comes back to life.
+                    self.expiry.send_if_modified(|expiry| {
+                        let is_in_time = Instant::now() < *expiry;
+                        if is_in_time {
+                            *expiry = sent + ttl;
+                        }
+                        is_in_time
+                    });
+                }
+                Ok(Err(error)) if error.is_transient() || error.is_overtaken() => {
+                    next = Instant::now() + ttl / RETRIES;
+                }
+                _ => return,
+            }
         }
+    }
+
+    /// Returns the new TTL, or `None` if the session must end.
+    async fn renew(&self, limit: Duration) -> Result<Option<Duration>, Error> {
+        let client = self.client.clone().with_call_timeout(limit);
+        let (seen, last_key) = (client.seen(), self.last_key.lock().clone());
+        let renewed = client.lease_keep_alive(self.lease).await?;
+        // A restored backup may have the lease, but not the session's locks. A member that lags
+        // also shows a lower revision, so a linearizable read decides.
+        let is_behind = renewed.header.is_some_and(|header| header.revision < seen);
+        if let Some(key) = last_key.filter(|_| is_behind)
+            && client.current_revision(key).await? < seen
+        {
+            return Ok(None);
+        }
+        Ok((renewed.ttl > 0).then(|| duration(renewed.ttl)))
     }
 }
 
@@ -151,20 +160,35 @@ impl<C> Session<C> {
         self.lease
     }
 
-    /// Whether the lease lives, as far as is known.
+    /// Whether the lease is known not to have expired. This reads the monotonic clock, so it is
+    /// also right after the process or its runtime was stalled. Once false, it stays false.
     #[must_use]
     pub fn is_alive(&self) -> bool {
-        self.alive.has_changed().is_ok()
+        !self.time_left().is_zero()
     }
 
-    /// Resolves when the lease has ended, or when so much time has passed without a renewal that it
-    /// may have.
+    /// How long the lease lasts at least without another renewal, unless it is revoked. Zero once
+    /// the session has ended.
+    #[must_use]
+    pub fn time_left(&self) -> Duration {
+        match self.expiry.has_changed() {
+            Ok(_) if planted(Bug::IgnoreClock) => Duration::MAX,
+            Ok(_) => self.expiry.borrow().saturating_duration_since(Instant::now()),
+            Err(_) => Duration::ZERO,
+        }
+    }
+
+    /// Resolves when the lease has ended, or may have expired for lack of a renewal.
     pub async fn ended(&self) {
-        // Nothing is ever sent, so this resolves when the sender is dropped.
-        let _ = self.alive.clone().changed().await;
+        let mut expiry = self.expiry.clone();
+        while self.is_alive() {
+            let until = *expiry.borrow_and_update();
+            // The loop's condition covers each way in which this can end.
+            let _ = timeout_at(until, expiry.changed()).await;
+        }
     }
 
-    /// Does something for as long as the lease lives.
+    /// Runs `work` while the session is alive. That is checked each time before `work` is polled.
     ///
     /// # Errors
     /// [`Error::LeaseEnded`], or that of the work.
@@ -172,39 +196,62 @@ impl<C> Session<C> {
         &self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        tokio::select! {
-            biased;
-            () = self.ended() => Err(Error::LeaseEnded { lease: self.lease }),
-            done = work => done,
-        }
+        let (mut ended, mut work) = (pin!(self.ended()), pin!(work));
+        // After a stall, timers that are due may not have fired yet.
+        poll_fn(|cx| match !self.is_alive() || ended.as_mut().poll(cx).is_ready() {
+            true => Poll::Ready(Err(Error::LeaseEnded { lease: self.lease })),
+            false => work.as_mut().poll(cx),
+        })
+        .await
     }
 }
 
 impl<C: Channel> Session<C> {
     /// The queue with this name, for the lease of this session.
     pub(crate) fn queue(&self, name: impl AsRef<[u8]>) -> Queue<C> {
-        Queue::new(self.client.clone(), name, self.lease).in_turn(&self.turn)
+        Queue::new(self.client.clone(), name, self.lease).of_session(&self.turn, &self.runtime)
+    }
+
+    /// Enters a queue, and waits until the session is at its head.
+    pub(crate) async fn wait_in_queue(
+        &self,
+        name: &[u8],
+        value: Option<Bytes>,
+    ) -> Result<Place<C>, Error> {
+        let wait = async {
+            let mut place = self.queue(name).enter(value).await?;
+            place.first().await?;
+            Ok(place)
+        };
+        self.acquired(self.during(wait).await?)
+    }
+
+    /// Accepts the head of a queue, unless the lease may have expired since the server responded.
+    pub(crate) fn acquired(&self, place: Place<C>) -> Result<Place<C>, Error> {
+        *self.last_key.lock() = Some(place.key().clone());
+        if self.is_alive() { Ok(place) } else { Err(Error::LeaseEnded { lease: self.lease }) }
     }
 
     /// Ends the lease, and deletes its keys.
     ///
     /// # Errors
-    /// [`Error::Call`]. The keys go all the same, when the time of the lease is over.
+    /// [`Error::Call`]. The keys are deleted anyway when the lease expires.
     pub async fn end(self) -> Result<(), Error> {
-        self.keeper.abort();
+        self.renewals.abort();
         self.client.revoke(self.lease).await
     }
 }
 
 impl<C> Drop for Session<C> {
     fn drop(&mut self) {
-        self.keeper.abort();
+        self.renewals.abort();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use tokio::time::sleep;
+    use tonic::Status;
 
     use super::*;
     use crate::Connection;

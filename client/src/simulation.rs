@@ -11,6 +11,8 @@
 //! - in the end no key is left over;
 //! - a watch has told all that was written, once and in order.
 
+mod outages;
+
 use std::ops::AddAssign;
 use std::pin::Pin;
 use std::sync::Arc;

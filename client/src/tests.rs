@@ -1,5 +1,8 @@
 //! Sessions, elections and watches before a server within the process.
 
+mod calls;
+mod guarantees;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,18 +1,23 @@
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
-use revd_api::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use revd_api::etcdserverpb::request_op::Request;
+
+use crate::call::Mode;
+use crate::compare;
 
 /// A transaction: comparisons, what is done if all of them hold, and what is done otherwise.
 ///
 /// ```
-/// use revd_api::etcdserverpb::{PutRequest, RangeRequest};
-/// use revd_client::{Txn, is_created_at};
+/// use revd_client::request::{get, put};
+/// use revd_client::{Txn, compare};
 ///
-/// // Puts the key unless it exists, and reads it otherwise.
-/// let put = PutRequest { key: "name".into(), value: "revd".into(), ..Default::default() };
-/// let get = RangeRequest { key: "name".into(), ..Default::default() };
-/// let txn = Txn::new().when(is_created_at("name", 0)).then(put).otherwise(get);
+/// // Puts the key unless it exists. Otherwise reads it, and replaces an outdated value.
+/// let update = Txn::new().when(compare::value("name").equal("etcd")).then(put("name", "revd"));
+/// let txn = Txn::new()
+///     .when(compare::version("name").equal(0))
+///     .then(put("name", "revd"))
+///     .otherwise(get("name"))
+///     .otherwise(update);
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Txn(pub(crate) pb::TxnRequest);
@@ -44,6 +49,44 @@ impl Txn {
         self.0.failure.push(operation.into_request());
         self
     }
+
+    /// A transaction that only reads can be repeated. It needs no leader if it has reads and all of
+    /// them are serializable.
+    pub(crate) fn mode(&self) -> Mode {
+        let is_serializable = |operation: &pb::RequestOp| match &operation.request {
+            Some(Request::RequestRange(range)) => range.serializable,
+            _ => false,
+        };
+        let has_operations = operations(&self.0).next().is_some();
+        match writes(&self.0) {
+            true => Mode::Write,
+            false => Mode::read(!(has_operations && operations(&self.0).all(is_serializable))),
+        }
+    }
+}
+
+fn operations(txn: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> {
+    txn.success.iter().chain(&txn.failure)
+}
+
+fn writes(txn: &pb::TxnRequest) -> bool {
+    operations(txn).any(|operation| match &operation.request {
+        Some(Request::RequestRange(_)) => false,
+        Some(Request::RequestTxn(nested)) => writes(nested),
+        _ => true,
+    })
+}
+
+impl From<pb::TxnRequest> for Txn {
+    fn from(request: pb::TxnRequest) -> Self {
+        Self(request)
+    }
+}
+
+impl Operation for Txn {
+    fn into_request(self) -> pb::RequestOp {
+        self.0.into_request()
+    }
 }
 
 /// What a transaction can do: a range, a put, a deletion, another transaction.
@@ -69,21 +112,17 @@ operations! {
     pb::TxnRequest => RequestTxn;
 }
 
-fn is_equal(key: Bytes, target: CompareTarget, to: TargetUnion) -> pb::Compare {
-    pb::Compare { key, target: target.into(), target_union: Some(to), ..Default::default() }
-}
-
 /// Holds if the key was created at this revision; at 0, if there is no such key.
 pub fn is_created_at(key: impl Into<Bytes>, revision: i64) -> pb::Compare {
-    is_equal(key.into(), CompareTarget::Create, TargetUnion::CreateRevision(revision))
+    compare::create_revision(key.into()).equal(revision)
 }
 
 /// Holds if the key was changed last at this revision.
 pub(crate) fn is_changed_at(key: Bytes, revision: i64) -> pb::Compare {
-    is_equal(key, CompareTarget::Mod, TargetUnion::ModRevision(revision))
+    compare::mod_revision(key).equal(revision)
 }
 
 /// Holds if the key has this value.
 pub fn is_value(key: impl Into<Bytes>, value: impl Into<Bytes>) -> pb::Compare {
-    is_equal(key.into(), CompareTarget::Value, TargetUnion::Value(value.into()))
+    compare::value(key.into()).equal(value)
 }

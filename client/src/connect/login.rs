@@ -1,74 +1,69 @@
-//! The token of a user, which is asked for anew when servers refuse it.
+//! The user's token, which is renewed when a server rejects it.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use http::HeaderValue;
 use parking_lot::RwLock;
-use revd_api::etcdserverpb::AuthenticateRequest;
-use revd_api::etcdserverpb::auth_client::AuthClient;
-use tonic::{Code, Status};
+use tokio::time::{Instant, timeout};
+use tonic::Status;
 
 use super::Connection;
-use crate::error::OVERTAKEN;
+use super::endpoints::Endpoints;
+use crate::call::timed_out;
+use crate::kv::Client;
 
-/// What servers say to a token that is worth nothing any more. They have done nothing then.
-const REFUSALS: [&str; 6] = [
-    "etcdserver: user name is empty",
-    "etcdserver: invalid auth token",
-    OVERTAKEN,
-    // The Maintenance service of etcd 3.4 passes on its internal errors.
-    "auth: user name is empty",
-    "auth: invalid auth token",
-    "auth: revision in header is old",
-];
-
-/// Where authentication is off, users need no token.
+/// While authentication is disabled, calls need no token.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
+/// The timeout of a login, in addition to one connect timeout for each endpoint. It is the request
+/// timeout of a server with default settings.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(7);
+
 pub(super) struct Login {
-    /// A connection that shows no token.
-    nobody: Connection,
-    user: String,
-    password: String,
+    /// Name and password. `None` if the token was given, and cannot be renewed.
+    user: Option<(String, String)>,
     token: RwLock<Option<HeaderValue>>,
-    /// Held by whoever logs in.
-    turn: tokio::sync::Mutex<()>,
+    /// Held during a login, so that concurrent calls share it.
+    in_progress: tokio::sync::Mutex<()>,
 }
 
-/// Whether a server wants another token.
-pub(super) fn is_refusal(status: &Status) -> bool {
-    REFUSALS.contains(&status.message())
+pub(super) fn token_header(token: &str) -> Option<HeaderValue> {
+    let mut header = HeaderValue::from_str(token).ok()?;
+    header.set_sensitive(true);
+    Some(header)
 }
 
 impl Login {
-    pub(super) fn new(nobody: Connection, user: String, password: String) -> Self {
-        Self {
-            nobody,
-            user,
-            password,
-            token: RwLock::default(),
-            turn: tokio::sync::Mutex::default(),
-        }
+    pub(super) fn new(user: Option<(String, String)>, token: Option<HeaderValue>) -> Self {
+        Self { user, token: RwLock::new(token), in_progress: tokio::sync::Mutex::default() }
     }
 
     pub(super) fn token(&self) -> Option<HeaderValue> {
         self.token.read().clone()
     }
 
-    /// Logs in, unless somebody else has done so since the token was refused.
-    pub(super) async fn renew(&self, refused: Option<HeaderValue>) -> Result<(), Status> {
-        let _turn = self.turn.lock().await;
-        if self.token() != refused {
+    /// Logs in, unless another call has done so since this token was rejected.
+    pub(super) async fn renew(
+        &self,
+        endpoints: &Arc<Endpoints>,
+        rejected: Option<HeaderValue>,
+    ) -> Result<(), Status> {
+        let Some((name, password)) = &self.user else { return Ok(()) };
+        let count = u32::try_from(endpoints.order().len()).unwrap_or(u32::MAX);
+        let connecting = endpoints.settings.connect_timeout.saturating_mul(count);
+        let (start, limit) = (Instant::now(), connecting.saturating_add(LOGIN_TIMEOUT));
+        let _guard = timeout(limit, self.in_progress.lock()).await.map_err(|_| timed_out(limit))?;
+        if self.token() != rejected {
             return Ok(());
         }
-        let (name, password) = (self.user.clone(), self.password.clone());
-        let asked = AuthenticateRequest { name, password };
-        let answer = AuthClient::new(self.nobody.clone()).authenticate(asked).await;
-        let token = match answer {
-            Ok(answer) => {
-                let token = HeaderValue::from_str(&answer.into_inner().token);
-                let unreadable = |_| Status::new(Code::Internal, "the server's token is no text");
-                let mut token = token.map_err(unreadable)?;
-                token.set_sensitive(true);
-                Some(token)
+        let anonymous = Connection { endpoints: Arc::clone(endpoints), login: None };
+        let client =
+            Client::new(anonymous).with_call_timeout(limit.saturating_sub(start.elapsed()));
+        let token = match client.request_token(name.clone(), password.clone()).await {
+            Ok(response) => {
+                let invalid = || Status::internal("the server's token is not a valid header value");
+                Some(token_header(&response.token).ok_or_else(invalid)?)
             }
             Err(status) if status.message() == NOT_ENABLED => None,
             Err(status) => return Err(status),

@@ -16,15 +16,25 @@
 //! # }
 //! ```
 //!
-//! - `servers`: which server is asked, and the connections to all of them;
-//! - `question`: a request that can be sent again;
-//! - `answer`: what a server may say at its end;
-//! - `login`: the token of the user.
+//! | module | job |
+//! | --- | --- |
+//! | `builder` | opens a connection |
+//! | `endpoints` | the endpoint list, and the connections to each |
+//! | `failover` | takes one call through the endpoints |
+//! | `request`, `response` | buffer a request for a retry; find the status of a response |
+//! | `transport` | one HTTP/2 connection and its health probe |
+//! | `dial`, `diagnosis` | sockets and TLS; the causes of their errors |
+//! | `login` | the user's token |
 
-mod answer;
+mod builder;
+mod diagnosis;
+mod dial;
+mod endpoints;
+mod failover;
 mod login;
-mod question;
-mod servers;
+mod request;
+mod response;
+mod transport;
 
 use std::fmt;
 use std::future::Future;
@@ -36,32 +46,33 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::Status;
 use tonic::body::Body;
-use tonic::{Code, Status};
 use tower_service::Service;
 
-use answer::Answer;
+use crate::error::{Error, described};
+use crate::failure::FailureKind;
+use crate::kv::Client;
+pub use builder::Builder;
+use dial::Address;
+use endpoints::Endpoints;
 use login::Login;
-use question::Question;
-use servers::{Servers, is_down};
 
-/// What a learner says to nearly all calls. It has done nothing then.
-const LEARNER: &str = "etcdserver: rpc not supported for learner";
-
-/// Where the servers are, and what to show them.
+/// The endpoints and the credentials. [`Builder`] has further settings.
 #[derive(Clone)]
 pub struct Options {
     /// The client URLs of one or more servers of a cluster. Without a scheme, an address has TLS if
     /// [`tls`](Self::tls) is set.
     pub endpoints: Vec<String>,
-    /// The name and the password of a user. Without them, only a certificate says who calls.
+    /// The name and the password of a user. Without them, a client certificate may name the user.
     pub user: Option<(String, String)>,
-    /// For URLs with `https`. `None` trusts the system's authorities, and shows no certificate.
+    /// For URLs with `https`. `None` trusts the system's CAs, and presents no certificate.
     pub tls: Option<Tls>,
-    /// How long a server may take until its connection is ready.
+    /// The timeout for the DNS lookup and the TCP, TLS and HTTP/2 handshakes together; 3 s by
+    /// default. An endpoint that stops responding to calls is left after the same time.
     pub connect_timeout: Duration,
-    /// How many bytes of an answer may arrive before somebody reads them; 2 MiB if not set
-    /// otherwise. More of them make a long answer faster over a slow network.
+    /// The HTTP/2 receive window of each call; 2 MiB by default. A larger one speeds up large
+    /// responses on networks with high latency.
     pub unread_bytes: u32,
 }
 
@@ -75,7 +86,7 @@ impl Options {
     }
 }
 
-/// Says who the user is, but not the password.
+/// Omits the password.
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Options")
@@ -91,15 +102,15 @@ impl fmt::Debug for Options {
 /// Certificates, all in PEM form.
 #[derive(Clone, Default)]
 pub struct Tls {
-    /// The authorities that may vouch for a server; empty for those of the system.
+    /// The CA bundle for verifying servers; empty for the system's CAs.
     pub authorities: Vec<u8>,
-    /// The certificate that is shown to servers, and its key.
+    /// The client certificate and its key.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
     /// The name that a server's certificate must have, if it is not that of its URL.
     pub server_name: Option<String>,
 }
 
-/// Says which parts are there, but not the key.
+/// Omits the key.
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls")
@@ -133,52 +144,67 @@ pub enum ConnectError {
         /// What is wrong with them.
         why: String,
     },
-    /// The user was not let in, or no server has answered.
-    #[error("cannot log in as user {user:?}: {} ({:?})", status.message(), status.code())]
+    /// The login was rejected, or no server has responded.
+    #[error("cannot log in as user {user:?}: {}", described(status))]
     LogIn {
         /// The name of the user.
         user: String,
-        /// The answer.
+        /// The error.
         status: Status,
     },
+    /// The token of [`Builder::token`] cannot be sent.
+    #[error("the token has control characters; remove any line break at its end")]
+    Token,
 }
 
-/// A connection to a cluster. Calls go to one of its servers, and to the next one when that fails.
-/// Cheap to clone; closed with its last clone.
-///
-/// A call that fails is sent again only if that is safe: nothing of it was sent, it only reads, or
-/// a learner has refused it. It reaches each server at most once more, so a time limit holds for
-/// each attempt. An answer that has begun is not asked for again.
-///
-/// If the options have a user, a token is shown with each call that brings none of its own. When
-/// servers refuse it, the user logs in anew, and the call is sent again.
-#[derive(Clone)]
-pub struct Connection(Arc<Shared>);
+impl ConnectError {
+    /// The cause of a failed login.
+    #[must_use]
+    pub fn kind(&self) -> Option<FailureKind> {
+        match self {
+            Self::LogIn { status, .. } => FailureKind::of(status),
+            _ => None,
+        }
+    }
+}
 
-struct Shared {
-    servers: Arc<Servers>,
-    login: Option<Login>,
+/// A connection to a cluster. Calls go to one endpoint, and to the next one when that fails. Cheap
+/// to clone, usable from any tokio runtime, and closed with its last clone.
+///
+/// A failed call goes to the next endpoint only if that is safe: nothing of it was sent, it only
+/// reads, or a learner or a member without a leader has rejected it. It visits each endpoint once,
+/// and the first one again if its connection broke. A response that has begun is not requested
+/// again. A call's `grpc-timeout` covers all attempts, with their handshakes and logins.
+///
+/// If the options have a user, its token is added to each call that has none. When a server rejects
+/// the token, the user logs in again and the call is repeated.
+#[derive(Clone)]
+pub struct Connection {
+    endpoints: Arc<Endpoints>,
+    login: Option<Arc<Login>>,
 }
 
 impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Connection").field(&self.0.servers).finish()
+        f.debug_tuple("Connection").field(&self.endpoints()).finish()
     }
 }
 
 impl Connection {
-    /// Opens a connection. Servers are dialled when they are needed; if the options have a user, it
-    /// logs in now. Must be called in a tokio runtime.
+    /// Opens a connection. Endpoints are dialled when they are needed; if the options have a user,
+    /// it logs in now. Must be called in a tokio runtime.
     ///
     /// # Errors
     /// [`ConnectError`].
     pub async fn open(options: Options) -> Result<Self, ConnectError> {
-        let servers = Servers::over_tcp(&options)?;
-        Self::to(servers, options).await
+        Self::builder(options).open().await
     }
 
-    /// As [`Connection::open`], over streams of the caller's own. `dial` gets an endpoint as it is
-    /// written in the options. TLS, if any, is its affair.
+    /// As [`Connection::open`], with a custom connector. `dial` gets the URL of an endpoint, and is
+    /// responsible for TLS. The connect timeout applies to it.
+    ///
+    /// For a precise [`FailureKind`], its errors should wrap a `rustls::Error`, or describe TLS
+    /// failures in Go's words, as etcd does.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -188,22 +214,65 @@ impl Connection {
         F: Future<Output = io::Result<S>> + Send + 'static,
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let servers = Servers::over(&options, dial)?;
-        Self::to(servers, options).await
+        Self::builder(options).open_with(dial).await
     }
 
-    async fn to(servers: Servers, options: Options) -> Result<Self, ConnectError> {
-        let servers = Arc::new(servers);
-        let login = match options.user {
-            None => None,
-            Some((user, password)) => {
-                let nobody = Self(Arc::new(Shared { servers: Arc::clone(&servers), login: None }));
-                let login = Login::new(nobody, user.clone(), password);
-                login.renew(None).await.map_err(|status| ConnectError::LogIn { user, status })?;
-                Some(login)
-            }
+    /// For a connection with its own keepalive settings, periodic endpoint sync, or a given token.
+    pub const fn builder(options: Options) -> Builder {
+        Builder::new(options)
+    }
+
+    /// The URLs of the endpoints, beginning with the one that gets the next call.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<String> {
+        self.endpoints.order().iter().map(|endpoint| endpoint.address.url.clone()).collect()
+    }
+
+    /// Replaces the endpoints, for all clones. Calls in progress continue where they are.
+    ///
+    /// # Errors
+    /// [`ConnectError`]. The endpoints are unchanged.
+    pub fn set_endpoints(
+        &self,
+        endpoints: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<(), ConnectError> {
+        self.endpoints.replace(&endpoints.into_iter().map(Into::into).collect::<Vec<_>>())
+    }
+
+    /// Replaces the endpoints by the client URLs of the voting members, and returns them.
+    ///
+    /// If all endpoints have TLS, URLs without TLS are ignored, so that credentials are never sent
+    /// in plain text.
+    ///
+    /// # Errors
+    /// [`Error::Call`]; [`Error::Answer`] if no member has a usable URL. The endpoints are
+    /// unchanged.
+    pub async fn sync_endpoints(&self) -> Result<Vec<String>, Error> {
+        let members = Client::new(self.clone()).member_list(true).await?.members;
+        let needs_tls = self.endpoints.order().iter().all(|endpoint| endpoint.address.has_tls);
+        let is_usable = |url: &String| {
+            let address = Address::parse(url, self.endpoints.settings.tls_by_default);
+            address.is_ok_and(|address| address.has_tls || !needs_tls)
         };
-        Ok(Self(Arc::new(Shared { servers, login })))
+        let voters = members.into_iter().filter(|member| !member.is_learner);
+        let urls = voters.flat_map(|member| member.client_urls).filter(is_usable);
+        self.set_endpoints(urls).map_err(|error| Error::Answer {
+            attempt: "synchronize the endpoints".to_owned(),
+            why: match error {
+                ConnectError::NoEndpoint => "no member advertises a usable client URL".to_owned(),
+                other => other.to_string(),
+            },
+        })?;
+        Ok(self.endpoints())
+    }
+
+    /// A connection to only this endpoint, with the same settings and user. For calls that concern
+    /// one member, such as [`Client::status`]. The endpoint need not be in the list.
+    ///
+    /// # Errors
+    /// [`ConnectError`].
+    pub fn to_endpoint(&self, endpoint: impl Into<String>) -> Result<Self, ConnectError> {
+        Ok(Self { endpoints: self.endpoints.only(endpoint.into())?, login: self.login.clone() })
     }
 }
 
@@ -217,61 +286,8 @@ impl Service<Request<Body>> for Connection {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let shared = Arc::clone(&self.0);
-        Box::pin(async move { shared.ask(request).await })
-    }
-}
-
-impl Shared {
-    async fn ask(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
-        let question = Question::new(request);
-        let login = self.login.as_ref().filter(|_| !question.has_token());
-        let (mut failed, mut is_new_token) = (Vec::new(), false);
-        let mut are_learners = true;
-        loop {
-            let token = login.and_then(Login::token);
-            let server = self.servers.current();
-            let answer = server.ask(question.attempt(token.as_ref())).await;
-            let status = match &answer {
-                Ok(response) => Status::from_header_map(response.headers()),
-                Err(status) => Some(status.clone()),
-            };
-            let Some(status) = status else {
-                let servers = Arc::clone(&self.servers);
-                let begun = |body| Body::new(Answer { body, server, servers });
-                return answer.map(|response| response.map(begun));
-            };
-            if let Some(login) = login
-                && login::is_refusal(&status)
-                && question.is_whole()
-                && !is_new_token
-            {
-                login.renew(token).await?;
-                is_new_token = true;
-                continue;
-            }
-            let is_learner = status.message() == LEARNER;
-            if answer.is_ok() && !is_learner && !is_down(&status) {
-                return answer;
-            }
-            self.servers.leave(&server);
-            // Only an answer can tell that a request was read and refused.
-            let is_safe = question.is_untouched()
-                || (is_learner || question.only_reads()) && question.is_whole();
-            if !is_safe || status.code() == Code::DeadlineExceeded {
-                return answer;
-            }
-            failed.push(format!("{}: {}", server.url(), status.message()));
-            are_learners &= is_learner;
-            // One more than there are servers: the first connection may just have been an old one.
-            if failed.len() > self.servers.count() {
-                // A learner's word is not the last one if others may come back.
-                return match answer {
-                    Ok(response) if are_learners || !is_learner => Ok(response),
-                    _ => Err(servers::unreachable(&failed)),
-                };
-            }
-        }
+        let Self { endpoints, login } = self.clone();
+        Box::pin(async move { failover::send(&endpoints, login.as_deref(), request).await })
     }
 }
 

@@ -12,9 +12,13 @@ use revd_disk::Sim;
 use revd_server::config::Urls;
 use revd_server::{Config, Server};
 
+use tonic::Code;
+
 use super::*;
-use crate::Client;
+use crate::failure::LEARNER;
 use crate::scripted::{self, Reply};
+
+mod failures;
 
 /// A server at a Unix socket, on a disk of its own.
 async fn serve(socket: &Path) -> Server {

@@ -1,4 +1,4 @@
-//! Pauses between attempts, and attempts that outlive who waits for them.
+//! Backoff, retries, and work that survives the cancellation of its caller.
 
 use std::fmt;
 use std::pin::Pin;
@@ -15,11 +15,16 @@ const FIRST: Duration = Duration::from_millis(10);
 /// The longest pause.
 const LONGEST: Duration = Duration::from_secs(1);
 
-/// Pauses that become longer from failure to failure.
+/// Exponential backoff.
 #[derive(Debug, Default)]
-pub(crate) struct Pauses(Option<Duration>);
+pub(crate) struct Backoff(Option<Duration>);
 
-impl Pauses {
+impl Backoff {
+    /// For a caller whose first attempt needs no call of [`Backoff::next`].
+    pub(crate) const fn after_failure() -> Self {
+        Self(Some(FIRST))
+    }
+
     /// The next pause; none before the first attempt.
     pub(crate) fn next(&mut self) -> impl Future<Output = ()> + Send + use<> {
         let pause = self.0;
@@ -32,7 +37,7 @@ impl Pauses {
     }
 
     /// An attempt has succeeded. The next failure is a first one.
-    pub(crate) fn end(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.0 = Some(FIRST);
     }
 }
@@ -77,11 +82,11 @@ pub(crate) async fn until_answered<T, F>(
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let (begun, mut pauses) = (Instant::now(), Pauses::default());
+    let (begun, mut backoff) = (Instant::now(), Backoff::default());
     loop {
-        pauses.next().await;
+        backoff.next().await;
         let outcome = call().await;
-        let again = |error: &Error| error.is_uncertain() || error.is_overtaken();
+        let again = |error: &Error| error.is_transient() || error.is_overtaken();
         if !outcome.as_ref().is_err_and(again) || begun.elapsed() >= limit {
             return outcome;
         }
@@ -96,10 +101,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn pauses_grow_up_to_a_second_until_an_attempt_succeeds() {
-        let mut pauses = Pauses::default();
+        let mut backoff = Backoff::default();
         let mut waited = async || {
             let begun = Instant::now();
-            pauses.next().await;
+            backoff.next().await;
             begun.elapsed().as_millis()
         };
         let first = [waited().await, waited().await, waited().await];
@@ -108,9 +113,9 @@ mod tests {
             waited().await;
         }
         assert_eq!(waited().await, 1000);
-        pauses.end();
+        backoff.reset();
         let begun = Instant::now();
-        pauses.next().await;
+        backoff.next().await;
         assert_eq!(begun.elapsed(), FIRST);
     }
 

@@ -1,0 +1,193 @@
+//! What all typed calls share: the deadline, the leader requirement, and retries during elections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::channel::Channel;
+use crate::error::Error;
+use crate::failure::{Attempts, FailureKind, is_unexecuted};
+use crate::kv::Client;
+use crate::retry::Backoff;
+
+/// The metadata key that makes a member without a leader reject a call, or end a stream.
+pub(crate) const HAS_LEADER: &str = "hasleader";
+
+/// A channel that enforces the deadline itself knows more about the failure, so it goes first.
+const DEADLINE_GRACE: Duration = Duration::from_millis(100);
+
+/// The extension of a request that may be sent again, whatever its method.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Idempotent;
+
+/// What a call needs from a member, and whether it may be repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Needs a leader, and must be executed at most once.
+    Write,
+    /// Needs a leader, and is idempotent.
+    Read,
+    /// Served by any member, and must be executed at most once.
+    LocalWrite,
+    /// Served by any member, and is idempotent.
+    LocalRead,
+}
+
+impl Mode {
+    pub(crate) const fn read(linearizable: bool) -> Self {
+        if linearizable { Self::Read } else { Self::LocalRead }
+    }
+
+    const fn is_idempotent(self) -> bool {
+        matches!(self, Self::Read | Self::LocalRead)
+    }
+}
+
+/// A method of a generated client, as the last argument of [`Client::call`].
+macro_rules! rpc {
+    ($client:ident :: $method:ident) => {
+        |channel, request| async move {
+            $client::new(channel).max_decoding_message_size(usize::MAX).$method(request).await
+        }
+    };
+}
+pub(crate) use rpc;
+
+/// The watches "from now" that no server has confirmed yet. Writes of the same client wait for
+/// them, because otherwise a write could overtake a watch that was created before it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StartingWatches(Arc<Mutex<Vec<watch::Receiver<()>>>>);
+
+impl StartingWatches {
+    /// Registers a watch until the returned value is dropped.
+    pub(crate) fn register(&self) -> watch::Sender<()> {
+        let (sender, receiver) = watch::channel(());
+        let mut all = self.0.lock();
+        all.retain(|watch| watch.has_changed().is_ok());
+        all.push(receiver);
+        sender
+    }
+
+    async fn started(&self) {
+        let starting = {
+            let mut all = self.0.lock();
+            all.retain(|watch| watch.has_changed().is_ok());
+            all.clone()
+        };
+        for mut watch in starting {
+            // Nothing is ever sent, so this resolves when the sender is dropped.
+            let _ = watch.changed().await;
+        }
+    }
+}
+
+pub(crate) fn timed_out(limit: Duration) -> Status {
+    Status::deadline_exceeded(format!("no response within {limit:?}"))
+}
+
+impl<C: Channel> Client<C> {
+    /// A request without a deadline.
+    pub(crate) fn request<M>(&self, mode: Mode, message: M) -> Request<M> {
+        let mut request = Request::new(message);
+        // With one server there is nothing to fail over to, so the call waits for a leader there.
+        if matches!(mode, Mode::Write | Mode::Read) && !self.has_one_server {
+            request.metadata_mut().insert(HAS_LEADER, MetadataValue::from_static("true"));
+        }
+        if mode.is_idempotent() {
+            request.extensions_mut().insert(Idempotent);
+        }
+        request
+    }
+
+    /// Makes a unary call within the call timeout. While no member has a leader, the call is
+    /// retried with backoff: such members reject it without executing it.
+    pub(crate) async fn call<M: Clone, R, F>(
+        &self,
+        mode: Mode,
+        message: M,
+        send: impl Fn(C, Request<M>) -> F,
+    ) -> Result<R, Status>
+    where
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let limit = self.call_timeout();
+        let deadline = Instant::now() + limit;
+        if mode == Mode::Write && timeout_at(deadline, self.starting.started()).await.is_err() {
+            let text = format!("a watch that was created earlier did not start within {limit:?}");
+            return Err(Attempts::default().explain(Status::deadline_exceeded(text)));
+        }
+        let mut backoff = Backoff::after_failure();
+        loop {
+            let mut request = self.request(mode, message.clone());
+            request.set_timeout(deadline.saturating_duration_since(Instant::now()));
+            let sent = timeout_at(deadline + DEADLINE_GRACE, send(self.channel.clone(), request));
+            let status = match sent.await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => status,
+                Err(_) => return Err(timed_out(limit)),
+            };
+            let is_leaderless = FailureKind::of(&status) == Some(FailureKind::NoLeader);
+            let is_safe = mode.is_idempotent() || is_unexecuted(&status);
+            // An attempt just before the deadline would turn a certain failure into a timeout.
+            let last_start = deadline - limit / 10;
+            if !is_leaderless || !is_safe || timeout_at(last_start, backoff.next()).await.is_err() {
+                return Err(status);
+            }
+        }
+    }
+
+    /// Opens a stream within the call timeout. The stream itself has no deadline.
+    pub(crate) async fn open_stream<M, R, F>(
+        &self,
+        mode: Mode,
+        message: M,
+        send: impl FnOnce(C, Request<M>) -> F,
+    ) -> Result<Streaming<R>, Status>
+    where
+        F: Future<Output = Result<Response<Streaming<R>>, Status>>,
+    {
+        let limit = self.call_timeout();
+        let opened = timeout(limit, send(self.channel.clone(), self.request(mode, message))).await;
+        Ok(opened.map_err(|_| timed_out(limit))??.into_inner())
+    }
+}
+
+/// A response that arrives in parts. Each part must arrive within the call timeout.
+#[derive(Debug)]
+pub struct Parts<T> {
+    /// After a failure, the status.
+    stream: Result<Streaming<T>, Status>,
+    attempt: String,
+    limit: Duration,
+}
+
+impl<T> Parts<T> {
+    pub(crate) fn new(
+        opened: Result<Streaming<T>, Status>,
+        attempt: String,
+        limit: Duration,
+    ) -> Result<Self, Error> {
+        let stream = opened.map_err(Error::of_call(attempt.clone()))?;
+        Ok(Self { stream: Ok(stream), attempt, limit })
+    }
+
+    /// The next part, or `None` after the last one. Cancel safe.
+    ///
+    /// # Errors
+    /// [`Error::Call`]. The response is incomplete, and each further call returns the same error.
+    pub async fn next(&mut self) -> Result<Option<T>, Error> {
+        let part = match &mut self.stream {
+            Ok(stream) => timeout(self.limit, stream.message()).await,
+            Err(status) => Ok(Err(status.clone())),
+        };
+        part.unwrap_or_else(|_| Err(timed_out(self.limit))).map_err(|status| {
+            self.stream = Err(status.clone());
+            Error::of_call(self.attempt.clone())(status)
+        })
+    }
+}

@@ -1,0 +1,77 @@
+//! The Cluster service: membership.
+
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::cluster_client::ClusterClient;
+
+use crate::call::{Mode, rpc};
+use crate::channel::Channel;
+use crate::error::Error;
+use crate::kv::Client;
+
+impl<C: Channel> Client<C> {
+    /// The members. Unless `linearizable`, a member without a quorum responds, too.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn member_list(&self, linearizable: bool) -> Result<pb::MemberListResponse, Error> {
+        let attempt = "list the members".to_owned();
+        let request = pb::MemberListRequest { linearizable };
+        let response =
+            self.call(Mode::read(linearizable), request, rpc!(ClusterClient::member_list)).await;
+        response.map_err(Error::of_call(attempt))
+    }
+
+    /// Adds a voting member or a learner.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn member_add(
+        &self,
+        peer_urls: impl IntoIterator<Item = impl Into<String>>,
+        is_learner: bool,
+    ) -> Result<pb::MemberAddResponse, Error> {
+        let peer_urls = peer_urls.into_iter().map(Into::into).collect();
+        let attempt = "add a member".to_owned();
+        let request = pb::MemberAddRequest { peer_urls, is_learner };
+        let response = self.call(Mode::Write, request, rpc!(ClusterClient::member_add)).await;
+        response.map_err(Error::of_call(attempt))
+    }
+
+    /// Removes a member.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn member_remove(&self, id: u64) -> Result<pb::MemberRemoveResponse, Error> {
+        let attempt = format!("remove member {id:x}");
+        let request = pb::MemberRemoveRequest { id };
+        let response = self.call(Mode::Write, request, rpc!(ClusterClient::member_remove)).await;
+        response.map_err(Error::of_call(attempt))
+    }
+
+    /// Changes the peer URLs of a member.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn member_update(
+        &self,
+        id: u64,
+        peer_urls: impl IntoIterator<Item = impl Into<String>>,
+    ) -> Result<pb::MemberUpdateResponse, Error> {
+        let peer_urls = peer_urls.into_iter().map(Into::into).collect();
+        let attempt = format!("update member {id:x}");
+        let request = pb::MemberUpdateRequest { id, peer_urls };
+        let response = self.call(Mode::Write, request, rpc!(ClusterClient::member_update)).await;
+        response.map_err(Error::of_call(attempt))
+    }
+
+    /// Makes a learner a voting member.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn member_promote(&self, id: u64) -> Result<pb::MemberPromoteResponse, Error> {
+        let attempt = format!("promote member {id:x}");
+        let request = pb::MemberPromoteRequest { id };
+        let response = self.call(Mode::Write, request, rpc!(ClusterClient::member_promote)).await;
+        response.map_err(Error::of_call(attempt))
+    }
+}

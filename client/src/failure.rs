@@ -1,0 +1,162 @@
+//! Why a call reached no server, in a form that an application can match on.
+
+use std::error::Error;
+use std::fmt;
+use std::sync::Arc;
+
+use tonic::{Code, Status};
+
+use crate::error::OVERTAKEN;
+
+/// The error of a member without a leader. It has not executed the request.
+pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
+
+/// The error of a learner for most methods. It has not executed the request.
+pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";
+
+/// The errors for a missing or outdated token. The server has not executed the request.
+const TOKEN_ERRORS: [&str; 6] = [
+    "etcdserver: user name is empty",
+    "etcdserver: invalid auth token",
+    OVERTAKEN,
+    // The Maintenance service of etcd 3.4 passes on its internal errors.
+    "auth: user name is empty",
+    "auth: invalid auth token",
+    "auth: revision in header is old",
+];
+
+/// The cause of a failed call or login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum FailureKind {
+    /// The name did not resolve, or no connection was accepted.
+    Unreachable,
+    /// The endpoint did not respond in time.
+    Timeout,
+    /// The connection broke.
+    ConnectionLost,
+    /// The endpoint responded to the handshake in another protocol, or closed the connection
+    /// without a response. Usually the URL has `http` in place of `https`, or the reverse.
+    WrongScheme,
+    /// The server certificate was not issued by a trusted CA.
+    UnknownAuthority,
+    /// The server certificate has expired, is for another name, or is otherwise invalid.
+    InvalidServerCertificate,
+    /// The server requires a client certificate, and none was presented.
+    ClientCertificateRequired,
+    /// The server rejected the client certificate.
+    ClientCertificateRejected,
+    /// The TLS handshake failed for another reason.
+    Tls,
+    /// The member has no leader: an election is in progress, or the member has no quorum.
+    NoLeader,
+    /// The member is a learner, which does not serve this method.
+    Learner,
+    /// Authentication is enabled, and the call had no credentials.
+    CredentialsRequired,
+    /// The token has expired or was invalidated.
+    InvalidToken,
+    /// The user name or the password is wrong.
+    WrongPassword,
+    /// The user lacks the permission.
+    PermissionDenied,
+}
+
+impl FailureKind {
+    /// The cause of a status, also of one from a generated client of `revd_api`. `None` for other
+    /// errors, such as an invalid argument.
+    ///
+    /// If endpoints failed for different reasons, a specific cause takes precedence over a network
+    /// failure. [`EndpointFailure::all_of`] has each of them.
+    #[must_use]
+    pub fn of(status: &Status) -> Option<Self> {
+        let mut kinds = EndpointFailure::all_of(status).iter().map(|failure| failure.kind);
+        let specific = kinds.clone().find(|kind| !kind.is_network() && *kind != Self::Learner);
+        specific.or_else(|| kinds.next()).or_else(|| Self::of_response(status))
+    }
+
+    fn of_response(status: &Status) -> Option<Self> {
+        Some(match (status.code(), status.message()) {
+            (Code::Unavailable, NO_LEADER) => Self::NoLeader,
+            (_, LEARNER) => Self::Learner,
+            (_, text) if is_token_error(status) && text.ends_with("user name is empty") => {
+                Self::CredentialsRequired
+            }
+            _ if is_token_error(status) => Self::InvalidToken,
+            (_, text) if text.starts_with("etcdserver: authentication failed") => {
+                Self::WrongPassword
+            }
+            (Code::PermissionDenied, _) | (_, "auth: permission denied") => Self::PermissionDenied,
+            (Code::DeadlineExceeded, _) => Self::Timeout,
+            _ => return None,
+        })
+    }
+
+    const fn is_network(self) -> bool {
+        matches!(self, Self::Unreachable | Self::Timeout | Self::ConnectionLost)
+    }
+}
+
+/// Why one endpoint did not serve a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EndpointFailure {
+    /// The URL.
+    pub endpoint: String,
+    /// The cause.
+    pub kind: FailureKind,
+    /// The cause in words, with the remedy if one is known.
+    pub message: String,
+}
+
+impl EndpointFailure {
+    /// The failures behind a status, one for each endpoint that was tried. Empty if the status is
+    /// the response of a server.
+    #[must_use]
+    pub fn all_of(status: &Status) -> &[Self] {
+        Attempts::of(status).map_or(&[], |attempts| &attempts.failures)
+    }
+}
+
+impl fmt::Display for EndpointFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.endpoint, self.message)
+    }
+}
+
+/// The source of a status that the client has made for lack of a response.
+#[derive(Clone, Debug, Default, thiserror::Error)]
+#[error("{}", if *maybe_executed { "a server may have executed the request" }
+    else { "no server has executed the request" })]
+pub(crate) struct Attempts {
+    pub(crate) failures: Vec<EndpointFailure>,
+    pub(crate) maybe_executed: bool,
+}
+
+impl Attempts {
+    fn of(status: &Status) -> Option<&Self> {
+        status.source()?.downcast_ref()
+    }
+
+    /// Attaches these attempts to a status.
+    pub(crate) fn explain(self, mut status: Status) -> Status {
+        status.set_source(Arc::new(self));
+        status
+    }
+}
+
+/// Whether the server asks for a new token.
+pub(crate) fn is_token_error(status: &Status) -> bool {
+    TOKEN_ERRORS.contains(&status.message())
+}
+
+/// Whether it is known that no server has executed the request.
+pub(crate) fn is_unexecuted(status: &Status) -> bool {
+    match Attempts::of(status) {
+        Some(attempts) => !attempts.maybe_executed,
+        None => matches!(
+            FailureKind::of_response(status),
+            Some(FailureKind::NoLeader | FailureKind::Learner)
+        ),
+    }
+}

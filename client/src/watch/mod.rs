@@ -1,0 +1,295 @@
+//! Watches. `subscription` has the protocol; this file starts it early, and makes it cancel safe.
+
+mod subscription;
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use parking_lot::Mutex;
+use revd_api::etcdserverpb as pb;
+use revd_api::mvccpb::Event;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_stream::Stream;
+use tonic::Status;
+
+use crate::channel::Channel;
+use crate::error::Error;
+use crate::keys::Keys;
+use crate::kv::Client;
+use crate::request;
+pub(crate) use subscription::Subscription;
+
+/// A watch that survives the loss of its server: it resumes at the next revision on a member that
+/// has a leader, with no change missing or repeated. Fragments are joined into whole revisions.
+///
+/// Its first error ends it. From then on [`Watch::next`] returns that error, and the [`Stream`]
+/// returns `None`. Dropping it cancels it.
+pub struct Watch<C> {
+    state: State<C>,
+    progress_requests: Arc<Notify>,
+}
+
+/// A subscription after an operation, with the result.
+type Step<C> = (Box<Subscription<C>>, Result<Option<Notification>, Error>);
+
+/// Resolves to `None` if the task that starts the watch was cancelled.
+type Stepping<C> = Pin<Box<dyn Future<Output = Option<Step<C>>> + Send>>;
+
+enum State<C> {
+    Idle(Box<Subscription<C>>),
+    /// The future owns the subscription, so it survives a cancelled call. The mutex is never
+    /// locked: it makes the watch `Sync`.
+    Busy(Mutex<Stepping<C>>),
+    Ended(Error),
+}
+
+/// Changes of one or more whole revisions.
+#[derive(Clone, Debug)]
+pub struct Changes {
+    /// The member that sent them, and its revision at that time.
+    pub header: pb::ResponseHeader,
+    /// The changes, in order.
+    pub events: Vec<Event>,
+}
+
+/// Changes or a progress notification. See [`Watch::next_notification`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Notification {
+    /// The index of the range in [`Client::watch_all`]; `None` in the response to
+    /// [`Watch::request_progress`], which is for all ranges.
+    pub range: Option<usize>,
+    /// Without events, this is a progress notification.
+    pub changes: Changes,
+}
+
+/// With progress notifications, an idle watch resumes after the revisions that get compacted.
+fn from_revision(keys: impl Into<Keys>, start_revision: i64) -> Vec<pb::WatchCreateRequest> {
+    vec![pb::WatchCreateRequest { start_revision, progress_notify: true, ..request::watch(keys) }]
+}
+
+impl<C: Channel> Client<C> {
+    /// Watches keys from now on, and waits until a server has confirmed it: every change after this
+    /// has returned is delivered.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn watch(&self, keys: impl Into<Keys>) -> Result<Watch<C>, Error> {
+        self.watch_with(from_revision(keys, 0)).await
+    }
+
+    /// As [`Client::watch_all`], and waits until a server has confirmed each range.
+    ///
+    /// # Errors
+    /// [`Error::Call`].
+    pub async fn watch_with(&self, ranges: Vec<pb::WatchCreateRequest>) -> Result<Watch<C>, Error> {
+        let mut subscription = Box::new(Subscription::new(self.clone(), ranges));
+        match timeout(self.call_timeout(), subscription.start()).await {
+            Ok(started) => started.map(|()| Watch::idle(subscription)),
+            Err(_) => Err(subscription.timed_out()),
+        }
+    }
+
+    /// Watches keys from a past or future revision on; 0 means from now on.
+    pub fn watch_from(&self, keys: impl Into<Keys>, revision: i64) -> Watch<C> {
+        self.watch_all(from_revision(keys, revision))
+    }
+
+    /// Watches several ranges, each with all options of a watch. The order of changes is kept
+    /// within each range.
+    ///
+    /// The watch starts in the background. A range without a start revision gets every later write
+    /// of this client and its clones, because these wait for it, for at most the call timeout.
+    /// Outside of a tokio runtime, the watch starts when it is first polled.
+    pub fn watch_all(&self, asked: Vec<pb::WatchCreateRequest>) -> Watch<C> {
+        let is_from_now = asked.iter().any(|range| range.start_revision == 0);
+        let mut subscription = Box::new(Subscription::new(self.clone(), asked));
+        let Ok(runtime) = Handle::try_current() else { return Watch::idle(subscription) };
+        let progress_requests = subscription.progress_requests();
+        let (barrier, limit) = (is_from_now.then(|| self.starting.register()), self.call_timeout());
+        let start = async move {
+            let started = {
+                let mut start = std::pin::pin!(subscription.start());
+                let in_time = timeout(limit, &mut start).await;
+                drop(barrier);
+                match in_time {
+                    Ok(started) => started,
+                    Err(_) => start.await,
+                }
+            };
+            (subscription, started.map(|()| None))
+        };
+        // The set aborts the task when the watch is dropped.
+        let mut task = JoinSet::new();
+        task.spawn_on(start, &runtime);
+        let started = async move { task.join_next().await?.ok() };
+        Watch { state: State::Busy(Mutex::new(Box::pin(started))), progress_requests }
+    }
+
+    /// As [`Client::watch_from`] without a task, for a caller that polls the watch next.
+    pub(crate) fn watch_lazily(&self, keys: impl Into<Keys>, revision: i64) -> Watch<C> {
+        Watch::idle(Box::new(Subscription::new(self.clone(), from_revision(keys, revision))))
+    }
+}
+
+impl<C: Channel> Watch<C> {
+    fn idle(subscription: Box<Subscription<C>>) -> Self {
+        let progress_requests = subscription.progress_requests();
+        Self { state: State::Idle(subscription), progress_requests }
+    }
+
+    /// The next changes. Cancel safe. While no server can be reached, this waits.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`]; [`Error::RevisionWentBack`]; [`Error::Call`] if the server rejects the
+    /// watch. Each of them ends the watch.
+    pub async fn next(&mut self) -> Result<Changes, Error> {
+        // A loop that ignores the terminal error must not block its thread.
+        tokio::task::coop::consume_budget().await;
+        poll_fn(|cx| self.poll_changes(cx)).await
+    }
+
+    /// As [`Watch::next`], but also returns progress notifications, and names the range.
+    ///
+    /// # Errors
+    /// As [`Watch::next`].
+    pub async fn next_notification(&mut self) -> Result<Notification, Error> {
+        tokio::task::coop::consume_budget().await;
+        poll_fn(|cx| self.poll_notification(cx)).await
+    }
+
+    /// Requests a progress notification. A server ignores the request while the watch lags.
+    pub fn request_progress(&self) {
+        self.progress_requests.notify_one();
+    }
+
+    /// Whether the watch has returned an error, and so has ended.
+    #[must_use]
+    pub const fn has_ended(&self) -> bool {
+        matches!(self.state, State::Ended(_))
+    }
+
+    fn poll_changes(&mut self, cx: &mut Context<'_>) -> Poll<Result<Changes, Error>> {
+        loop {
+            let Notification { changes, .. } = ready!(self.poll_notification(cx))?;
+            if !changes.events.is_empty() {
+                return Poll::Ready(Ok(changes));
+            }
+        }
+    }
+
+    fn poll_notification(&mut self, cx: &mut Context<'_>) -> Poll<Result<Notification, Error>> {
+        loop {
+            match &mut self.state {
+                State::Ended(error) => return Poll::Ready(Err(error.clone())),
+                State::Idle(_) => self.receive(),
+                State::Busy(step) => match ready!(step.get_mut().as_mut().poll(cx)) {
+                    Some((subscription, Ok(received))) => {
+                        self.state = State::Idle(subscription);
+                        if let Some(notification) = received {
+                            return Poll::Ready(Ok(notification));
+                        }
+                    }
+                    Some((_, Err(error))) => self.state = State::Ended(error),
+                    None => {
+                        let status = Status::cancelled("the runtime that created it has shut down");
+                        let error = Error::of_call("start a watch".to_owned())(status);
+                        self.state = State::Ended(error);
+                    }
+                },
+            }
+        }
+    }
+
+    /// Makes an idle watch wait for its next notification.
+    fn receive(&mut self) {
+        let placeholder = State::Busy(Mutex::new(Box::pin(std::future::pending())));
+        self.state = match std::mem::replace(&mut self.state, placeholder) {
+            State::Idle(mut subscription) => State::Busy(Mutex::new(Box::pin(async move {
+                let received = subscription.next().await;
+                Some((subscription, received.map(Some)))
+            }))),
+            other => other,
+        };
+    }
+}
+
+impl<C: Channel> Stream for Watch<C> {
+    type Item = Result<Changes, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.has_ended() { Poll::Ready(None) } else { self.poll_changes(cx).map(Some) }
+    }
+}
+
+impl<C> fmt::Debug for Watch<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let error = if let State::Ended(error) = &self.state { Some(error) } else { None };
+        f.debug_struct("Watch").field("error", &error).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use tokio::time::{Instant, interval};
+
+    use super::subscription::revision;
+    use super::*;
+    use crate::scripted::{self, Reply, WATCH_BEGINS, changes};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_beside_a_ticker_goes_on_after_an_outage() {
+        let begun = Instant::now();
+        let client = scripted::client(&["http://a"], move |_, _| {
+            match begun.elapsed() < Duration::from_secs(2) {
+                true => Reply::Refusal(Status::unavailable("an outage")),
+                false => Reply::Answer(vec![WATCH_BEGINS.to_vec(), changes(&[7], false)], None),
+            }
+        });
+        let mut watch = client.await.watch_from("key", 7);
+        let mut ticks = interval(Duration::from_millis(300));
+        let heard = async {
+            loop {
+                tokio::select! {
+                    changes = watch.next() => return changes,
+                    _ = ticks.tick() => {}
+                }
+            }
+        };
+        let heard = timeout(Duration::from_secs(60), heard).await;
+        assert_eq!(heard.expect("the ticks do not hold it up").unwrap().events.len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revision_that_breaks_off_between_fragments_is_told_once_and_whole() {
+        let calls = Arc::new(AtomicUsize::new(0));
+        let client = scripted::client(&["http://a"], move |_, _| {
+            let (told, end) = match calls.fetch_add(1, Ordering::Relaxed) {
+                0 => (vec![changes(&[7, 8], true)], Some(Status::unavailable("it stops"))),
+                _ => (vec![changes(&[8], true), changes(&[8, 8, 9], false)], None),
+            };
+            Reply::Answer([vec![WATCH_BEGINS.to_vec()], told].concat(), end)
+        });
+        let mut watch = client.await.watch_from("key", 7);
+        let mut told = Vec::new();
+        while told.last() != Some(&9) {
+            told.extend(watch.next().await.unwrap().events.iter().map(revision));
+            let next = told.last().unwrap() + 1;
+            let State::Idle(subscription) = &watch.state else { panic!("{watch:?} is not idle") };
+            assert_eq!(
+                subscription.ranges[0].start_revision, next,
+                "it resumes behind what was told"
+            );
+        }
+        assert_eq!(told, [7, 8, 8, 8, 9]);
+    }
+}
