@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 use revd_requires::requires;
+use tokio::io::AsyncReadExt;
 
 use crate::support::certificates::{Authority, channel, openssl, showing};
 use crate::support::cluster::{Cluster, PATIENCE, wait_or_fail};
@@ -158,5 +159,59 @@ async fn rule_19_16_members_encrypt_with_certificates_of_their_own() {
         has(&mut cluster, n, "a").await;
         let fixtures = cluster.members[n].dir.path().join("data/fixtures/peer");
         assert!(fixtures.join("cert.pem").exists() && fixtures.join("key.pem").exists());
+    }
+}
+
+/// The steps of docs/tls.md. After each one, a restarted member has to make new connections to the
+/// two members that only reloaded their files.
+#[tokio::test]
+async fn a_ca_is_rotated_without_restarting_the_other_members() {
+    let dirs = [scratch(), scratch(), scratch()];
+    let [old, new] = [0, 1].map(|n| Authority::new(dirs[n].path(), ["old", "new"][n]));
+    let [old_pair, new_pair] = [&old, &new].map(|ca| ca.issue("member"));
+    let path = |name: &str| dirs[2].path().join(name).display().to_string();
+    let install = |name: &str, sources: &[&String]| {
+        let content: String =
+            sources.iter().map(|one| std::fs::read_to_string(one).unwrap()).collect();
+        std::fs::write(path("next"), content).unwrap();
+        std::fs::rename(path("next"), path(name)).unwrap();
+    };
+    let names = ["cert-file", "key-file", "trusted-ca-file"];
+    let mut cluster = Cluster::found(3, "https", &[]);
+    let flags = |cluster: &Cluster, n| {
+        [&names.map(|name| format!("--peer-{name}={}", path(name)))[..], &secure(cluster, n)]
+            .concat()
+    };
+    let steps = [
+        (&old_pair, vec![&old.file]),
+        (&old_pair, vec![&old.file, &new.file]),
+        (&new_pair, vec![&old.file, &new.file]),
+        (&new_pair, vec![&new.file]),
+    ];
+    for (step, (pair, cas)) in steps.iter().enumerate() {
+        install(names[0], &[&pair.cert]);
+        install(names[1], &[&pair.key]);
+        install(names[2], cas);
+        if step > 0 {
+            cluster.kill(2);
+        }
+        for n in if step == 0 { 0..3 } else { 2..3 } {
+            let flags = flags(&cluster, n);
+            bring_up(&mut cluster, n, &flags);
+        }
+        put(&mut cluster, 2, &step.to_string()).await;
+        has(&mut cluster, 0, &step.to_string()).await;
+    }
+    let (url, start) =
+        (format!("https://127.0.0.1:{}", cluster.members[0].ports.1), Instant::now());
+    let stale = old_pair.dialler(&new.file);
+    loop {
+        let mut stream = stale.dial(&url).await.unwrap();
+        // An accepted connection stays silent.
+        let read = tokio::time::timeout(Duration::from_millis(200), stream.read_u8()).await;
+        match read {
+            Ok(Err(error)) if error.to_string().contains("unknown certificate authority") => break,
+            other => assert!(start.elapsed() < PATIENCE, "{other:?}"),
+        }
     }
 }

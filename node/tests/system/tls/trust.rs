@@ -335,3 +335,31 @@ async fn one_ca_for_clients_and_peers_is_warned_about_unless_peer_names_are_rest
         assert_eq!(log.contains("one CA is trusted for both"), is_warned, "{log}");
     }
 }
+
+#[tokio::test]
+async fn a_command_names_the_tls_mistake() {
+    let secure = super::clients::start(&["--trusted-ca-file=DIR/ca.pem"]).await;
+    let (ca, other) = (&secure.authority, Authority::new(secure.dir.path(), "other"));
+    let (good, old, stranger) =
+        (ca.issue("good"), ca.issue_with("old", expired), other.issue("stranger"));
+    let plain_dir = scratch();
+    let mut plain = Server::start(plain_dir.path());
+    plain.connect().await;
+    let (url, plain_url) = (format!("https://127.0.0.1:{}", secure.port), &plain.client_url);
+    for (endpoint, ca_file, pair, expected) in [
+        (&url, &ca.file, None, "certificate required"),
+        (&url, &ca.file, Some(&stranger), "does not trust the issuer of our certificate"),
+        (&url, &ca.file, Some(&old), "expired certificate"),
+        (&url, &other.file, Some(&good), "is not in --cacert"),
+        (&url.replace("https", "http"), &ca.file, Some(&good), "write https://"),
+        (&plain_url.replace("http", "https"), &ca.file, Some(&good), "http://"),
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+        command.args(["snapshot", "unused.db", "--endpoints", endpoint, "--cacert", ca_file]);
+        command.args(pair.into_iter().flat_map(|pair| ["--cert", &pair.cert, "--key", &pair.key]));
+        let output = command.current_dir(secure.dir.path()).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        println!("{error}");
+        assert!(!output.status.success() && error.matches(expected).count() == 1, "{error}");
+    }
+}
