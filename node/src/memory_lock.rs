@@ -8,8 +8,8 @@ pub(crate) fn lock() {
         Ok(()) => tracing::info!("locked the process in memory"),
         Err(error) => tracing::warn!(
             error = %error,
-            "cannot apply --memory-mlock, so memory may be paged out; grant CAP_IPC_LOCK, or remove \
-             the limit on locked memory (LimitMEMLOCK=infinity, ulimit -l unlimited)"
+            "cannot apply --memory-mlock, so memory may be paged out; grant CAP_IPC_LOCK, or \
+             remove the limit on locked memory (LimitMEMLOCK=infinity, ulimit -l unlimited)"
         ),
     }
 }

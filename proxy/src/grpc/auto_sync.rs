@@ -75,7 +75,8 @@ impl AutoSync {
         }
         if urls != self.upstream.urls() {
             let connection = self.connector.open(&urls).await.map_err(|error| error.to_string())?;
-            tracing::info!(endpoints = %Urls::from(urls.clone()), "set endpoints from the member list");
+            let endpoints = Urls::from(urls.clone());
+            tracing::info!(%endpoints, "set endpoints from the member list");
             self.upstream.replace(urls, connection);
         }
         Ok(())

@@ -128,7 +128,7 @@ impl Messages {
         let is_compressed = head[0] != 0;
         if is_compressed && self.encoding.as_ref().is_none_or(|encoding| encoding != "gzip") {
             return Err(Status::unimplemented(
-                "a message is compressed, and grpc-encoding is not gzip: use gzip or no compression",
+                "a compressed message needs grpc-encoding: gzip; use gzip or no compression",
             ));
         }
         if length > self.largest {

@@ -122,8 +122,8 @@ pub enum DiscoveryError {
 /// for a new member.
 ///
 /// This waits without a time limit for a registry or service to answer, and for the other members
-/// to register, and for [`Config::dns_wait`] for SRV records and the addresses of their targets. SRV
-/// records also work for a member that joins a running cluster; the others do not.
+/// to register, and for [`Config::dns_wait`] for SRV records and the addresses of their targets.
+/// SRV records also work for a member that joins a running cluster; the others do not.
 ///
 /// # Errors
 /// [`DiscoveryError`].

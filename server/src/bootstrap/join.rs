@@ -57,8 +57,8 @@ pub enum JoinError {
     },
     /// The URLs of a member cannot be compared, because a host name cannot be resolved.
     #[error(
-        "error validating peerURLs: cannot match {name} in --initial-cluster with a member: {error}; \
-         create the DNS record, or write the URLs as `etcdctl member list` shows them"
+        "error validating peerURLs: cannot match {name} in --initial-cluster with a member: \
+         {error}; create the DNS record, or write the URLs as `etcdctl member list` shows them"
     )]
     Unresolved {
         /// The member's name in `--initial-cluster`.
@@ -130,8 +130,8 @@ pub enum JoinError {
 }
 
 /// Asks the other members of `--initial-cluster` for the id and the members of their cluster, and
-/// finds this member among them by its peer URLs. If `--initial-cluster` has DNS names, failures that
-/// a late or stale record can cause are retried for [`Config::dns_wait`].
+/// finds this member among them by its peer URLs. If `--initial-cluster` has DNS names, failures
+/// that a late or stale record can cause are retried for [`Config::dns_wait`].
 ///
 /// # Errors
 /// [`JoinError`] if the settings do not fit the cluster, or nobody answers.
