@@ -265,10 +265,9 @@ fn is_short(path: &str) -> bool {
 
 /// Whether a request may wait indefinitely, so that it must be cancelled when its client leaves.
 pub(super) fn is_open_ended(uri: &Uri) -> bool {
-    let mut query = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
     gateway::is_open_ended(uri.path())
         || !is_short(uri.path())
-        || (v2::has(uri.path()) && query.any(|(name, _)| name == "wait"))
+        || (v2::has(uri.path()) && uri.query().is_some_and(v2::has_wait))
 }
 
 /// Refuses a request that is no gRPC call, as grpc-go does.

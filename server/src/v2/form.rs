@@ -182,6 +182,11 @@ pub(super) fn unescape(text: &[u8], is_form: bool) -> Result<Text<'_>, String> {
     Ok(Cow::Owned(plain))
 }
 
+/// Whether a query has the parameter that turns a read into a watch.
+pub(crate) fn has_wait(query: &str) -> bool {
+    url::form_urlencoded::parse(query.as_bytes()).any(|(name, _)| name == "wait")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

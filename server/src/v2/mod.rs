@@ -30,6 +30,7 @@ use parking_lot::Mutex;
 use revd_member::memory::MemoryGuard;
 use revd_member::questions::reply;
 
+pub(crate) use self::form::has_wait;
 use crate::grpc::COPIES;
 use crate::http::body::{AnswerBody, RequestBody};
 use crate::http::door::PageRequest;
