@@ -11,12 +11,14 @@ use crate::failure::FailureKind as Kind;
 pub(super) type Diagnosis = (Kind, String);
 
 /// For connectors that report TLS errors as text, in the words of Go or of rustls.
-const PHRASES: [(&str, Kind); 9] = [
+const PHRASES: [(&str, Kind); 11] = [
     ("unknown authority", Kind::UnknownAuthority),
     ("UnknownIssuer", Kind::UnknownAuthority),
     ("tls: certificate required", Kind::ClientCertificateRequired),
     ("tls: bad certificate", Kind::ClientCertificateRejected),
-    ("tls: unknown ca", Kind::ClientCertificateRejected),
+    ("tls: unknown certificate", Kind::ClientCertificateRejected),
+    ("tls: expired certificate", Kind::ClientCertificateRejected),
+    ("tls: revoked certificate", Kind::ClientCertificateRejected),
     ("x509:", Kind::InvalidServerCertificate),
     ("invalid peer certificate", Kind::InvalidServerCertificate),
     ("InvalidContentType", Kind::WrongScheme),
@@ -39,6 +41,10 @@ fn with_remedy(kind: Kind, text: &str) -> Diagnosis {
         Kind::WrongScheme => "if the server does not use TLS, write http://",
         _ => return (kind, text.to_owned()),
     };
+    // A connector that explains its errors, as revd's does, has better advice.
+    if text.contains("tls: ") && text.contains([';', '(']) || text.contains("http://") {
+        return (kind, text.to_owned());
+    }
     (kind, format!("{text}; {remedy}"))
 }
 
