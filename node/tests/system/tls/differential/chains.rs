@@ -1,6 +1,6 @@
 //! The certificate chains. Each differs from a plain chain in the one property that it names.
 
-use self::Expected::{Accepted, Client, ClientAndPeer, Exception, InvalidCaFile, Rejected, Server};
+use self::Expected::*;
 use super::der::{
     Der, NULL, TRUE, bits, cn, directory_name, dns, email, int, ip, name, oid, seq, tlv, uri,
 };
@@ -19,15 +19,18 @@ pub(super) enum Expected {
     Client,
     ClientAndPeer,
     Server,
-    /// etcd accepts it, as a server if the field is true, and revd does not; see docs/tls.md.
-    Exception(bool),
+    /// The exceptions in docs/tls.md. revd rejects the chain, and etcd accepts it in all roles,
+    /// from clients and peers, or from servers.
+    Exception,
+    ClientException,
+    ServerException,
 }
 
 /// Each method returns whether revd and etcd accept the chain.
 impl Expected {
     pub(super) fn as_client(self) -> [bool; 2] {
         let is_accepted = matches!(self, Accepted | Client | ClientAndPeer);
-        [is_accepted, is_accepted || matches!(self, Exception(_))]
+        [is_accepted, is_accepted || matches!(self, Exception | ClientException)]
     }
 
     pub(super) fn as_peer(self) -> [bool; 2] {
@@ -36,7 +39,7 @@ impl Expected {
 
     pub(super) fn as_server(self) -> [bool; 2] {
         let is_accepted = matches!(self, Accepted | Server);
-        [is_accepted, is_accepted || self == Exception(true)]
+        [is_accepted, is_accepted || matches!(self, Exception | ServerException)]
     }
 }
 
@@ -164,7 +167,7 @@ fn stranger(change: impl FnOnce(&mut Spec)) -> Der {
     spec.signed_by(&spec)
 }
 
-pub(super) fn many_names(count: usize) -> Vec<Der> {
+fn many_names(count: usize) -> Vec<Der> {
     (0..count).map(|number| dns(&format!("member-{number:05}.etcd.example"))).collect()
 }
 
@@ -201,7 +204,8 @@ const FIELDS: &[Case] = cases! { c;
     "negative serial" Rejected => c.leaf.serial = int(0x80);
     "negative serial of the root" InvalidCaFile => c.root.serial = int(0x80);
     "padded serial" Rejected => c.leaf.serial = tlv(2, [0, 1]);
-    "unique identifiers" Accepted => c.leaf.unique_ids = [tlv(0x81, [0, 1]), tlv(0x82, [0, 2])].concat();
+    "unique identifiers" Accepted =>
+        c.leaf.unique_ids = [tlv(0x81, [0, 1]), tlv(0x82, [0, 2])].concat();
     "expired leaf" Rejected => expire(&mut c.leaf);
     "expired intermediate" Rejected => expire(&mut c.mid);
     "expired root" Rejected => expire(&mut c.root);
@@ -230,7 +234,8 @@ const FIELDS: &[Case] = cases! { c;
     "issuer in other case" Rejected => c.leaf.issuer = Some(cn(0x0c, "Intermediate"));
     "unknown extension" Accepted => c.leaf.set("1.2.3.4", vec![0xff]);
     "unknown critical extension" Rejected => c.leaf.critical("1.2.3.4", NULL.to_vec());
-    "unknown critical extension of the intermediate" Rejected => c.mid.critical("1.2.3.4", seq(&[]));
+    "unknown critical extension of the intermediate" Rejected =>
+        c.mid.critical("1.2.3.4", seq(&[]));
     "unknown critical extension of the root" Rejected => c.root.critical("1.2.3.4", seq(&[]));
     "extension named by a UUID" Rejected => c.leaf.set(UUID, NULL.to_vec());
     "repeated extension" Rejected => c.leaf.extensions.extend_from_within(..);
@@ -252,9 +257,9 @@ const ALGORITHMS: &[Case] = cases! { c;
     "RSA leaf" Accepted => c.leaf.key = Key::of(RSA);
     "RSA leaf of 2056 bits" Accepted => c.leaf.key = Key::of(RSA_2056);
     "RSA leaf with exponent 3" Accepted => c.leaf.key = Key::of(RSA_E3);
-    "RSA leaf of 1024 bits" Exception(true) => c.leaf.key = Key::of(RSA_1024);
+    "RSA leaf of 1024 bits" Exception => c.leaf.key = Key::of(RSA_1024);
     "RSA-PSS leaf" Rejected => c.leaf.key = Key::of(RSA_PSS);
-    "P-224 leaf" Exception(false) => c.leaf.key = Key::of(P224);
+    "P-224 leaf" ClientException => c.leaf.key = Key::of(P224);
     "P-384 leaf" Accepted => c.leaf.key = Key::of(P384);
     "P-521 leaf" Accepted => c.leaf.key = Key::of(P521);
     "secp256k1 leaf" Rejected => c.leaf.key = Key::of(K256);
@@ -265,9 +270,9 @@ const ALGORITHMS: &[Case] = cases! { c;
     "RSA root" Accepted => c.root.key = Key::of(RSA);
     "RSA root of 3072 bits" Accepted => c.root.key = Key::of(RSA_3072);
     "RSA root with exponent 3" Accepted => c.root.key = Key::of(RSA_E3);
-    "RSA root of 1024 bits" Exception(true) => c.root.key = Key::of(RSA_1024);
-    "RSA intermediate of 1024 bits" Exception(true) => c.mid.key = Key::of(RSA_1024);
-    "P-224 root" Exception(true) => c.root.key = Key::of(P224);
+    "RSA root of 1024 bits" Exception => c.root.key = Key::of(RSA_1024);
+    "RSA intermediate of 1024 bits" Exception => c.mid.key = Key::of(RSA_1024);
+    "P-224 root" Exception => c.root.key = Key::of(P224);
     "P-384 root" Accepted => c.root.key = Key::of(P384);
     "P-521 root" Accepted => c.root.key = Key::of(P521);
     "secp256k1 root" InvalidCaFile => c.root.key = Key::of(K256);
@@ -320,7 +325,8 @@ const USAGES: &[Case] = cases! { c;
     "leaf with a path length" Accepted => c.leaf.set(BASIC_CONSTRAINTS, seq(&[int(0)]));
     "intermediate with CA:FALSE" Rejected => c.mid.set(BASIC_CONSTRAINTS, seq(&[]));
     "intermediate without basic constraints" Rejected => c.mid.remove(BASIC_CONSTRAINTS);
-    "basic constraints not critical" Accepted => c.mid.set(BASIC_CONSTRAINTS, seq(&[TRUE.to_vec()]));
+    "basic constraints not critical" Accepted =>
+        c.mid.set(BASIC_CONSTRAINTS, seq(&[TRUE.to_vec()]));
     "root with CA:FALSE" Rejected => c.root.set(BASIC_CONSTRAINTS, seq(&[]));
     "root without basic constraints" Rejected => c.root.remove(BASIC_CONSTRAINTS);
     "path length 0 of the root" Rejected => path_length(&mut c.root, 0);
@@ -341,7 +347,8 @@ const NAMES: &[Case] = cases! { c;
         ALTERNATIVE_NAMES, seq(&[ip(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 255, 255, 127, 0, 0, 1])]));
     "only localhost" ClientAndPeer => c.leaf.set(ALTERNATIVE_NAMES, seq(&[dns("localhost")]));
     "only a URI" ClientAndPeer => c.leaf.critical(ALTERNATIVE_NAMES, seq(&[uri("spiffe://a/b")]));
-    "only a directory name" ClientAndPeer => c.leaf.set(ALTERNATIVE_NAMES, seq(&[directory_name("a")]));
+    "only a directory name" ClientAndPeer =>
+        c.leaf.set(ALTERNATIVE_NAMES, seq(&[directory_name("a")]));
     "only a directory name, critical" Rejected =>
         c.leaf.critical(ALTERNATIVE_NAMES, seq(&[directory_name("a")]));
     "other name" Accepted => c.leaf.names(&[tlv(0xa0, [oid("1.2.3"), tlv(0xa0, NULL)].concat())]);
@@ -361,6 +368,7 @@ const NAMES: &[Case] = cases! { c;
     "URI with a bad escape" Rejected => c.leaf.names(&[uri("https://a/%zz")]);
     "URI with an empty label" Rejected => c.leaf.names(&[uri("https://a..b/")]);
     "1,000 names" Accepted => c.leaf.names(&many_names(1_000));
+    "3,000 names, more than 64 KiB" ServerException => c.leaf.names(&many_names(3_000));
 };
 
 const CONSTRAINTS: &[Case] = cases! { c;
@@ -407,7 +415,8 @@ const CONSTRAINTS: &[Case] = cases! { c;
         c.root.set(NAME_CONSTRAINTS, seq(&[subtrees(0xa1, &[ip(&[0; 8])])]));
     "constraint on an intermediate's name" Rejected =>
         c.root.set(NAME_CONSTRAINTS, seq(&[subtrees(0xa0, &[dns("a")])])), c.mid.names(&[dns("b")]);
-    "constraint on the CA's own name" Accepted => permit(c, dns("a"), dns("a")), c.mid.names(&[dns("b")]);
+    "constraint on the CA's own name" Accepted =>
+        permit(c, dns("a"), dns("a")), c.mid.names(&[dns("b")]);
     "constraint of the leaf" Accepted =>
         c.leaf.critical(NAME_CONSTRAINTS, seq(&[subtrees(0xa1, &[ip(&[0; 8])])]));
     "constrained leaf without names" ClientAndPeer =>
@@ -419,7 +428,8 @@ const POLICY: &[Case] = cases! { c;
     "critical policy of the root" Accepted => policies(&mut c.root, &["1.2.3"]);
     "policy named by a UUID" Accepted => policies(&mut c.leaf, &[UUID]);
     "repeated policy" Rejected => policies(&mut c.leaf, &["1.2.3", "1.2.3"]);
-    "different policies" Accepted => policies(&mut c.mid, &["1.2.3"]), policies(&mut c.leaf, &["1.2.4"]);
+    "different policies" Accepted =>
+        policies(&mut c.mid, &["1.2.3"]), policies(&mut c.leaf, &["1.2.4"]);
     "required policy is missing" Rejected => require_policy(&mut c.mid, 0);
     "policy required after 1" Rejected => require_policy(&mut c.mid, 1);
     "policy required after 2" Accepted => require_policy(&mut c.mid, 2);
@@ -430,10 +440,12 @@ const POLICY: &[Case] = cases! { c;
     "required policy differs" Rejected => explicit(c, "1.2.3", "1.2.4");
     "anyPolicy of the intermediate" Accepted => explicit(c, ANY_POLICY, "1.2.3");
     "anyPolicy of the leaf" Accepted => explicit(c, "1.2.3", ANY_POLICY);
-    "inhibited anyPolicy" Rejected => explicit(c, "1.2.3", ANY_POLICY), c.mid.critical("2.5.29.54", int(0));
+    "inhibited anyPolicy" Rejected =>
+        explicit(c, "1.2.3", ANY_POLICY), c.mid.critical("2.5.29.54", int(0));
     "anyPolicy inhibited later" Accepted =>
         explicit(c, "1.2.3", ANY_POLICY), c.mid.critical("2.5.29.54", int(1));
-    "mapped policy" Accepted => explicit(c, "1.2.3", "1.2.4"), map_policy(&mut c.mid, "1.2.3", "1.2.4");
+    "mapped policy" Accepted =>
+        explicit(c, "1.2.3", "1.2.4"), map_policy(&mut c.mid, "1.2.3", "1.2.4");
     "policy that was mapped away" Rejected =>
         explicit(c, "1.2.3", "1.2.3"), map_policy(&mut c.mid, "1.2.3", "1.2.4");
     "mapping to anyPolicy" Rejected =>

@@ -5,7 +5,6 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{ALL_KX_GROUPS, default_provider, kx_group};
 use rustls::version::TLS13;
 
-use super::chains::many_names;
 use super::generate::Chain;
 use super::probe::responds;
 use super::{Findings, Target};
@@ -62,8 +61,7 @@ const HELLOS: &[(&str, [bool; 2])] = &[
 #[requires(newest_etcd, openssl)]
 #[tokio::test]
 async fn both_accept_the_same_hellos() {
-    let chain = Chain::changed("client", |_| {});
-    let issued = chain.issue();
+    let issued = Chain::changed("client", |_| {}).issue();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, issued.presented_pem() + &issued.key.pem).unwrap();
     let file = file.path().to_str().unwrap();
@@ -80,14 +78,6 @@ async fn both_accept_the_same_hellos() {
         assert!(outputs[0].contains("CONNECTED"), "{flags}: {}", outputs[0]);
         findings.compare(flags, outputs.map(|output| output.contains("etcdserver")), expected);
     }
-    let large = Chain::changed("client", |chain| chain.leaf.names(&many_names(2_600)));
-    let large = Chain { root: chain.root, ..large }.issue();
-    std::fs::write(file, large.presented_pem() + &large.key.pem).unwrap();
-    let arguments = ["-cert", file, "-cert_chain", file];
-    let responds_to = |target: &Target| {
-        openssl(target.client_port, &arguments, "/version").contains("etcdserver")
-    };
-    findings.compare("a chain of more than 64 KiB", targets.each_ref().map(responds_to), ONLY_ETCD);
     // Debian's openssl has no post-quantum groups.
     for group in ALL_KX_GROUPS {
         let mut found = [false; 2];
@@ -102,5 +92,4 @@ async fn both_accept_the_same_hellos() {
     }
     findings.assert_none();
     targets[0].server.logs("CBC, RC4, 3DES and RSA key exchange are too weak, so enable").await;
-    targets[0].server.logs("larger than 64 KiB; shorten the certificate chain").await;
 }

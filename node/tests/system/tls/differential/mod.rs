@@ -111,6 +111,7 @@ async fn both_accept_the_same_chains_from_clients_and_peers() {
     }
     findings.assert_none();
     revd.server.logs("has a 1024-bit RSA key, which is too weak; reissue it").await;
+    revd.server.logs("larger than 64 KiB; shorten the certificate chain").await;
 }
 
 /// The commands dial with the same code as members and proxies, in revd and in etcd.
