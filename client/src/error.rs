@@ -132,7 +132,8 @@ pub(crate) fn described(status: &Status) -> String {
     format!("{}{details} ({:?})", status.message(), status.code())
 }
 
-/// A key as people read it.
+/// A key for an error message, shortened to 256 bytes.
 pub(crate) fn shown(key: &[u8]) -> String {
-    format!("\"{}\"", key.escape_ascii())
+    let (start, rest) = key.split_at(key.len().min(256));
+    format!("\"{}\"{}", start.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }

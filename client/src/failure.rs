@@ -14,6 +14,10 @@ pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
 /// The error of a learner for most methods. It has not executed the request.
 pub(crate) const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
+/// A rejected membership change, which has the code `Unknown`.
+const TOO_FEW_STARTED: &str =
+    "etcdserver: re-configuration failed due to not enough started members";
+
 /// The errors for a missing or outdated token. The server has not executed the request.
 const TOKEN_ERRORS: [&str; 6] = [
     "etcdserver: user name is empty",
@@ -92,6 +96,16 @@ impl FailureKind {
         })
     }
 
+    pub(crate) const fn is_certificate(self) -> bool {
+        matches!(
+            self,
+            Self::UnknownAuthority
+                | Self::InvalidServerCertificate
+                | Self::ClientCertificateRequired
+                | Self::ClientCertificateRejected
+        )
+    }
+
     const fn is_network(self) -> bool {
         matches!(self, Self::Unreachable | Self::Timeout | Self::ConnectionLost)
     }
@@ -154,6 +168,7 @@ pub(crate) fn is_token_error(status: &Status) -> bool {
 pub(crate) fn is_unexecuted(status: &Status) -> bool {
     match Attempts::of(status) {
         Some(attempts) => !attempts.maybe_executed,
+        None if status.message() == TOO_FEW_STARTED => true,
         None => matches!(
             FailureKind::of_response(status),
             Some(FailureKind::NoLeader | FailureKind::Learner)

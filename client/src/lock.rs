@@ -32,21 +32,21 @@ impl<C: Channel> Session<C> {
         self.wait_in_queue(name.as_ref(), None).await.map(Lock)
     }
 
-    /// Takes the lock with this name, or returns `None` if another session holds it.
+    /// Takes the lock with this name, or returns `None` if any session holds it, even this one.
     ///
     /// # Errors
     /// As [`Session::lock`].
     pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Option<Lock<C>>, Error> {
         let queue = self.queue(name);
         let attempt = async {
-            // Entering would take over the place of a task that waits with the same session.
+            // Entering would take over the place of another task with the same session.
             if queue.is_taken().await? {
                 return Ok(None);
             }
             let place = queue.enter(None).await?;
             if place.is_first() { Ok(Some(place)) } else { place.leave().await.map(|()| None) }
         };
-        let place = self.during(attempt).await?;
+        let place = self.during(attempt).await.map_err(|error| self.explain(error))?;
         place.map(|place| self.acquired(place).map(Lock)).transpose()
     }
 }

@@ -115,10 +115,10 @@ impl<C: Channel> Queue<C> {
         Self { turn: Arc::clone(turn), runtime: Some(runtime.clone()), ..self }
     }
 
-    /// Whether another lease is at the head.
+    /// Whether any lease is at the head.
     pub(crate) async fn is_taken(&self) -> Result<bool, Error> {
         let head = self.client.txn(Txn::new().then(self.head())).await?;
-        Ok(found(&head, 0)?.is_some_and(|head| head.key != self.key))
+        Ok(found(&head, 0)?.is_some())
     }
 
     /// Enters the queue, and returns at once. Who is in it already with the same lease keeps its

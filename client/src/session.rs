@@ -223,7 +223,17 @@ impl<C: Channel> Session<C> {
             place.first().await?;
             Ok(place)
         };
-        self.acquired(self.during(wait).await?)
+        self.acquired(self.during(wait).await.map_err(|error| self.explain(error))?)
+    }
+
+    /// A lease that was revoked looks alive until its next renewal.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        match error.status().map(tonic::Status::message) {
+            Some("etcdserver: requested lease not found") => {
+                Error::LeaseEnded { lease: self.lease }
+            }
+            _ => error,
+        }
     }
 
     /// Accepts the head of a queue, unless the lease may have expired since the server responded.

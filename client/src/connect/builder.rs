@@ -42,7 +42,8 @@ impl Builder {
     }
 
     /// While calls are open, pings a server that has been silent for `interval`, and closes the
-    /// connection if it does not respond within `timeout`. The defaults are 10 s and 5 s.
+    /// connection if it does not respond within `timeout`. The defaults are 10 s and 5 s. Zero
+    /// for either disables pings.
     ///
     /// Servers close connections that ping more often than their `--grpc-keepalive-min-time`.
     pub fn keepalive(self, interval: Duration, timeout: Duration) -> Self {

@@ -47,6 +47,10 @@ impl Address {
         let scheme = url.split(':').next().unwrap_or_default().to_ascii_lowercase();
         let has_tls = scheme == "https" || scheme == "unixs";
         let invalid = |why: String| ConnectError::Endpoint { endpoint: url.clone(), why };
+        if tls_by_default && !has_tls && !["http", "unix"].contains(&scheme.as_str()) {
+            // A typing error must not turn off encryption.
+            return Err(invalid("its scheme is not https, http, unixs or unix".to_owned()));
+        }
         let parsed = if socket.is_some() { "http://localhost" } else { &url }.parse::<Uri>();
         let authority = parsed.map_err(|why| invalid(why.to_string()))?.into_parts().authority;
         let authority = authority.ok_or_else(|| invalid("it has no host".to_owned()))?;

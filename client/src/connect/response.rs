@@ -17,7 +17,9 @@ use super::endpoints::{Endpoint, Endpoints};
 
 /// Whether another server may do better than one that returns this status.
 pub(super) fn is_down(status: &Status) -> bool {
+    // A removed member of etcd passes on the error of its Raft library.
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
+        || status.message() == "raft: stopped"
 }
 
 /// The beginning of a response.

@@ -30,6 +30,9 @@ use crate::planted::{Bug, planted};
 /// unread responses would block all others.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
+/// Longer keepalive times mean "never", and would overflow the clock.
+const KEEPALIVE_MAX: Duration = Duration::from_secs(1 << 30);
+
 /// The probe is a call, because servers close a connection that sends pings less than 5 s apart.
 /// This method needs no credentials and reads no keys.
 const PROBE_PATH: &str = "/grpc.health.v1.Health/Check";
@@ -153,11 +156,14 @@ async fn handshake(address: &Address, settings: &Settings) -> Result<SendRequest
     let io = settings.connector.dial(address).await;
     let io = io.map_err(|error| diagnosis::of_dial(&error, has_tls))?;
     let (report, mut preface) = oneshot::channel();
+    let is_usable = |time: &Duration| (Duration::from_nanos(1)..KEEPALIVE_MAX).contains(time);
+    let has_keepalive =
+        [settings.keepalive_interval, settings.keepalive_timeout].iter().all(is_usable);
     let started = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .initial_stream_window_size(settings.stream_window_bytes)
+        .initial_stream_window_size(settings.stream_window_bytes.clamp(1, CONNECTION_WINDOW_BYTES))
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .keep_alive_interval(settings.keepalive_interval)
+        .keep_alive_interval(has_keepalive.then_some(settings.keepalive_interval))
         .keep_alive_timeout(settings.keepalive_timeout)
         .handshake(TokioIo::new(PrefaceCheck { io, has_tls, report: Some(report) }))
         .await;

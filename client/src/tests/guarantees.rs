@@ -6,7 +6,7 @@ use tokio_stream::StreamExt;
 use super::*;
 use crate::scripted::{self, Reply};
 use crate::testbed::{Cluster, SOON, backup, retry};
-use crate::{Watch, request};
+use crate::{Txn, Watch, request};
 
 const TTL: Duration = Duration::from_secs(600);
 
@@ -47,8 +47,10 @@ async fn try_lock_does_not_wait_and_leaves_no_key() {
         assert_eq!(client.list(Keys::prefix("lock/")).await.unwrap().kvs.len(), 1);
         locks.remove(0).release().await.unwrap();
     }
-    let _held = first.lock("lock").await.unwrap();
+    let held = first.lock("lock").await.unwrap();
     assert!(second.try_lock("lock").await.unwrap().is_none());
+    assert!(first.try_lock("lock").await.unwrap().is_none());
+    assert!(client.txn(Txn::new().when(held.is_held())).await.unwrap().succeeded);
     server.stop().await;
 }
 
@@ -134,4 +136,19 @@ async fn a_restore_ends_watches_and_a_session_whose_lock_it_has_lost() {
     let mut watch = client.watch_from("key", listed.revision + 1);
     client.put("key", "new").await.unwrap();
     timeout(SOON, watch.next()).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn mistakes_are_permanent_errors_of_bounded_length() {
+    let (server, client) = start().await;
+    for mut watch in [client.watch_from(Keys::between("b", "a"), 1), client.watch_from("a", -1)] {
+        let error = timeout(SOON, watch.next()).await.unwrap().unwrap_err();
+        assert!(!error.is_transient() && !error.is_uncertain(), "{error}");
+    }
+    let error = client.put("k".repeat(3 << 20), "").await.unwrap_err();
+    assert!(error.to_string().len() < 1_000);
+    let session = client.session(TTL).await.unwrap();
+    client.revoke(session.lease()).await.unwrap();
+    assert!(matches!(session.lock("lock").await, Err(Error::LeaseEnded { .. })));
+    server.stop().await;
 }

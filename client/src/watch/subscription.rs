@@ -19,6 +19,7 @@ use super::{Changes, Notification};
 use crate::call::{Mode, rpc, timed_out};
 use crate::channel::Channel;
 use crate::error::Error;
+use crate::failure::FailureKind;
 use crate::keys::Keys;
 use crate::kv::Client;
 use crate::planted::{Bug, planted};
@@ -167,6 +168,12 @@ impl<C: Channel> Subscription<C> {
         };
         match result {
             Ok(stream) => self.stream = stream,
+            // Later, a certificate error may be a step of a rotation. Now it is a wrong setting.
+            Err(Failure::Call(error))
+                if self.streams == 0 && error.kind().is_some_and(FailureKind::is_certificate) =>
+            {
+                return Err(error);
+            }
             Err(Failure::Call(error)) if error.is_transient() && !self.client.is_end(&error) => {
                 self.last_failure = Some(error);
             }
@@ -291,6 +298,11 @@ impl<C: Channel> Subscription<C> {
         if response.compact_revision > 0 {
             let keys = keys(&self.ranges[index]).to_string();
             return Err(Error::Compacted { keys, revision: response.compact_revision });
+        }
+        let pb::WatchCreateRequest { key, range_end, start_revision, .. } = &self.ranges[index];
+        if *start_revision < 0 || !matches!(&range_end[..], b"" | b"\0") && key >= range_end {
+            let status = Status::invalid_argument(response.cancel_reason.clone());
+            return Err(failed(&self.ranges, status));
         }
         match self.rejected.replace(index) {
             Some(_) => Err(failed(&self.ranges, Status::aborted(response.cancel_reason.clone()))),

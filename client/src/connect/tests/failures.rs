@@ -224,3 +224,20 @@ async fn endpoint_sync_skips_learners_and_never_drops_tls() {
     assert!(error.to_string().contains("no member advertises"), "{error}");
     assert_eq!(connection.endpoints(), ["https://d"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_that_cannot_start_for_a_certificate_ends() {
+    let dial = |_| async { Err::<DuplexStream, _>(io::Error::other("x509: unknown authority")) };
+    let connection = Connection::open_with(Options::new(["https://a"]), dial).await.unwrap();
+    let mut watch = Client::new(connection).watch_from("key", 1);
+    let error = timeout(SOON, watch.next()).await.unwrap().unwrap_err();
+    assert_eq!(error.kind(), Some(Kind::UnknownAuthority));
+}
+
+#[tokio::test]
+async fn a_mistyped_scheme_does_not_turn_off_tls() {
+    let mut options = Options::new(["htps://127.0.0.1:1"]);
+    options.tls = Some(Tls::default());
+    let error = Connection::open(options).await.unwrap_err();
+    assert!(error.to_string().contains("scheme"), "{error}");
+}
