@@ -17,9 +17,15 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Measures for as long as the member is known.
 pub(super) async fn measure(id: u64, ways: Ways, member: Handle, link: Arc<Link>) {
     let calls = member.calls();
+    let mut silence = None;
     loop {
         let asked = tokio::time::timeout(PATIENCE, calls.round_trip(&ways.to(id))).await;
-        // A member that does not answer is reported by its streams.
+        // The streams report a peer that is down, but those of a frozen process stay open.
+        if asked.is_err() && member.presence().of(id).is_some() {
+            report::silent(id, &mut silence);
+        } else {
+            silence = None;
+        }
         if let Ok(Ok((took, version))) = asked {
             link.answered(took);
             // Any server may respond at the URL, but only the member opens a stream.

@@ -51,6 +51,20 @@ pub(super) fn stream_fails(
     }
 }
 
+/// A connected peer has not responded to a probe. `outage` is `None` the first time.
+pub(super) fn silent(peer: u64, outage: &mut Option<Outage>) {
+    // The probe has already waited for a third of the grace period.
+    let (now, grace) = (Instant::now(), START_GRACE * 2 / 3);
+    let outage = outage.get_or_insert(Outage::new(now));
+    if outage.warns(now, grace, WARNING_INTERVAL) {
+        tracing::warn!(
+            "remote-peer-id" = %format_args!("{peer:x}"),
+            duration = outage.duration(now),
+            "a connected peer does not respond; check whether it is frozen or overloaded"
+        );
+    }
+}
+
 /// The first response of a peer since it has connected.
 pub(super) fn version(peer: u64, version: &str) {
     tracing::info!(

@@ -99,6 +99,15 @@ impl Side {
                 "certificates are not verified: connections are encrypted, but not authenticated"
             );
         }
+        let has_names = !(settings.allowed_cn.is_empty() && settings.allowed_hostname.is_empty());
+        let restricts = has_names || !settings.crl_file.is_empty();
+        if restricts && !settings.asks_for_certificate() {
+            tracing::warn!(
+                endpoint = towards.endpoint(),
+                "no client certificate is required, so the revocation list and the allowed names \
+                 keep out no client; set a trusted CA file"
+            );
+        }
         let mut files = Files::of(towards, &settings);
         let (_, errors) = files.refresh();
         if let Some(error) = errors.into_iter().next() {

@@ -279,6 +279,12 @@ fn clients_side(options: &Options) -> Result<Option<Side>, StartError> {
     settings.check(Towards::Clients).map_err(|error| refused(&error))?;
     options.protocol.check().map_err(|error| refused(&error))?;
     if !settings.has_certificate() {
+        if !settings.trusted_ca_file.is_empty() {
+            tracing::warn!(
+                "--trusted-ca-file has no effect without --cert-file: the proxy serves every \
+                 client, without TLS"
+            );
+        }
         return Ok(None);
     }
     let host = options.listen_addr.rsplit_once(':').map_or("", |(host, _)| host).to_owned();

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::header::{CONTENT_TYPE, HOST};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{Empty, Full};
@@ -24,6 +25,9 @@ use super::upstream::Upstream;
 
 /// How long a server may take until its answer begins.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// After this time the next server is asked as well, so that a frozen one does not fail a probe.
+const NEXT_SERVER_DELAY: Duration = Duration::from_millis(500);
 
 /// The type of metrics.
 const EXPOSITION: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -75,12 +79,20 @@ impl Pages {
         let urls = self.servers.urls();
         let first = self.turn.fetch_add(1, Ordering::Relaxed) % urls.len();
         let (behind, ahead) = urls.split_at(first);
-        let mut failed = Vec::new();
-        for url in ahead.iter().chain(behind) {
-            match timeout(PATIENCE, self.ask(url, request)).await {
-                Ok(Ok(response)) => return response,
-                Ok(Err(error)) => failed.push(format!("{url}: {error}")),
-                Err(_) => failed.push(format!("{url}: no answer within {PATIENCE:?}")),
+        let (mut waiting, mut failed) = (ahead.iter().chain(behind), Vec::new());
+        let mut attempts = FuturesUnordered::new();
+        loop {
+            let attempt =
+                |url| async move { (url, timeout(PATIENCE, self.ask(url, request)).await) };
+            attempts.extend(waiting.next().map(attempt));
+            match timeout(NEXT_SERVER_DELAY, attempts.next()).await {
+                Ok(Some((_, Ok(Ok(response))))) => return response,
+                Ok(Some((url, Ok(Err(error))))) => failed.push(format!("{url}: {error}")),
+                Ok(Some((url, Err(_)))) => {
+                    failed.push(format!("{url}: no answer within {PATIENCE:?}"))
+                }
+                Ok(None) => break,
+                Err(_) => {}
             }
         }
         let text = format!("no server answers, check --endpoints: {}\n", failed.join("; "));

@@ -3,22 +3,26 @@
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use http::header::{CONTENT_TYPE, TE};
 use http::{Request, Response};
 use http_body_util::Full;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use revd_client::{ConnectError, Connection};
 use revd_net::tls::Side;
 use revd_net::url::Url;
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
 use tower_service::Service;
 
 use super::messages::frame;
 use super::response_limit::limited;
 use super::{ANSWER_WINDOW, Keepalive, StartError};
+
+/// The shortest time between two warnings about unreachable endpoints.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens connections with the proxy's TLS options.
 #[derive(Clone)]
@@ -53,6 +57,7 @@ impl Connector {
 pub(super) struct Upstream {
     current: Arc<RwLock<(Vec<Url>, Connection)>>,
     receive_bytes_max: Option<usize>,
+    warned_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Upstream {
@@ -61,7 +66,8 @@ impl Upstream {
         connection: Connection,
         receive_bytes_max: Option<usize>,
     ) -> Self {
-        Self { current: Arc::new(RwLock::new((urls, connection))), receive_bytes_max }
+        let current = Arc::new(RwLock::new((urls, connection)));
+        Self { current, receive_bytes_max, warned_at: Arc::default() }
     }
 
     pub(super) fn urls(&self) -> Vec<Url> {
@@ -109,7 +115,24 @@ impl Service<Request<Body>> for Upstream {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let response = self.connection().call(request);
-        let Some(bytes_max) = self.receive_bytes_max else { return response };
-        Box::pin(async move { Ok(response.await?.map(|body| limited(body, bytes_max))) })
+        let (bytes_max, warned_at) = (self.receive_bytes_max, Arc::clone(&self.warned_at));
+        Box::pin(async move {
+            let response = response.await.inspect_err(|status| warn(&warned_at, status))?;
+            Ok(match bytes_max {
+                Some(bytes_max) => response.map(|body| limited(body, bytes_max)),
+                None => response,
+            })
+        })
+    }
+}
+
+/// Clients retry such calls and then report only a timeout, so the cause has to be in this log.
+fn warn(warned_at: &Mutex<Option<Instant>>, status: &Status) {
+    let mut warned_at = warned_at.lock();
+    if status.code() == Code::Unavailable
+        && warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+    {
+        *warned_at = Some(Instant::now());
+        tracing::warn!(error = status.message(), "cannot forward a call to any endpoint");
     }
 }

@@ -151,3 +151,16 @@ async fn a_keepalive_probe_leaves_a_frozen_server_before_a_client_calls() {
     };
     until("the second server is probed", is_probed).await;
 }
+
+#[tokio::test]
+async fn a_health_check_does_not_wait_for_a_frozen_server() {
+    let cluster = Cluster::start().await;
+    let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut options = cluster.options();
+    options.places.endpoints.insert(0, frozen.local_addr().unwrap().to_string());
+    let proxy = Proxy::start(options).await.unwrap();
+    let address = proxy.address().to_string();
+    // The attempt at the frozen server would end only after 10 s.
+    let response = tokio::time::timeout(Duration::from_secs(9), get(&address, "/health")).await;
+    assert_eq!(response.unwrap().0, 200);
+}

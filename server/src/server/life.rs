@@ -201,6 +201,7 @@ async fn bring_up(
     if migration.conflicts_with_own_data() {
         return Err(own_data());
     }
+    report::alarms(&member);
     Ok((member, driver))
 }
 

@@ -142,3 +142,17 @@ pub(super) fn small_budget(config: &Config) {
         );
     }
 }
+
+/// The line that raised an alarm may be in the log of an earlier run, or of another member.
+pub(super) fn alarms(member: &Handle) {
+    for alarm in member.alarms().iter() {
+        let message = match alarm.alarm {
+            revd_replica::AlarmType::NoSpace => {
+                "the alarm NOSPACE is active, so writes are rejected; check the free disk space \
+                 and the quota of the member that raised it"
+            }
+            _ => "the alarm CORRUPT is active; see the log of the member that raised it",
+        };
+        tracing::warn!("member-id" = %format_args!("{:x}", alarm.member), "{message}");
+    }
+}

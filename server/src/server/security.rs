@@ -108,7 +108,13 @@ impl Security {
     pub(super) async fn warn(self) {
         loop {
             for (file, days) in self.days_left() {
-                if days < FEW_DAYS {
+                if days < 0 {
+                    tracing::warn!(
+                        file,
+                        "days-left" = days,
+                        "a certificate has expired; replace the file, which needs no restart"
+                    );
+                } else if days < FEW_DAYS {
                     tracing::warn!(
                         file,
                         "days-left" = days,
@@ -151,6 +157,8 @@ fn warn_of_plain(url: &Url, settings: &TlsSettings) {
             "scheme is http or unix while --client-cert-auth is enabled; ignoring client cert \
              auth for this URL"
         );
+    } else if !settings.has_certificate() && !settings.trusted_ca_file.is_empty() {
+        tracing::warn!(url, "ignoring the trusted CA file for this URL, which has no TLS");
     }
 }
 

@@ -123,6 +123,8 @@ async fn a_lost_quorum_is_repeated_with_the_missing_members_until_it_ends() {
     }
     let unreachable = wait_for(1, || warnings(server, "peer became inactive")).await;
     assert_eq!(unreachable[0]["remote-peer-name"], "m1");
+    let silent = wait_for(1, || warnings(server, "a connected peer does not respond")).await;
+    assert_eq!(silent[0]["remote-peer-name"], "m2");
     assert!(lines(server, "quorum restored").is_empty());
     kill_process(frozen, Signal::CONT).unwrap();
     let restored = wait_for(1, || lines(server, "quorum restored")).await;
@@ -148,6 +150,13 @@ async fn a_full_quota_is_called_a_full_quota() {
     let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
     let mut server = Server::start_with(command, dir.path(), &["--quota-backend-bytes=3000000"]);
     assert_eq!(fill(&mut server).await["msg"], "message exceeded backend quota; raising alarm");
+    let port = server.client_url.rsplit(':').next().unwrap().parse().unwrap();
+    let is_raised = || get(port, "/health").1.contains("NOSPACE");
+    wait_for(1, || Vec::from_iter(is_raised().then_some(Value::Null))).await;
+    server.terminate();
+    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut server = Server::start_with(command, dir.path(), &["--quota-backend-bytes=3000000"]);
+    server.logs("the alarm NOSPACE is active").await;
 }
 
 #[requires(mounts)]

@@ -275,3 +275,23 @@ async fn members_of_a_new_cluster_meet_in_one_with_tls() {
     member.logs("discovered the members of the cluster").await;
     member.connect().await;
 }
+
+#[tokio::test]
+async fn settings_that_protect_nothing_are_warned_about() {
+    let dir = scratch();
+    let authority = Authority::new(dir.path(), "ca");
+    let pair = authority.issue_with("server", crate::support::certificates::expired);
+    let flags = [
+        format!("--listen-client-urls=https://127.0.0.1:{}", free_port()),
+        format!("--cert-file={}", pair.cert),
+        format!("--key-file={}", pair.key),
+        format!("--client-crl-file={}", authority.revoke("list", &[], false)),
+        format!("--peer-trusted-ca-file={}", authority.file),
+    ];
+    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut server = Server::start_with(command, dir.path(), &flags.each_ref().map(String::as_str));
+    for text in ["a certificate has expired", "keep out no client", "ignoring the trusted CA file"]
+    {
+        assert!(server.logs(text).await.contains("\"warn\""));
+    }
+}
