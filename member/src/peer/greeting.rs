@@ -191,10 +191,11 @@ pub(super) fn write_upgrade(headers: &mut HeaderMap) {
     headers.insert(UPGRADE, HeaderValue::from_static(PROTOCOL));
 }
 
-/// What to append to the error for a status that a proxy without `Upgrade` can cause.
-pub(super) fn upgrade_hint(status: StatusCode) -> String {
+/// What to append to the error for a status with a known cause.
+pub(super) fn status_hint(status: StatusCode) -> String {
     match status.as_u16() {
         200 | 400 | 426 | 501 => format!(" instead of upgrading the connection; {UPGRADE_REMEDY}"),
+        403 => ": its peer URL leads to another member; check that URL and DNS".to_owned(),
         _ => String::new(),
     }
 }

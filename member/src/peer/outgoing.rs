@@ -93,14 +93,14 @@ pub(super) enum DialError {
     Connect(#[from] std::io::Error),
     #[error("no answer within {DIAL:?}")]
     Timeout,
-    #[error(transparent)]
+    #[error("{0}{cause}", cause = cause_text(.0))]
     Http(#[from] hyper::Error),
     /// The words are etcd's. A start script that finds them in the log makes a new member.
     #[error("cluster ID mismatch")]
     OtherCluster,
     #[error("the member started with different data than this one")]
     OtherOrigin,
-    #[error("the member answers {0}{hint}", hint = super::greeting::upgrade_hint(*.0))]
+    #[error("the member answers {0}{hint}", hint = super::greeting::status_hint(*.0))]
     Refused(StatusCode),
     #[error("the connection was upgraded to something else")]
     Stranger,
@@ -114,9 +114,22 @@ impl DialError {
             Self::Connect(error) => error.kind() != ErrorKind::InvalidData,
             // A proxy in front of the peer responds with 502 or 504.
             Self::Refused(status) => status.is_server_error(),
-            other => matches!(other, Self::NoAddress | Self::Timeout | Self::Http(_)),
+            // With TLS 1.3, the rejection of a certificate arrives in place of the response.
+            Self::Http(error) => {
+                io_cause(error).is_none_or(|io| io.kind() != ErrorKind::InvalidData)
+            }
+            other => matches!(other, Self::NoAddress | Self::Timeout),
         }
     }
+}
+
+fn io_cause(error: &hyper::Error) -> Option<&std::io::Error> {
+    std::error::Error::source(error)?.downcast_ref()
+}
+
+/// hyper's own text is only "connection error".
+fn cause_text(error: &hyper::Error) -> String {
+    io_cause(error).map(|cause| format!(": {cause}")).unwrap_or_default()
 }
 
 impl Stream {

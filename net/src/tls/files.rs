@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 
 use super::pem::{self, Block};
@@ -55,6 +55,9 @@ pub(super) fn identity(files: &[File]) -> Result<Arc<Identity>, String> {
              certificate of the key must come before those of its CAs",
             leaf.label()
         ));
+    }
+    if let Err(error) = leaf.check_validity(super::unix_time(UnixTime::now())) {
+        tracing::warn!(file = chain_file.name, %error, "loaded a certificate that others will reject");
     }
     let chain = chain.into_iter().map(|block| CertificateDer::from(block.der)).collect();
     Ok(Arc::new(Identity { leaf, key: Arc::new(CertifiedKey::new(chain, key)) }))

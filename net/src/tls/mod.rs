@@ -58,3 +58,7 @@ pub const HANDSHAKE: Duration = Duration::from_secs(10);
 fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("no handshake within {HANDSHAKE:?}"))
 }
+
+fn unix_time(time: rustls::pki_types::UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
+}

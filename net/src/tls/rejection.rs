@@ -60,6 +60,10 @@ impl Attempt {
 pub(crate) fn explained(error: io::Error) -> io::Error {
     match error.get_ref() {
         Some(inner) if inner.is::<Error>() => io::Error::new(error.kind(), explain(&error)),
+        // The text of rustls is a link to its manual.
+        Some(_) if error.kind() == ErrorKind::UnexpectedEof => {
+            io::Error::new(error.kind(), "the other side closed the connection")
+        }
         _ => error,
     }
 }

@@ -156,12 +156,15 @@ impl Verifier {
             }
         }
         if let Some(store) = trust.store().map_err(|why| (CertificateError::UnknownIssuer, why))? {
-            let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-            store.verify(leaf, others, usage, now).map_err(|error| match error {
-                PathError::UnknownAuthority(_) => failed(CertificateError::UnknownIssuer, &error),
-                PathError::Expired(_) => failed(CertificateError::Expired, &error),
-                PathError::Invalid(_) => failed(BAD, &error),
-            })?;
+            store.verify(leaf, others, usage, super::unix_time(now)).map_err(
+                |error| match error {
+                    PathError::UnknownAuthority(_) => {
+                        failed(CertificateError::UnknownIssuer, &error)
+                    }
+                    PathError::Expired(_) => failed(CertificateError::Expired, &error),
+                    PathError::Invalid(_) => failed(BAD, &error),
+                },
+            )?;
             if usage == Usage::Server {
                 leaf.verify_host(&self.host).map_err(|why| failed(BAD, &why))?;
             }

@@ -280,10 +280,10 @@ fn clients_side(options: &Options) -> Result<Option<Side>, StartError> {
     options.protocol.check().map_err(|error| refused(&error))?;
     if !settings.has_certificate() {
         if !settings.trusted_ca_file.is_empty() {
-            tracing::warn!(
-                "--trusted-ca-file has no effect without --cert-file: the proxy serves every \
-                 client, without TLS"
-            );
+            return Err(refused(
+                &"--trusted-ca-file needs --cert-file and --key-file, or the proxy would serve \
+                  every client without TLS; the CA of the servers is --cacert",
+            ));
         }
         return Ok(None);
     }

@@ -164,3 +164,12 @@ async fn a_health_check_does_not_wait_for_a_frozen_server() {
     let response = tokio::time::timeout(Duration::from_secs(9), get(&address, "/health")).await;
     assert_eq!(response.unwrap().0, 200);
 }
+
+#[tokio::test]
+async fn a_ca_file_for_clients_needs_a_certificate() {
+    let cluster = Cluster::start().await;
+    let mut options = cluster.options();
+    options.clients.trusted_ca_file = "ca.pem".to_owned();
+    let error = Proxy::start(options).await.unwrap_err().to_string();
+    assert!(error.contains("--trusted-ca-file needs --cert-file"), "{error}");
+}

@@ -185,15 +185,22 @@ fn check_alone(certificate: &Certificate, now: i64) -> Result<(), PathError> {
             format!("unhandled critical extension {oid} in certificate {}", certificate.label());
         return Err(PathError::Invalid(why));
     }
-    let (relation, bound) = match certificate.valid {
-        (first, _) if now < first => ("before", first),
-        (_, last) if now > last => ("after", last),
-        _ => return Ok(()),
-    };
-    let (now, bound, label) = (time::display(now), time::display(bound), certificate.label());
-    Err(PathError::Expired(format!(
-        "current time {now} is {relation} {bound} (certificate {label})"
-    )))
+    certificate.check_validity(now)
+}
+
+impl Certificate {
+    /// Checks the validity period at the Unix time `now`.
+    pub(crate) fn check_validity(&self, now: i64) -> Result<(), PathError> {
+        let (relation, bound) = match self.valid {
+            (first, _) if now < first => ("before", first),
+            (_, last) if now > last => ("after", last),
+            _ => return Ok(()),
+        };
+        let (now, bound, label) = (time::display(now), time::display(bound), self.label());
+        Err(PathError::Expired(format!(
+            "current time {now} is {relation} {bound} (certificate {label})"
+        )))
+    }
 }
 
 /// The checks of a complete chain, from leaf to root.

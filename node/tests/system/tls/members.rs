@@ -215,3 +215,19 @@ async fn a_ca_is_rotated_without_restarting_the_other_members() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_member_whose_certificate_is_rejected_logs_why() {
+    let dir = scratch();
+    let authority = Authority::new(dir.path(), "ca");
+    let mut cluster = Cluster::found(2, "https", &[]);
+    let flags = [certified(&authority), secure(&cluster, 0).to_vec()].concat();
+    bring_up(&mut cluster, 0, &flags);
+    let pair = authority.issue_with("server-only", |about| about.extended_key_usages.truncate(1));
+    let own = [format!("--peer-cert-file={}", pair.cert), format!("--peer-key-file={}", pair.key)];
+    let flags = [&own[..], &flags[2..4], &secure(&cluster, 1)].concat();
+    bring_up(&mut cluster, 1, &flags);
+    cluster.server(0).logs("lacks clientAuth").await;
+    let line = cluster.server(1).logs("remote error: tls: bad certificate").await;
+    assert!(line.contains("\"warn\""), "{line}");
+}

@@ -290,8 +290,12 @@ async fn settings_that_protect_nothing_are_warned_about() {
     ];
     let command = Command::new(env!("CARGO_BIN_EXE_revd"));
     let mut server = Server::start_with(command, dir.path(), &flags.each_ref().map(String::as_str));
-    for text in ["a certificate has expired", "keep out no client", "ignoring the trusted CA file"]
-    {
+    for text in [
+        "a certificate has expired",
+        "others will reject",
+        "keep out no client",
+        "ignoring the trusted CA file",
+    ] {
         assert!(server.logs(text).await.contains("\"warn\""));
     }
 }
