@@ -223,7 +223,8 @@ impl<C: Channel> Session<C> {
             place.first().await?;
             Ok(place)
         };
-        self.acquired(self.during(wait).await.map_err(|error| self.explain(error))?)
+        // Boxed, because every future that awaits a lock would have its size.
+        self.acquired(self.during(Box::pin(wait)).await.map_err(|error| self.explain(error))?)
     }
 
     /// A lease that was revoked looks alive until its next renewal.

@@ -79,8 +79,14 @@ fn is_expected(error: &Error) -> bool {
 }
 
 impl Observer {
-    async fn within<T>(&self, what: &str, operation: impl Future<Output = T>) -> Checked<T> {
-        timeout(self.limit, operation).await.map_err(|_| format!("{what} hangs"))
+    /// Boxes the operation: in a debug build, nested futures of this size overflow the stack.
+    fn within<T>(
+        &self,
+        what: &str,
+        operation: impl Future<Output = T>,
+    ) -> impl Future<Output = Checked<T>> {
+        let operation = Box::pin(operation);
+        async move { timeout(self.limit, operation).await.map_err(|_| format!("{what} hangs")) }
     }
 
     fn register(
@@ -313,7 +319,7 @@ fn run(seed: u64, (tls, users): (bool, bool), faults: &[Fault], bug: Option<Bug>
         };
         let workers = (worker(0).await?, worker(1).await?);
         tokio::select! {
-            checked = run.inject(faults) => checked?,
+            checked = Box::pin(run.inject(faults)) => checked?,
             checked = workers.0 => checked?,
             checked = workers.1 => checked?,
         }

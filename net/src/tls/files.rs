@@ -57,7 +57,8 @@ pub(super) fn identity(files: &[File]) -> Result<Arc<Identity>, String> {
         ));
     }
     if let Err(error) = leaf.check_validity(super::unix_time(UnixTime::now())) {
-        tracing::warn!(file = chain_file.name, %error, "loaded a certificate that others will reject");
+        let file = &chain_file.name;
+        tracing::warn!(file, %error, "loaded a certificate that others will reject");
     }
     let chain = chain.into_iter().map(|block| CertificateDer::from(block.der)).collect();
     Ok(Arc::new(Identity { leaf, key: Arc::new(CertifiedKey::new(chain, key)) }))

@@ -169,7 +169,7 @@ impl Deployment {
         match self.mode {
             Mode::Leader | Mode::Jwt => return self.first.urls.clone(),
             Mode::SplitPorts => return self.split_ports(admin).await,
-            Mode::Proxy | Mode::ProxyWithCertificate => return self.start_proxies(),
+            Mode::Proxy | Mode::ProxyWithCertificate => return self.start_proxies(None),
             Mode::ProxyAsRoot => return self.start_proxies_as_root(admin).await,
             Mode::Learner => drop(self.add_learner(admin).await),
             Mode::Follower | Mode::NoQuorum | Mode::Restarting => self.add_voter(admin).await,
@@ -279,24 +279,55 @@ impl Deployment {
     }
 
     async fn start_proxies_as_root(&mut self, admin: &Admin) -> BTreeMap<Port, Urls> {
-        let urls = self.start_proxies();
+        let urls = self.start_proxies(None);
         self.install_proxy_certificate(Identity::Root);
-        // From now on, a proxy reaches the server only once it has reloaded its certificate.
+        // The restart makes the proxies connect again, and only root's certificate gets in.
         self.first.start(&["--client-cert-allowed-cn=root"]);
         admin.state().await;
         let client = self.certificates.client(Identity::Root);
         let health = Request::http("GET", "/proxy/health", "", Vec::new());
         for url in &urls[&Port::Proxy] {
             let probe = async || client.send(url, &health, tokio::time::sleep(PATIENCE)).await;
-            wait_for(async || probe().await.error.map_or(Ok(()), Err)).await;
+            let refusal = |error: Option<String>| match error {
+                Some(error) if error.contains("has the common name") => Ok(()),
+                other => Err(other),
+            };
+            wait_for(async || refusal(probe().await.error)).await;
         }
-        urls
+        self.proxies.clear();
+        let sidecar = self.start_sidecar().await;
+        self.start_proxies(Some(sidecar))
     }
 
-    fn start_proxies(&mut self) -> BTreeMap<Port, Urls> {
+    /// Forwards plain connections to the server with root's certificate, as a service mesh might.
+    async fn start_sidecar(&self) -> String {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let Certificates { authority, clients, .. } = &self.certificates;
+        let dialler = clients[&Identity::Root].dialler(&authority.file);
+        let server = self.first.urls[&Port::Client][1].clone();
+        tokio::spawn(async move {
+            while let Ok((mut near, _)) = listener.accept().await {
+                let (dialler, server) = (dialler.clone(), server.clone());
+                tokio::spawn(async move {
+                    near.set_nodelay(true)?;
+                    let mut first = [0; 3];
+                    near.peek(&mut first).await?;
+                    let protocol = if first == *b"PRI" { "h2" } else { "http/1.1" };
+                    let mut far = dialler.dial_offering(&server, &[protocol]).await?;
+                    tokio::io::copy_bidirectional(&mut near, &mut far).await
+                });
+            }
+        });
+        url
+    }
+
+    fn start_proxies(&mut self, sidecar: Option<String>) -> BTreeMap<Port, Urls> {
         let [plain, tls] = &self.first.urls[&Port::Client];
         let mut flags = vec![format!("--endpoints={plain}")];
-        if self.mode != Mode::Proxy {
+        if let Some(sidecar) = sidecar {
+            flags = vec![format!("--endpoints={sidecar}"), "--advertise-client-url=".to_owned()];
+        } else if self.mode != Mode::Proxy {
             let [cert, key] = self.install_proxy_certificate(Identity::Nameless);
             flags = vec![
                 format!("--endpoints={tls}"),

@@ -54,7 +54,7 @@ modes! {
     Proxy => a_proxy,
     /// A gRPC proxy that presents a client certificate without a name to the server.
     ProxyWithCertificate => a_proxy_with_a_nameless_certificate,
-    /// The same after a rotation to root's certificate, with which a proxy would not start.
+    /// The same behind a sidecar with root's certificate. The proxy itself refuses to use that one.
     ProxyAsRoot => a_proxy_with_a_root_certificate,
 }
 
