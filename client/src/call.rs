@@ -1,5 +1,6 @@
 //! What all typed calls share: the deadline, the leader requirement, and retries during elections.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,8 +61,10 @@ pub(crate) use rpc;
 
 /// The watches "from now" that no server has confirmed yet. Writes of the same client wait for
 /// them, because otherwise a write could overtake a watch that was created before it.
+///
+/// The list is valid after any panic, so it does not cost [`Client`] its unwind safety.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StartingWatches(Arc<Mutex<Vec<watch::Receiver<()>>>>);
+pub(crate) struct StartingWatches(Arc<AssertUnwindSafe<Mutex<Vec<watch::Receiver<()>>>>>);
 
 impl StartingWatches {
     /// Registers a watch until the returned value is dropped.

@@ -1,6 +1,6 @@
 //! Connections to the servers of a cluster, over sockets.
 //!
-//! [`Connection`] is a channel for this crate's [`Client`](crate::Client), and for every client of
+//! [`Connection`] is a channel for this crate's [`Client`], and for every client of
 //! `revd_api`:
 //!
 //! ```no_run
