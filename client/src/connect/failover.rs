@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Request, Response};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -36,7 +36,7 @@ pub(super) async fn send(
     };
     match timeout(limit, call.run()).await {
         Ok(result) => result,
-        Err(_) => Err(call.expire()),
+        Err(_) => Err(call.expire(limit)),
     }
 }
 
@@ -45,8 +45,8 @@ struct Call<'a> {
     login: Option<&'a Login>,
     request: Replayable,
     has_logged_in: bool,
-    /// The endpoint of the attempt in progress.
-    current: Option<Arc<Endpoint>>,
+    /// The endpoint of the attempt in progress, and when that began.
+    current: Option<(Arc<Endpoint>, Instant)>,
     attempts: Attempts,
     /// The response to return if no other endpoint does better, and whether a learner sent it.
     rejection: Option<(Response<Body>, bool)>,
@@ -69,7 +69,7 @@ impl Call<'_> {
             if index == order.len() && !retries_first {
                 break;
             }
-            self.current = Some(Arc::clone(endpoint));
+            self.current = Some((Arc::clone(endpoint), Instant::now()));
             match self.try_endpoint(endpoint, order.len() > 1, index + 1 < order.len()).await {
                 Outcome::Done(result) => return result,
                 Outcome::Rejected => {}
@@ -189,9 +189,11 @@ impl Call<'_> {
         self.attempts.failures.push(EndpointFailure { endpoint, kind, message });
     }
 
-    fn expire(&mut self) -> Status {
+    fn expire(&mut self, limit: Duration) -> Status {
         self.attempts.maybe_executed |= self.request.end_attempt();
-        if let Some(endpoint) = self.current.take() {
+        // An endpoint that got only the rest of the time may be healthy, so it stays current.
+        let had_time = |(_, began): &(_, Instant)| began.elapsed() >= limit / 2;
+        if let Some((endpoint, _)) = self.current.take().filter(had_time) {
             self.fail(&endpoint, (FailureKind::Timeout, "no response in time".to_owned()));
         }
         // A proxy passes this on, and Go clients compare the text.

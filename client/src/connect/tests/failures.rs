@@ -241,3 +241,12 @@ async fn a_mistyped_scheme_does_not_turn_off_tls() {
     let error = Connection::open(options).await.unwrap_err();
     assert!(error.to_string().contains("scheme"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_deadline_is_not_blamed_on_an_endpoint_that_had_no_time() {
+    let connection = Connection::open_with(Options::new(["https://a", "http://b"]), hang).await;
+    let limit = CONNECT_TIMEOUT + Duration::from_millis(10);
+    let client = Client::new(connection.unwrap()).with_call_timeout(limit);
+    let error = client.get("key").await.unwrap_err();
+    assert_eq!(client.channel().endpoints()[0], "http://b", "{error}");
+}
