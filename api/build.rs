@@ -1,8 +1,10 @@
-//! Compiles `proto/` with protox, a protobuf compiler in Rust, so that no `protoc` is needed.
+//! Compiles `proto/` with protox, a protobuf compiler written in Rust, so that no `protoc` is
+//! needed.
 //!
-//! The output is the descriptor set exactly as the .proto files say, the Rust types, and a second
-//! copy of the types (`twin/`) in which no message is replaced by a hand-written one. Only the
-//! tests include that copy: they compare the hand-written messages with it.
+//! The script writes the unmodified descriptor set and the Rust types, in which hand-written code
+//! replaces `RangeResponse` and `WatchResponse`. It also writes a fully generated copy of the types
+//! (`twin/`). Only the tests include that copy, to compare the hand-written messages with the
+//! generated ones.
 
 use std::path::{Path, PathBuf};
 use std::{env, error, fs};
@@ -34,7 +36,7 @@ const REPLACED: [(&str, &str); 2] = [
     (".etcdserverpb.WatchResponse", "crate::WatchResponse"),
 ];
 
-/// Messages with passwords, hashes or tokens. `src/secrets.rs` shows them without these.
+/// Messages with passwords, hashes or tokens. `src/secrets.rs` implements `Debug` without those.
 const SECRET: [&str; 6] = [
     ".authpb.User",
     ".etcdserverpb.AuthUserAddRequest",
@@ -52,8 +54,8 @@ const NON_EXHAUSTIVE: [&str; 4] = [
     ".revdpb.MigrationStatusResponse",
 ];
 
-/// Field names that prost would turn into words like `peer_ur_ls`, and the names that the Rust
-/// types have instead. The exported descriptor set keeps the first; the wire has only numbers.
+/// Field names that prost would turn into `peer_ur_ls` and the like, with their Rust names. The
+/// exported descriptor set keeps the original names, and the wire format has only numbers.
 const RENAMED: [(&str, &str); 2] = [("peerURLs", "peer_urls"), ("clientURLs", "client_urls")];
 
 fn main() -> Result<(), Box<dyn error::Error>> {
@@ -64,7 +66,7 @@ fn main() -> Result<(), Box<dyn error::Error>> {
     fs::write(out.join("descriptor_set.bin"), compile(false)?.encode_file_descriptor_set())?;
 
     let mut set = compile(true)?.file_descriptor_set();
-    // The options of the gateway are no messages of the interface.
+    // The gateway's HTTP annotations need no Rust types.
     set.file.retain(|file| !file.package().starts_with("google."));
     rename_fields(&mut set);
 
@@ -109,8 +111,7 @@ fn rename_fields(set: &mut FileDescriptorSet) {
 
 #[cfg(feature = "grpc")]
 fn generate_services(config: &mut prost_build::Config) {
-    // Without tonic's transport this crate brings no connector: a client takes whatever channel its
-    // user has.
+    // Without tonic's transport, this crate has no connector, and a client accepts any channel.
     let services = tonic_prost_build::configure().build_transport(false);
     config.service_generator(services.service_generator());
 }

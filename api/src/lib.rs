@@ -1,29 +1,29 @@
-//! The etcd v3 protobuf interface: messages, enums and, behind the feature `grpc`, service stubs.
+//! The etcd v3 protobuf API: messages, enums and, with the feature `grpc`, service stubs.
 //!
-//! protox and prost, compilers written in Rust, generate the code at build time from the .proto
-//! files in `proto/`; a user's machine needs no `protoc`. Each protobuf package is a module:
+//! protox and prost generate the code at build time from the .proto files in `proto/`, so no
+//! `protoc` is needed. Each protobuf package is a module:
 //!
-//! | module | holds |
+//! | module | contents |
 //! | --- | --- |
 //! | [`etcdserverpb`] | KV, Watch, Lease, Cluster, Maintenance, Auth |
 //! | [`mvccpb`] | key-value records and events |
 //! | [`authpb`] | users, roles, permissions |
-//! | [`v3lockpb`], [`v3electionpb`] | the lock and election services |
-//! | [`revdpb`] | what revd has beside etcd's interface |
-//! | [`health`] | the standard health check of gRPC |
+//! | [`v3lockpb`], [`v3electionpb`] | the Lock and Election services |
+//! | [`revdpb`] | revd's extensions to the etcd API |
+//! | [`health`] | the standard gRPC health check |
 //!
-//! This crate knows nothing of storage or of the meaning of a request. Without the feature `grpc`
-//! it depends on neither gRPC nor an async runtime, so that the replicated state machine can read
-//! messages from its log.
+//! This crate neither validates nor executes requests. Without the feature `grpc` it depends on
+//! neither gRPC nor an async runtime, so the replicated state machine can use it to decode Raft log
+//! entries.
 //!
 //! # Messages that hold encoded bytes
 //!
-//! Fields of type `bytes` are [`bytes::Bytes`]: decoding slices the received frame and copies
-//! nothing.
+//! Fields of type `bytes` are [`bytes::Bytes`], so decoding from a `Bytes` buffer slices it instead
+//! of copying.
 //!
-//! Two responses are written by hand, [`RangeResponse`] and [`WatchResponse`]. They hold their
-//! records and events in encoded form, as the key space returns them: a server that copies a record
-//! from a page into a frame never needs the struct. Their wire format is that of `proto/`; tests
+//! [`RangeResponse`] and [`WatchResponse`] are hand-written. They hold their records and events in
+//! encoded form, as the store returns them, so a server can copy a record from a database page into
+//! a response without decoding it. Both types have the wire format that `proto/` defines; tests
 //! compare them with the generated messages.
 //!
 //! ```
@@ -41,22 +41,27 @@
 //!
 //! # Names
 //!
-//! Rust names are those of the .proto files in Rust's case: `raftTerm` is `raft_term`. Two names
-//! are exceptions: `peerURLs` is `peer_urls`, and `clientURLs` is `client_urls`.
-//! [`FILE_DESCRIPTOR_SET`] has every name as etcd writes it.
+//! Rust names are the .proto names in Rust's case: `raftTerm` is `raft_term`. There are two
+//! exceptions: `peerURLs` is `peer_urls`, and `clientURLs` is `client_urls`.
+//! [`FILE_DESCRIPTOR_SET`] has every name as etcd spells it.
 
 mod range_response;
+#[cfg(feature = "grpc")]
+mod raw_codec;
 mod secrets;
 mod watch_response;
 
 pub use range_response::{Kvs, RangeResponse, Records};
+#[cfg(feature = "grpc")]
+#[doc(hidden)]
+pub use raw_codec::RawCodec;
 pub use watch_response::WatchResponse;
 
-/// The version of etcd whose interface and wire format this is.
+/// The etcd version whose API this crate defines.
 pub const ETCD_VERSION: &str = "3.7.0";
 
 /// The compiled .proto files as an encoded `google.protobuf.FileDescriptorSet`, for gRPC
-/// reflection, a JSON gateway or a checker of this interface.
+/// reflection, a JSON gateway or compatibility checks.
 pub const FILE_DESCRIPTOR_SET: &[u8] =
     include_bytes!(concat!(env!("OUT_DIR"), "/descriptor_set.bin"));
 
@@ -92,13 +97,13 @@ pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-/// What revd has beside etcd's interface.
+/// revd's extensions to the etcd API: live migration and token keys.
 #[allow(missing_docs, clippy::all, rustdoc::all, reason = "generated")]
 pub mod revdpb {
     include!(concat!(env!("OUT_DIR"), "/revdpb.rs"));
 }
 
-/// The health check that every gRPC server may offer, package `grpc.health.v1`.
+/// The standard gRPC health check, package `grpc.health.v1`.
 #[allow(missing_docs, clippy::all, rustdoc::all, reason = "generated")]
 pub mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));

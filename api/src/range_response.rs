@@ -1,3 +1,5 @@
+//! A hand-written `RangeResponse` that keeps its key-value records encoded.
+
 use std::iter::FusedIterator;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -12,17 +14,17 @@ const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
-/// The answer to a Range, with its records in encoded form.
+/// The response to a Range request, with its records in encoded form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct RangeResponse {
-    /// The member that answered, and the revision of its key space.
+    /// The responding member, and the revision of its store.
     pub header: Option<ResponseHeader>,
     /// The records that were found.
     pub kvs: Kvs,
-    /// True if the limit left out some records.
+    /// True if the limit excluded some records.
     pub more: bool,
-    /// The number of keys in the range, those that the limit or the revision bounds left out
-    /// included.
+    /// The number of keys in the range, including those that the limit or the revision filters
+    /// excluded.
     pub count: i64,
 }
 
@@ -78,15 +80,15 @@ impl Message for RangeResponse {
 /// The records of a [`RangeResponse`] in wire format: for each record the tag of the field `kvs`,
 /// the record's length, and the encoded [`KeyValue`].
 ///
-/// Decoding the response does not check the records: bytes that are no record show only in
+/// Decoding the response does not check the records. A malformed record is reported only by
 /// [`Kvs::iter`] and [`Kvs::decode`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Kvs(Bytes);
 
 impl Kvs {
-    /// Takes encoded records, with their tags and lengths.
+    /// Wraps encoded records, with their tags and lengths.
     ///
-    /// The bytes are sent unchecked: if they are anything else, no client can read the message.
+    /// The bytes are sent unchecked. If they are malformed, clients cannot decode the response.
     #[must_use]
     pub const fn from_encoded(records: Bytes) -> Self {
         Self(records)
@@ -131,7 +133,7 @@ impl Kvs {
         encoding::bytes::merge(wire_type, &mut record, buf, ctx)?;
 
         // Nothing else holds the buffer while a message is decoded, so it can grow in place.
-        // Copying it for each record would cost the square of the size of the response.
+        // Copying it for each record would take quadratic time.
         let collected = std::mem::take(&mut self.0);
         let mut collected = collected.try_into_mut().unwrap_or_else(|shared| (&shared[..]).into());
         encoding::bytes::encode(KVS, &record, &mut collected);
@@ -159,7 +161,7 @@ impl IntoIterator for &Kvs {
     }
 }
 
-/// Decodes the records of [`Kvs`] one by one, and ends after the first error.
+/// An iterator that decodes the records of [`Kvs`]. It stops after the first error.
 #[derive(Clone, Debug)]
 pub struct Records(Bytes);
 

@@ -1,4 +1,4 @@
-//! Shows messages without the secrets in them, so that no log line can have one.
+//! `Debug` implementations that omit passwords, hashes and tokens, so that they cannot be logged.
 
 use std::fmt;
 

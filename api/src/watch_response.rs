@@ -1,3 +1,5 @@
+//! A hand-written `WatchResponse` that keeps its events encoded.
+
 use bytes::Bytes;
 use prost::{DecodeError, Message};
 
@@ -6,37 +8,35 @@ use crate::mvccpb::Event;
 
 /// A message of a watch stream, with its events in encoded form.
 ///
-/// The server encodes an event once; every response with that event holds a reference to the same
-/// bytes. On the wire a repeated message and a repeated `bytes` field are the same, so prost's
-/// derived code sends what the generated message would.
+/// The server encodes an event once, and all responses with that event share the bytes. A repeated
+/// message and a repeated `bytes` field have the same wire format, so prost's derived code produces
+/// the same encoding as the generated message.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct WatchResponse {
-    /// The member that answered, and a revision: that of the events, or the store's if there are
-    /// none.
+    /// The responding member, and the revision of the events, or of the store if there are none.
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
     /// The id of the watch, or -1 if the response is about the whole stream.
     #[prost(int64, tag = "2")]
     pub watch_id: i64,
-    /// True if this response answers a create request.
+    /// True if this is the response to a create request.
     #[prost(bool, tag = "3")]
     pub created: bool,
-    /// True if the watch has ended or was refused.
+    /// True if the watch was cancelled or rejected.
     #[prost(bool, tag = "4")]
     pub canceled: bool,
-    /// The oldest revision that can still be read, if the watch asked for compacted history; else
-    /// 0.
+    /// The oldest available revision if the watch needs compacted history; otherwise 0.
     #[prost(int64, tag = "5")]
     pub compact_revision: i64,
-    /// Why the server ended the watch.
+    /// Why the server cancelled the watch.
     #[prost(string, tag = "6")]
     pub cancel_reason: String,
     /// True if more fragments of this response follow.
     #[prost(bool, tag = "7")]
     pub fragment: bool,
-    /// The encoded [`Event`]s, in order of revision.
+    /// The encoded [`Event`]s, in revision order.
     ///
-    /// Decoding the response does not check them: bytes that are no event show only in
+    /// Decoding the response does not check them. A malformed event is reported only by
     /// [`WatchResponse::decode_events`].
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub events: Vec<Bytes>,

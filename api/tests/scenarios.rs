@@ -1,4 +1,5 @@
-//! Compares the two hand-written messages with the same messages as prost generates them.
+//! Compares the hand-written `RangeResponse` and `WatchResponse` with the versions that prost
+//! generates.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -7,7 +8,7 @@ use prost::Message;
 use revd_api::etcdserverpb::{Kvs, RangeResponse, ResponseHeader, TxnResponse, WatchResponse};
 use revd_api::mvccpb::{Event, KeyValue};
 
-/// The whole interface, with no message replaced by a hand-written one.
+/// The generated types, with no message replaced by a hand-written one.
 #[allow(missing_docs, dead_code, unreachable_pub, clippy::all, reason = "generated")]
 mod generated {
     pub(crate) mod authpb {
@@ -21,14 +22,14 @@ mod generated {
     }
 }
 
-use generated::etcdserverpb as twin;
+use generated::etcdserverpb as reference;
 
 fn bytes() -> impl Strategy<Value = Bytes> {
-    // Lengths from 128 on take two bytes on the wire.
+    // Lengths of 128 or more take two bytes on the wire.
     prop_oneof![3 => vec(any::<u8>(), 0..8), 1 => vec(any::<u8>(), 100..200)].prop_map(Bytes::from)
 }
 
-/// Fields with default values are left out on the wire, so zero is drawn often.
+/// Fields with default values are omitted on the wire, so zero is generated often.
 fn number() -> impl Strategy<Value = i64> {
     prop_oneof![Just(0), 1_i64..300, any::<i64>()]
 }
@@ -67,25 +68,25 @@ fn convert<A: Message, B: Message + Default>(message: &A) -> B {
     B::decode(message.encode_to_vec().as_slice()).expect("both describe the same message")
 }
 
-fn range_response() -> impl Strategy<Value = (RangeResponse, twin::RangeResponse)> {
+fn range_response() -> impl Strategy<Value = (RangeResponse, reference::RangeResponse)> {
     (header(), vec(key_value(), 0..6), any::<bool>(), number()).prop_map(
         |(header, records, more, count)| {
-            let twin = twin::RangeResponse {
+            let reference = reference::RangeResponse {
                 header: header.as_ref().map(convert),
                 kvs: records.iter().map(convert).collect(),
                 more,
                 count,
             };
-            (RangeResponse { header, kvs: Kvs::from_iter(&records), more, count }, twin)
+            (RangeResponse { header, kvs: Kvs::from_iter(&records), more, count }, reference)
         },
     )
 }
 
-fn watch_response() -> impl Strategy<Value = (WatchResponse, twin::WatchResponse)> {
+fn watch_response() -> impl Strategy<Value = (WatchResponse, reference::WatchResponse)> {
     let flags = (any::<bool>(), any::<bool>(), any::<bool>());
     (header(), number(), flags, number(), ".{0,5}", vec(event(), 0..6)).prop_map(
         |(header, watch_id, (created, canceled, fragment), compact_revision, reason, events)| {
-            let twin = twin::WatchResponse {
+            let reference = reference::WatchResponse {
                 header: header.as_ref().map(convert),
                 watch_id,
                 created,
@@ -95,7 +96,7 @@ fn watch_response() -> impl Strategy<Value = (WatchResponse, twin::WatchResponse
                 fragment,
                 events: events.iter().map(convert).collect(),
             };
-            let ours = WatchResponse {
+            let custom = WatchResponse {
                 header,
                 watch_id,
                 created,
@@ -105,7 +106,7 @@ fn watch_response() -> impl Strategy<Value = (WatchResponse, twin::WatchResponse
                 fragment,
                 events: events.iter().map(|event| event.encode_to_vec().into()).collect(),
             };
-            (ours, twin)
+            (custom, reference)
         },
     )
 }
@@ -114,84 +115,83 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn range_response_is_encoded_like_its_twin((ours, twin) in range_response()) {
-        let encoded = ours.encode_to_vec();
-        prop_assert_eq!(&encoded, &twin.encode_to_vec());
-        prop_assert_eq!(ours.encoded_len(), encoded.len());
-        prop_assert_eq!(&RangeResponse::decode(encoded.as_slice()).unwrap(), &ours);
+    fn range_response_encodes_like_the_generated_type((custom, reference) in range_response()) {
+        let encoded = custom.encode_to_vec();
+        prop_assert_eq!(&encoded, &reference.encode_to_vec());
+        prop_assert_eq!(custom.encoded_len(), encoded.len());
+        prop_assert_eq!(&RangeResponse::decode(encoded.as_slice()).unwrap(), &custom);
 
         let records: Vec<generated::mvccpb::KeyValue> =
-            ours.kvs.decode().unwrap().iter().map(convert).collect();
-        prop_assert_eq!(records, twin.kvs);
+            custom.kvs.decode().unwrap().iter().map(convert).collect();
+        prop_assert_eq!(records, reference.kvs);
     }
 
     #[test]
-    fn watch_response_is_encoded_like_its_twin((ours, twin) in watch_response()) {
-        let encoded = ours.encode_to_vec();
-        prop_assert_eq!(&encoded, &twin.encode_to_vec());
-        prop_assert_eq!(ours.encoded_len(), encoded.len());
-        prop_assert_eq!(&WatchResponse::decode(encoded.as_slice()).unwrap(), &ours);
+    fn watch_response_encodes_like_the_generated_type((custom, reference) in watch_response()) {
+        let encoded = custom.encode_to_vec();
+        prop_assert_eq!(&encoded, &reference.encode_to_vec());
+        prop_assert_eq!(custom.encoded_len(), encoded.len());
+        prop_assert_eq!(&WatchResponse::decode(encoded.as_slice()).unwrap(), &custom);
 
         let events: Vec<generated::mvccpb::Event> =
-            ours.decode_events().unwrap().iter().map(convert).collect();
-        prop_assert_eq!(events, twin.events);
+            custom.decode_events().unwrap().iter().map(convert).collect();
+        prop_assert_eq!(events, reference.events);
     }
 
-    /// To protobuf, concatenated messages are one message, whose records accumulate although they
-    /// do not lie side by side.
+    /// Protobuf decodes concatenated messages as one, whose records accumulate although they are
+    /// not adjacent.
     #[test]
-    fn merging_agrees_with_the_twin(parts in vec(range_response(), 1..4)) {
-        let joined: Vec<u8> = parts.iter().flat_map(|(ours, _)| ours.encode_to_vec()).collect();
-        let ours = RangeResponse::decode(joined.as_slice()).unwrap();
-        let twin = twin::RangeResponse::decode(joined.as_slice()).unwrap();
-        prop_assert_eq!(ours.encode_to_vec(), twin.encode_to_vec());
+    fn merging_agrees_with_the_generated_type(parts in vec(range_response(), 1..4)) {
+        let joined: Vec<u8> = parts.iter().flat_map(|(custom, _)| custom.encode_to_vec()).collect();
+        let custom = RangeResponse::decode(joined.as_slice()).unwrap();
+        let reference = reference::RangeResponse::decode(joined.as_slice()).unwrap();
+        prop_assert_eq!(custom.encode_to_vec(), reference.encode_to_vec());
     }
 
-    /// Damaged bytes never panic, and where both messages can decode them, both have the same
-    /// content.
+    /// Corrupt bytes never cause a panic. If both types decode them, the contents are equal.
     #[test]
-    fn damaged_responses_are_read_like_the_twin(
-        (ours, _) in range_response(),
+    fn corrupt_responses_decode_like_the_generated_type(
+        (custom, _) in range_response(),
         flips in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
-        let mut encoded = ours.encode_to_vec();
+        let mut encoded = custom.encode_to_vec();
         if !encoded.is_empty() {
-            for (place, mask) in flips {
-                let place = place.index(encoded.len());
-                encoded[place] ^= mask;
+            for (offset, mask) in flips {
+                let offset = offset.index(encoded.len());
+                encoded[offset] ^= mask;
             }
         }
-        let ours = RangeResponse::decode(encoded.as_slice());
-        let records = ours.as_ref().map_err(Clone::clone).and_then(|ours| ours.kvs.decode());
-        match twin::RangeResponse::decode(encoded.as_slice()) {
-            Ok(twin) => {
+        let custom = RangeResponse::decode(encoded.as_slice());
+        let records = custom.as_ref().map_err(Clone::clone).and_then(|custom| custom.kvs.decode());
+        match reference::RangeResponse::decode(encoded.as_slice()) {
+            Ok(reference) => {
                 let records: Vec<generated::mvccpb::KeyValue> =
                     records.unwrap().iter().map(convert).collect();
-                let ours = ours.unwrap();
-                prop_assert_eq!(records, twin.kvs);
-                prop_assert_eq!((ours.more, ours.count), (twin.more, twin.count));
+                let custom = custom.unwrap();
+                prop_assert_eq!(records, reference.kvs);
+                prop_assert_eq!((custom.more, custom.count), (reference.more, reference.count));
             }
             Err(_) => prop_assert!(records.is_err()),
         }
     }
 
     #[test]
-    fn nested_in_a_transaction_they_still_agree((ours, twin) in range_response()) {
+    fn encodings_agree_inside_a_transaction((custom, reference) in range_response()) {
         use revd_api::etcdserverpb::{ResponseOp, response_op::Response};
-        let ours = TxnResponse {
+        let custom = TxnResponse {
             header: None,
             succeeded: true,
-            responses: vec![ResponseOp { response: Some(Response::ResponseRange(ours)) }],
+            responses: vec![ResponseOp { response: Some(Response::ResponseRange(custom)) }],
         };
-        let twin = twin::TxnResponse {
+        let reference = reference::TxnResponse {
             header: None,
             succeeded: true,
-            responses: vec![twin::ResponseOp {
-                response: Some(twin::response_op::Response::ResponseRange(twin)),
+            responses: vec![reference::ResponseOp {
+                response: Some(reference::response_op::Response::ResponseRange(reference)),
             }],
         };
-        prop_assert_eq!(ours.encode_to_vec(), twin.encode_to_vec());
-        prop_assert_eq!(convert::<_, twin::TxnResponse>(&ours), twin);
+        prop_assert_eq!(custom.encode_to_vec(), reference.encode_to_vec());
+        prop_assert_eq!(convert::<_, reference::TxnResponse>(&custom), reference);
     }
 }
 
@@ -206,17 +206,16 @@ fn records_are_slices_of_the_response() {
 }
 
 #[test]
-fn bytes_that_are_no_record_end_the_iteration_with_an_error() {
+fn a_malformed_record_ends_the_iteration_with_an_error() {
     let kvs = Kvs::from_encoded(Bytes::from_static(&[0x12, 0x05, 1]));
     let mut records = kvs.iter();
     assert!(records.next().is_some_and(|record| record.is_err()));
     assert!(records.next().is_none());
 }
 
-/// Decoding takes time in proportion to the size of the response. If it took the square, these
-/// hundred thousand records would take minutes.
+/// With quadratic decoding, these 100,000 records would take minutes.
 #[test]
-fn large_answers_decode_in_time_proportional_to_their_size() {
+fn large_responses_decode_in_linear_time() {
     let record = KeyValue { key: vec![1; 100].into(), ..KeyValue::default() };
     let kvs = Kvs::from_iter(std::iter::repeat_n(&record, 100_000));
     let sent = RangeResponse { kvs, count: 100_000, ..RangeResponse::default() };

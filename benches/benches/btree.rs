@@ -1,4 +1,5 @@
-//! The tree: appending and publishing records, checkpoints, reads, sweeps, and opening a file.
+//! Benchmarks of revd-btree: appending records and making them visible to readers, checkpoints,
+//! reads, removing compacted records, and opening a file.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -11,7 +12,7 @@ use revd_disk::Real;
 
 use crate::Bench;
 
-/// All of this part.
+/// The benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[append, durable_batches, gets, sweep, open];
 
 const HEAD: [u8; 24] = [0x11; 24];
@@ -33,7 +34,7 @@ fn append(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let mut group = c.benchmark_group("btree/append and publish");
     for records in [1_u64, 100] {
-        let dir = tempfile::tempdir_in(base).expect("a directory beside the build");
+        let dir = tempfile::tempdir_in(base).expect("a temporary directory");
         let (mut tree, mut main) = (new_tree(dir.path()), 0);
         group.throughput(Throughput::Elements(records));
         group.bench_function(BenchmarkId::from_parameter(records), |b| {
@@ -64,11 +65,11 @@ fn checkpoint(tree: &mut Tree) {
 
 fn durable_batches(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    assert!(!is_in_memory(base), "{} is in memory: a sync there costs nothing", base.display());
+    assert!(!is_in_memory(base), "{} is in memory, where syncs are free", base.display());
     let mut group = c.benchmark_group("btree/batch and checkpoint");
     group.sample_size(30);
     for records in [1_u64, 10, 100, 1_000, 10_000] {
-        let dir = tempfile::tempdir_in(base).expect("a directory beside the build");
+        let dir = tempfile::tempdir_in(base).expect("a temporary directory");
         let (mut tree, mut main) = (new_tree(dir.path()), 0);
         group.throughput(Throughput::Elements(records));
         group.bench_function(BenchmarkId::from_parameter(records), |b| {
@@ -81,7 +82,7 @@ fn durable_batches(c: &mut Criterion) {
     group.finish();
 }
 
-/// A tree with half a million records, each of which was read once.
+/// A tree with 500,000 records, each of which was read once.
 fn filled(dir: &Path) -> Tree {
     let (mut tree, mut main) = (new_tree(dir), 0);
     while main < POPULATION {
@@ -151,8 +152,7 @@ fn gets(c: &mut Criterion) {
     group.finish();
 }
 
-/// Removes nine of ten records, one mebibyte of leaves at a time, and writes a checkpoint at the
-/// end.
+/// Removes 90% of the records, 1 MiB of leaves at a time, and writes a checkpoint at the end.
 fn sweep(c: &mut Criterion) {
     let mut group = c.benchmark_group("btree/sweep");
     group.sample_size(10);

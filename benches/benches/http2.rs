@@ -1,13 +1,13 @@
-//! What a small call costs a server: `revd-http2`, and the crates `h2` and `hyper`.
+//! Benchmarks the server-side CPU time of a small gRPC call in `revd-http2`, `h2` and `hyper`.
 //!
-//! The same client speaks to all three: it writes the frames of a gRPC call with 100 bytes, whose
-//! header fields it repeats, and gets 20 bytes with trailers. There is no socket and one thread.
-//! The client sends 1 or 50 calls at a time, and the next ones when all have their answers. Its own
-//! work, some copying, is the same in each figure. What counts is the processor's time, so that
-//! other programs on the machine matter less.
+//! All three serve the same in-memory client, on one thread and without a socket. For each call,
+//! the client sends a 100-byte request with the same header fields, and receives a 20-byte response
+//! and trailers. It sends 1 or 50 calls at a time, and the next ones when all responses have
+//! arrived. The client's own cost, which is some copying, is included equally in all three results.
+//! The benchmark measures CPU time, which is less sensitive to other processes than wall time.
 //!
-//! `h2` and `hyper` run on tokio's runtime for one thread, because they need one. With `h2` all
-//! calls are answered in one task, as with `revd-http2`; `hyper` itself makes a task for each.
+//! `h2` and `hyper` need a runtime, and use tokio's single-threaded one. With `h2` one task serves
+//! all calls, as with `revd-http2`; `hyper` spawns a task per call.
 
 use std::convert::Infallible;
 use std::io;
@@ -27,13 +27,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::Bench;
 
-/// All of this part.
+/// The benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[calls];
 
 const QUESTION: [u8; 100] = [7; 100];
-const ANSWER: Bytes = Bytes::from_static(&[7; 20]);
+const RESPONSE: Bytes = Bytes::from_static(&[7; 20]);
 
-/// The header fields of the first call, which enter the client's table, and of all others.
+/// The header fields of the first call, which are added to the HPACK dynamic table, and those of
+/// all later calls.
 const FIRST: &[u8] =
     b"\x83\x86\x44\x14/etcdserverpb.KV/Put\x41\x09localhost\x5f\x10application/grpc";
 const LATER: &[u8] = b"\x83\x86\xc0\xbf\xbe";
@@ -43,18 +44,18 @@ fn frame(kind: u8, flags: u8, call: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &call.to_be_bytes(), payload].concat()
 }
 
-/// The other end of the connection.
+/// The in-memory client.
 struct Client {
-    /// How many calls it still makes, and how many at a time.
+    /// The number of remaining calls, and how many are sent at a time.
     left: u64,
     at_a_time: u64,
     next: u32,
-    /// The frames of a call, with the places of its number.
+    /// The frames of a call, and the offsets of its stream ID.
     call: Vec<u8>,
-    /// Calls without their answers.
+    /// The number of calls in flight.
     open: u64,
-    /// What the client says now, and how much of it was read.
-    said: Vec<u8>,
+    /// The client's pending output, and how much of it the server has read.
+    output: Vec<u8>,
     read: usize,
     /// The server's frame that is being read, and what is left of it.
     head: Vec<u8>,
@@ -73,7 +74,7 @@ impl Client {
             next: 1,
             call,
             open: 0,
-            said: [PREFACE, &frame(4, 0, 0, &[]), &window].concat(),
+            output: [PREFACE, &frame(4, 0, 0, &[]), &window].concat(),
             read: 0,
             head: Vec::with_capacity(9),
             rest: 0,
@@ -82,30 +83,31 @@ impl Client {
         }
     }
 
-    /// What the client says now; `None` if it waits for answers. It says nothing when it has all.
-    fn speak(&mut self) -> Option<&[u8]> {
-        if self.read == self.said.len() {
+    /// The client's next output: `None` while it waits for responses, and empty once it has them
+    /// all.
+    fn pending_output(&mut self) -> Option<&[u8]> {
+        if self.read == self.output.len() {
             if !self.has_heard || self.open > 0 {
                 return None;
             }
             (self.open, self.read) = (self.at_a_time.min(self.left), 0);
             self.left -= self.open;
-            self.said.clear();
-            (0..self.open).for_each(|_| self.ask());
+            self.output.clear();
+            (0..self.open).for_each(|_| self.send_request());
         }
-        Some(&self.said[self.read..])
+        Some(&self.output[self.read..])
     }
 
-    fn ask(&mut self) {
+    fn send_request(&mut self) {
         if self.next == 1 {
             let settings_are_known = frame(4, 1, 0, &[]);
             let first = [frame(1, 4, 1, FIRST), frame(0, 1, 1, &QUESTION)].concat();
-            self.said.extend([settings_are_known, first].concat());
+            self.output.extend([settings_are_known, first].concat());
         } else {
             for place in [5, 9 + LATER.len() + 5] {
                 self.call[place..place + 4].copy_from_slice(&self.next.to_be_bytes());
             }
-            self.said.extend_from_slice(&self.call);
+            self.output.extend_from_slice(&self.call);
         }
         self.next += 2;
     }
@@ -143,12 +145,12 @@ impl AsyncRead for Client {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Some(said) = self.speak() else {
+        let Some(output) = self.pending_output() else {
             self.waits = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        let count = said.len().min(buffer.remaining());
-        buffer.put_slice(&said[..count]);
+        let count = output.len().min(buffer.remaining());
+        buffer.put_slice(&output[..count]);
         self.read += count;
         Poll::Ready(Ok(()))
     }
@@ -186,22 +188,22 @@ impl Head for Path {
 fn revd_http2(mut client: Client) {
     let mut http = Connection::<Path>::new(Limits::default());
     loop {
-        let said = client.speak().expect("all calls have their answers");
-        if said.is_empty() {
+        let output = client.pending_output().expect("all responses have arrived");
+        if output.is_empty() {
             return;
         }
-        http.receive(said);
-        client.read = client.said.len();
-        while let Some(event) = http.next_event().expect("the client keeps the rules") {
+        http.receive(output);
+        client.read = client.output.len();
+        while let Some(event) = http.next_event().expect("the client follows the protocol") {
             match event {
                 Event::Call { head, .. } => assert_eq!(head.0.len(), 20),
                 Event::Data { call, data, ends } => {
                     http.release(call, data.len());
                     if ends {
-                        let kind = Field::usual("content-type", "application/grpc");
-                        http.answer(call, 200, &[kind], false);
-                        http.send(call, ANSWER);
-                        http.end(call, &[Field::usual("grpc-status", "0")]);
+                        let kind = Field::indexed("content-type", "application/grpc");
+                        http.send_response(call, 200, &[kind], false);
+                        http.send(call, RESPONSE);
+                        http.end(call, &[Field::indexed("grpc-status", "0")]);
                     }
                 }
                 _ => {}
@@ -229,7 +231,7 @@ fn head<T>(body: T) -> Response<T> {
 async fn h2(client: Client) {
     let mut connection = h2::server::handshake(client).await.expect("a client of HTTP/2");
     while let Some(call) = connection.accept().await {
-        let (request, mut respond) = call.expect("the client keeps the rules");
+        let (request, mut respond) = call.expect("the client follows the protocol");
         assert_eq!(request.uri().path().len(), 20);
         let mut body = request.into_body();
         while let Some(data) = body.data().await {
@@ -237,15 +239,15 @@ async fn h2(client: Client) {
             body.flow_control().release_capacity(length).expect("as much as has come");
         }
         let mut answer = respond.send_response(head(()), false).expect("the client waits");
-        answer.send_data(ANSWER, false).expect("the client waits");
+        answer.send_data(RESPONSE, false).expect("the client waits");
         answer.send_trailers(trailers()).expect("the client waits");
     }
 }
 
-/// The body of an answer: data, then trailers.
-struct Answer(u8);
+/// A response body: data, then trailers.
+struct ResponseBody(u8);
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -255,7 +257,7 @@ impl Body for Answer {
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         self.0 += 1;
         Poll::Ready(match self.0 {
-            1 => Some(Ok(Frame::data(ANSWER))),
+            1 => Some(Ok(Frame::data(RESPONSE))),
             2 => Some(Ok(Frame::trailers(trailers()))),
             _ => None,
         })
@@ -269,16 +271,16 @@ async fn hyper(client: Client) {
         while let Some(frame) = body.frame().await {
             frame.expect("data");
         }
-        Ok::<_, Infallible>(head(Answer(0)))
+        Ok::<_, Infallible>(head(ResponseBody(0)))
     });
     let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
     builder
         .serve_connection(TokioIo::new(client), service)
         .await
-        .expect("the client keeps the rules");
+        .expect("the client follows the protocol");
 }
 
-/// The processor's time that this thread has taken.
+/// The CPU time of this thread so far.
 fn spent() -> Duration {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux has it");
     let nanoseconds = stat.split(' ').next().and_then(|number| number.parse().ok());
@@ -290,7 +292,7 @@ fn calls(c: &mut Criterion) {
     let timed = |run: &dyn Fn(Client), calls, at_a_time| -> Duration {
         let start = spent();
         run(Client::new(calls, at_a_time));
-        // Short runs may seem to have taken nothing.
+        // A short run may measure as zero.
         (spent() - start).max(Duration::from_nanos(calls))
     };
     let mut group = c.benchmark_group("http2/small call");

@@ -1,4 +1,5 @@
-//! Leases: the memory for a million of them, and the cost of each operation on one.
+//! Benchmarks of leases: the memory that a million leases use, and the time of each lease
+//! operation.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -8,11 +9,11 @@ use benches::process::own_memory;
 use criterion::Criterion;
 use revd_disk::Real;
 use revd_mvcc::{Lease, LeaseId, Options, Put, Store};
-use revd_replica::lessor::{self, Lessor, Now};
+use revd_replica::lease::lessor::{self, Lessor, Now};
 
 use crate::Bench;
 
-/// All of this part.
+/// The benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[memories, countdowns, records];
 
 const LEASES: i64 = 1_000_000;
@@ -28,12 +29,12 @@ fn options() -> lessor::Options {
     }
 }
 
-/// Prints how much more memory the process has for each lease after `make`.
+/// Prints how much the process's memory grows per lease during `make`.
 fn memory<T>(of: &str, make: impl FnOnce() -> T) -> T {
     let own = || own_memory(std::process::id()).expect("Linux has it") as f64;
     let before = own();
     let made = make();
-    println!("memory of {of}: {:.0} bytes a lease", (own() - before) / LEASES as f64);
+    println!("memory of {of}: {:.0} bytes per lease", (own() - before) / LEASES as f64);
     made
 }
 
@@ -42,7 +43,7 @@ fn scattered(n: i64) -> i64 {
     1 + (n.wrapping_mul(0x9e37_79b9_7f4a_7c15_u64 as i64) as u64 % LEASES as u64) as i64
 }
 
-/// Both live until the end, because freed memory that is used again would not be counted.
+/// Both stay alive until the end, because reused memory would not be counted.
 fn memories(_: &mut Criterion) {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let lessor = memory("countdowns", a_million_countdowns);
@@ -106,7 +107,7 @@ fn countdowns(c: &mut Criterion) {
 
 fn records(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let dir = tempfile::tempdir_in(base).expect("a directory beside the build");
+    let dir = tempfile::tempdir_in(base).expect("a temporary directory");
     let path = dir.path().join("tree");
     let mut store = a_million_records(&path);
     let frozen = store.checkpoint(b"note").expect("a frozen state").expect("something new");

@@ -1,9 +1,10 @@
-//! Measures the parts of revd, each in a process of its own, and compares them with their last run.
+//! The entry point of the criterion benchmarks. Runs each part (a group of benchmarks, such as
+//! `wal`) in its own process, and compares the results with the previous run.
 //!
 //! ```text
 //! cargo bench -p benches                   # all
 //! cargo bench -p benches -- wal raft       # two parts
-//! cargo bench -p benches -- wal/append     # the benchmarks of a part whose names begin so
+//! cargo bench -p benches -- wal/append     # the benchmarks whose names have this prefix
 //! ```
 
 mod btree;
@@ -24,12 +25,12 @@ use benches::last_run::Figures;
 use clap::Parser;
 use criterion::Criterion;
 
-/// Measures something, and tells criterion.
+/// A criterion benchmark function.
 type Bench = fn(&mut Criterion);
 
-/// What is measured together.
+/// A group of benchmarks that run in one process.
 struct Part {
-    /// The names of its benchmarks begin with this and a slash.
+    /// The names of its benchmarks start with this and a slash.
     name: &'static str,
     what: &'static str,
     /// How long it takes on two cores.
@@ -38,13 +39,13 @@ struct Part {
 }
 
 const PARTS: &[Part] = &[
-    part("wal", "the log: appends beside a plain write, and replay", 80, wal::BENCHES),
-    part("btree", "the tree: commits, gets, scans, removal, open", 60, btree::BENCHES),
-    part("mvcc", "the key space: puts and gets", 30, mvcc::BENCHES),
+    part("wal", "WAL appends against a plain write, and replay", 80, wal::BENCHES),
+    part("btree", "B+tree commits, gets, scans, removal, open", 60, btree::BENCHES),
+    part("mvcc", "key-value store: puts and gets", 30, mvcc::BENCHES),
     part("raft", "consensus of three members, without disk and network", 30, raft::BENCHES),
     part("leases", "a million leases: memory, and each operation", 30, leases::BENCHES),
-    part("users", "what it costs to check a user's permission", 10, users::BENCHES),
-    part("http2", "small calls, beside the crates h2 and hyper", 20, http2::BENCHES),
+    part("users", "permission checks", 10, users::BENCHES),
+    part("http2", "small calls, against the crates h2 and hyper", 20, http2::BENCHES),
     part("server", "puts to a server, by one client and by 256", 30, server::BENCHES),
 ];
 
@@ -57,26 +58,26 @@ const fn part(
     Part { name, what, seconds, benches }
 }
 
-/// Measures the parts of revd and compares them with their last run.
+/// Runs revd's criterion benchmarks and compares the results with the previous run.
 #[derive(Parser)]
 #[command(bin_name = "cargo bench -p benches --")]
 struct Arguments {
-    /// Parts, or beginnings of benchmarks' names, as `wal` or `wal/append`. All, if none is given
+    /// Parts or benchmark name prefixes, such as `wal` or `wal/append` [default: all]
     names: Vec<String>,
     /// Options for criterion, such as `--measurement-time 10`
     #[arg(last = true)]
     criterion: Vec<String>,
-    /// Cargo says so when it measures; without it, each benchmark runs once, as a test
+    /// Passed by `cargo bench`; without it, each benchmark runs once, as a test
     #[arg(long, hide = true)]
     bench: bool,
 }
 
-/// Names the part that a process is to measure.
+/// The environment variable that tells a child process which part to run.
 const PART: &str = "REVD_BENCHES_PART";
 
 fn main() -> ExitCode {
     if let Ok(name) = env::var(PART) {
-        // Short runs: what they miss in precision, the noise between two runs hides anyway.
+        // Short runs: the noise between two runs exceeds the precision that longer ones would add.
         let criterion = Criterion::default()
             .warm_up_time(Duration::from_millis(500))
             .measurement_time(Duration::from_secs(2))
@@ -123,16 +124,16 @@ fn run(arguments: &Arguments) -> Result<(), String> {
     for (part, _) in &parts {
         println!("  {:<7} {:>5}  {}", part.name, minutes(part.seconds), part.what);
     }
-    println!("\nOnly a part: cargo bench -p benches -- raft");
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("criterion");
-    let before = Figures::read(&folder);
+    println!("\nTo run one part: cargo bench -p benches -- raft");
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("criterion");
+    let before = Figures::read(&dir);
     let mut failed = Vec::new();
     for (number, (part, pattern)) in (1..).zip(&parts) {
         println!("\n{}, {number} of {}; about {} left", part.name, parts.len(), minutes(left));
         left -= part.seconds;
-        let program = env::current_exe().map_err(|e| format!("cannot find this program: {e}"))?;
+        let program = env::current_exe().map_err(|e| format!("cannot find this binary: {e}"))?;
         let mut command = Command::new(program);
-        command.env(PART, part.name).env("CRITERION_HOME", &folder);
+        command.env(PART, part.name).env("CRITERION_HOME", &dir);
         command.args(["--output-format", "bencher", pattern]).args(&arguments.criterion);
         command.args(arguments.bench.then_some("--bench"));
         let status = command.status().map_err(|e| format!("cannot measure {}: {e}", part.name))?;
@@ -141,9 +142,9 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         }
     }
     if arguments.bench {
-        println!("\n{}", Figures::read(&folder).since(&before));
-        println!("Times are medians. Measure a change once more before you believe it: other");
-        println!("programs on the machine and the disk's moods are in it, too.");
+        println!("\n{}", Figures::read(&dir).since(&before));
+        println!("Times are medians. Repeat a run before you trust a change: other");
+        println!("processes and varying disk latency also affect the results.");
     }
     if failed.is_empty() {
         Ok(())

@@ -1,4 +1,5 @@
-//! The key space: puts with a publish, and point reads, both in memory and from the tree.
+//! Benchmarks of revd-mvcc: puts, including the step that makes them visible to readers, and
+//! single-key reads from memory and from the B+tree.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -10,7 +11,7 @@ use revd_mvcc::{Options, Put, Range, Store};
 
 use crate::Bench;
 
-/// All of this part.
+/// The benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[puts, gets];
 
 fn new_store(dir: &Path) -> Store {
@@ -36,7 +37,7 @@ fn puts(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let mut group = c.benchmark_group("mvcc/put and publish");
     for (keys, batch) in [(10_000_u64, 1_u64), (10_000, 100)] {
-        let dir = tempfile::tempdir_in(base).expect("a directory beside the build");
+        let dir = tempfile::tempdir_in(base).expect("a temporary directory");
         let mut store = new_store(dir.path());
         let requests: Vec<Put> = (0..keys).map(put_of).collect();
         let mut next = 0_usize;

@@ -1,17 +1,16 @@
-//! The speed of the key space as it grows: rates, pages of a list, opening and memory, with ten
-//! thousand, one million and ten million keys.
+//! Benchmarks how revd-mvcc scales to 10,000, 1 million and 10 million keys: throughput, paginated
+//! ranges, open time and memory.
 //!
 //! ```text
 //! cargo bench -p benches --bench mvcc_scale -- [rates|pages|open|stream|ordered|drawn]... [N]...
 //! ```
 //!
-//! Without arguments it measures everything with ten thousand and with one million keys, written in
-//! order and at random. Ten million keys take three gigabytes of disk for each order, and as much
-//! page cache. `SCALE_DIR=DIRECTORY` keeps the loaded stores in that directory for the next run,
-//! since no measurement changes them.
+//! Without arguments it measures everything with 10,000 and with 1 million keys, written in key
+//! order (`ordered`) and at random (`drawn`). 10 million keys take 3 GB of disk for each order, and
+//! as much page cache. `SCALE_DIR=DIRECTORY` keeps the filled stores in that directory, and the
+//! next run reuses them. That is safe because no measurement changes them.
 //!
-//! Keys have 24 bytes, values have 256. A store is loaded in the order of its keys, or in a fixed
-//! random order.
+//! Keys have 24 bytes, values have 256. The random order is the same in every run.
 
 use std::fs;
 use std::hint::black_box;
@@ -24,14 +23,14 @@ use revd_disk::Real;
 use revd_mvcc::{DeleteRange, Options, Put, Range, Store, View};
 
 const VALUE_BYTES: usize = 256;
-/// The keys on one page of a list.
+/// The keys per page of a paginated range.
 const PAGE: i64 = 100;
 /// How many revisions back the older pages are read.
 const BACK: i64 = 10_000;
 /// The number of requests for each figure.
 const ROUNDS: u64 = 100_000;
 
-/// Measures a store with so many keys, and prints the results.
+/// Measures a store with this number of keys, and prints the results.
 type Measurement = fn(u64, Order);
 
 /// The order in which the keys were written.
@@ -94,7 +93,7 @@ impl Loaded {
         let (dir, kept) = match std::env::var_os("SCALE_DIR") {
             Some(dir) => (PathBuf::from(dir), None),
             None => {
-                let dir = tempfile::tempdir_in(base).expect("a directory beside the build");
+                let dir = tempfile::tempdir_in(base).expect("a temporary directory");
                 (dir.path().to_owned(), Some(dir))
             }
         };
@@ -138,7 +137,7 @@ fn line(keys: u64, order: Order, what: &str, figure: &str) {
     println!("{keys:>10} keys {:<9}  {what:<44} {figure:>20}", order.name());
 }
 
-/// Requests a second: the median of five runs.
+/// Requests per second: the median of five runs.
 fn rate(rounds: u64, mut request: impl FnMut()) -> f64 {
     let runs: Vec<f64> = (0..5)
         .map(|_| {
@@ -158,7 +157,7 @@ fn rates(keys: u64, order: Order) {
     let mut drawn = Drawn(1);
     let value = vec![0x5a; VALUE_BYTES];
     let view = store.view();
-    for (what, count_only) in [("point reads", false), ("point reads of the index alone", true)] {
+    for (what, count_only) in [("point reads", false), ("point reads, index only", true)] {
         let rounds = rate(10 * ROUNDS, || {
             let range =
                 Range { key: key(drawn.below(keys)).into(), count_only, ..Range::default() };
@@ -175,7 +174,7 @@ fn rates(keys: u64, order: Order) {
             store.publish();
         });
         let figure = format!("{:.0}/s", rounds * batch as f64);
-        line(keys, order, &format!("puts, {batch} to a publication"), &figure);
+        line(keys, order, &format!("puts, {batch} per publish"), &figure);
         drop(store);
         store = loaded.open();
     }
@@ -194,10 +193,10 @@ fn rates(keys: u64, order: Order) {
         assert!(store.txn(&txn).expect("storage").expect("a txn").succeeded);
         store.publish();
     });
-    line(keys, order, "txns (compare, put), 1 to a publication", &format!("{rounds:.0}/s"));
+    line(keys, order, "txns (compare, put), 1 per publish", &format!("{rounds:.0}/s"));
 }
 
-/// Reads one page of a list, from any key on.
+/// Reads one page of a paginated range, starting at a random key.
 fn page(view: &View, start: u64, revision: i64, keys_only: bool) -> Duration {
     let range = Range {
         key: key(start).into(),
@@ -228,7 +227,7 @@ fn write(store: &mut Store, drawn: &mut Drawn, keys: u64) {
     store.publish();
 }
 
-/// Pages of a list, at the newest revision and at an older one, with writes in between.
+/// Paginated ranges at the newest revision and at an older one, with writes in between.
 fn pages(keys: u64, order: Order) {
     let mut store = Loaded::new(keys, order).open();
     let view = store.view();
@@ -266,11 +265,11 @@ fn open(keys: u64, order: Order) {
     line(keys, order, "records read at open", &format!("{:.2} million/s", records / 1e6));
     let bytes = |bytes: i64| format!("{:.1}", bytes as f64 / keys as f64);
     let own = key(0).len() as i64 * keys as i64;
-    line(keys, order, "bytes a key beyond its own", &bytes(seen.bytes_current - own));
-    line(keys, order, "bytes a key at most while opening", &bytes(seen.bytes_max as i64));
+    line(keys, order, "overhead per key, bytes", &bytes(seen.bytes_current - own));
+    line(keys, order, "peak bytes per key while opening", &bytes(seen.bytes_max as i64));
 }
 
-/// Reads all keys in pieces of at most three megabytes. Each piece is a read of its own.
+/// Reads all keys in pieces of at most 3 MiB. Each piece is a separate read.
 fn stream(keys: u64, order: Order) {
     let store = Loaded::new(keys, order).open();
     let view = store.view();
@@ -297,7 +296,7 @@ fn stream(keys: u64, order: Order) {
     let rate = keys as f64 / start.elapsed().as_secs_f64() / 1e6;
     line(keys, order, "records read in pieces", &format!("{rate:.2} million/s"));
     let most = seen.bytes_max as f64 / f64::from(1 << 20);
-    line(keys, order, "memory for it at most", &format!("{most:.1} MiB"));
+    line(keys, order, "peak memory for that", &format!("{most:.1} MiB"));
 }
 
 fn main() {

@@ -1,5 +1,5 @@
-//! Consensus with three members in one process, without disk and network. Data counts as durable
-//! and as applied at once.
+//! Benchmarks of revd-raft with three members in one process, without disk or network. Entries
+//! count as durable and as applied immediately.
 
 use std::hint::black_box;
 
@@ -12,7 +12,7 @@ use revd_raft::{
 
 use crate::Bench;
 
-/// All of this part.
+/// The benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[proposals, election, appends];
 
 const MEMBERS: usize = 3;
@@ -40,7 +40,7 @@ impl Trio {
         Trio { rafts: ids.map(member).collect(), outputs: vec![Output::default(); MEMBERS] }
     }
 
-    /// Three members, of which the first leads.
+    /// Three members, of which the first is the leader.
     fn led() -> Trio {
         let mut trio = Trio::new();
         trio.rafts[0].step(Input::Campaign).expect("a campaign");
@@ -82,10 +82,10 @@ impl Trio {
 
 fn persist_and_apply(raft: &mut Raft, output: &Output) {
     if let Some(persist) = &output.persist {
-        raft.step(Input::Persisted(persist.number)).expect("an answer");
+        raft.step(Input::Persisted(persist.number)).expect("a valid input");
     }
     if let Some(last) = output.committed.last() {
-        raft.step(Input::Applied(last.index)).expect("an answer");
+        raft.step(Input::Applied(last.index)).expect("a valid input");
     }
 }
 
@@ -112,7 +112,7 @@ fn election(c: &mut Criterion) {
     });
 }
 
-/// A message of the leader of term 1, with entries that follow on `last`.
+/// An append message from the leader of term 1, with entries that follow `last`.
 fn append(last: Index, entries: u64) -> Message {
     let entry = |offset| Entry {
         term: Term(1),
@@ -129,7 +129,7 @@ fn append(last: Index, entries: u64) -> Message {
     Message { from: NodeId(1), to: NodeId(2), term: Term(1), body }
 }
 
-/// The work of a follower for one append, including its answer.
+/// The work of a follower for one append, including its response.
 fn appends(c: &mut Criterion) {
     let mut group = c.benchmark_group("raft/append at a follower");
     for entries in [1, 16, 256, 1024] {
@@ -144,7 +144,7 @@ fn appends(c: &mut Criterion) {
                 message
             };
             let take = |mut message| {
-                follower.receive(&mut message).expect("entries that go on");
+                follower.receive(&mut message).expect("consecutive entries");
                 for _ in 0..2 {
                     follower.take_into(&mut output);
                     persist_and_apply(&mut follower, &output);

@@ -1,6 +1,6 @@
-//! Puts by gRPC to a real server on loopback, with one client and with 256.
+//! Benchmarks gRPC puts to a real server on loopback, with 1 client and with 256.
 //!
-//! The server is the `revd` in the build directory; `cargo build --release` builds it.
+//! The server is the `revd` binary in the build directory; `cargo build --release` builds it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use criterion::{BenchmarkId, Criterion, Throughput};
 
 use crate::Bench;
 
-/// All of this part.
+/// The benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[puts];
 
 fn puts(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    assert!(!is_in_memory(base), "{} is in memory: a sync there costs nothing", base.display());
+    assert!(!is_in_memory(base), "{} is in memory, where syncs are free", base.display());
     let binary = base.with_file_name("release").join("revd");
     if !binary.exists() {
-        println!("Left out: there is no {}. Build it by: cargo build --release", binary.display());
+        println!("Skipped: {} does not exist. Run: cargo build --release", binary.display());
         return;
     }
     let server = Server::start(&binary, base).expect("the server starts");
@@ -36,10 +36,10 @@ fn puts(c: &mut Criterion) {
                     key_space: 100_000,
                     order: Order::InTurn,
                     duration: Duration::from_secs(60),
-                    // Each client needs some calls, even if criterion asks for fewer.
+                    // Each client needs a few calls, even if criterion requests fewer iterations.
                     total: iterations.max(clients as u64 * 10),
                 };
-                let outcome = load::puts(&server.address, load).expect("puts are answered");
+                let outcome = load::puts(&server.address, load).expect("the puts succeed");
                 outcome.took.mul_f64(iterations as f64 / outcome.calls as f64)
             });
         });

@@ -1,4 +1,4 @@
-//! What it costs to judge a put, by the number of roles of its user.
+//! Benchmarks the RBAC permission check of a put, by the number of roles that the user has.
 
 use criterion::{BenchmarkId, Criterion};
 use revd_api::authpb::Permission;
@@ -9,8 +9,8 @@ use revd_replica::{Auth, Caller};
 
 use crate::Bench;
 
-/// All of this part.
-pub(crate) const BENCHES: &[Bench] = &[judge];
+/// The benchmarks of this module.
+pub(crate) const BENCHES: &[Bench] = &[authorize];
 
 fn with_roles(count: usize) -> Auth {
     let mut changes = Vec::new();
@@ -33,7 +33,7 @@ fn with_roles(count: usize) -> Auth {
     changes.iter().fold(Auth::default(), changed)
 }
 
-fn judge(criterion: &mut Criterion) {
+fn authorize(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("users/judge a put, by roles");
     for roles in [1, 100, 10_000] {
         let auth = with_roles(roles);

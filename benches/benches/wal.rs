@@ -1,6 +1,6 @@
-//! The cost of the log, beside a lower limit, the *floor*. For writing, the floor writes the same
-//! bytes with one write and one sync to space that was written before. For reading, it reads each
-//! record and checks a checksum.
+//! Benchmarks revd-wal against a baseline, called `floor` in the output. For appends, the baseline
+//! overwrites existing space with the same bytes, using one write and one sync. For replay, the
+//! baseline reads each record and verifies a checksum.
 
 use std::fs::{File, OpenOptions};
 use std::hint::black_box;
@@ -18,12 +18,12 @@ use revd_wal::{Options, Wal};
 
 use crate::Bench;
 
-/// All of this part.
+/// The benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[append, push, replay];
 
 fn base() -> &'static Path {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    assert!(!is_in_memory(base), "{} is in memory: a sync there costs nothing", base.display());
+    assert!(!is_in_memory(base), "{} is in memory, where syncs are free", base.display());
     base
 }
 
@@ -33,11 +33,11 @@ fn open(dir: &Path) -> Wal {
 
 /// The background work of a server: prepares space, and releases old segments.
 fn keep_up(wal: &Wal) {
-    while wal.upkeep().expect("room ahead") {}
-    wal.release_prefix(wal.bounds().1).expect("old segments are given up");
+    while wal.upkeep().expect("preallocation") {}
+    wal.release_prefix(wal.bounds().1).expect("old segments are released");
 }
 
-/// A file of zeros, which is written from the start again when its end is reached.
+/// A zero-filled file that is written circularly.
 struct Floor {
     file: File,
     end: u64,
@@ -66,11 +66,11 @@ impl Floor {
     }
 }
 
-/// Records of a batch and bytes of a record. All sizes, beside other logs, are in `tools/rivals`.
+/// Records per batch and bytes per record. `tools/rivals` has more sizes, and other WAL crates.
 const CASES: [(usize, usize); 5] = [(1, 128), (8, 128), (64, 128), (1, 16 << 10), (64, 1 << 10)];
 
 fn append(c: &mut Criterion) {
-    let dir = tempfile::tempdir_in(base()).expect("a directory beside the build");
+    let dir = tempfile::tempdir_in(base()).expect("a temporary directory");
     let wal = open(&dir.path().join("log"));
     let mut floor = Floor::new(&dir.path().join("floor"));
     let mut group = c.benchmark_group("wal/append");
@@ -96,7 +96,7 @@ fn append(c: &mut Criterion) {
 
 const APPENDERS: usize = 8;
 
-/// How long so many batches take when all threads append at the same time.
+/// The time for this number of batches when all threads append concurrently.
 fn together(batches: u64, append: &(impl Fn() + Sync)) -> Duration {
     let each = batches.div_ceil(APPENDERS as u64);
     let barrier = Barrier::new(APPENDERS + 1);
@@ -114,7 +114,7 @@ fn together(batches: u64, append: &(impl Fn() + Sync)) -> Duration {
 }
 
 fn push(c: &mut Criterion) {
-    let dir = tempfile::tempdir_in(base()).expect("a directory beside the build");
+    let dir = tempfile::tempdir_in(base()).expect("a temporary directory");
     let wal = open(dir.path());
     let done = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -148,7 +148,7 @@ const REPLAYED: usize = 128 << 20;
 fn replay(c: &mut Criterion) {
     for bytes in [256, 4 << 10] {
         let mut group = c.benchmark_group(format!("wal/read {bytes}"));
-        let dir = tempfile::tempdir_in(base()).expect("a directory beside the build");
+        let dir = tempfile::tempdir_in(base()).expect("a temporary directory");
         let log = dir.path().join("log");
         let wal = open(&log);
         let batch = vec![vec![0x5a_u8; bytes]; (1 << 20) / bytes];

@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 /// together.
 const CONNECTION_WINDOW: u32 = 64 << 20;
 
-/// The default window of a stream in bytes. No answer in these measurements is larger.
+/// The default flow-control window of a stream in bytes. No response in these benchmarks is larger.
 const STREAM_WINDOW: u32 = 8 << 20;
 
 /// The length of a message's prefix: a flag, and the length of the message.
@@ -31,7 +31,7 @@ const PREFIX: usize = 5;
 pub enum CallError {
     /// The connection has failed.
     Transport(h2::Error),
-    /// The server has answered with this gRPC status.
+    /// The server responded with this gRPC status.
     Status(String),
 }
 
@@ -55,13 +55,13 @@ impl From<h2::Error> for CallError {
 /// For addresses that begin with `https://`.
 static TRUSTED: OnceLock<TlsConnector> = OnceLock::new();
 
-/// Trusts the servers with this certificate from now on, and no others.
+/// From now on, trusts only servers with this certificate.
 ///
 /// # Errors
-/// When it is no certificate.
+/// If the certificate is invalid.
 ///
 /// # Panics
-/// When somebody is trusted already.
+/// If called a second time.
 pub fn trust(certificate: CertificateDer<'static>) -> Result<(), rustls::Error> {
     let mut roots = RootCertStore::empty();
     roots.add(certificate)?;
@@ -69,13 +69,13 @@ pub fn trust(certificate: CertificateDer<'static>) -> Result<(), rustls::Error> 
     let builder = builder.with_safe_default_protocol_versions()?;
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
-    // Each connection is to cost what the first one of a client costs.
+    // No session resumption: each connection should pay for a full handshake.
     config.resumption = Resumption::disabled();
-    assert!(TRUSTED.set(Arc::new(config).into()).is_ok(), "somebody is trusted already");
+    assert!(TRUSTED.set(Arc::new(config).into()).is_ok(), "trust was already called");
     Ok(())
 }
 
-/// Begins HTTP/2. The connection's own work runs as a task of the current runtime.
+/// Performs the HTTP/2 handshake, and spawns the connection's task on the current runtime.
 async fn shake_hands(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     window: u32,
@@ -103,16 +103,16 @@ impl Connection {
     /// Connects to `host:port`, or to `https://host:port`: see [`trust`].
     ///
     /// # Errors
-    /// When there is no HTTP/2 server at the address.
+    /// If there is no HTTP/2 server at the address.
     pub async fn open(address: &str) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
         Self::with_stream_window(address, STREAM_WINDOW).await
     }
 
-    /// Connects with this window for each stream. The server can send so many bytes to a client
-    /// that does not read.
+    /// Connects with this flow-control window for each stream: the number of bytes that the server
+    /// can send to a client that does not read.
     ///
     /// # Errors
-    /// When there is no HTTP/2 server at the address.
+    /// If there is no HTTP/2 server at the address.
     pub async fn with_stream_window(
         address: &str,
         window: u32,
@@ -124,7 +124,7 @@ impl Connection {
         let stream = TcpStream::connect(host).await?;
         stream.set_nodelay(true)?;
         let sender = if is_secure {
-            let trusted = TRUSTED.get().ok_or("nobody is trusted yet")?;
+            let trusted = TRUSTED.get().ok_or("no trusted certificate: call trust first")?;
             shake_hands(trusted.connect("localhost".try_into()?, stream).await?, window).await?
         } else {
             shake_hands(stream, window).await?
@@ -135,7 +135,7 @@ impl Connection {
     /// Prepares a method that is called many times.
     ///
     /// # Panics
-    /// When the path is not valid in a URL.
+    /// If the path is not valid in a URL.
     pub fn method(&self, path: &str) -> MethodCall {
         let uri = format!("{}{path}", self.base).parse().expect("a valid path");
         MethodCall { sender: self.sender.clone(), uri }
@@ -150,23 +150,23 @@ pub struct MethodCall {
 }
 
 impl MethodCall {
-    /// Calls the method, and returns the encoded answer.
+    /// Calls the method, and returns the encoded response.
     ///
     /// # Errors
     /// [`CallError`].
     pub async fn call(&mut self, message: &impl Message) -> Result<Bytes, CallError> {
-        let (answer, mut body) = self.send_headers().await?;
+        let (response, mut body) = self.send_headers().await?;
         body.send_data(frame(message), true)?;
-        read(answer.await?).await
+        read(response.await?).await
     }
 
-    /// Opens a stream of messages in both directions.
+    /// Opens a bidirectional stream.
     ///
     /// # Errors
     /// [`CallError`].
     pub async fn stream(&mut self) -> Result<(Requests, Responses), CallError> {
-        let (answer, body) = self.send_headers().await?;
-        let responses = Responses { answer: Some(answer), body: None, unread: BytesMut::new() };
+        let (response, body) = self.send_headers().await?;
+        let responses = Responses { response: Some(response), body: None, unread: BytesMut::new() };
         Ok((Requests { body }, responses))
     }
 
@@ -182,7 +182,7 @@ impl MethodCall {
     }
 }
 
-/// The client's side of a stream. Dropping it resets the stream.
+/// The request half of a stream. Dropping it resets the stream.
 pub struct Requests {
     body: SendStream<Bytes>,
 }
@@ -205,10 +205,10 @@ impl Requests {
     }
 }
 
-/// The server's side of a stream.
+/// The response half of a stream.
 pub struct Responses {
     /// Present until the headers arrive.
-    answer: Option<ResponseFuture>,
+    response: Option<ResponseFuture>,
     body: Option<RecvStream>,
     /// The beginning of an incomplete message.
     unread: BytesMut,
@@ -221,12 +221,12 @@ impl Responses {
     /// # Errors
     /// [`CallError`].
     pub async fn read(&mut self, mut each: impl FnMut(&[u8])) -> Result<bool, CallError> {
-        if let Some(answer) = self.answer.take() {
-            let answer = answer.await?;
-            if let Some(status) = failed(answer.headers()) {
+        if let Some(response) = self.response.take() {
+            let response = response.await?;
+            if let Some(status) = failed(response.headers()) {
                 return Err(CallError::Status(status));
             }
-            self.body = Some(answer.into_body());
+            self.body = Some(response.into_body());
         }
         let Some(body) = &mut self.body else { return Ok(false) };
         let Some(data) = body.data().await else {
@@ -268,16 +268,16 @@ fn frame(message: &impl Message) -> Bytes {
     let mut frame = BytesMut::with_capacity(PREFIX + length);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(length).expect("no message here is that long"));
-    message.encode(&mut frame).expect("the frame has room");
+    message.encode(&mut frame).expect("the frame has enough capacity");
     frame.freeze()
 }
 
-async fn read(answer: http::Response<h2::RecvStream>) -> Result<Bytes, CallError> {
-    // A call that fails at once has its status in the headers.
-    if let Some(status) = failed(answer.headers()) {
+async fn read(response: http::Response<h2::RecvStream>) -> Result<Bytes, CallError> {
+    // A call that fails immediately has its status in the headers.
+    if let Some(status) = failed(response.headers()) {
         return Err(CallError::Status(status));
     }
-    let mut body = answer.into_body();
+    let mut body = response.into_body();
     let mut whole = Bytes::new();
     while let Some(part) = body.data().await {
         let part = part?;

@@ -1,4 +1,5 @@
-//! Clusters to measure. Their members run on loopback, and can be killed, frozen and added.
+//! Runs a cluster of revd or etcd processes on loopback, whose members can be killed, frozen and
+//! added.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,21 +14,21 @@ use tokio::task::LocalSet;
 use crate::client::Connection;
 use crate::process::{Seat, Server};
 
-/// The longest time until all members follow one leader.
-const AGREE_LIMIT: Duration = Duration::from_secs(60);
+/// The timeout for all members to agree on a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The longest time without writes after the loss of a leader.
-const FAILOVER_LIMIT: Duration = Duration::from_secs(30);
+/// The timeout for writes to resume after the leader is lost.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time between two attempts to write during that time.
-const ATTEMPT_EVERY: Duration = Duration::from_millis(2);
+/// The interval between write attempts during a failover.
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A running cluster, which ends when it is dropped.
+/// A running cluster. Dropping it kills its members.
 pub struct Cluster {
     binary: PathBuf,
     seats: Vec<Seat>,
     members: Vec<Server>,
-    founders: String,
+    initial_cluster: String,
     dir: tempfile::TempDir,
 }
 
@@ -35,18 +36,19 @@ impl Cluster {
     /// Starts a cluster with empty directories below `base`, and waits until it has a leader.
     ///
     /// # Errors
-    /// When a member does not start, or the members elect no leader; as text.
+    /// If a member does not start, or the members elect no leader.
     pub fn start(binary: &Path, base: &Path, size: usize) -> Result<Self, String> {
-        let dir = tempfile::tempdir_in(base).map_err(|e| format!("no directory: {e}"))?;
+        let dir =
+            tempfile::tempdir_in(base).map_err(|e| format!("cannot create a directory: {e}"))?;
         let seats: Vec<Seat> =
             (0..size).map(|n| Seat::new(&format!("m{n}"), dir.path())).collect::<Result<_, _>>()?;
-        let founders: Vec<String> = seats.iter().map(Seat::founder).collect();
-        let founders = founders.join(",");
+        let initial_cluster: Vec<String> = seats.iter().map(Seat::founder).collect();
+        let initial_cluster = initial_cluster.join(",");
         let members = seats
             .iter()
-            .map(|seat| seat.start(binary, &founders, "new"))
+            .map(|seat| seat.start(binary, &initial_cluster, "new"))
             .collect::<Result<_, _>>()?;
-        let cluster = Self { binary: binary.to_owned(), seats, members, founders, dir };
+        let cluster = Self { binary: binary.to_owned(), seats, members, initial_cluster, dir };
         cluster.leader()?;
         Ok(cluster)
     }
@@ -56,13 +58,13 @@ impl Cluster {
         self.seats.iter().map(|seat| seat.address.as_str()).collect()
     }
 
-    /// The member that leads. Waits until all members agree on it.
+    /// The leader. Waits until all members agree on it.
     ///
     /// # Errors
-    /// When they do not agree within a minute; as text.
+    /// If they do not agree within 60 s.
     pub fn leader(&self) -> Result<usize, String> {
         let start = Instant::now();
-        while start.elapsed() < AGREE_LIMIT {
+        while start.elapsed() < ELECTION_TIMEOUT {
             let known: Option<Vec<StatusResponse>> =
                 self.seats.iter().map(|seat| block_on(status(&seat.address)).ok()).collect();
             if let Some(known) = known
@@ -73,7 +75,7 @@ impl Cluster {
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        Err(format!("the members of {} found no leader in a minute", self.binary.display()))
+        Err(format!("the members of {} elected no leader in 60 s", self.binary.display()))
     }
 
     /// The process ids of the members.
@@ -81,27 +83,27 @@ impl Cluster {
         self.members.iter().map(Server::id).collect()
     }
 
-    /// The processor time of all members so far.
+    /// The total CPU time of all members so far.
     ///
     /// # Errors
-    /// When a member has ended; as text.
+    /// If a member has exited.
     pub fn processor_time(&self) -> Result<Duration, String> {
         self.members.iter().map(Server::processor_time).sum()
     }
 
-    /// For each member, the bytes of resident memory that belong to no file.
+    /// The anonymous resident memory (`RssAnon`) of each member, in bytes.
     ///
     /// # Errors
-    /// When a member has ended; as text.
+    /// If a member has exited.
     pub fn own_memory(&self) -> Result<Vec<u64>, String> {
         self.members.iter().map(Server::own_memory).collect()
     }
 
-    /// Sends a signal to the leader. Returns the time from the signal until another member
-    /// acknowledges a put that began after it. Then restores the old leader.
+    /// Measures a failover: sends a signal to the leader, and returns the time until another member
+    /// acknowledges a put that started after the signal. Then restores the old leader.
     ///
     /// # Errors
-    /// When there is no leader, or when no put succeeds within half a minute; as text.
+    /// If there is no leader, or if no put succeeds within 30 s.
     pub fn lose_leader(&mut self, signal: Signal) -> Result<Duration, String> {
         let leader = self.leader()?;
         let others: Vec<&str> = self
@@ -124,7 +126,7 @@ impl Cluster {
     /// Adds a member and starts it.
     ///
     /// # Errors
-    /// When the cluster refuses the member, or the member does not start; as text.
+    /// If the cluster rejects the member, or the member does not start.
     pub async fn join(&mut self) -> Result<&str, String> {
         let seat = Seat::new(&format!("m{}", self.seats.len()), self.dir.path())?;
         let request = MemberAddRequest {
@@ -132,10 +134,10 @@ impl Cluster {
             ..MemberAddRequest::default()
         };
         let path = "/etcdserverpb.Cluster/MemberAdd";
-        let answer: MemberAddResponse = call(&self.seats[0].address, path, &request).await?;
-        assert!(answer.member.is_some(), "the new member is named");
-        self.founders = format!("{},{}", self.founders, seat.founder());
-        self.members.push(seat.start(&self.binary, &self.founders, "existing")?);
+        let response: MemberAddResponse = call(&self.seats[0].address, path, &request).await?;
+        assert!(response.member.is_some(), "the new member is named");
+        self.initial_cluster = format!("{},{}", self.initial_cluster, seat.founder());
+        self.members.push(seat.start(&self.binary, &self.initial_cluster, "existing")?);
         self.seats.push(seat);
         Ok(&self.seats[self.seats.len() - 1].address)
     }
@@ -144,7 +146,7 @@ impl Cluster {
 /// The status of a member.
 ///
 /// # Errors
-/// When the member does not answer; as text.
+/// If the member does not respond.
 pub async fn status(address: &str) -> Result<StatusResponse, String> {
     call(address, "/etcdserverpb.Maintenance/Status", &StatusRequest {}).await
 }
@@ -160,8 +162,8 @@ async fn call<A: Message + Default>(
 ) -> Result<A, String> {
     let connection =
         Connection::open(address).await.map_err(|e| format!("cannot connect to {address}: {e}"))?;
-    let answer = connection.method(path).call(request).await.map_err(|e| e.to_string())?;
-    A::decode(answer).map_err(|e| format!("the answer of {path}: {e}"))
+    let response = connection.method(path).call(request).await.map_err(|e| e.to_string())?;
+    A::decode(response).map_err(|e| format!("invalid response from {path}: {e}"))
 }
 
 async fn first_put_after(
@@ -187,15 +189,15 @@ async fn first_put_after(
                 let _ = sender.try_send(start.elapsed());
             }
         }));
-        if let Ok(took) = tokio::time::timeout(ATTEMPT_EVERY, first.recv()).await {
+        if let Ok(took) = tokio::time::timeout(RETRY_INTERVAL, first.recv()).await {
             calls.iter().for_each(tokio::task::JoinHandle::abort);
-            return took.ok_or_else(|| "no attempt is left".to_owned());
+            return took.ok_or_else(|| "all put attempts failed".to_owned());
         }
-        if start.elapsed() > FAILOVER_LIMIT {
+        if start.elapsed() > FAILOVER_TIMEOUT {
             break;
         }
     }
-    Err(format!("no put succeeded within {} s", FAILOVER_LIMIT.as_secs()))
+    Err(format!("no put succeeded within {} s", FAILOVER_TIMEOUT.as_secs()))
 }
 
 /// Runs `future` on a new runtime on this thread.
@@ -203,6 +205,6 @@ fn block_on<T>(future: impl Future<Output = Result<T, String>>) -> Result<T, Str
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("no runtime: {e}"))?;
+        .map_err(|e| format!("cannot start a runtime: {e}"))?;
     LocalSet::new().block_on(&runtime, future)
 }

@@ -1,4 +1,4 @@
-//! Loads many records as fast as a server accepts them, before something else is measured.
+//! Preloads a server with records as fast as it accepts them, to prepare a benchmark.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,14 +13,14 @@ use crate::load::incompressible;
 
 /// The puts in one transaction.
 const BATCH: u64 = 100;
-/// The transactions that are under way at the same time.
+/// The number of transactions in flight.
 const LOADERS: usize = 16;
 
-/// Puts `records` records in transactions of 100. The keys have 8 bytes and are written in turn.
-/// Returns the last revision. Must run on a [`LocalSet`](tokio::task::LocalSet).
+/// Puts `records` records in transactions of 100. The keys have 8 bytes and are written
+/// round-robin. Returns the last revision. Must run on a [`LocalSet`](tokio::task::LocalSet).
 ///
 /// # Errors
-/// The first call that failed, as text.
+/// The error of the first failed call.
 pub async fn records(
     connections: &[Connection],
     records: u64,
@@ -74,8 +74,8 @@ async fn load(mut method: MethodCall, filling: Rc<Filling>) -> Result<i64, Strin
             return Ok(revision);
         }
         filling.next.set(n + 1);
-        let answer = method.call(&filling.transaction(n)).await.map_err(|e| e.to_string())?;
-        let answer = TxnResponse::decode(answer).map_err(|e| e.to_string())?;
-        revision = answer.header.map_or(0, |header| header.revision);
+        let response = method.call(&filling.transaction(n)).await.map_err(|e| e.to_string())?;
+        let response = TxnResponse::decode(response).map_err(|e| e.to_string())?;
+        revision = response.header.map_or(0, |header| header.revision);
     }
 }

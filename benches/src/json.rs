@@ -1,4 +1,5 @@
-//! Puts with JSON over HTTP/1.1, on one connection that is kept.
+//! A load generator that sends puts to the server's JSON gateway (`POST /v3/kv/put`), one at a
+//! time, over one persistent HTTP/1.1 connection.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -13,7 +14,7 @@ use crate::statistics::Latencies;
 /// Runs a load of puts by one client on this thread.
 ///
 /// # Errors
-/// The connection or the first call that failed, as text.
+/// If the connection or a call fails.
 pub fn puts(address: &str, load: Load) -> Result<Outcome, String> {
     assert_eq!(load.clients, 1, "there is one client");
     let stream = TcpStream::connect(address);
@@ -52,10 +53,10 @@ fn put(stream: &mut BufReader<TcpStream>, body: &str) -> std::io::Result<()> {
             length = value.trim().parse().map_err(std::io::Error::other)?;
         }
     }
-    let mut answer = vec![0; length];
-    stream.read_exact(&mut answer)?;
+    let mut response = vec![0; length];
+    stream.read_exact(&mut response)?;
     match status.starts_with("HTTP/1.1 200 ") {
         true => Ok(()),
-        false => Err(std::io::Error::other(String::from_utf8_lossy(&answer).into_owned())),
+        false => Err(std::io::Error::other(String::from_utf8_lossy(&response).into_owned())),
     }
 }

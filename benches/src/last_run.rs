@@ -1,4 +1,5 @@
-//! The figures that criterion keeps of each benchmark's last run, and a table of two runs.
+//! Reads the results that criterion saves for each benchmark, and prints a table that compares two
+//! runs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,7 +8,7 @@ use std::time::SystemTime;
 
 use serde_json::Value;
 
-/// Smaller changes than this share are seen between two runs of the same program.
+/// Relative changes below this threshold also occur between two runs of the same binary.
 const NOISE: f64 = 0.1;
 
 /// The last run of each benchmark, by its name.
@@ -26,17 +27,18 @@ struct Figure {
 }
 
 impl Figures {
-    /// Reads criterion's folder. What is not there, or is not criterion's, counts as never run.
+    /// Reads criterion's output directory. A benchmark with missing or unreadable files counts as
+    /// never run.
     #[must_use]
-    pub fn read(folder: &Path) -> Self {
+    pub fn read(dir: &Path) -> Self {
         let mut figures = Self::default();
-        figures.add(folder);
+        figures.add(dir);
         figures
     }
 
-    fn add(&mut self, folder: &Path) {
-        self.0.extend(figure(&folder.join("new")));
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    fn add(&mut self, dir: &Path) {
+        self.0.extend(figure(&dir.join("new")));
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 self.add(&entry.path());
             }
@@ -55,7 +57,7 @@ impl Figures {
             let [time, rate, last, change] = cells;
             format!("{name:<widest$}  {time:>9}  {rate:>10}  {last:>9}  {change}\n")
         };
-        let mut table = row("", ["time", "a second", "last time", "change"]);
+        let mut table = row("", ["time", "per second", "last run", "change"]);
         for (name, now) in rows {
             let last = before.0.get(name).map(|last| last.nanoseconds);
             let change = last.map_or(String::new(), |last| change(last, now.nanoseconds));
@@ -80,7 +82,7 @@ impl Figure {
     }
 }
 
-/// Reads what criterion has written of a run.
+/// Reads the files that criterion wrote for one run.
 fn figure(run: &Path) -> Option<(String, Figure)> {
     let json = |file| serde_json::from_slice::<Value>(&fs::read(run.join(file)).ok()?).ok();
     let (benchmark, estimates) = (json("benchmark.json")?, json("estimates.json")?);
@@ -127,21 +129,21 @@ mod tests {
 
     use super::*;
 
-    fn run(folder: &Path, second: u64, name: &str, nanoseconds: f64) {
-        let new = folder.join(name.replace('/', "_")).join("new");
-        fs::create_dir_all(&new).expect("a folder");
+    fn run(dir: &Path, second: u64, name: &str, nanoseconds: f64) {
+        let new = dir.join(name.replace('/', "_")).join("new");
+        fs::create_dir_all(&new).expect("a directory");
         let benchmark = serde_json::json!({"full_id": name, "throughput": {"Elements": 50}});
         fs::write(new.join("benchmark.json"), benchmark.to_string()).expect("a file");
         let estimates = serde_json::json!({"median": {"point_estimate": nanoseconds}});
         fs::write(new.join("estimates.json"), estimates.to_string()).expect("a file");
-        // Two files that are written at once may have the same time.
+        // Two files written in quick succession may have the same modification time.
         let file = fs::File::options().write(true).open(new.join("estimates.json"));
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(second);
         file.and_then(|file| file.set_modified(time)).expect("a time");
     }
 
     #[test]
-    fn the_table_has_what_has_run_beside_its_last_run() {
+    fn the_table_compares_new_results_with_the_previous_run() {
         let dir = tempfile::tempdir().expect("a directory");
         assert!(Figures::read(&dir.path().join("nothing yet")).0.is_empty());
         run(dir.path(), 1, "wal/append", 1000.0);

@@ -1,5 +1,5 @@
-//! A closed loop of calls for leases: each client sends its next call when the last one is
-//! answered.
+//! A closed-loop load generator for lease calls: each client sends its next request when the
+//! previous response arrives.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -18,7 +18,7 @@ use crate::statistics::Latencies;
 /// The call for each lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Grant the lease for so many seconds.
+    /// Grant the lease with this TTL in seconds.
     Grant(i64),
     /// Renew the lease, on a stream that stays open.
     Renew,
@@ -41,7 +41,7 @@ struct Shared {
 /// Makes the same call for each of the leases, on this thread.
 ///
 /// # Errors
-/// The first connection or call that failed, as text.
+/// If a connection or a call fails.
 pub fn run(
     address: &str,
     action: Action,
@@ -52,7 +52,7 @@ pub fn run(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("no runtime: {e}"))?;
+        .map_err(|e| format!("cannot start a runtime: {e}"))?;
     LocalSet::new().block_on(&runtime, run_all(address, action, leases, connections, clients))
 }
 
@@ -110,9 +110,9 @@ async fn client(connection: Connection, shared: Rc<Shared>) -> Result<(), String
         match (shared.action, &mut stream) {
             (Action::Renew, Some((requests, responses))) => {
                 requests.send(&LeaseKeepAliveRequest { id }).map_err(text)?;
-                let mut answers = 0;
-                while answers == 0 {
-                    if !responses.read(|_| answers += 1).await.map_err(text)? {
+                let mut received = 0;
+                while received == 0 {
+                    if !responses.read(|_| received += 1).await.map_err(text)? {
                         return Err("the server ended a stream of renewals".to_owned());
                     }
                 }

@@ -1,13 +1,14 @@
-//! The common parts of the benchmarks: a cheap client, servers to measure, and statistics.
+//! Shared code of the benchmarks: a lightweight gRPC client, load generators, server processes and
+//! statistics.
 //!
-//! Client and server share the processors of the machine, so an expensive client would distort the
-//! results. Therefore [`client`] sends gRPC directly over HTTP/2, on one thread. It uses about 12
-//! µs of processor time for a call, where a full gRPC client uses 30.
+//! Client and server share the machine's CPUs, so an expensive client would distort the results.
+//! Therefore [`client`] sends gRPC directly over HTTP/2, on one thread. It uses about 12 µs of CPU
+//! time per call, where a full gRPC client uses 30 µs.
 
 pub mod client;
 pub mod cluster;
+pub mod degraded;
 pub mod fill;
-pub mod hard_times;
 pub mod json;
 pub mod last_run;
 pub mod leasing;
@@ -17,3 +18,6 @@ pub mod process;
 pub mod sides;
 pub mod statistics;
 pub mod watching;
+
+#[doc(hidden)]
+pub use degraded as hard_times;

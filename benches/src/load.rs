@@ -1,4 +1,5 @@
-//! A closed loop of puts or gets: each client sends its next call when the last one is answered.
+//! A closed-loop load generator for puts or gets: each client sends its next request when the
+//! previous response arrives.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -24,27 +25,27 @@ pub enum Operation {
     Get,
     /// Reads one key from the local state of a member.
     SerializableGet,
-    /// Reads a thousand keys (linearizable).
+    /// Reads 1,000 keys (linearizable).
     Page,
 }
 
 /// The order in which the keys are used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// All keys in turn.
+    /// All keys, round-robin.
     InTurn,
-    /// Only every nth key, in turn.
+    /// Only every nth key, round-robin.
     OneOf(u64),
-    /// Random keys, some of them more than once. Each number gives another order.
+    /// Random keys, some of them more than once. The number is the seed.
     Scattered(u64),
 }
 
-/// The size of a load.
+/// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// The number of connections. The clients are distributed over them.
     pub connections: usize,
-    /// The number of clients. Each has one call under way.
+    /// The number of clients. Each has one call in flight.
     pub clients: usize,
     /// The bytes of a value. Keys have 8 bytes.
     pub value_bytes: usize,
@@ -61,16 +62,16 @@ pub struct Load {
 /// The results of a load.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The number of answered calls.
+    /// The number of completed calls.
     pub calls: u64,
-    /// The time from the first call to the last answer.
+    /// The time from the first request to the last response.
     pub took: Duration,
-    /// The times from a call to its answer.
+    /// The latencies of the calls.
     pub latencies: Latencies,
 }
 
 impl Outcome {
-    /// Answered calls a second.
+    /// Completed calls per second.
     pub fn rate(&self) -> f64 {
         self.calls as f64 / self.took.as_secs_f64()
     }
@@ -79,7 +80,7 @@ impl Outcome {
 /// Runs a load of puts on this thread.
 ///
 /// # Errors
-/// The first connection or call that failed, as text.
+/// If a connection or a call fails.
 pub fn puts(address: &str, load: Load) -> Result<Outcome, String> {
     run(&[address], Operation::Put, load)
 }
@@ -87,12 +88,12 @@ pub fn puts(address: &str, load: Load) -> Result<Outcome, String> {
 /// Runs a load on this thread. Its connections are distributed over these addresses.
 ///
 /// # Errors
-/// The first connection or call that failed, as text.
+/// If a connection or a call fails.
 pub fn run(addresses: &[&str], operation: Operation, load: Load) -> Result<Outcome, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("no runtime: {e}"))?;
+        .map_err(|e| format!("cannot start a runtime: {e}"))?;
     LocalSet::new().block_on(&runtime, clients(addresses, operation, load))
 }
 
@@ -150,7 +151,7 @@ async fn client(connection: Connection, shared: Rc<Shared>) -> Result<(), String
         shared.next.set(n + 1);
         let key = shared.load.key(n);
         let put = |key| PutRequest { key, value: value.clone(), ..PutRequest::default() };
-        let answer = match shared.operation {
+        let response = match shared.operation {
             Operation::Put => method.call(&put(key)).await,
             Operation::Txn => method.call(&if_present(put(key))).await,
             Operation::Page => {
@@ -163,7 +164,7 @@ async fn client(connection: Connection, shared: Rc<Shared>) -> Result<(), String
                 method.call(&RangeRequest { key, serializable, ..RangeRequest::default() }).await
             }
         };
-        answer.map_err(|e| e.to_string())?;
+        response.map_err(|e| e.to_string())?;
         shared.latencies.borrow_mut().add(sent.elapsed());
         shared.done.set(shared.done.get() + 1);
     }

@@ -1,8 +1,9 @@
-//! An open loop of puts. Each put is due at a fixed time, whether or not the last one is answered,
-//! and its latency counts from that time. So if a server pauses, all puts that were due during the
-//! pause show it, not only one.
+//! An open-loop load generator for puts, which avoids coordinated omission. Each put is due at a
+//! fixed time, whether or not the previous one has completed, and its latency counts from that
+//! time. So if the server pauses, the latency rises for every put that was due during the pause,
+//! not only for one.
 //!
-//! A separate thread keeps the time. The runtime's timers may be a millisecond late, which is
+//! A separate thread keeps the schedule, because the runtime's timers can be 1 ms late, which is
 //! longer than a put takes.
 
 use std::cell::{Cell, RefCell};
@@ -16,22 +17,22 @@ use crate::client::Connection;
 use crate::load::incompressible;
 use crate::statistics::Latencies;
 
-/// The size of an open loop.
+/// The parameters of an open-loop load.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenLoop {
-    /// Puts a second.
+    /// Puts per second.
     pub rate: u32,
     /// The bytes of a value. Keys have 8 bytes.
     pub value_bytes: usize,
-    /// The number of different keys, which are written in turn.
+    /// The number of different keys, which are written round-robin.
     pub key_space: u64,
 }
 
-/// Puts at the given rate until `is_over` is true, then waits for all answers. Must run on a
+/// Puts at the given rate until `is_over` is true, then waits for all responses. Must run on a
 /// `LocalSet`.
 ///
 /// # Errors
-/// The first call that failed, as text.
+/// The error of the first failed call.
 pub async fn puts(
     connections: &[Connection],
     load: OpenLoop,

@@ -1,5 +1,5 @@
-//! Servers to measure. They run on loopback, each with its own directory, and are ended by their
-//! process id.
+//! Starts, monitors and kills the revd or etcd processes under test. Each listens on loopback and
+//! has its own data directory.
 
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal};
 
-/// The longest time until a server listens.
-const START_LIMIT: Duration = Duration::from_secs(20);
+/// The timeout for a server to start listening.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The directory and the addresses of a member.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ impl Seat {
     /// A new member with a directory below `dir`, and with ports that are free at this moment.
     ///
     /// # Errors
-    /// When loopback has no free port; as text.
+    /// If loopback has no free port.
     pub fn new(name: &str, dir: &Path) -> Result<Self, String> {
         Ok(Self {
             name: name.to_owned(),
@@ -49,11 +49,17 @@ impl Seat {
         format!("{}=http://{}", self.name, self.peer)
     }
 
-    /// Starts the member in the cluster of these founders. Does not wait until it listens.
+    /// Starts the member, with this `--initial-cluster`. Does not wait until it
+    /// listens.
     ///
     /// # Errors
-    /// When the member cannot be started; as text.
-    pub fn start(&self, binary: &Path, founders: &str, state: &str) -> Result<Server, String> {
+    /// If the member cannot be started.
+    pub fn start(
+        &self,
+        binary: &Path,
+        initial_cluster: &str,
+        state: &str,
+    ) -> Result<Server, String> {
         let scheme = if self.certificate.is_some() { "https" } else { "http" };
         let (client, peer) =
             (format!("{scheme}://{}", self.address), format!("http://{}", self.peer));
@@ -66,7 +72,7 @@ impl Seat {
             .arg(&self.data)
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", founders, "--initial-cluster-state", state])
+            .args(["--initial-cluster", initial_cluster, "--initial-cluster-state", state])
             .args(["--quota-backend-bytes", "8589934592"])
             .args(&self.flags)
             .stdin(Stdio::null())
@@ -77,7 +83,7 @@ impl Seat {
     }
 }
 
-/// A running server that takes etcd's flags.
+/// A running server that accepts etcd's flags.
 pub struct Server {
     /// The command line, which a restart uses again.
     command: Command,
@@ -92,7 +98,7 @@ impl Server {
     /// Starts a server with an empty directory below `base`, and waits until it listens.
     ///
     /// # Errors
-    /// When the server cannot be started, or does not listen in time; as text.
+    /// If the server cannot be started, or does not listen in time.
     pub fn start(binary: &Path, base: &Path) -> Result<Self, String> {
         Self::start_with(binary, base, None)
     }
@@ -106,7 +112,8 @@ impl Server {
         base: &Path,
         certificate: Option<(PathBuf, PathBuf)>,
     ) -> Result<Self, String> {
-        let dir = tempfile::tempdir_in(base).map_err(|e| format!("no directory: {e}"))?;
+        let dir =
+            tempfile::tempdir_in(base).map_err(|e| format!("cannot create a directory: {e}"))?;
         let seat = Seat { certificate, ..Seat::new("m0", dir.path())? };
         let mut server = seat.start(binary, &seat.founder(), "new")?;
         server._dir = Some(dir);
@@ -117,7 +124,7 @@ impl Server {
     /// Kills the server.
     ///
     /// # Errors
-    /// When the system refuses it; as text.
+    /// If the system call fails.
     pub fn kill(&mut self) -> Result<(), String> {
         self.child.kill().and_then(|()| self.child.wait()).map_err(|e| e.to_string())?;
         Ok(())
@@ -126,7 +133,7 @@ impl Server {
     /// Restarts a killed server, and waits until it listens.
     ///
     /// # Errors
-    /// When the server cannot be started, or does not listen in time; as text.
+    /// If the server cannot be started, or does not listen in time.
     pub fn start_again(&mut self) -> Result<(), String> {
         self.child = spawn(&mut self.command)?;
         self.wait_until_listening()
@@ -135,12 +142,12 @@ impl Server {
     /// Waits until the server accepts connections.
     ///
     /// # Errors
-    /// When the server ends or takes too long; as text.
+    /// If the server exits or the wait times out.
     pub fn wait_until_listening(&mut self) -> Result<(), String> {
         let start = Instant::now();
         while TcpStream::connect(&self.address).is_err() {
             let ended = self.child.try_wait().map_err(|e| e.to_string())?;
-            if ended.is_some() || start.elapsed() > START_LIMIT {
+            if ended.is_some() || start.elapsed() > START_TIMEOUT {
                 return Err(format!("the server does not listen on {}: {ended:?}", self.address));
             }
             std::thread::sleep(Duration::from_micros(200));
@@ -148,10 +155,10 @@ impl Server {
         Ok(())
     }
 
-    /// The processor time of the server so far.
+    /// The CPU time of the server so far.
     ///
     /// # Errors
-    /// When the process has ended; as text.
+    /// If the process has exited.
     pub fn processor_time(&self) -> Result<Duration, String> {
         processor_time(self.child.id())
     }
@@ -164,7 +171,7 @@ impl Server {
     /// Sends a signal to the server.
     ///
     /// # Errors
-    /// When the process has ended; as text.
+    /// If the process has exited.
     pub fn signal(&self, signal: Signal) -> Result<(), String> {
         let gone = || format!("process {} is gone", self.child.id());
         let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).ok_or_else(gone)?;
@@ -174,15 +181,15 @@ impl Server {
     /// The resident memory of the server in bytes, including mapped files.
     ///
     /// # Errors
-    /// When the process has ended; as text.
+    /// If the process has exited.
     pub fn memory(&self) -> Result<u64, String> {
         memory(self.child.id(), "VmRSS:")
     }
 
-    /// The most resident memory of the server so far, in bytes.
+    /// The peak resident memory of the server, in bytes.
     ///
     /// # Errors
-    /// When the process has ended; as text.
+    /// If the process has exited.
     pub fn peak_memory(&self) -> Result<u64, String> {
         memory(self.child.id(), "VmHWM:")
     }
@@ -190,7 +197,7 @@ impl Server {
     /// The resident memory of the server in bytes, including mapped files.
     ///
     /// # Errors
-    /// When the process has ended; as text.
+    /// If the process has exited.
     pub fn resident_memory(&self) -> Result<u64, String> {
         memory(self.child.id(), "VmRSS:")
     }
@@ -198,7 +205,7 @@ impl Server {
     /// The resident memory of the server in bytes, without mapped files.
     ///
     /// # Errors
-    /// When the process has ended; as text.
+    /// If the process has exited.
     pub fn own_memory(&self) -> Result<u64, String> {
         own_memory(self.child.id())
     }
@@ -210,16 +217,16 @@ fn spawn(command: &mut Command) -> Result<Child, String> {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It does no harm if the process has already ended.
+        // The process may already have exited, which is harmless.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The processor time of a process so far.
+/// The CPU time of a process so far.
 ///
 /// # Errors
-/// When the process has ended; as text.
+/// If the process has exited.
 pub fn processor_time(process: u32) -> Result<Duration, String> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))
         .map_err(|e| format!("process {process} is gone: {e}"))?;
@@ -235,7 +242,7 @@ pub fn processor_time(process: u32) -> Result<Duration, String> {
 /// The resident memory of a process in bytes, without mapped files.
 ///
 /// # Errors
-/// When the process has ended; as text.
+/// If the process has exited.
 pub fn own_memory(process: u32) -> Result<u64, String> {
     memory(process, "RssAnon:")
 }
@@ -252,13 +259,13 @@ fn memory(process: u32, field: &str) -> Result<u64, String> {
 /// A port on loopback that is free at this moment.
 ///
 /// # Errors
-/// When there is none; as text.
+/// If there is none.
 pub fn free_port() -> Result<u16, String> {
     let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
     port.map(|address| address.port()).map_err(|e| format!("no free port: {e}"))
 }
 
-/// Whether a path is on a file system in memory, where a sync costs nothing.
+/// Whether a path is on an in-memory file system, where syncs are free.
 pub fn is_in_memory(path: &Path) -> bool {
     const TMPFS_MAGIC: u64 = 0x0102_1994;
     const RAMFS_MAGIC: u64 = 0x8584_58f6;

@@ -1,4 +1,5 @@
-//! Medians and percentiles.
+//! Statistics for benchmark results: a latency histogram that reports percentiles, and the median
+//! of several runs.
 
 use std::time::Duration;
 
@@ -25,8 +26,7 @@ impl Latencies {
         self.total += 1;
     }
 
-    /// The latency that the given share of all latencies does not exceed; 0.5 gives the median.
-    /// Zero if there are none.
+    /// The latency at the given quantile; 0.5 gives the median. Zero if there are none.
     pub fn percentile(&self, share: f64) -> Duration {
         let rank = (self.total as f64 * share).ceil() as u64;
         let mut seen = 0;

@@ -1,8 +1,9 @@
-//! Watchers, many on each stream as with real clients, and the puts that they see.
+//! A load generator for watches. It creates many watchers on each stream, as real clients do, and
+//! sends the puts that trigger their events.
 //!
-//! The value of a put begins with the time at which the put was sent. So each watcher can measure
-//! the time from the put to the event. Client and server share the processors. Therefore the client
-//! runs on one thread, and reads only the events of a message and their times.
+//! The value of a put starts with the time at which the put was sent, so each watcher can measure
+//! the latency from put to event. Client and server share the CPUs. Therefore the client runs on
+//! one thread, and decodes only the events of a response and their timestamps.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -16,11 +17,11 @@ use tokio::task::{JoinHandle, LocalSet};
 use crate::client::{Connection, Requests, Responses};
 use crate::statistics::Latencies;
 
-/// The longest time for events to arrive after the last put.
-const DRAIN_LIMIT: Duration = Duration::from_secs(20);
+/// The timeout for events to arrive after the last put.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The window of a stream in bytes: the server can send so much to a client that does not read.
-/// This is the initial window of Go clients.
+/// The flow-control window of a stream: the bytes that the server can send to a client that does
+/// not read. This is the initial window of Go clients.
 const STREAM_WINDOW: u32 = 64 << 10;
 
 /// The number of connections for the puts.
@@ -29,9 +30,9 @@ const PUT_CONNECTIONS: usize = 4;
 /// The keys that are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// The watched keys, in turn.
+    /// The watched keys, round-robin.
     Watched,
-    /// So many other keys, in turn.
+    /// This number of unwatched keys, round-robin.
     Others(u64),
 }
 
@@ -52,9 +53,9 @@ pub struct Watching {
     pub prev_kv: bool,
     /// The keys that are written.
     pub written: Written,
-    /// The number of clients that write. Each has one put under way.
+    /// The number of clients that write. Each has one put in flight.
     pub clients: usize,
-    /// Puts a second; 0 means as many as possible.
+    /// Puts per second; 0 means as many as possible.
     pub rate: u64,
     /// No put starts after this time.
     pub duration: Duration,
@@ -67,9 +68,9 @@ pub struct Watching {
 pub struct Outcome {
     /// The number of acknowledged puts.
     pub puts: u64,
-    /// The time from the first put to the last answer.
+    /// The time from the first put to the last put response.
     pub put_time: Duration,
-    /// The times from a put to its answer.
+    /// The latencies of the puts.
     pub put_latencies: Latencies,
     /// The number of events that arrived on streams that are read.
     pub events: u64,
@@ -95,7 +96,7 @@ struct Shared {
 /// the value of `begin`.
 ///
 /// # Errors
-/// The first connection or call that failed, or that events are missing, as text.
+/// If a connection or call fails, or if events are missing.
 pub fn run<B>(
     address: &str,
     load: Watching,
@@ -104,7 +105,7 @@ pub fn run<B>(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("no runtime: {e}"))?;
+        .map_err(|e| format!("cannot start a runtime: {e}"))?;
     LocalSet::new().block_on(&runtime, watch_and_write(address, load, begin))
 }
 
@@ -159,8 +160,8 @@ async fn connect(address: &str, count: usize) -> Result<Vec<Connection>, String>
     Ok(connections)
 }
 
-/// Opens the streams, waits until all watchers exist, and starts to read the streams that are to be
-/// read. The others end when the returned values are dropped.
+/// Opens the streams, waits until all watchers exist, and starts reading the streams that should be
+/// read. The unread streams are closed when the returned values are dropped.
 async fn watchers(
     address: &str,
     shared: &Rc<Shared>,
@@ -258,19 +259,19 @@ async fn drain(shared: &Shared) -> Result<(), String> {
         return Err("each watched key needs equally many watchers that read".to_owned());
     }
     let expected = shared.puts.get() * (readers / load.watched);
-    let limit = Instant::now() + DRAIN_LIMIT;
+    let limit = Instant::now() + DRAIN_TIMEOUT;
     while shared.events.get() < expected {
         if let Some(failure) = shared.failure.borrow_mut().take() {
             return Err(failure);
         }
         if Instant::now() > limit {
-            return Err(format!("{} of {expected} events came", shared.events.get()));
+            return Err(format!("only {} of {expected} events arrived", shared.events.get()));
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let events = shared.events.get();
     if events > expected {
-        Err(format!("{events} events came, {expected} are due"))
+        Err(format!("received {events} events, expected {expected}"))
     } else {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Lists what is in a snapshot of etcd, or in the file `member/snap/db` of one that is stopped:
+//! Lists the buckets of an etcd snapshot, or of a stopped member's `member/snap/db`:
 //!
 //! ```console
 //! $ cargo run -p revd-bolt --example list -- snapshot.db
@@ -9,10 +9,10 @@ use std::error::Error;
 use revd_bolt::Database;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let path = std::env::args().nth(1).ok_or("which file? Give its path")?;
-    let database = Database::open_path(path)?;
+    let path = std::env::args().nth(1).ok_or("usage: list FILE")?;
+    let database = Database::open_path(&path).map_err(|error| format!("{path}: {error}"))?;
     match database.verify() {
-        Ok(()) => println!("The hash is right."),
+        Ok(()) => println!("The hash matches."),
         Err(error) => println!("Not verified: {error}."),
     }
     for bucket in database.buckets()? {

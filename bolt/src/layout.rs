@@ -1,30 +1,32 @@
-//! Which record comes to which page of a new file.
+//! Assigns the records of a new bbolt file to pages. The pages are in this order:
 //!
 //! ```text
 //! page 0, 1   2 …                                                        last
-//! meta        leaves of the first bucket, its branches, the next bucket, …, the bucket of buckets
+//! meta        leaves of the first bucket, its branches, the next bucket, …, the root bucket
 //! ```
 //!
-//! The first pages say where everything is, so that has to be known before the first byte is
-//! written. [`Shape`] decides it from the lengths alone. [`Layout`] follows it without values, and
-//! the writer follows it again with them, so the two agree.
+//! The meta pages come first and point to the root, so all page numbers must be known before the
+//! first byte is written. Writing a file therefore takes two passes over the records. The first
+//! ([`Layout`]) only computes the page numbers, from the keys and value lengths, and the second
+//! (the writer) produces the bytes. Both use [`PageAllocator`], so they arrive at the same page
+//! numbers.
 
 use std::collections::BTreeMap;
 
-use crate::page::{BUCKET, ELEMENT, HEADER};
+use crate::page::{BUCKET_HEADER_BYTES, ELEMENT_BYTES, HEADER_BYTES};
 use crate::write::Writer;
 
-/// The size of the pages that are written.
-pub(crate) const PAGE: usize = 4096;
+/// The page size of written files.
+pub(crate) const PAGE_BYTES: usize = 4096;
 
-/// The first page behind the meta pages.
-const FIRST: u64 = 2;
+/// The first page after the meta pages.
+const FIRST_DATA_PAGE: u64 = 2;
 
-/// The bounds of the format.
-const KEY_MAX: usize = 32_768;
-const VALUE_MAX: usize = (1 << 31) - 2;
+/// bbolt's size limits.
+const KEY_BYTES_MAX: usize = 32_768;
+const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 
-/// A page as the level above it needs it.
+/// A branch page's reference to a child.
 #[derive(Debug)]
 pub(crate) struct Child {
     /// The first key on the page or below it.
@@ -32,26 +34,26 @@ pub(crate) struct Child {
     pub(crate) page: u64,
 }
 
-/// A page that has ended.
+/// A page that is complete.
 pub(crate) enum Page<'a> {
-    /// The leaf of the last records. It may be empty.
+    /// The bucket's last leaf. It may be empty.
     Leaf,
     Branch(&'a [Child]),
 }
 
-/// Where a page begins, and how many pages it takes.
+/// The first page number of a node, and its number of pages, including overflow pages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct PageSpan {
     pub(crate) page: u64,
     pub(crate) pages: u64,
 }
 
-/// The pages of a file up to some record.
+/// Allocates pages for records as they are added in key order.
 #[derive(Debug)]
-pub(crate) struct Shape {
+pub(crate) struct PageAllocator {
     /// The number of the next page.
     next: u64,
-    /// The leaf that is being filled: its first key, and its length so far.
+    /// The leaf that is being filled: its first key, number of records and size.
     first: Box<[u8]>,
     count: usize,
     bytes: usize,
@@ -61,35 +63,39 @@ pub(crate) struct Shape {
     leaves: Vec<Child>,
 }
 
-impl Default for Shape {
+impl Default for PageAllocator {
     fn default() -> Self {
         Self {
-            next: FIRST,
+            next: FIRST_DATA_PAGE,
             first: Box::default(),
             count: 0,
-            bytes: HEADER,
+            bytes: HEADER_BYTES,
             last: Vec::new(),
             leaves: Vec::new(),
         }
     }
 }
 
-impl Shape {
-    /// How many pages there are so far.
+impl PageAllocator {
+    /// The number of pages allocated so far.
     pub(crate) const fn pages(&self) -> u64 {
         self.next
     }
 
-    /// Adds a record. If the leaf has no room for it, that leaf ends, and its place is returned.
-    pub(crate) fn record(&mut self, key: &[u8], value_len: usize) -> Option<Place> {
-        assert!((1..=KEY_MAX).contains(&key.len()), "a key has 1 to {KEY_MAX} bytes");
-        assert!(value_len <= VALUE_MAX, "a value has at most {VALUE_MAX} bytes");
+    /// Adds a record. If it does not fit in the current leaf, closes that leaf and returns its
+    /// pages.
+    pub(crate) fn record(&mut self, key: &[u8], value_len: usize) -> Option<PageSpan> {
+        assert!(
+            (1..=KEY_BYTES_MAX).contains(&key.len()),
+            "a key must have 1 to {KEY_BYTES_MAX} bytes"
+        );
+        assert!(value_len <= VALUE_BYTES_MAX, "a value must have at most {VALUE_BYTES_MAX} bytes");
         let is_next = self.last.is_empty() || *self.last < *key;
-        assert!(is_next, "records come in the order of their keys, each once");
+        assert!(is_next, "keys must be unique and in ascending order");
         self.last.clear();
         self.last.extend(key);
-        let len = ELEMENT + key.len() + value_len;
-        let is_full = self.count > 0 && self.bytes + len > PAGE;
+        let len = ELEMENT_BYTES + key.len() + value_len;
+        let is_full = self.count > 0 && self.bytes + len > PAGE_BYTES;
         let ended = is_full.then(|| self.end_leaf());
         if self.count == 0 {
             self.first = key.into();
@@ -99,22 +105,23 @@ impl Shape {
         ended
     }
 
-    fn place(&mut self, bytes: usize) -> Place {
-        let place = Place { page: self.next, pages: bytes.div_ceil(PAGE) as u64 };
-        self.next += place.pages;
-        place
+    fn allocate(&mut self, bytes: usize) -> PageSpan {
+        let span = PageSpan { page: self.next, pages: bytes.div_ceil(PAGE_BYTES) as u64 };
+        self.next += span.pages;
+        span
     }
 
-    fn end_leaf(&mut self) -> Place {
-        let place = self.place(self.bytes);
+    fn end_leaf(&mut self) -> PageSpan {
+        let span = self.allocate(self.bytes);
         let key = std::mem::take(&mut self.first);
-        self.leaves.push(Child { key, page: place.page });
-        (self.count, self.bytes) = (0, HEADER);
-        place
+        self.leaves.push(Child { key, page: span.page });
+        (self.count, self.bytes) = (0, HEADER_BYTES);
+        span
     }
 
-    /// Ends a bucket, and tells the places of its last pages. Returns the number of the top page.
-    pub(crate) fn end_bucket(&mut self, mut ended: impl FnMut(Place, Page<'_>)) -> u64 {
+    /// Closes a bucket, and calls `ended` for its last leaf and each branch. Returns the root page
+    /// number.
+    pub(crate) fn end_bucket(&mut self, mut ended: impl FnMut(PageSpan, Page<'_>)) -> u64 {
         ended(self.end_leaf(), Page::Leaf);
         self.last.clear();
         let mut level = std::mem::take(&mut self.leaves);
@@ -122,11 +129,11 @@ impl Shape {
             let (mut above, mut rest) = (Vec::new(), &mut level[..]);
             while !rest.is_empty() {
                 let (count, bytes) = branch_of(rest);
-                let place = self.place(bytes);
+                let span = self.allocate(bytes);
                 let (children, others) = rest.split_at_mut(count);
-                ended(place, Page::Branch(children));
+                ended(span, Page::Branch(children));
                 let key = std::mem::take(&mut children[0].key);
-                above.push(Child { key, page: place.page });
+                above.push(Child { key, page: span.page });
                 rest = others;
             }
             level = above;
@@ -135,32 +142,32 @@ impl Shape {
     }
 }
 
-/// How many of these children the next branch has, and how many bytes that takes.
+/// Returns how many of these children go into the next branch, and its size in bytes.
 ///
 /// Every branch gets at least two children, even if they overflow its page. bbolt merges a page
 /// that has become small with a sibling, and panics if there is none.
 fn branch_of(children: &[Child]) -> (usize, usize) {
-    let ends = children.iter().scan(HEADER, |bytes, child| {
-        *bytes += ELEMENT + child.key.len();
+    let ends = children.iter().scan(HEADER_BYTES, |bytes, child| {
+        *bytes += ELEMENT_BYTES + child.key.len();
         Some(*bytes)
     });
-    let fitting = ends.take_while(|bytes| *bytes <= PAGE).count().max(2);
+    let fitting = ends.take_while(|bytes| *bytes <= PAGE_BYTES).count().max(2);
     let count = match children.len() - fitting {
         1 if fitting > 2 => fitting - 1,
         1 => children.len(),
         _ => fitting,
     };
     let keys: usize = children[..count].iter().map(|child| child.key.len()).sum();
-    (count, HEADER + count * ELEMENT + keys)
+    (count, HEADER_BYTES + count * ELEMENT_BYTES + keys)
 }
 
-/// The first of the two passes over the records of a new file: it needs only the lengths of the
-/// values.
+/// The first of two passes over the records of a new file. It needs the keys, but only the lengths
+/// of the values.
 ///
-/// Buckets come in any order, and their records in the order of their keys.
+/// Buckets may be added in any order. Their records must be added in key order.
 #[derive(Debug, Default)]
 pub struct Layout {
-    shape: Shape,
+    allocator: PageAllocator,
     buckets: Buckets,
 }
 
@@ -171,40 +178,42 @@ impl Layout {
         Self::default()
     }
 
-    /// Begins a bucket. It may stay empty.
+    /// Starts a bucket. It may stay empty.
     ///
     /// # Panics
-    /// The name is empty or too long, or there is a bucket with this name.
+    /// A bucket with this name already exists. If the name is not 1 to 32,768 bytes long,
+    /// [`Layout::finish`] panics.
     pub fn bucket(&mut self, name: &[u8]) {
         self.end();
         self.buckets.begin(name);
     }
 
-    /// Adds a record to the bucket.
+    /// Adds a record to the current bucket.
     ///
     /// # Panics
-    /// There is no bucket yet; the key is not greater than the last one, or not of 1 to 32,768
-    /// bytes; the value has 2 GiB or more.
+    /// No bucket was started, the key is not greater than the previous one, the key is not 1 to
+    /// 32,768 bytes long, or the value exceeds 2 GiB minus 2 bytes.
     pub fn record(&mut self, key: &[u8], value_len: usize) {
         self.buckets.assert_begun();
-        self.shape.record(key, value_len);
+        self.allocator.record(key, value_len);
     }
 
     fn end(&mut self) {
         if self.buckets.is_open() {
-            self.buckets.end(self.shape.end_bucket(|_, _| {}));
+            self.buckets.end(self.allocator.end_bucket(|_, _| {}));
         }
     }
 
-    /// Ends the first pass. The writer takes the same buckets and records again, with their values.
+    /// Finishes the first pass. Give the writer the same buckets and records again, with their
+    /// values.
     #[must_use]
     pub fn finish(mut self) -> Writer {
         self.end();
         for (name, _) in self.buckets.all() {
-            self.shape.record(&name, BUCKET);
+            self.allocator.record(&name, BUCKET_HEADER_BYTES);
         }
-        let top = self.shape.end_bucket(|_, _| {});
-        Writer::new(top, self.shape.pages())
+        let root = self.allocator.end_bucket(|_, _| {});
+        Writer::new(root, self.allocator.pages())
     }
 }
 
@@ -212,13 +221,13 @@ impl Layout {
 #[derive(Debug, Default)]
 pub(crate) struct Buckets {
     open: Option<Box<[u8]>>,
-    /// Names and top pages.
+    /// The root page of each finished bucket, by name.
     ended: BTreeMap<Box<[u8]>, u64>,
 }
 
 impl Buckets {
     pub(crate) fn begin(&mut self, name: &[u8]) {
-        assert!(!self.ended.contains_key(name), "each bucket has a name of its own");
+        assert!(!self.ended.contains_key(name), "bucket names must be unique");
         self.open = Some(name.into());
     }
 
@@ -227,15 +236,15 @@ impl Buckets {
     }
 
     pub(crate) fn assert_begun(&self) {
-        assert!(self.is_open(), "a record belongs to a bucket");
+        assert!(self.is_open(), "a bucket must be started before records are added");
     }
 
-    pub(crate) fn end(&mut self, top: u64) {
-        let name = self.open.take().expect("a bucket is open");
-        self.ended.insert(name, top);
+    pub(crate) fn end(&mut self, root: u64) {
+        let name = self.open.take().expect("a bucket is started before it is ended");
+        self.ended.insert(name, root);
     }
 
-    /// All buckets, in the order of their names.
+    /// All buckets, sorted by name.
     pub(crate) fn all(self) -> impl Iterator<Item = (Box<[u8]>, u64)> {
         self.ended.into_iter()
     }
@@ -249,14 +258,16 @@ mod tests {
     fn branch_levels(leaves: usize, key_len: usize) -> usize {
         let key = vec![0; key_len].into_boxed_slice();
         // The last leaf is the open one.
-        let full = (FIRST..).take(leaves - 1).map(|page| Child { key: key.clone(), page });
-        let (full, next) = (full.collect(), FIRST + leaves as u64 - 1);
-        let mut shape = Shape { next, first: key, leaves: full, ..Shape::default() };
+        let full =
+            (FIRST_DATA_PAGE..).take(leaves - 1).map(|page| Child { key: key.clone(), page });
+        let (full, next) = (full.collect(), FIRST_DATA_PAGE + leaves as u64 - 1);
+        let mut allocator =
+            PageAllocator { next, first: key, leaves: full, ..PageAllocator::default() };
         // The number of levels below each page, by page number.
         let mut heights = vec![0; next as usize];
-        let mut next_child = FIRST;
-        let top = shape.end_bucket(|place, page| {
-            assert_eq!((place.page, place.pages), (heights.len() as u64, 1), "{leaves} leaves");
+        let mut next_child = FIRST_DATA_PAGE;
+        let root = allocator.end_bucket(|span, page| {
+            assert_eq!((span.page, span.pages), (heights.len() as u64, 1), "{leaves} leaves");
             let Page::Branch(children) = page else { return heights.push(0) };
             assert!(children.len() >= 2, "{leaves} leaves: a branch has one child");
             let height = heights[children[0].page as usize];
@@ -266,15 +277,19 @@ mod tests {
             }
             heights.push(height + 1);
         });
-        assert_eq!((top, top + 1), (next_child, shape.pages()), "only the top has no parent");
-        heights[top as usize]
+        assert_eq!(
+            (root, root + 1),
+            (next_child, allocator.pages()),
+            "only the root has no parent"
+        );
+        heights[root as usize]
     }
 
     /// `tests/files.rs` checks the bytes, but whole files of all these sizes would be terabytes.
     #[test]
     fn every_leaf_count_of_etcds_large_buckets_has_valid_branches() {
         let step = revd_sim::sample(61) as usize;
-        // Revisions, revisions of deletions, and lease IDs.
+        // The key lengths of revisions, tombstones and lease IDs.
         for (key_len, fan_out) in [(17, 123), (18, 120), (8, 170)] {
             let two_levels = fan_out * fan_out;
             let second_boundary = two_levels - 2..two_levels + 2 * fan_out + 3;

@@ -1,14 +1,13 @@
-//! The database files of etcd: `member/snap/db` of a data directory, and what `etcdctl snapshot
-//! save` writes. Their format is that of bbolt: a B+tree of pages, in which named buckets hold
-//! records in the order of their keys.
+//! Reads and writes etcd's bbolt files: `member/snap/db` in a data directory, and the output of
+//! `etcdctl snapshot save`. A bbolt file is a B+tree of pages, in which named buckets hold records
+//! in key order.
 //!
-//! [`Database`] reads any such file, bucket by bucket. It believes no length and no page number
-//! before it has checked it, so a damaged file gives an error or its records, and never a crash or
-//! an endless loop.
+//! [`Database`] reads such a file bucket by bucket. It validates every length and page number, so a
+//! corrupt file yields an error or records, but never a crash or an endless loop.
 //!
-//! [`Layout`] and [`Writer`] write one as a stream, in two passes over the same records. The first
-//! pass needs only the lengths of the values. After it, the length of the file and the places of
-//! all pages are known; the second pass gives the bytes from the first to the last.
+//! [`Layout`] and [`Writer`] write a file as a stream, in two passes over the same records. The
+//! first pass needs only the keys and the lengths of the values, and determines the file size and
+//! all page numbers. The second pass produces the bytes in order.
 //!
 //! ```
 //! use revd_bolt::Layout;
@@ -37,10 +36,10 @@ pub use error::Error;
 pub use layout::Layout;
 pub use read::{Bucket, Database, Record, Records};
 pub use write::Writer;
-/// What the interface needs of other crates.
+/// Re-exports of the dependencies that appear in this crate's API.
 pub use {bytes::Bytes, revd_disk as disk};
 
-/// The length of the hash at the end of a snapshot, in bytes.
+/// The length in bytes of the SHA-256 hash at the end of a snapshot.
 pub const HASH: usize = 32;
 
 /// Compiles the examples of the README.

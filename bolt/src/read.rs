@@ -1,4 +1,4 @@
-//! Reading a file: its buckets, and the records of each in the order of their keys.
+//! Reads a bbolt file: lists its buckets, and iterates over their records in key order.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,20 +7,20 @@ use bytes::Bytes;
 use revd_disk::{Disk, File, Open, Real};
 use sha2::{Digest, Sha256};
 
-use crate::page::{BRANCH, BUCKET, ELEMENT, HEADER, IS_BUCKET, LEAF};
+use crate::page::{BRANCH, BUCKET_HEADER_BYTES, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF};
 use crate::{Error, HASH, meta::Meta};
 
-/// The greatest depth of a tree. Branches have two children at least, and a file has fewer than
-/// 2^64 pages.
-const DEPTH: usize = 64;
+/// The maximum depth of a tree. A branch has at least two children, and a file has fewer than 2^64
+/// pages.
+const DEPTH_MAX: usize = 64;
 
-/// A snapshot with a hash is longer by it than the pages, which are a multiple of this.
-const SECTOR: u64 = 512;
+/// Page sizes are multiples of this, so the remainder of the file size reveals a trailing hash.
+const SECTOR_BYTES: u64 = 512;
 
-/// How much is read at a time for the hash.
-const PIECE: usize = 1 << 20;
+/// The size of the read buffer for hashing.
+const READ_BYTES: usize = 1 << 20;
 
-/// A database file. Cheap to clone.
+/// An open bbolt file. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Database {
     file: Arc<dyn File>,
@@ -36,8 +36,8 @@ impl Database {
         Self::open(Real::new().open(path.as_ref(), Open::read())?)
     }
 
-    /// Reads where everything is. The file must not change meanwhile or later: a running etcd
-    /// writes to its own one, so take a snapshot of it.
+    /// Reads the meta pages. The file must not change while it is open. A running etcd writes to
+    /// its database, so read a snapshot instead.
     ///
     /// # Errors
     /// [`Error`]
@@ -46,12 +46,18 @@ impl Database {
         Ok(Self { file, meta })
     }
 
-    /// The buckets, in the order of their names.
+    /// The size of the database in bytes, including its free pages. The file may be longer.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.meta.pages * u64::from(self.meta.page_size)
+    }
+
+    /// The buckets, sorted by name.
     ///
     /// # Errors
     /// [`Error`]
     pub fn buckets(&self) -> Result<Vec<Bucket>, Error> {
-        let elements = Elements::below(self.clone(), Top::Page(self.meta.top));
+        let elements = Elements::below(self.clone(), Root::Page(self.meta.root));
         elements.map(|element| self.bucket_of(element?)).collect()
     }
 
@@ -65,60 +71,62 @@ impl Database {
 
     fn bucket_of(&self, element: Element) -> Result<Bucket, Error> {
         let Element { page, is_bucket, key: name, value } = element;
-        let damaged = |what| Error::Damaged { page, what };
-        if !is_bucket || value.len() < BUCKET {
-            return Err(damaged("there is something else than a bucket among the buckets"));
+        let corrupt = |what| Error::Damaged { page, what };
+        if !is_bucket || value.len() < BUCKET_HEADER_BYTES {
+            return Err(corrupt("the root bucket has a record that is not a bucket"));
         }
-        let top = match self.meta.order.u64(&value, 0) {
-            0 if value.len() < BUCKET + HEADER => return Err(damaged("a bucket is cut short")),
-            0 => Top::Within { page, bytes: value.slice(BUCKET..) },
-            top => Top::Page(top),
+        let root = match self.meta.order.u64(&value, 0) {
+            0 if value.len() < BUCKET_HEADER_BYTES + HEADER_BYTES => {
+                return Err(corrupt("an inline bucket is truncated"));
+            }
+            0 => Root::Inline { page, bytes: value.slice(BUCKET_HEADER_BYTES..) },
+            root => Root::Page(root),
         };
-        Ok(Bucket { database: self.clone(), name, top })
+        Ok(Bucket { database: self.clone(), name, root })
     }
 
-    /// Compares the file with the hash at its end, which all snapshots have.
+    /// Verifies the file against its trailing SHA-256 hash, which every snapshot has.
     ///
     /// # Errors
-    /// [`Error::NoHash`], [`Error::WrongHash`], or why the file cannot be read.
+    /// [`Error::NoHash`], [`Error::WrongHash`], or [`Error::Disk`].
     pub fn verify(&self) -> Result<(), Error> {
         let len = self.file.len()?;
-        if len % SECTOR != HASH as u64 {
+        if len % SECTOR_BYTES != HASH as u64 {
             return Err(Error::NoHash);
         }
-        let (mut hash, mut piece, mut at) = (Sha256::new(), vec![0; PIECE], 0);
+        let (mut hash, mut buffer, mut at) = (Sha256::new(), vec![0; READ_BYTES], 0);
         let end = len - HASH as u64;
         while at < end {
-            let piece = &mut piece[..PIECE.min((end - at) as usize)];
-            self.file.read_exact_at(piece, at)?;
-            hash.update(&piece);
-            at += piece.len() as u64;
+            let buffer = &mut buffer[..READ_BYTES.min((end - at) as usize)];
+            self.file.read_exact_at(buffer, at)?;
+            hash.update(&buffer);
+            at += buffer.len() as u64;
         }
         let mut expected = [0; HASH];
         self.file.read_exact_at(&mut expected, end)?;
         if hash.finalize()[..] == expected { Ok(()) } else { Err(Error::WrongHash) }
     }
 
-    /// Reads a page with those that belong to it.
+    /// Reads a page with its overflow pages.
     fn page(&self, number: u64) -> Result<Page, Error> {
-        let damaged = |what| Error::Damaged { page: number, what };
+        let corrupt = |what| Error::Damaged { page: number, what };
         if number >= self.meta.pages {
-            return Err(damaged("it lies behind the end"));
+            return Err(corrupt("it is past the end of the database"));
         }
         let (order, size) = (self.meta.order, self.meta.page_size as usize);
         let mut bytes = vec![0; size];
         let at = number * size as u64;
         self.file.read_exact_at(&mut bytes, at)?;
-        let further = u64::from(order.u32(&bytes, 12));
+        let overflow = u64::from(order.u32(&bytes, 12));
         if order.u64(&bytes, 0) != number {
-            return Err(damaged("it has another number"));
+            return Err(corrupt("its header has a different page number"));
         }
-        if further >= self.meta.pages - number {
-            return Err(damaged("it goes on behind the end"));
+        if overflow >= self.meta.pages - number {
+            return Err(corrupt("its overflow pages extend past the end of the database"));
         }
-        bytes.resize(size * (1 + further as usize), 0);
+        bytes.resize(size * (1 + overflow as usize), 0);
         self.file.read_exact_at(&mut bytes[size..], at + size as u64)?;
-        Page::new(self, number, 1 + further, bytes.into())
+        Page::new(self, number, 1 + overflow, bytes.into())
     }
 }
 
@@ -127,7 +135,7 @@ impl Database {
 pub struct Bucket {
     database: Database,
     name: Bytes,
-    top: Top,
+    root: Root,
 }
 
 impl Bucket {
@@ -137,19 +145,19 @@ impl Bucket {
         &self.name
     }
 
-    /// The records in the order of their keys. After an error there are no more.
+    /// Iterates over the records in key order. The iteration stops after the first error.
     #[must_use]
     pub fn records(&self) -> Records {
-        Records(Elements::below(self.database.clone(), self.top.clone()))
+        Records(Elements::below(self.database.clone(), self.root.clone()))
     }
 }
 
-/// The top page of a bucket.
+/// The root page of a bucket.
 #[derive(Clone, Debug)]
-enum Top {
+enum Root {
     Page(u64),
-    /// A small bucket has its only page within its record, which is on this page.
-    Within {
+    /// A small bucket stores its only page inline, in its record on page `page`.
+    Inline {
         page: u64,
         bytes: Bytes,
     },
@@ -164,7 +172,7 @@ pub struct Record {
     pub value: Bytes,
 }
 
-/// The records of a bucket. [`Bucket::records`] makes them.
+/// An iterator over the records of a bucket. Created by [`Bucket::records`].
 #[derive(Debug)]
 pub struct Records(Elements);
 
@@ -178,7 +186,7 @@ impl Iterator for Records {
         };
         let Element { page, is_bucket, key, value } = element;
         if is_bucket {
-            let what = "there is a bucket among the records, where etcd has none";
+            let what = "it has a nested bucket, which etcd never creates";
             return Some(Err(self.0.fail(Error::Damaged { page, what })));
         }
         Some(Ok(Record { key, value }))
@@ -188,18 +196,18 @@ impl Iterator for Records {
 /// One element of a leaf.
 #[derive(Debug)]
 struct Element {
-    /// The page that has it.
+    /// The page that contains it.
     page: u64,
     is_bucket: bool,
     key: Bytes,
     value: Bytes,
 }
 
-/// A page with what was read of it.
+/// A loaded page, with the index of the next element to read.
 #[derive(Debug)]
 struct Page {
     number: u64,
-    /// How many pages it takes.
+    /// The number of pages, including overflow pages.
     pages: u64,
     is_branch: bool,
     bytes: Bytes,
@@ -214,73 +222,79 @@ impl Page {
         let is_branch = match order.u16(&bytes, 8) {
             BRANCH => true,
             LEAF => false,
-            _ => return Err(Error::Damaged { page: number, what: "it is no page of a tree" }),
+            _ => {
+                return Err(Error::Damaged {
+                    page: number,
+                    what: "it is neither a branch nor a leaf",
+                });
+            }
         };
-        let has_room = HEADER + count * ELEMENT <= bytes.len();
-        if !has_room || (is_branch && count == 0) {
-            return Err(Error::Damaged { page: number, what: "its length is wrong" });
+        let fits = HEADER_BYTES + count * ELEMENT_BYTES <= bytes.len();
+        if !fits || (is_branch && count == 0) {
+            return Err(Error::Damaged { page: number, what: "its element count is invalid" });
         }
         Ok(Self { number, pages, is_branch, bytes, count, next: 0 })
     }
 
-    /// The bytes at a place that an element names.
+    /// The bytes at an offset relative to an element, with a bounds check.
     fn part(&self, element: usize, at: u64, len: u32) -> Result<Bytes, Error> {
         let begin = element as u64 + at;
         let end = begin + u64::from(len);
         if end > self.bytes.len() as u64 {
-            let what = "a record goes on behind its end";
+            let what = "a record extends past the end of the page";
             return Err(Error::Damaged { page: self.number, what });
         }
         Ok(self.bytes.slice(begin as usize..end as usize))
     }
 }
 
-/// The elements of all leaves below a page.
+/// An iterator over the elements of all leaves below a page.
 #[derive(Debug)]
 struct Elements {
     database: Database,
-    top: Option<Top>,
-    /// The branches on the way, and the leaf.
+    root: Option<Root>,
+    /// The pages from the root to the current leaf.
     path: Vec<Page>,
-    /// How many pages may still come. No page has two ways to it, so there is an end.
+    /// The number of pages that may still be visited. A valid tree references each page once, so
+    /// this bounds the iteration over a corrupt one.
     left: u64,
-    /// The last key. Those that follow are greater.
+    /// The previous key. The next one must be greater.
     last: Option<Bytes>,
-    /// The key of the branch above. Those below it are not less.
-    least: Bytes,
+    /// The key of the parent branch element. No key below it may be smaller.
+    lower_bound: Bytes,
 }
 
 impl Elements {
-    fn below(database: Database, top: Top) -> Self {
+    fn below(database: Database, root: Root) -> Self {
         let left = database.meta.pages;
-        let (path, last, least) = (Vec::new(), None, Bytes::new());
-        Self { database, top: Some(top), path, left, last, least }
+        let (path, last, lower_bound) = (Vec::new(), None, Bytes::new());
+        Self { database, root: Some(root), path, left, last, lower_bound }
     }
 
-    /// Ends the records with an error.
+    /// Stops the iteration, and returns the error.
     fn fail(&mut self, error: Error) -> Error {
-        (self.top, self.path) = (None, Vec::new());
+        (self.root, self.path) = (None, Vec::new());
         error
     }
 
     fn enter(&mut self, number: u64) -> Result<(), Error> {
-        let damaged = |what| Error::Damaged { page: number, what };
+        let corrupt = |what| Error::Damaged { page: number, what };
         let page = self.database.page(number)?;
-        self.left = self.left.checked_sub(page.pages).ok_or(damaged("two ways lead to it"))?;
-        if self.path.len() == DEPTH {
-            return Err(damaged("it lies too deep"));
+        self.left = self.left.checked_sub(page.pages).ok_or(corrupt("it is referenced twice"))?;
+        if self.path.len() == DEPTH_MAX {
+            return Err(corrupt("the tree is too deep"));
         }
         self.path.push(page);
         Ok(())
     }
 
     fn step(&mut self) -> Result<Option<Element>, Error> {
-        match self.top.take() {
-            Some(Top::Page(number)) => self.enter(number)?,
-            Some(Top::Within { page, bytes }) => {
+        match self.root.take() {
+            Some(Root::Page(number)) => self.enter(number)?,
+            Some(Root::Inline { page, bytes }) => {
                 let page = Page::new(&self.database, page, 0, bytes)?;
                 if page.is_branch {
-                    let what = "a bucket within a page has branches";
+                    let what = "an inline bucket has a branch page";
                     return Err(Error::Damaged { page: page.number, what });
                 }
                 self.path.push(page);
@@ -293,19 +307,20 @@ impl Elements {
                 self.path.pop();
                 continue;
             }
-            let at = HEADER + page.next * ELEMENT;
+            let at = HEADER_BYTES + page.next * ELEMENT_BYTES;
             page.next += 1;
             let field = |n: usize| order.u32(&page.bytes, at + 4 * n);
             if page.is_branch {
-                self.least = page.part(at, field(0).into(), field(1))?;
+                self.lower_bound = page.part(at, field(0).into(), field(1))?;
                 let child = order.u64(&page.bytes, at + 8);
                 self.enter(child)?;
                 continue;
             }
-            let [flags, place, key_len, value_len] = [0, 1, 2, 3].map(field);
-            let key = page.part(at, place.into(), key_len)?;
-            let value = page.part(at, u64::from(place) + u64::from(key_len), value_len)?;
-            let is_next = self.last.as_ref().is_none_or(|last| *last < key) && self.least <= key;
+            let [flags, offset, key_len, value_len] = [0, 1, 2, 3].map(field);
+            let key = page.part(at, offset.into(), key_len)?;
+            let value = page.part(at, u64::from(offset) + u64::from(key_len), value_len)?;
+            let is_next =
+                self.last.as_ref().is_none_or(|last| *last < key) && self.lower_bound <= key;
             if !is_next {
                 let what = "its keys are not in order";
                 return Err(Error::Damaged { page: page.number, what });

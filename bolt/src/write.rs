@@ -1,38 +1,40 @@
-//! The bytes of a new file, from the first to the last.
+//! Writes a new bbolt file as a stream of bytes.
 
 use sha2::{Digest, Sha256};
 
 use crate::HASH;
-use crate::layout::{Buckets, Child, PAGE, Page, Place, Shape};
+use crate::layout::{Buckets, Child, PAGE_BYTES, Page, PageAllocator, PageSpan};
 use crate::meta::Meta;
-use crate::page::{BRANCH, BUCKET, ELEMENT, IS_BUCKET, LEAF, Order, write_header};
+use crate::page::{
+    BRANCH, BUCKET_HEADER_BYTES, ByteOrder, ELEMENT_BYTES, IS_BUCKET, LEAF, write_header,
+};
 
-/// The transactions of the two meta pages, as in a copy that bbolt has made.
+/// The transaction IDs of the two meta pages, as in a copy made by bbolt.
 const TRANSACTIONS: [u64; 2] = [2, 1];
 
-/// The second of the two passes over the records of a new file. [`Layout::finish`] makes it.
+/// The second of two passes over the records of a new file. Created by [`Layout::finish`].
 ///
-/// Take out the bytes from time to time: what is not taken stays in memory. At the end there is a
-/// hash, as behind all snapshots of etcd.
+/// Call [`Writer::take`] regularly, because the output stays in memory until then. The file ends
+/// with a SHA-256 hash, like every etcd snapshot.
 ///
 /// [`Layout::finish`]: crate::Layout::finish
 #[derive(Debug)]
 pub struct Writer {
-    /// The top page and the number of pages, as the layout has found them.
-    top: u64,
+    /// The root page and the page count that the first pass computed.
+    root: u64,
     pages: u64,
-    shape: Shape,
+    allocator: PageAllocator,
     buckets: Buckets,
     leaf: Leaf,
     out: Vec<u8>,
-    /// Of what was taken. `None` once it is at the end of the file.
+    /// The hash of the bytes taken so far. `None` once it has been appended.
     hash: Option<Sha256>,
 }
 
 /// The records of the leaf that is being filled.
 #[derive(Debug, Default)]
 struct Leaf {
-    /// Flags, and the lengths of key and value.
+    /// The flags, key length and value length of each record.
     elements: Vec<[u32; 3]>,
     /// Keys and values.
     data: Vec<u8>,
@@ -40,68 +42,70 @@ struct Leaf {
 
 impl Leaf {
     fn push(&mut self, flags: u32, key: &[u8], value: &[u8]) {
-        let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the shape has checked it");
+        let len = |bytes: &[u8]| {
+            u32::try_from(bytes.len()).expect("the length was already checked to fit in a u32")
+        };
         self.elements.push([flags, len(key), len(value)]);
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
     }
 
-    /// Writes the leaf, and begins the next one.
-    fn write(&mut self, out: &mut Vec<u8>, place: Place) {
+    /// Writes the leaf, and clears it for the next one.
+    fn write(&mut self, out: &mut Vec<u8>, span: PageSpan) {
         let begin = out.len();
-        write_header(out, place.page, LEAF, self.elements.len(), place.pages - 1);
-        let mut at = (self.elements.len() * ELEMENT) as u32;
+        write_header(out, span.page, LEAF, self.elements.len(), span.pages - 1);
+        let mut at = (self.elements.len() * ELEMENT_BYTES) as u32;
         for [flags, key, value] in self.elements.drain(..) {
             for field in [flags, at, key, value] {
                 out.extend(field.to_le_bytes());
             }
-            at = at + key + value - ELEMENT as u32;
+            at = at + key + value - ELEMENT_BYTES as u32;
         }
         out.append(&mut self.data);
-        out.resize(begin + place.pages as usize * PAGE, 0);
+        out.resize(begin + span.pages as usize * PAGE_BYTES, 0);
     }
 }
 
-fn write_branch(out: &mut Vec<u8>, place: Place, children: &[Child]) {
+fn write_branch(out: &mut Vec<u8>, span: PageSpan, children: &[Child]) {
     let begin = out.len();
-    write_header(out, place.page, BRANCH, children.len(), place.pages - 1);
-    let mut at = (children.len() * ELEMENT) as u32;
+    write_header(out, span.page, BRANCH, children.len(), span.pages - 1);
+    let mut at = (children.len() * ELEMENT_BYTES) as u32;
     for child in children {
         out.extend(at.to_le_bytes());
         out.extend((child.key.len() as u32).to_le_bytes());
         out.extend(child.page.to_le_bytes());
-        at = at + child.key.len() as u32 - ELEMENT as u32;
+        at = at + child.key.len() as u32 - ELEMENT_BYTES as u32;
     }
     children.iter().for_each(|child| out.extend_from_slice(&child.key));
-    out.resize(begin + place.pages as usize * PAGE, 0);
+    out.resize(begin + span.pages as usize * PAGE_BYTES, 0);
 }
 
 impl Writer {
-    pub(crate) fn new(top: u64, pages: u64) -> Self {
+    pub(crate) fn new(root: u64, pages: u64) -> Self {
         let mut out = Vec::new();
         for (number, transaction) in (0..).zip(TRANSACTIONS) {
-            let page_size = PAGE as u32;
-            Meta { order: Order::Little, page_size, top, pages, transaction }
+            let page_size = PAGE_BYTES as u32;
+            Meta { order: ByteOrder::Little, page_size, root, pages, transaction }
                 .write(&mut out, number);
         }
-        let (shape, buckets, leaf) = Default::default();
-        Self { top, pages, shape, buckets, leaf, out, hash: Some(Sha256::new()) }
+        let (allocator, buckets, leaf) = Default::default();
+        Self { root, pages, allocator, buckets, leaf, out, hash: Some(Sha256::new()) }
     }
 
-    /// The length of the whole file, with its hash.
+    /// The length of the whole file, including its hash.
     #[must_use]
-    #[expect(clippy::len_without_is_empty, reason = "no file is empty")]
+    #[expect(clippy::len_without_is_empty, reason = "a bbolt file is never empty")]
     pub const fn len(&self) -> u64 {
-        self.pages * PAGE as u64 + HASH as u64
+        self.pages * PAGE_BYTES as u64 + HASH as u64
     }
 
-    /// How many bytes can be taken.
+    /// The number of bytes that [`Writer::take`] would return.
     #[must_use]
     pub const fn ready(&self) -> usize {
         self.out.len()
     }
 
-    /// Takes out the bytes that follow those that were taken before.
+    /// Removes and returns the bytes produced since the last call.
     #[must_use]
     pub fn take(&mut self) -> Vec<u8> {
         if let Some(hash) = &mut self.hash {
@@ -110,60 +114,64 @@ impl Writer {
         std::mem::take(&mut self.out)
     }
 
-    /// Begins the next bucket, as [`Layout::bucket`](crate::Layout::bucket).
+    /// Starts the next bucket.
     ///
     /// # Panics
-    /// As there.
+    /// As [`Layout::bucket`](crate::Layout::bucket).
     pub fn bucket(&mut self, name: &[u8]) {
         self.end();
         self.buckets.begin(name);
     }
 
-    /// Writes the next record, as [`Layout::record`](crate::Layout::record).
+    /// Writes the next record.
     ///
     /// # Panics
-    /// As there.
+    /// As [`Layout::record`](crate::Layout::record).
     pub fn record(&mut self, key: &[u8], value: &[u8]) {
         self.buckets.assert_begun();
         self.push(0, key, value);
     }
 
     fn push(&mut self, flags: u32, key: &[u8], value: &[u8]) {
-        if let Some(place) = self.shape.record(key, value.len()) {
-            self.leaf.write(&mut self.out, place);
+        if let Some(span) = self.allocator.record(key, value.len()) {
+            self.leaf.write(&mut self.out, span);
         }
         self.leaf.push(flags, key, value);
     }
 
     fn end_tree(&mut self) -> u64 {
-        let Self { shape, leaf, out, .. } = self;
-        shape.end_bucket(|place, page| match page {
-            Page::Leaf => leaf.write(out, place),
-            Page::Branch(children) => write_branch(out, place, children),
+        let Self { allocator, leaf, out, .. } = self;
+        allocator.end_bucket(|span, page| match page {
+            Page::Leaf => leaf.write(out, span),
+            Page::Branch(children) => write_branch(out, span, children),
         })
     }
 
     fn end(&mut self) {
         if self.buckets.is_open() {
-            let top = self.end_tree();
-            self.buckets.end(top);
+            let root = self.end_tree();
+            self.buckets.end(root);
         }
     }
 
-    /// Writes what is left of the file, and its hash.
+    /// Writes the rest of the file, and its hash.
     ///
     /// # Panics
-    /// The buckets and records were not those of the layout, or the file was finished before.
+    /// The buckets and records differ from those of the layout, or the file is already finished.
     pub fn finish(&mut self) {
         self.end();
-        for (name, top) in std::mem::take(&mut self.buckets).all() {
-            let mut value = [0; BUCKET];
-            value[..8].copy_from_slice(&top.to_le_bytes());
+        for (name, root) in std::mem::take(&mut self.buckets).all() {
+            let mut value = [0; BUCKET_HEADER_BYTES];
+            value[..8].copy_from_slice(&root.to_le_bytes());
             self.push(IS_BUCKET, &name, &value);
         }
-        let found = (self.end_tree(), self.shape.pages());
-        assert_eq!(found, (self.top, self.pages), "both passes have the same buckets and records");
-        let hash = self.hash.take().expect("a file is finished once");
+        let found = (self.end_tree(), self.allocator.pages());
+        assert_eq!(
+            found,
+            (self.root, self.pages),
+            "the Writer must be given the same buckets and records as the Layout"
+        );
+        let hash = self.hash.take().expect("Writer::finish must be called only once");
         self.out.extend(hash.chain_update(&self.out).finalize());
     }
 }

@@ -1,4 +1,4 @@
-//! Files that this crate and etcd have written, whole and damaged.
+//! Tests of writing and reading bbolt files, both intact and corrupt.
 
 mod structure;
 
@@ -15,7 +15,7 @@ use revd_sim::runs::{Seeds, each};
 
 type Content = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
 
-const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 4096;
 
 fn write(content: &Content) -> Vec<u8> {
     let mut layout = Layout::new();
@@ -29,14 +29,14 @@ fn write(content: &Content) -> Vec<u8> {
         writer.bucket(name);
         for (key, value) in records {
             writer.record(key, value);
-            if writer.ready() > 10 * PAGE {
+            if writer.ready() > 10 * PAGE_BYTES {
                 file.extend(writer.take());
             }
         }
     }
     writer.finish();
     file.extend(writer.take());
-    assert_eq!(file.len() as u64, len, "the length is known before");
+    assert_eq!(file.len() as u64, len, "the length is known in advance");
     structure::check(&file);
     file
 }
@@ -44,7 +44,7 @@ fn write(content: &Content) -> Vec<u8> {
 fn store(bytes: &[u8]) -> Arc<dyn File> {
     let file = Sim::new(1).open(Path::new("db"), Open::new_file(Access::Buffered));
     let file = file.expect("the disk is empty");
-    file.write_at(bytes, 0).expect("the disk has room");
+    file.write_at(bytes, 0).expect("the disk has space");
     file
 }
 
@@ -73,17 +73,17 @@ fn small() -> Content {
 #[test]
 fn what_is_written_is_read_again() {
     let all = each(Seeds::wanted(60), |seed| {
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         let mut content = Content::new();
-        for _ in 0..chance.below(8) {
+        for _ in 0..rng.below(8) {
             let mut records = BTreeMap::new();
-            for _ in 0..chance.below(4) * chance.below(900) {
-                // Most are short. A few take pages of their own.
-                let longest = if chance.permille(10) { 30_000 } else { 60 };
-                let key = (0..chance.size(1, longest)).map(|_| chance.next() as u8).collect();
-                records.insert(key, vec![b'x'; chance.size(0, longest)]);
+            for _ in 0..rng.below(4) * rng.below(900) {
+                // Most records are short. A few need overflow pages.
+                let longest = if rng.permille(10) { 30_000 } else { 60 };
+                let key = (0..rng.size(1, longest)).map(|_| rng.next() as u8).collect();
+                records.insert(key, vec![b'x'; rng.size(0, longest)]);
             }
-            content.insert(chance.next().to_string().into_bytes(), records);
+            content.insert(rng.next().to_string().into_bytes(), records);
         }
         let file = store(&write(&content));
         Database::open(Arc::clone(&file)).unwrap().verify().unwrap();
@@ -104,7 +104,7 @@ fn a_tree_of_three_levels_is_read_again() {
 /// Writes a bucket with this many leaves, one record on each. Returns the number of its levels.
 fn levels_above(leaves: u64, bucket: &str, key_len: usize) -> usize {
     let key = |n: u64| [&n.to_be_bytes()[..], &vec![b'_'; key_len - 8]].concat();
-    let records = (0..leaves).map(|n| (key(n), vec![b'v'; PAGE / 2]));
+    let records = (0..leaves).map(|n| (key(n), vec![b'v'; PAGE_BYTES / 2]));
     let file = write(&Content::from([(bucket.into(), records.collect())]));
     let tree = structure::check(&file)[bucket];
     assert_eq!(tree.leaves as u64, leaves);
@@ -128,7 +128,7 @@ fn files_are_valid_at_every_leaf_count_around_the_branch_boundaries_of_etcds_buc
     }
 }
 
-/// Names of users and roles are keys, too.
+/// User and role names are keys, too, and can be long.
 #[test]
 fn files_are_valid_at_every_leaf_count_with_long_keys() {
     // From five keys on a page to less than one.
@@ -139,7 +139,7 @@ fn files_are_valid_at_every_leaf_count_with_long_keys() {
 }
 
 #[test]
-fn the_bucket_of_buckets_is_valid_with_branches_of_its_own() {
+fn the_root_bucket_is_valid_with_branch_pages() {
     for count in 0..=60_u32 {
         let bucket = |n: u32| (format!("{n:01000}").into_bytes(), BTreeMap::new());
         let content: Content = (0..count).map(bucket).collect();
@@ -147,13 +147,14 @@ fn the_bucket_of_buckets_is_valid_with_branches_of_its_own() {
     }
 }
 
-/// The smallest file that etcd accepts. Its buckets lie within the page of their names.
+/// The smallest file that etcd accepts. Its buckets are inline in the root bucket's page.
 #[test]
-fn buckets_within_a_page_are_read() {
-    let mut file = vec![0; 3 * PAGE];
+fn inline_buckets_are_read() {
+    let mut file = vec![0; 3 * PAGE_BYTES];
     let mut put = |at: usize, bytes: &[u8]| file[at..at + bytes.len()].copy_from_slice(bytes);
-    for (at, id, sum) in [(0, 2, 0xe368_b1a0_04af_6740_u64), (PAGE, 1, 0x4059_06bb_257d_45a3)] {
-        put(at, &[(at / PAGE) as u8, 0, 0, 0, 0, 0, 0, 0, 4]);
+    for (at, id, sum) in [(0, 2, 0xe368_b1a0_04af_6740_u64), (PAGE_BYTES, 1, 0x4059_06bb_257d_45a3)]
+    {
+        put(at, &[(at / PAGE_BYTES) as u8, 0, 0, 0, 0, 0, 0, 0, 4]);
         put(at + 16, &[0xed, 0xda, 0x0c, 0xed, 2, 0, 0, 0, 0, 0x10]);
         put(at + 32, &[2]);
         put(at + 48, &[0xff; 8]);
@@ -161,40 +162,40 @@ fn buckets_within_a_page_are_read() {
         put(at + 64, &[id]);
         put(at + 72, &sum.to_le_bytes());
     }
-    put(2 * PAGE, &[2, 0, 0, 0, 0, 0, 0, 0, 2, 0, 2]);
-    put(2 * PAGE + 16, &[1, 0, 0, 0, 0x20, 0, 0, 0, 3, 0, 0, 0, 0x20]);
-    put(2 * PAGE + 32, &[1, 0, 0, 0, 0x33, 0, 0, 0, 4, 0, 0, 0, 0x20]);
-    put(2 * PAGE + 0x30, b"key");
-    put(2 * PAGE + 0x4b, &[2]);
-    put(2 * PAGE + 0x53, b"meta");
-    put(2 * PAGE + 0x6f, &[2]);
+    put(2 * PAGE_BYTES, &[2, 0, 0, 0, 0, 0, 0, 0, 2, 0, 2]);
+    put(2 * PAGE_BYTES + 16, &[1, 0, 0, 0, 0x20, 0, 0, 0, 3, 0, 0, 0, 0x20]);
+    put(2 * PAGE_BYTES + 32, &[1, 0, 0, 0, 0x33, 0, 0, 0, 4, 0, 0, 0, 0x20]);
+    put(2 * PAGE_BYTES + 0x30, b"key");
+    put(2 * PAGE_BYTES + 0x4b, &[2]);
+    put(2 * PAGE_BYTES + 0x53, b"meta");
+    put(2 * PAGE_BYTES + 0x6f, &[2]);
     let empty = |name: &[u8]| (name.to_vec(), BTreeMap::new());
     assert_eq!(read(store(&file)).unwrap(), Content::from([empty(b"key"), empty(b"meta")]));
-    // One damaged meta page does not matter.
-    for page in [0, PAGE] {
-        let mut damaged = file.clone();
-        damaged[page + 40] ^= 1;
-        assert_eq!(read(store(&damaged)).unwrap().len(), 2);
+    // One corrupt meta page does not matter.
+    for page in [0, PAGE_BYTES] {
+        let mut corrupt = file.clone();
+        corrupt[page + 40] ^= 1;
+        assert_eq!(read(store(&corrupt)).unwrap().len(), 2);
     }
-    for page in [0, PAGE] {
+    for page in [0, PAGE_BYTES] {
         file[page + 40] ^= 1;
     }
     assert!(matches!(read(store(&file)), Err(Error::NoDatabase)));
 }
 
 #[test]
-fn no_damage_is_taken_for_data() {
+fn corruption_is_detected_and_never_hangs_the_reader() {
     let content = small();
     let bytes = write(&content);
-    // Each run damages a thousand single bytes, one after the other.
+    // Each run corrupts 1,000 single bytes, one at a time.
     each(Seeds::wanted(100 / revd_sim::sample(4)), |seed| {
-        let (file, mut chance) = (store(&bytes), Chance::new(seed));
+        let (file, mut rng) = (store(&bytes), Chance::new(seed));
         for _ in 0..1000 {
-            let (at, to) = (chance.place(bytes.len()), chance.next() as u8);
+            let (at, to) = (rng.place(bytes.len()), rng.next() as u8);
             file.write_at(&[to], at as u64).unwrap();
             let checked = Database::open(Arc::clone(&file)).and_then(|database| database.verify());
             assert_eq!(checked.is_ok(), to == bytes[at], "byte {at} is {to}");
-            // Who does not look at the hash may get other values, but always comes to an end.
+            // Without the hash check, reading may return wrong values, but it always terminates.
             let _ = read(Arc::clone(&file));
             file.write_at(&bytes[at..=at], at as u64).unwrap();
         }
@@ -204,7 +205,7 @@ fn no_damage_is_taken_for_data() {
 }
 
 #[test]
-fn a_file_that_was_cut_is_refused() {
+fn a_truncated_file_is_rejected() {
     let content = small();
     let bytes = write(&content);
     let file = store(&bytes);
@@ -220,8 +221,9 @@ fn a_file_that_was_cut_is_refused() {
 
 #[requires(etcd)]
 #[test]
-fn etcdctl_finds_the_same_in_a_file_of_ours() {
-    // A record as etcd keeps it: revision, then a `KeyValue` with key, revisions, version, value.
+fn etcdctl_reads_a_written_file() {
+    // A record as etcd stores it: a revision, and a `KeyValue` with key, revisions, version and
+    // value.
     let record = |n: u8| {
         let revision = [&[0; 7][..], &[n], b"_", &[0; 8]].concat();
         (revision, [&[10, 2, b'k', n][..], &[16, n, 24, n, 32, 1, 42, 1, b'v']].concat())

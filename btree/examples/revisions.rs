@@ -1,8 +1,7 @@
-//! A small store that keeps every version of its values. Each change gets the next revision, an
-//! index has the newest revision of each name, and sweeps remove old revisions while the store
-//! continues.
+//! A small multi-version store. Each change gets the next revision, and an index maps each name to
+//! its newest revision. Old revisions are removed in batches (*sweeps*) while writes continue.
 //!
-//! `cargo run -p revd-btree --example revisions`
+//! Run it with `cargo run -p revd-btree --example revisions`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

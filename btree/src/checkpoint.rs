@@ -1,15 +1,18 @@
-//! Makes the published state durable.
+//! Checkpoints, which write the state that readers currently see to disk, atomically and durably.
 //!
-//! [`Tree::checkpoint`] freezes the published state: it assigns blocks to every node that exists
-//! only in memory, and makes the allocation map of the new state. The result is a [`Checkpoint`], a
-//! value that any thread may write while the writer continues. Only the changed map pages are
-//! copied. Frozen nodes are shared, and the writer copies a frozen node before changing it.
+//! [`Tree::checkpoint`] freezes that state: it assigns disk blocks to every node that exists only
+//! in memory, and builds the new allocation map (the bitmap of used blocks). The resulting
+//! [`Checkpoint`] can be written on any thread while the writer continues. Freezing copies only the
+//! changed pages of the allocation map. Nodes are shared between the checkpoint and the writer,
+//! which copies a frozen node before changing it.
 //!
-//! The checkpoint is written in this order, so that each structure can hold the checksum of the one
-//! below it: children, parents, commit record, root slot. The commit record also holds the
-//! checksums of all nodes that were written with it. One sync then makes everything durable. If the
-//! power fails before, a checksum shows that something is missing, and the other root slot leads to
-//! the state before. None of that state's blocks was written to.
+//! The checkpoint is written bottom-up, so that each structure can hold the checksums of the
+//! structures that it points to. The order is: child nodes, parent nodes, the commit record (which
+//! points to the roots of all trees), and the root slot (one of two fixed blocks, used in turn,
+//! that point to a commit record). The commit record also holds the checksums of all nodes that
+//! this checkpoint wrote. One sync then makes everything durable. If the power fails before the
+//! sync, a checksum mismatch reveals any missing write. The other root slot then still points to
+//! the previous checkpoint, whose blocks were not overwritten.
 
 use std::sync::Arc;
 
@@ -146,7 +149,7 @@ impl Piece {
 ///
 /// If it is dropped unwritten, or finds the disk full, the next [`Tree::checkpoint`] writes it.
 #[derive(Debug)]
-#[must_use = "a checkpoint is durable only when it has been written"]
+#[must_use = "a checkpoint is not durable until `Checkpoint::write` has been called"]
 pub struct Checkpoint {
     /// `None` once it is written, and while it is.
     work: Option<Box<Work>>,
@@ -177,7 +180,7 @@ struct Work {
 
 /// Proof that a checkpoint is durable. Hand it to [`Tree::checkpointed`].
 #[derive(Debug)]
-#[must_use = "the tree keeps memory and blocks until it gets this value"]
+#[must_use = "pass this to `Tree::checkpointed`, which releases memory and disk blocks"]
 pub struct Written {
     sequence: u64,
     bytes: u64,
@@ -231,7 +234,7 @@ impl Tree {
     /// After the first three errors the tree can still be used.
     pub fn checkpoint(&mut self, note: &[u8]) -> Result<Option<Checkpoint>, Error> {
         self.check_usable()?;
-        check_size("a note", note, NOTE_BYTES_MAX)?;
+        check_size("checkpoint metadata", note, NOTE_BYTES_MAX)?;
         self.take_up_dropped()?;
         self.publish();
         // Pins and marks may have ended since the last checkpoint.
@@ -271,7 +274,7 @@ impl Tree {
     /// If `done` is not the outstanding checkpoint of this tree.
     pub fn checkpointed(&mut self, done: Written) {
         let outstanding = self.outstanding.take().filter(|o| o.sequence == done.sequence);
-        let outstanding = outstanding.expect("the checkpoint handed back is the outstanding one");
+        let outstanding = outstanding.expect("the argument belongs to the checkpoint in progress");
         self.sequence = outstanding.sequence;
         self.note = outstanding.note;
         self.commit = outstanding.commit;
@@ -494,22 +497,22 @@ impl Tree {
 }
 
 impl Checkpoint {
-    /// Writes the frozen state and makes it durable, with one sync. Hand the result to
+    /// Writes the frozen state and makes it durable, with one sync. Pass the result to
     /// [`Tree::checkpointed`].
     ///
     /// # Errors
     ///
-    /// - [`Error::Full`]: the disk had promised the room, but has none. Nothing is lost: the next
-    ///   [`Tree::checkpoint`] writes this one first. Only some file systems do that, see
-    ///   [`revd_disk::File::allocate`].
+    /// - [`Error::Full`]: the disk is full although the space was reserved. Nothing is lost: the
+    ///   next [`Tree::checkpoint`] writes this one first. This happens only on some file systems;
+    ///   see [`revd_disk::File::allocate`].
     /// - [`Error::Disk`]. The tree is then poisoned: it can still be read, but the file must be
     ///   opened again before it can be changed.
     pub fn write(mut self) -> Result<Written, Error> {
-        let mut work = self.work.take().expect("a checkpoint is written once");
+        let mut work = self.work.take().expect("a checkpoint is written only once");
         let mut unfinished = Unfinished(Some(work.pages.clone()));
         let written = work.write();
         // After a write that found the disk full, the same blocks can be written again. After such
-        // a sync, nobody knows what was lost.
+        // a sync, it is unknown what was lost.
         let is_full = |error: &revd_disk::Error| {
             error.is_full() && error.operation() == revd_disk::Operation::Write
         };
@@ -562,7 +565,8 @@ impl Work {
             output.prime(*run)?;
         }
         for piece in &self.pieces {
-            let run = piece.home().run().expect("the writer has settled all pieces");
+            let run =
+                piece.home().run().expect("every node and large value was assigned disk blocks");
             let crc = match piece {
                 Piece::Extent(extent) if extent.bytes.len() >= WRITE_BYTES => {
                     output.write_long(run, &extent.bytes)?
@@ -572,7 +576,7 @@ impl Work {
             piece.home().seal(crc);
         }
         for image in &self.map {
-            let run = image.home.run().expect("the writer has settled all map pages");
+            let run = image.home.run().expect("every allocation-map page was assigned disk blocks");
             let crc = output.write(run, false, |out| image.encode(out))?;
             image.home.seal(crc);
         }
@@ -598,7 +602,9 @@ impl Work {
 
     /// Fills in the checksums, which are known now.
     fn complete_commit(&mut self) {
-        let pointer = |link: &Link| link.pointer().expect("all that the root refers to is written");
+        let pointer = |link: &Link| {
+            link.pointer().expect("nodes are written before the commit record that points to them")
+        };
         let commit = &mut self.commit;
         commit.base = self.base.pointer();
         commit.open = self.open.as_ref().and_then(|home| home.pointer());
@@ -607,8 +613,16 @@ impl Work {
         let homes = self.map_homes.iter().filter_map(|home| home.pointer());
         commit.map = homes.map(|pointer| (pointer.block, pointer.crc)).collect();
         commit.pieces = self.pieces.iter().filter_map(|piece| piece.home().pointer()).collect();
-        assert_eq!(commit.map.len(), self.map_homes.len(), "map pages that were not written");
-        assert_eq!(commit.pieces.len(), self.pieces.len(), "pieces that were not written");
+        assert_eq!(
+            commit.map.len(),
+            self.map_homes.len(),
+            "some allocation-map pages of the checkpoint were not written"
+        );
+        assert_eq!(
+            commit.pieces.len(),
+            self.pieces.len(),
+            "some nodes or large values of the checkpoint were not written"
+        );
     }
 }
 
@@ -639,7 +653,10 @@ impl<'p> Output<'p> {
         let start = self.begin(run, is_read_soon)?;
         encode(self.buffer);
         let len = self.buffer.len() - start;
-        assert!(len as u64 <= run.bytes(), "{len} bytes do not fit into {run:?}");
+        assert!(
+            len as u64 <= run.bytes(),
+            "{len} encoded bytes do not fit in their blocks, {run:?}"
+        );
         self.buffer.resize(start + run.bytes() as usize);
         Ok(checksum(&self.buffer[start..]))
     }

@@ -1,4 +1,4 @@
-//! Iterates over the history and over tables.
+//! Cursors that iterate in key order over the history (the append-only tree) and over tables.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::{Error, Key, Table};
 pub struct Record<'a> {
     /// The key of the record.
     pub key: Key,
-    /// The owner's description of the value, stored beside the key.
+    /// The application's description of the value, stored next to the key.
     pub head: &'a [u8],
     value: Value<'a>,
     pages: &'a Pages,
@@ -88,7 +88,12 @@ impl<'a> Cursor<'a> {
             let Some(high) = place.high else { return Ok(None) };
             let next = self.view.leaf(Seek::At(high))?;
             if next.is_none_or(|next| next.low <= place.low) {
-                return Err(self.view.pages.corrupt(0, "order of leaves", high.main, 0));
+                return Err(self.view.pages.corrupt(
+                    0,
+                    "leaves are not in key order",
+                    high.main,
+                    0,
+                ));
             }
             self.place = next;
             self.index = 0;
@@ -108,7 +113,12 @@ impl<'a> Cursor<'a> {
                 return Ok(None);
             };
             if before.low >= place.low {
-                return Err(self.view.pages.corrupt(0, "order of leaves", place.low.main, 0));
+                return Err(self.view.pages.corrupt(
+                    0,
+                    "leaves are not in key order",
+                    place.low.main,
+                    0,
+                ));
             }
             self.index = before.leaf.count();
             self.place = Some(before);

@@ -1,4 +1,4 @@
-//! Errors, grouped by what the caller can do about them.
+//! The errors from opening and using a B+tree file, grouped by what the caller can do about them.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,10 +9,13 @@ use crate::Key;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Growth is refused: the disk, or the address space reserved for the file, has only the room
-    /// that is held back for deletes, sweeps and checkpoints. Nothing was changed. The call may
-    /// succeed after a sweep has freed room.
-    #[error("no room to grow: {free_bytes} bytes are free, {needed_bytes} are needed")]
+    /// The tree cannot grow: the disk, or the address space reserved for the file, has only the
+    /// reserve for deletes, sweeps and checkpoints left. Nothing was changed. The call may succeed
+    /// after a sweep has freed space.
+    #[error(
+        "not enough disk space to grow the B+tree file: {free_bytes} bytes are free, \
+         {needed_bytes} are needed"
+    )]
     Full {
         /// Free bytes that are backed by the disk, in runs of blocks that are long enough.
         free_bytes: u64,
@@ -23,40 +26,43 @@ pub enum Error {
     #[error(transparent)]
     Corrupt(#[from] Corruption),
     /// The file system failed.
-    #[error("the file of the tree cannot be used")]
+    #[error("{0}")]
     Disk(#[from] revd_disk::Error),
     /// The key is not greater than the last key of the history. Nothing was changed.
-    #[error("cannot append {key} to the history: its last key is {last}")]
+    #[error("cannot append key {key}: it must be greater than the last appended key, {last}")]
     OutOfOrder {
-        /// The key of the refused record.
+        /// The key of the rejected record.
         key: Key,
         /// The last key ever appended.
         last: Key,
     },
     /// A head, value or note is longer than the format allows. Nothing was changed.
-    #[error("cannot store {bytes} bytes as {what}: the limit is {limit}")]
+    #[error("cannot store {bytes} bytes as {what}: the limit is {limit} bytes")]
     TooLarge {
         /// What is too long: a head, a value or a note.
         what: &'static str,
-        /// The refused length.
+        /// The rejected length.
         bytes: usize,
         /// The greatest length allowed.
         limit: usize,
     },
     /// The last checkpoint is still outstanding: its [`Written`](crate::Written) has not been
     /// handed back.
-    #[error("cannot begin a checkpoint while another is outstanding")]
+    #[error("cannot start a checkpoint while another is in progress")]
     CheckpointPending,
     /// The swept leaves are no longer part of the tree, because another sweep has replaced them.
     /// Nothing was changed.
-    #[error("cannot adopt the swept leaves from {from} on: another sweep has replaced them")]
+    #[error(
+        "cannot finish removing records from key {from} onward: a concurrent removal has already \
+         replaced the same leaves"
+    )]
     StaleSweep {
         /// The first key of the swept range.
         from: Key,
     },
     /// A checkpoint failed. The disk holds the checkpoint before it. Drop this tree and open the
     /// file again.
-    #[error("the tree cannot be used any more: writing a checkpoint failed")]
+    #[error("the B+tree cannot be changed because an earlier checkpoint failed; reopen the file")]
     Poisoned,
 }
 
@@ -65,13 +71,14 @@ pub enum Error {
 #[non_exhaustive]
 pub enum OpenError {
     /// The file system failed. Also: the file to open does not exist, or the file to create exists.
-    #[error("the file of the tree cannot be opened")]
+    #[error("{0}")]
     Disk(#[from] revd_disk::Error),
-    /// Neither root leads to an intact checkpoint. This is the first damage found in the newest.
+    /// Neither root leads to an intact checkpoint. This is the first corruption found in the
+    /// newest.
     #[error(transparent)]
     Corrupt(#[from] Corruption),
     /// The file is intact, but this version does not know its format.
-    #[error("{} has format version {found}, this program knows version {known}", file.display())]
+    #[error("{} has format version {found}; only version {known} is supported", file.display())]
     Version {
         /// The file.
         file: PathBuf,
@@ -91,7 +98,10 @@ pub enum OpenError {
         found: [u8; 16],
     },
     /// The writer replaced the root of the file during every attempt to read it. Try again.
-    #[error("the root of {} changed each time it was read", file.display())]
+    #[error(
+        "cannot read {}: its writer committed a new checkpoint during every attempt; try again",
+        file.display()
+    )]
     Busy {
         /// The file.
         file: PathBuf,
@@ -106,21 +116,25 @@ impl From<Error> for OpenError {
         match error {
             Error::Disk(error) => OpenError::Disk(error),
             Error::Corrupt(corruption) => OpenError::Corrupt(corruption),
-            Error::TooLarge { .. } => OpenError::Options("the first note or row is too long"),
-            _ => OpenError::Options("the disk, or map_bytes, leaves no room for a new tree"),
+            Error::TooLarge { .. } => {
+                OpenError::Options("the initial checkpoint metadata or table row is too long")
+            }
+            _ => OpenError::Options(
+                "cannot create the B+tree file: the disk is too full, or map_bytes is too small",
+            ),
         }
     }
 }
 
-/// Damage in a file: it holds other bytes than were written. Possible causes are bit rot, a lost or
-/// misdirected write, or another program that has written to the file.
+/// Corruption in a file: its bytes differ from those that were written. Possible causes are bit
+/// rot, a lost or misdirected write, or another application that has written to the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Corruption {
     /// The file.
     pub file: PathBuf,
-    /// Where the damaged structure begins.
+    /// The offset at which the corrupt structure starts.
     pub offset: u64,
-    /// The damaged structure, and what is wrong with it.
+    /// The corrupt structure, and what is wrong with it.
     pub what: &'static str,
     /// The expected value: a checksum, a number or a bound.
     pub expected: u64,

@@ -1,9 +1,11 @@
-//! The memory mapping of a tree's file.
+//! The memory mapping of a B+tree file.
 //!
 //! Normally one mapping covers the largest size that the file may reach. In a process with an
-//! address-space limit the mapping grows with the file instead. A mapping cannot move while slices
-//! borrow from it, so it grows by replacement: each epoch keeps the mappings that its readers have
-//! used, and an old mapping ends with the last such epoch.
+//! address-space limit, the mapping grows with the file instead. A mapping cannot move while slices
+//! borrow from it, so each time the file outgrows its mapping, this module creates a new, larger
+//! mapping. Each reader holds an *epoch*, a reference-counted handle for the period between two
+//! checkpoints. The epoch keeps alive the mappings that its readers have used, so an old mapping is
+//! unmapped when the last epoch that used it is dropped.
 
 use std::sync::OnceLock;
 
@@ -76,7 +78,7 @@ impl Retained {
         loop {
             let (mapping, rest) = &**list.0.get_or_init(|| {
                 let mapping = newest.lock().clone();
-                assert!(bytes <= mapping.len(), "the file has grown beyond its mapping");
+                assert!(bytes <= mapping.len(), "the file has grown beyond its memory mapping");
                 Box::new((mapping, Retained::default()))
             });
             if bytes <= mapping.len() {

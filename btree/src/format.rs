@@ -1,8 +1,10 @@
-//! The header, the root slots and the commit record, as FORMAT.md describes them. The layout of
-//! nodes is in [`leaf`](crate::leaf), [`rows`](crate::rows) and [`inner`](crate::inner).
+//! Encodes and decodes the file header, the commit record (which points to a checkpoint's tree
+//! roots) and the two root slots (the fixed blocks that point to commit records), as FORMAT.md
+//! describes them. The layout of nodes is in [`leaf`](crate::leaf), [`rows`](crate::rows) and
+//! [`inner`](crate::inner).
 //!
-//! All numbers are little-endian. Decoders accept any bytes and return `None` for invalid ones. The
-//! caller then reports the file and the offset.
+//! All numbers are little-endian. Decoders accept any bytes and return `None` for invalid input.
+//! The caller then reports the file and the offset.
 
 use revd_disk::Buffer;
 
@@ -307,7 +309,7 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    /// A vacant slot beside the slot of checkpoint `sequence`.
+    /// A vacant slot to pair with the slot of checkpoint `sequence`.
     pub(crate) fn vacant(sequence: u64) -> Slot {
         Slot { sequence, commit: Run { block: 0, blocks: 0 }, crc: 0 }
     }
@@ -369,7 +371,7 @@ impl LeafTotals {
 
     /// Subtracts `old` and adds `new`.
     pub(crate) fn replace(&mut self, old: LeafTotals, new: LeafTotals) {
-        // A damaged file may hold wrong numbers, which only `verify` finds out.
+        // A corrupt file may hold wrong counts, which only `verify` detects.
         self.count = (self.count + new.count).saturating_sub(old.count);
         self.blocks = (self.blocks + new.blocks).saturating_sub(old.blocks);
         self.bytes = (self.bytes + new.bytes).saturating_sub(old.bytes);
@@ -540,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn records_decode_and_truncated_ones_are_refused() {
+    fn records_decode_and_truncated_ones_are_rejected() {
         let commit = Commit {
             sequence: 9,
             owner: [7; 16],

@@ -1,9 +1,14 @@
-//! Checks for free space before a change.
+//! Admission control: checks that there is enough disk space before a change.
 //!
-//! An owner that must do either several appends or none first calls [`Tree::admit`], and then
-//! appends from the reserve. Everything that was admitted fits. The owner also says how much of the
-//! reserve must stay free. So requests can be admitted while the whole reserve is free, and still
-//! fit when they are carried out later, using part of it.
+//! The B+tree file holds back a *reserve* of disk space, which ordinary appends may not use. A
+//! caller that needs several appends to succeed together first calls [`Tree::admit`] with their
+//! total size, and then uses [`Tree::append_from_reserve`]. Once `admit` has succeeded, those
+//! appends do not run out of space.
+//!
+//! The caller also tells `admit` how much of the reserve must stay free. So a request can be
+//! checked twice: strictly when it arrives (the whole reserve must stay free), and leniently when
+//! it is applied later (it may use part of the reserve, because other writes may have taken space
+//! in between).
 
 use crate::checkpoint::Outstanding;
 use crate::format::{BLOCK_BYTES, FIRST_FREE_BLOCK, INLINE_ROW_BYTES, ROW_BYTES_MAX};
@@ -82,10 +87,10 @@ impl Tree {
         if growth.long > 0 { self.space.back_long(dirty, growth.blocks()) } else { Ok(()) }
     }
 
-    /// Makes the next change ask the file system for the usual amount of space, even if the disk
-    /// was full before. Without this call, the change first asks for a small amount.
-    pub fn look_for_room(&mut self) {
-        self.space.look_for_room();
+    /// Makes the next change request the usual amount of space from the file system, even if the
+    /// disk was full before. Without this call, the change first probes with a small amount.
+    pub fn recheck_space(&mut self) {
+        self.space.recheck_space();
     }
 
     /// Sets a row as [`Tree::put`] does, but may use the reserve of a full disk. For the few rows
@@ -96,7 +101,7 @@ impl Tree {
     /// As [`Tree::put`], but [`Error::Full`] only if the reserve is used up.
     pub fn put_from_reserve(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), Error> {
         self.check_usable()?;
-        check_size("a row", value, ROW_BYTES_MAX)?;
+        check_size("a table row", value, ROW_BYTES_MAX)?;
         let dirty = self.dirty_blocks() + value.len() as u64 / BLOCK_BYTES as u64 + 4;
         self.space.admit_from_reserve(dirty)?;
         if value.len() > INLINE_ROW_BYTES {
@@ -112,7 +117,8 @@ impl Tree {
         let tables = self.tables.iter().filter(|root| !matches!(root, Link::Empty)).count() as u64;
         let own =
             u64::from(FIRST_FREE_BLOCK + self.commit.blocks) + self.space.map_pages() + tables;
-        // Until a checkpoint is durable, the file has what it writes beside what it replaces.
+        // Until a checkpoint is durable, the file holds both the blocks that it writes and those
+        // that it replaces.
         let replaced = self.outstanding.as_ref().map_or(0, Outstanding::given_up);
         let written = self.space.data_blocks().saturating_sub(own + replaced);
         let dirty = if self.changed { self.dirty_blocks() - OVERHEAD_BLOCKS } else { 0 };

@@ -1,5 +1,6 @@
-//! Changes the inner nodes of the history: adds closed leaves at the right end, and replaces swept
-//! leaves. Records are appended in [`tree`](crate::tree).
+//! Updates the inner nodes of the history, which is the append-only B+tree of records. This module
+//! adds full leaves at the right end, and swaps in the new leaves that result from removing records
+//! (a *sweep*). The code that appends single records is in [`tree`](crate::tree).
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ impl HistoryEdit<'_> {
         let level = level_of(base, self.pages, self.epoch)?;
         if let Some(split) = self.push_below(base, level, first, leaf)? {
             let Link::Inner(root) = &*base else {
-                unreachable!("a node that was pushed to is in memory")
+                unreachable!("adding a leaf has loaded the root node into memory")
             };
             let entries = vec![(root.first_key(), std::mem::take(base)), split];
             *base = Link::Inner(Arc::new(MemInner::new(level + 1, entries)));
@@ -48,7 +49,7 @@ impl HistoryEdit<'_> {
         if level == 1 {
             inner.entries.push((first, leaf));
         } else {
-            let (_, last) = inner.entries.last_mut().expect("an inner node has entries");
+            let (_, last) = inner.entries.last_mut().expect("an inner node is never empty");
             let split = self.push_below(last, level - 1, first, leaf)?;
             inner.entries.extend(split);
         }
@@ -69,12 +70,17 @@ impl HistoryEdit<'_> {
         mut new: Replacement,
     ) -> Result<(), Error> {
         if high.is_some_and(|high| high <= low) {
-            return Err(self.pages.corrupt(0, "order of leaves", low.main, 0));
+            return Err(self.pages.corrupt(0, "leaves are not in key order", low.main, 0));
         }
         let level = level_of(base, self.pages, self.epoch)?;
         let nodes = self.replace_below(base, level, low, high, &mut new)?;
         if !new.is_empty() {
-            return Err(self.pages.corrupt(0, "separators of inner nodes", low.main, 0));
+            return Err(self.pages.corrupt(
+                0,
+                "inner nodes have inconsistent separator keys",
+                low.main,
+                0,
+            ));
         }
         *base = root_of(nodes, level, CAPACITY);
         while let Link::Inner(inner) = base
@@ -113,7 +119,7 @@ impl HistoryEdit<'_> {
             self.join_thin(inner, start, end);
         }
         let Link::Inner(inner) = std::mem::take(link) else {
-            unreachable!("an owned node is in memory")
+            unreachable!("the node was loaded into memory above, to be modified")
         };
         Ok(divide(inner, CAPACITY))
     }
@@ -131,7 +137,7 @@ impl HistoryEdit<'_> {
                 continue;
             }
             let [(_, first), (_, second)] = &mut inner.entries[right - 1..=right] else {
-                unreachable!("a range of two entries has two")
+                unreachable!("a slice of length 2 matches a two-element pattern")
             };
             let Ok(second) = own(second, Some(level), self.pages, self.epoch, self.changes) else {
                 return;
@@ -180,7 +186,12 @@ impl HistoryEdit<'_> {
             leaves.push((found.low, link));
             next = found.high;
             if next.is_some_and(|next| next <= at) {
-                return Err(self.pages.corrupt(0, "order of leaves", at.main, found.low.main));
+                return Err(self.pages.corrupt(
+                    0,
+                    "leaves are not in key order",
+                    at.main,
+                    found.low.main,
+                ));
             }
         }
         Ok((leaves, None))

@@ -1,12 +1,18 @@
-//! Inner nodes: separators and links to children.
+//! Inner nodes of the B+trees. Each entry of an inner node has a separator key and a link to a
+//! child.
 //!
-//! The separator of an entry is at most the first key below the entry, and greater than all keys
-//! below the entry before. If the child is an inner node, the separator equals that of the child's
-//! first entry. So one descent finds the neighbour of a leaf, in either direction.
+//! An entry's separator is at most the smallest key in its subtree, and greater than all keys in
+//! the previous entry's subtree. If the child is an inner node, the separator equals that of the
+//! child's first entry. So one descent from the root finds the previous or the next leaf.
 //!
-//! On disk: kind 3, level u8, count u16, 4 zeros; then the `main` u64 of each of the `count`
-//! entries; then the rest of each entry, 20 bytes: sub u64, kind u8, a zero, blocks u16, block u32,
-//! checksum u32. A search reads only the `main` parts, eight to a cache line.
+//! A key has the fields `main`, `sub` and `kind`. On disk, an inner node consists of:
+//!
+//! 1. a header: node type u8 (3), level u8, entry count u16, and 4 zero bytes;
+//! 2. the `main` u64 of each separator;
+//! 3. 20 more bytes for each entry: the separator's `sub` u64 and `kind` u8, a zero byte, and the
+//!    child's block count u16, first block u32 and checksum u32.
+//!
+//! The `main` fields are stored together so that a search reads eight of them per cache line.
 
 use std::hint::{black_box, select_unpredictable};
 use std::ops::Range;
@@ -106,15 +112,15 @@ impl<'a> DiskInner<'a> {
 
     fn key(self, index: usize) -> Key {
         let (main, rest) = (self.main(index), &self.rest[index]);
-        let sub = u64_at(rest, 0).expect("an entry has so many bytes");
+        let sub = u64_at(rest, 0).expect("the field is within the fixed-size entry");
         Key { main, sub, kind: rest[8] }
     }
 
     fn child(self, index: usize) -> Pointer {
         let rest = &self.rest[index];
-        let blocks = u16_at(rest, 10).expect("an entry has so many bytes");
-        let block = u32_at(rest, 12).expect("an entry has so many bytes");
-        let crc = u32_at(rest, 16).expect("an entry has so many bytes");
+        let blocks = u16_at(rest, 10).expect("the field is within the fixed-size entry");
+        let block = u32_at(rest, 12).expect("the field is within the fixed-size entry");
+        let crc = u32_at(rest, 16).expect("the field is within the fixed-size entry");
         Pointer { block, blocks, crc }
     }
 
@@ -123,9 +129,10 @@ impl<'a> DiskInner<'a> {
         self.main(0)..self.main(self.mains.len() - 1)
     }
 
-    /// The child below which `key` must be, and the range of its `main` parts, as far as it is
-    /// known here. `None` if the `main` parts of the separators do not tell. `mains` is the range
-    /// of the `main` parts below this node; the parent knows it before this node is in the cache.
+    /// The child that must contain `key`, and the range of its `main` parts, as far as it is known
+    /// here. `None` if the `main` parts of the separators are not enough to decide. `mains` is the
+    /// range of the `main` parts below this node; the parent provides it before this node is in the
+    /// CPU cache.
     #[inline]
     pub(crate) fn child_with(
         self,
@@ -170,8 +177,7 @@ impl<'a> DiskInner<'a> {
 
 /// The first of `count` indexes that does not satisfy `before`.
 ///
-/// The processor cannot predict the direction of a step. So the bounds are selected without
-/// branches.
+/// The CPU cannot predict the direction of a step, so the bounds are selected without branches.
 fn partition_point(mut count: usize, before: impl Fn(usize) -> bool) -> usize {
     let mut low = 0;
     while count > 1 {
@@ -186,7 +192,9 @@ impl<'a> InnerView<'a> {
     /// Checks that a page is an inner node. `block` is its block, for errors.
     pub(crate) fn parse(bytes: &'a [u8], block: u32, pages: &Pages) -> Result<Self, Error> {
         let view = DiskInner::parse(bytes).map(InnerView::Disk);
-        view.ok_or_else(|| pages.corrupt(block, "not an inner node", u64::from(INNER_KIND), 0))
+        view.ok_or_else(|| {
+            pages.corrupt(block, "the block is not a valid inner node", u64::from(INNER_KIND), 0)
+        })
     }
 
     pub(crate) fn level(self) -> u8 {
@@ -272,8 +280,8 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// The inner node behind this link. If `level` is given, the node must have that level, so that
-    /// every descent ends, even in a damaged file.
+    /// The inner node that this link points to. If `level` is given, the node must have that level,
+    /// so that every descent terminates, even in a corrupt file.
     pub(crate) fn inner(
         self,
         level: Option<u8>,
@@ -286,18 +294,18 @@ impl<'a> Child<'a> {
                 let bytes = pages.read(pointer, epoch)?;
                 (InnerView::parse(bytes, pointer.block, pages)?, pointer.block)
             }
-            (other, None) => unreachable!("{other:?} in place of an inner node"),
+            (other, None) => unreachable!("expected a link to an inner node, found {other:?}"),
         };
         if level.is_some_and(|level| level != view.level()) {
             let (expected, found) = (level.map_or(0, u64::from), u64::from(view.level()));
-            return Err(pages.corrupt(block, "level of an inner node", expected, found));
+            return Err(pages.corrupt(block, "an inner node has the wrong level", expected, found));
         }
         Ok(view)
     }
 }
 
-/// Prepares the inner node behind a link for a change: the node is in memory, is not shared, and
-/// has no place on disk.
+/// Makes the inner node of a link mutable: afterwards it is in memory, is not shared, and has no
+/// blocks on disk.
 pub(crate) fn own<'t>(
     link: &'t mut Link,
     level: Option<u8>,
@@ -312,7 +320,7 @@ pub(crate) fn own<'t>(
         // Changes rely on the order of the entries.
         if !memory.entries.is_sorted_by(|(a, _), (b, _)| a < b) {
             let block = link.run().map_or(0, |run| run.block);
-            return Err(pages.corrupt(block, "order of separators", 0, 0));
+            return Err(pages.corrupt(block, "separator keys are out of order", 0, 0));
         }
         changes.dirty_blocks += 1;
         changes.retire(link);
@@ -320,7 +328,7 @@ pub(crate) fn own<'t>(
     }
     match link {
         Link::Inner(inner) => Ok(Arc::make_mut(inner)),
-        _ => unreachable!("the link was replaced by an inner node above"),
+        _ => unreachable!("the code above has loaded this inner node into memory"),
     }
 }
 

@@ -1,12 +1,12 @@
-//! Keys, and the names of tables.
+//! The key type `(main, sub, kind)`, and table identifiers.
 
 use std::fmt;
 
 /// The key of a record or a row: ordered by `main`, then `sub`, then `kind`.
 ///
-/// The owner gives the three parts their meaning. In a store of revisions, for example, `main` is
-/// the revision, `sub` counts the changes within one transaction, and `kind` tells a value from a
-/// deletion.
+/// The application gives the three parts their meaning. In a store of revisions, for example,
+/// `main` is the revision, `sub` counts the changes within one transaction, and `kind`
+/// distinguishes a value from a tombstone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The most significant part.
@@ -65,7 +65,12 @@ impl Table {
     ///
     /// If the number is not below [`Table::COUNT`], which is a mistake in the owner's code.
     pub(crate) fn index(self) -> usize {
-        assert!(self.0 < Table::COUNT, "there is no table {}, only 0..{}", self.0, Table::COUNT);
+        assert!(
+            self.0 < Table::COUNT,
+            "table number {} is out of range 0..{}",
+            self.0,
+            Table::COUNT
+        );
         usize::from(self.0)
     }
 }

@@ -1,14 +1,21 @@
-//! Leaves of the history. They are filled from left to right and do not change once they are full.
+//! Leaves of the history, which is the append-only B+tree of records. Leaves are filled from left
+//! to right and do not change once they are full.
 //!
-//! On disk (see FORMAT.md): kind 1, a zero, count u16, end u32, base u64; then `count` slots, each
-//! with a delta u32 (`main - base`) and an offset u16; then the cells. A cell has the varint of
-//! `sub`, `kind` u8, the varint of the head's length, the varint of twice the value's length (plus
-//! one if the value is in an extent), the head, and the value or the extent's block u32 and
-//! checksum u32. Delta and offset are side by side, so that a lookup with a right guess reads only
-//! one cache line for both.
+//! A record has a key (`main`, `sub`, `kind`), a *head* (application bytes that describe the value)
+//! and a value. A large value is stored outside the leaf, in consecutive blocks (an *extent*). On
+//! disk (see FORMAT.md), a leaf consists of:
 //!
-//! In memory, a leaf is a [`Shelf`] of segments, one for each publication. Publishing moves the new
-//! segment into the leaf as a whole and copies no bytes.
+//! 1. a header: node type u8 (1), a zero byte, record count u16, end offset of the data u32, and
+//!    `base` u64, which is the `main` of the first key;
+//! 2. one *slot* for each record: `main - base` as u32, and the offset of the record's cell as u16.
+//!    The two are adjacent, so a lookup that guesses the right slot reads only one cache line;
+//! 3. one *cell* for each record: `sub` (varint), `kind` u8, the head's length (varint), twice the
+//!    value's length plus one if the value is in an extent (varint), the head, and then either the
+//!    value or the extent's first block u32 and checksum u32.
+//!
+//! In memory, a leaf is an append-only list ([`Shelf`]) of *segments*. A segment holds the records
+//! that one call of `publish` made visible to readers. That call moves the whole segment into the
+//! leaf and copies no bytes.
 
 use std::hint::black_box;
 use std::ops::Range;
@@ -163,7 +170,11 @@ impl Segment {
 
     /// Makes this empty segment the first one of a new leaf.
     pub(crate) fn restart(&mut self) {
-        debug_assert!(self.slots.is_empty(), "{} records are in no leaf", self.slots.len());
+        debug_assert!(
+            self.slots.is_empty(),
+            "cannot start a new leaf: {} pending records were not added to the previous leaf",
+            self.slots.len()
+        );
         self.start = 0;
     }
 
@@ -211,7 +222,7 @@ impl Segment {
             };
             Some(RawRecord { key: slot.key, head, value })
         };
-        take().expect("a cell in memory is as it was encoded")
+        take().expect("a record that was encoded in memory can be decoded")
     }
 
     /// The first record whose key is at least `key`.
@@ -224,7 +235,10 @@ impl Segment {
         for (index, slot) in self.slots.iter().enumerate() {
             let Some(extent) = self.extents.get(slot.extent as usize) else { continue };
             let end = self.slots.get(index + 1).map_or(self.cells.len(), |s| s.offset as usize);
-            let pointer = extent.home.pointer().expect("extents are written before their leaf");
+            let pointer = extent
+                .home
+                .pointer()
+                .expect("large values are written before the leaf that points to them");
             out.bytes(&self.cells[done..end - REFERENCE_BYTES]);
             out.u32(pointer.block);
             out.u32(pointer.crc);
@@ -317,7 +331,7 @@ impl Fill {
     }
 
     /// Whether a record of `encoded_len` bytes fits into the leaf.
-    pub(crate) fn has_room(&self, key: Key, encoded_len: usize) -> bool {
+    pub(crate) fn has_space(&self, key: Key, encoded_len: usize) -> bool {
         let fits = self.bytes + encoded_len <= LEAF_BYTES && self.count < usize::from(u16::MAX);
         self.count == 0 || (fits && key.main - self.first.main <= u64::from(u32::MAX))
     }
@@ -349,7 +363,14 @@ impl<'a> LeafView<'a> {
     /// Checks that a page is a history leaf. `block` is its block, for errors.
     pub(crate) fn parse(bytes: &'a [u8], block: u32, pages: &Pages) -> Result<Self, Error> {
         let view = DiskLeaf::parse(bytes, block).map(LeafView::Disk);
-        view.ok_or_else(|| pages.corrupt(block, "not a history leaf", u64::from(LEAF_KIND), 0))
+        view.ok_or_else(|| {
+            pages.corrupt(
+                block,
+                "the block is not a valid leaf with records",
+                u64::from(LEAF_KIND),
+                0,
+            )
+        })
     }
 
     pub(crate) fn count(self) -> usize {
@@ -364,12 +385,13 @@ impl<'a> LeafView<'a> {
         match self {
             LeafView::Memory { leaf, segments, .. } => {
                 let at = leaf.segments.partition_point(segments, |s| s.start <= index) - 1;
-                let segment = leaf.segments.get(at).expect("the view has this many segments");
+                let segment =
+                    leaf.segments.get(at).expect("the index from partition_point is in bounds");
                 Ok(segment.record(index - segment.start))
             }
-            LeafView::Disk(leaf) => leaf
-                .record(index)
-                .ok_or_else(|| pages.corrupt(leaf.block, "a cell of a leaf", index as u64, 0)),
+            LeafView::Disk(leaf) => leaf.record(index).ok_or_else(|| {
+                pages.corrupt(leaf.block, "a record in a leaf cannot be decoded", index as u64, 0)
+            }),
         }
     }
 
@@ -381,12 +403,13 @@ impl<'a> LeafView<'a> {
                     s.slots.first().is_some_and(|slot| slot.key <= key)
                 });
                 let Some(before) = after.checked_sub(1) else { return Ok(0) };
-                let segment = leaf.segments.get(before).expect("the view has this many segments");
+                let segment =
+                    leaf.segments.get(before).expect("the index from partition_point is in bounds");
                 Ok(segment.start + segment.lower_bound(key))
             }
-            LeafView::Disk(leaf) => leaf
-                .lower_bound(key)
-                .ok_or_else(|| pages.corrupt(leaf.block, "a cell of a leaf", key.main, 0)),
+            LeafView::Disk(leaf) => leaf.lower_bound(key).ok_or_else(|| {
+                pages.corrupt(leaf.block, "a record in a leaf cannot be decoded", key.main, 0)
+            }),
         }
     }
 
@@ -487,13 +510,13 @@ impl<'a> DiskLeaf<'a> {
     }
 }
 
-/// Starts to load the parts of a leaf that a lookup of `main` will need: the header, the slot, and
-/// both ends of the cell. `mains` is the range of the leaf's `main` parts.
+/// Prefetches the parts of a leaf that a lookup of `main` will need: the header, the slot, and both
+/// ends of the cell. `mains` is the range of the leaf's `main` parts.
 ///
-/// Each part is usually a cache miss, and each tells where the next part is, so a lookup would wait
-/// for one miss after the other. If the keys are dense and the records have similar lengths, the
-/// range tells where all parts are, and the processor loads them at the same time. Otherwise some
-/// loads are useless, but nothing waits for them.
+/// Each part is usually a cache miss, and each holds the position of the next, so a lookup would
+/// wait for one miss after the other. If the keys are dense and the records have similar lengths,
+/// the range predicts where all parts are, and the CPU loads them in parallel. Otherwise some loads
+/// are useless, but nothing waits for them.
 #[inline]
 pub(crate) fn read_ahead(bytes: &[u8], main: u64, mains: Range<u64>) {
     let (above, width) = (main.wrapping_sub(mains.start), mains.end.wrapping_sub(mains.start));
@@ -522,7 +545,12 @@ pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, Fill
     for index in 0..view.count() {
         let record = view.record(index, pages)?;
         if segment.slots.last().is_some_and(|slot| slot.key >= record.key) {
-            return Err(pages.corrupt(0, "order of the open leaf", index as u64, 0));
+            return Err(pages.corrupt(
+                0,
+                "the keys of the newest leaf are out of order",
+                index as u64,
+                0,
+            ));
         }
         fill.add(record.encoded_len());
         segment.push(&record);

@@ -1,28 +1,30 @@
-//! A persistent B+tree file keyed by `(main, sub, kind)`, made for rising revisions.
+//! A persistent B+tree file, optimized for ascending keys such as revisions. A key consists of
+//! three integers, `(main, sub, kind)`.
 //!
-//! One file holds two kinds of tree, all committed in one root:
+//! One file holds two kinds of B+tree, which are always committed together:
 //!
-//! - the **history**, to which records are only appended, in rising order of their keys. Its leaves
-//!   are filled completely, from left to right, and never change afterwards. Only sweeps remove
-//!   records: a sweep rewrites the records that stay into new full leaves;
-//! - sixteen **tables**, ordinary copy-on-write B+trees for small rows that change.
+//! - the **history**, to which records are only appended, in ascending key order. Its leaves are
+//!   filled completely, from left to right, and never change afterwards. Records are removed only
+//!   by a *sweep*, which copies the records to keep from a range of leaves into new, full leaves;
+//! - sixteen **tables**, ordinary copy-on-write B+trees for small mutable rows.
 //!
 //! There is one writer, [`Tree`], and any number of [`Reader`]s on other threads. Writer and
-//! readers never wait for each other, and reads copy nothing. [`Tree::publish`] makes changes
-//! visible; a [`Checkpoint`] makes them durable, together with a note of the owner's, in one atomic
-//! step. Blocking work is a value ([`Checkpoint`], [`Sweep`]) that the owner runs on a thread of
-//! its choice. This crate has no threads, no clock and no log, and gives no meaning to keys and
-//! values.
+//! readers never wait for each other, and reads are zero-copy. [`Tree::publish`] makes changes
+//! visible to readers, and [`Reader::pin`] takes a consistent snapshot to read from. A
+//! [`Checkpoint`] makes the changes durable atomically, together with a *note*: metadata that the
+//! application supplies. Blocking work is returned as a job ([`Checkpoint`], [`Sweep`]) that the
+//! application runs on a thread of its choice. This crate has no threads, no clock and no WAL, and
+//! does not interpret keys and values.
 //!
-//! Every pointer in the file carries the checksum of the bytes that it points to. Damaged bytes
-//! yield [`Error::Corrupt`], never wrong data and never a panic.
+//! Every pointer in the file carries the checksum of the bytes that it points to. Corruption yields
+//! [`Error::Corrupt`], never wrong data and never a panic.
 //!
 //! ```
 //! use revd_btree::{Key, Table, Tree};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let folder = tempfile::tempdir()?;
-//! # let dir = folder.path().join("data");
+//! # let temp = tempfile::tempdir()?;
+//! # let dir = temp.path().join("data");
 //! let mut tree = Tree::open_dir(&dir)?; // creates it
 //! tree.append(Key::new(1, 0, 0), b"name", b"first value")?;
 //! tree.put(Table(1), Key::new(7, 0, 0), b"a row")?;
@@ -44,11 +46,12 @@
 //! # }
 //! ```
 //!
-//! FORMAT.md beside this crate's manifest describes the file, byte by byte, and argues why a crash
-//! at any point is safe. The modules, in the order in which they are best read:
+//! `FORMAT.md` in this crate's directory describes the file format, and explains why a crash at any
+//! point is safe.
 
-// What a user sees.
+// The public API. The three groups of modules are best read in this order.
 mod checkpoint;
+mod compat;
 mod cursor;
 mod error;
 mod growth;

@@ -1,4 +1,5 @@
-//! Links from inner nodes and roots to nodes, on disk or in memory.
+//! References to B+tree nodes. A [`Link`] refers to a root node or to a child of an inner node,
+//! whether that node is on disk or only in memory.
 
 use std::sync::{Arc, OnceLock};
 
@@ -90,10 +91,11 @@ impl Home {
 
     /// Assigns the blocks.
     pub(crate) fn settle(&self, run: Run) {
-        let blocks = u16::try_from(run.blocks).expect("a node or extent has at most 2^14 blocks");
+        let blocks =
+            u16::try_from(run.blocks).expect("a node or large value has at most 2^14 blocks");
         assert!(
             self.place.set((run.block, blocks)).is_ok(),
-            "a node was given blocks at {} though it has {:?}",
+            "cannot assign block {} to a node that already has blocks: {:?}",
             run.block,
             self.place
         );
@@ -131,7 +133,7 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    /// Records that the node behind a link has left the tree.
+    /// Records that the node of a link has left the tree.
     pub(crate) fn retire(&mut self, link: &Link) {
         self.retired.extend(link.run());
     }

@@ -1,8 +1,14 @@
-//! Creates files, and opens a file at its newest intact checkpoint.
+//! Creates B+tree files, and opens a file at its newest intact checkpoint.
 //!
-//! Opening reads the header, both root slots, the newest commit record, everything that was written
-//! together with that record (to make sure that it is complete), the allocation map, and the open
-//! leaf. Only the map grows with the file: 4 KiB for each 128 MiB.
+//! Opening reads the following (FORMAT.md describes each structure):
+//!
+//! - the file header, and the two root slots, which point to the two latest checkpoints;
+//! - the commit record of the newest checkpoint, which points to the roots of all trees;
+//! - every block that this checkpoint wrote, to verify that the checkpoint is complete;
+//! - the allocation map (the bitmap of used blocks);
+//! - the partly filled leaf to which records are appended.
+//!
+//! Of these, only the allocation map grows with the file size: by 4 KiB for each 128 MiB.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,9 +42,9 @@ pub(crate) struct Root {
 const NAME: &str = "tree";
 
 impl Tree {
-    /// Opens the tree in the directory `dir` on the real disk, or creates both. The identity of the
-    /// store is zeros. [`Tree::create`] and [`Tree::open`] take a path, options and another disk,
-    /// and the latter tells what it has found.
+    /// Opens the tree in the directory `dir` on the real disk, or creates both. The store identity
+    /// is all zeros. [`Tree::create`] and [`Tree::open`] accept a path, options and another disk,
+    /// and the latter reports what it found.
     ///
     /// # Errors
     ///
@@ -140,7 +146,7 @@ impl Tree {
         let sequence = found.root.slot.sequence;
         write_again(&pages, &found.root)?;
         if found.damage.is_some() {
-            cross_out(&pages, sequence)?;
+            invalidate_slot(&pages, sequence)?;
         }
         let tree = assemble(pages, lock, &options, found.root, found.map, found.fallback)?;
         let fell_back = found.damage.is_some();
@@ -171,7 +177,7 @@ fn new_tree(
     let root = Root { slot: Slot::vacant(0), commit };
     let mut tree = assemble(Arc::new(pages), lock, options, root, Vec::new(), None)?;
     let note = fill(&mut tree)?;
-    check_size("a note", &note, NOTE_BYTES_MAX)?;
+    check_size("checkpoint metadata", &note, NOTE_BYTES_MAX)?;
     tree.publish();
     let written = tree.freeze(&note)?.write()?;
     tree.checkpointed(written);
@@ -221,7 +227,7 @@ pub(crate) fn read_slots(pages: &Pages) -> Result<Slots, Error> {
         && Some(vacant.sequence) != newest
     {
         let (block, found) = (SLOT_BLOCKS[vacant.place()], newest.unwrap_or(0));
-        let what = "a vacant root slot beside another root";
+        let what = "the unused root slot does not have the newest checkpoint's number";
         damage = damage.or(Some(corruption(pages, block, what, vacant.sequence, found)));
     }
     slots.retain(|slot| !slot.is_vacant());
@@ -246,7 +252,8 @@ pub(crate) fn find_roots(pages: &Pages, slots: Slots, owner: [u8; 16]) -> Result
     }
     let mut roots = roots.into_iter();
     let Some((root, map)) = roots.next() else {
-        let none = || corruption(pages, SLOT_BLOCKS[0], "both root slots are vacant", 1, 0);
+        let none =
+            || corruption(pages, SLOT_BLOCKS[0], "neither root slot points to a checkpoint", 1, 0);
         return Err(Error::Corrupt(damage.unwrap_or_else(none)));
     };
     let fallback = roots.next().map(|(_, map)| map.into_iter().map(|(words, _)| words).collect());
@@ -349,7 +356,12 @@ pub(crate) fn state_of(pages: Arc<Pages>, commit: &Commit) -> Result<(State, Opt
         let last = view.record(view.count() - 1, &pages)?.key;
         let before = commit.recent.last().map(|(first, _)| *first);
         if commit.last_key < Some(last) || before.is_some_and(|before| before >= leaf.first) {
-            return Err(pages.corrupt(pointer.block, "order of the open leaf", 0, last.main));
+            return Err(pages.corrupt(
+                pointer.block,
+                "the keys of the newest leaf are out of order",
+                0,
+                last.main,
+            ));
         }
         (open, fill) = (Some((Arc::new(leaf), 1)), Some(full));
     }
@@ -371,7 +383,7 @@ pub(crate) fn check_header(pages: &Pages, options: &Options) -> Result<(), OpenE
     let Some(header) = Header::decode(&bytes) else {
         let expected = u64_at(b"revdtree", 0).unwrap_or(0);
         let found = u64_at(&bytes, 0).unwrap_or(0);
-        let what = "not the header of a tree";
+        let what = "the file does not start with a valid B+tree header";
         return Err(corruption(pages, HEADER_BLOCK, what, expected, found).into());
     };
     let file = pages.path.clone();
@@ -389,7 +401,9 @@ fn read_slot(pages: &Pages, place: usize) -> Result<Slot, Error> {
     let mut bytes = vec![0; BLOCK_BYTES];
     pages.file.read_exact_at(&mut bytes, block_offset(block))?;
     let slot = Slot::decode(&bytes).filter(|slot| slot.place() == place);
-    slot.ok_or_else(|| pages.corrupt(block, "not a root slot", place as u64, 0))
+    slot.ok_or_else(|| {
+        pages.corrupt(block, "the root slot (checkpoint pointer) is invalid", place as u64, 0)
+    })
 }
 
 /// Reads the commit record and the map of a slot. If `all` is true, also checks everything that was
@@ -398,11 +412,11 @@ fn read_root(pages: &Pages, slot: Slot, owner: [u8; 16], all: bool) -> Result<(R
     let commit = read_commit(pages, slot)?;
     let block = slot.commit.block;
     if commit.sequence != slot.sequence {
-        let what = "number of a commit record";
+        let what = "the commit record has the wrong checkpoint number";
         return Err(pages.corrupt(block, what, slot.sequence, commit.sequence));
     }
     if commit.owner != owner {
-        return Err(pages.corrupt(block, "owner of a commit record", 1, 0));
+        return Err(pages.corrupt(block, "the commit record belongs to another store", 1, 0));
     }
     let mut map = Vec::new();
     for &(block, crc) in &commit.map {
@@ -421,13 +435,13 @@ fn read_root(pages: &Pages, slot: Slot, owner: [u8; 16], all: bool) -> Result<(R
     Ok((Root { slot, commit }, map))
 }
 
-/// Checks that no used block lies behind the end of the file.
+/// Checks that no used block is past the end of the file.
 fn check_map_end(pages: &Pages, map: &Map) -> Result<(), Error> {
     let words = map.iter().flat_map(|(words, _)| words);
     let last = (0u64..).zip(words).filter(|(_, word)| **word != 0).last();
     let end = last.map_or(0, |(index, word)| index * 64 + 64 - u64::from(word.leading_zeros()));
     if end > u64::from(pages.blocks()) {
-        let what = "the allocation map uses blocks behind the end of the file";
+        let what = "the allocation map marks blocks past the end of the file as used";
         return Err(pages.corrupt(pages.blocks(), what, u64::from(pages.blocks()), end));
     }
     Ok(())
@@ -438,22 +452,23 @@ pub(crate) fn read_commit(pages: &Pages, slot: Slot) -> Result<Commit, Error> {
     let Run { block, blocks } = slot.commit;
     let end = u64::from(block) + u64::from(blocks);
     if end > u64::from(pages.blocks()) {
-        let what = "a root leads behind the end of the file";
+        let what = "a root slot points to a commit record past the end of the file";
         return Err(pages.corrupt(block, what, u64::from(pages.blocks()), end));
     }
     let mut bytes = vec![0; slot.commit.bytes() as usize];
     pages.file.read_exact_at(&mut bytes, slot.commit.offset())?;
     let found = checksum(&bytes);
     if found != slot.crc {
-        let what = "checksum of a commit record";
+        let what = "checksum mismatch in a commit record";
         return Err(pages.corrupt(block, what, u64::from(slot.crc), u64::from(found)));
     }
-    Commit::decode(&bytes).ok_or_else(|| pages.corrupt(block, "not a commit record", 1, 0))
+    Commit::decode(&bytes)
+        .ok_or_else(|| pages.corrupt(block, "the commit record cannot be decoded", 1, 0))
 }
 
-/// Overwrites the slot of the damaged checkpoint beside `sequence`. Otherwise later writes could by
-/// chance make that checkpoint look intact.
-fn cross_out(pages: &Pages, sequence: u64) -> Result<(), Error> {
+/// Overwrites the slot of the corrupt checkpoint, the one that does not hold `sequence`. Otherwise
+/// later writes could accidentally make that checkpoint look intact.
+fn invalidate_slot(pages: &Pages, sequence: u64) -> Result<(), Error> {
     let vacant = Slot::vacant(sequence);
     pages.file.write_at(&vacant.encode(), block_offset(SLOT_BLOCKS[vacant.place()]))?;
     Ok(pages.file.sync_data()?)

@@ -1,4 +1,4 @@
-//! The options for opening a tree, and the report on what was found.
+//! The options for opening a B+tree file, and the recovery report that opening returns.
 
 use crate::format::{BLOCK_BYTES, FIRST_FREE_BLOCK};
 use crate::{Corruption, OpenError};
@@ -35,10 +35,10 @@ impl Options {
     pub fn validate(&self) -> Result<(), OpenError> {
         let least = u64::from(FIRST_FREE_BLOCK + 16) * BLOCK_BYTES as u64;
         if self.map_bytes < least {
-            return Err(OpenError::Options("map_bytes leaves no room for an empty tree"));
+            return Err(OpenError::Options("map_bytes is too small even for an empty B+tree file"));
         }
         if self.map_bytes / BLOCK_BYTES as u64 > u64::from(u32::MAX) {
-            return Err(OpenError::Options("map_bytes is more than a file can have, 16 TiB"));
+            return Err(OpenError::Options("map_bytes exceeds the maximum file size of 16 TiB"));
         }
         if self.reserve_bytes > self.map_bytes / 2 {
             return Err(OpenError::Options("reserve_bytes is more than half of map_bytes"));

@@ -1,57 +1,66 @@
-//! Reads nodes and extents from the file. The first read checks them; later reads use the mapping.
+//! Reads nodes and extents (large values in blocks of their own) from the file. The first read of
+//! each verifies its checksum; later reads use the memory mapping.
 //!
 //! # The pin rule
 //!
-//! A slice of the mapping is sound only while its blocks are not rewritten, punched out or cut off.
-//! [`Pages::slice`] binds each slice to the borrow of an [`Epoch`]. The following facts ensure that
-//! the blocks are left alone until that borrow ends:
+//! The *pin rule* states that no block is changed while a reader can still reach it. This section
+//! proves it, because a slice of the mapping is sound only while its blocks are not rewritten,
+//! deallocated (hole punching) or truncated.
 //!
-//! 1. Only [`Checkpoint::write`](crate::Checkpoint::write) writes or punches out blocks. It writes
-//!    only blocks that `Space` assigned to it from the free ones, and punches out only blocks that
-//!    `Space` removed from the free ones. The file is never cut.
-//! 2. Every pointer comes from a tree that was reachable from the writer's roots while its epoch
-//!    was the current one. A `State` or a `Sweep` holds the epoch that was current when it was
-//!    made. The writer's own reads borrow the writer, whose roots are current by definition.
-//! 3. When a checkpoint is handed back (`Tree::checkpointed`), the blocks that it no longer uses
-//!    form a batch. The batch keeps the current epoch, and a new epoch begins. No tree that is
-//!    published later has these blocks. So every reader that can reach a block of the batch holds
-//!    the batch's epoch or an older one.
+//! A reader holds an [`Epoch`]: a reference-counted handle for the period between two checkpoints.
+//! [`Pages::slice`] binds each slice to the borrow of an epoch. The following facts ensure that the
+//! blocks are unchanged until that borrow ends:
+//!
+//! 1. Only [`Checkpoint::write`](crate::Checkpoint::write) writes blocks or punches holes. It does
+//!    so only in free blocks that the block allocator (`Space`) has handed to it. The file is never
+//!    truncated.
+//! 2. Every pointer that is read under an epoch was reachable from the writer's root nodes while
+//!    that epoch was current. A reader's snapshot (`State`) and a job that removes records
+//!    (`Sweep`) each hold the epoch that was current when they were created. The writer's own reads
+//!    borrow the writer, whose root nodes are current by definition.
+//! 3. When a checkpoint completes (`Tree::checkpointed`), the blocks that it no longer uses form a
+//!    *batch*. The batch holds the current epoch, and a new epoch starts. No snapshot that is made
+//!    visible to readers later refers to these blocks. So every reader that can reach a block of
+//!    the batch holds the batch's epoch or an older one.
 //! 4. `Space` frees the blocks of a batch only after all older batches, and only when
-//!    `Arc::get_mut` shows that nobody else holds the batch's epoch. `Arc::get_mut` also orders the
-//!    drop by the last reader before everything that follows. An old epoch cannot be acquired
-//!    again: epochs are handed out by the writer, which has given this one up, or are cloned from a
-//!    held one.
+//!    `Arc::get_mut` shows that the batch's epoch has no other holder. `Arc::get_mut` also
+//!    guarantees that the last reader's drop happens before the blocks are reused. A reader cannot
+//!    acquire an old epoch again: the writer no longer hands it out, and no holder is left to clone
+//!    it from.
 //!
-//! 5. Another process that only reads ([`ReadOnly`](crate::ReadOnly)) cannot hold an epoch of this
-//!    one. The reader reads the numbers of the roots, puts a mark on the file for the older one, n,
-//!    and reads the numbers again. It continues only if the newest root is then n or n + 1. Before
-//!    `Space` frees a batch, it looks for marks below the batch's checkpoint.
+//! 5. A reader in another process ([`ReadOnly`](crate::ReadOnly)) cannot hold an epoch of this
+//!    process. Instead it *marks* a checkpoint, by taking an advisory file lock at the offset that
+//!    equals the checkpoint's number. The file has two root slots, which point to the two latest
+//!    checkpoints. The reader reads both slots, marks the older checkpoint n, and reads the slots
+//!    again. It continues only if the newest checkpoint is then n or n + 1, and otherwise retries.
+//!    `Space` does not free a batch while a checkpoint older than the batch's own is marked.
 //!
-//!    Blocks that root n uses and a later root does not are in a batch of checkpoint n + 1 or
-//!    later. That batch is freed only after n + 2 is durable, so after the root slot of n + 2 was
-//!    written, and not while n is marked. If the reader set its mark before the writer looked, the
-//!    writer saw it. If the reader set its mark later, the slot of n + 2 had been written before,
-//!    so the second reading found n + 2 and the reader started again. If the reader uses root
-//!    n + 1, its mark moves there without a gap.
+//!    Blocks that checkpoint n uses and a later checkpoint does not are in the batch of checkpoint
+//!    n + 1 or later. That batch is freed only after n + 2 is durable (so after the root slot of
+//!    n + 2 was written), and not while n is marked. If the reader set its mark before the writer
+//!    checked for marks, the writer saw the mark. If the reader set its mark later, the slot of
+//!    n + 2 had already been written, so the reader's second read found n + 2 and the reader
+//!    retried. If the reader uses checkpoint n + 1, it marks n + 1 before it releases n.
 //!
-//!    A writer that opens the file at root n has no batches yet. Blocks that only root n - 1 uses
-//!    form a batch of checkpoint n, which is freed after n + 1 is durable. If a root below n is
-//!    marked, all free blocks are kept back until that mark is gone. If a reader marks a root below
-//!    n - 1 after the writer has looked, its second reading finds root n, and it starts again.
+//!    A writer that opens the file at checkpoint n has no batches yet. Blocks that only checkpoint
+//!    n - 1 uses form the batch of checkpoint n, which is freed after n + 1 is durable. If a
+//!    checkpoint older than n is marked, no free block is reused until that mark is gone. If a
+//!    reader marks a checkpoint older than n - 1 after the writer has checked for marks, the
+//!    reader's second read finds checkpoint n, and the reader retries.
 //!
-//! 6. A file is locked while a tree that was opened for writing exists, or a checkpoint of such a
-//!    tree. Readers may outlive both. Then the file has a mark for them, as if another process were
-//!    reading the oldest root of all.
+//! 6. The file is locked against other writers while a `Tree` or one of its `Checkpoint`s exists.
+//!    Readers in the same process may outlive both. The file then keeps a mark on their behalf, as
+//!    if another process were reading the oldest possible checkpoint.
 //!
-//! So no tree in memory can reach a block that was free at open and is then assigned. Programs that
-//! change the file without taking the lock are outside of this rule.
+//! So no reader can reach a block that was free when the file was opened and is assigned
+//! afterwards. The rule does not cover applications that change the file without taking the lock.
 //!
 //! # What is checked
 //!
-//! The first read of a node or extent uses `read_at`, so that an I/O error is returned as an error.
-//! This read also compares the checksum of all blocks with the one in the parent. The first block
-//! is then marked in a bitmap, and later reads trust the mapping. The bit is cleared when the
-//! blocks are assigned again. Decoders always check all bounds.
+//! The first read of a node or extent uses `read_at` instead of the mapping, so that an I/O error
+//! is returned as an error. This read also compares the checksum of all its blocks with the
+//! checksum in the parent. A bitmap then records the first block as verified, and later reads trust
+//! the mapping. The bit is cleared when the blocks are reused. Decoders always check all bounds.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -95,7 +104,7 @@ pub(crate) struct Pages {
     checked: Vec<AtomicU64>,
     /// Set when a checkpoint could not be written.
     poisoned: AtomicBool,
-    /// False if the file system refused to punch the last hole.
+    /// False if the last attempt to punch a hole failed.
     can_shrink: AtomicBool,
 }
 
@@ -156,9 +165,13 @@ impl Pages {
     }
 
     /// The blocks of a node or extent if they were read before. `None` otherwise, and for a pointer
-    /// that leads behind the end of the file: [`Pages::read`] does the rest.
+    /// past the end of the file: [`Pages::read`] handles both.
     #[inline]
-    pub(crate) fn at_hand<'a>(&'a self, pointer: Pointer, epoch: &'a Epoch) -> Option<&'a [u8]> {
+    pub(crate) fn already_checked<'a>(
+        &'a self,
+        pointer: Pointer,
+        epoch: &'a Epoch,
+    ) -> Option<&'a [u8]> {
         let run = pointer.run();
         let is_within = u64::from(run.block) + u64::from(run.blocks) <= u64::from(self.blocks());
         (is_within && self.is_checked(run.block)).then(|| self.slice(run, epoch))
@@ -195,7 +208,7 @@ impl Pages {
         self.direct.as_deref().unwrap_or(&*self.file)
     }
 
-    /// An error about the node or extent behind a pointer.
+    /// A corruption error for the node or extent that a pointer refers to.
     pub(crate) fn corrupt(
         &self,
         block: u32,
@@ -250,7 +263,7 @@ impl Pages {
         let end = u64::from(pointer.block) + u64::from(pointer.blocks);
         let limit = u64::from(self.blocks());
         if end > limit {
-            let what = "a pointer leads behind the end of the file";
+            let what = "a block pointer points past the end of the file";
             return Err(self.corrupt(pointer.block, what, limit, end));
         }
         Ok(())
@@ -259,18 +272,23 @@ impl Pages {
     pub(crate) fn compare(&self, pointer: Pointer, found: u32) -> Result<(), Error> {
         if found != pointer.crc {
             let (expected, found) = (u64::from(pointer.crc), u64::from(found));
-            return Err(self.corrupt(pointer.block, "checksum of a page", expected, found));
+            return Err(self.corrupt(
+                pointer.block,
+                "checksum mismatch in a page",
+                expected,
+                found,
+            ));
         }
         Ok(())
     }
 
-    /// The bytes of checked blocks. Checked blocks lie within the file.
+    /// The bytes of checked blocks. Checked blocks are within the file.
     #[expect(unsafe_code, reason = "reads borrow from the mapping instead of copying")]
     fn slice<'a>(&'a self, run: Run, reachable_in: &'a Epoch) -> &'a [u8] {
         let mapping = self.mapping.covering(run.offset() + run.bytes(), &reachable_in.0);
-        // SAFETY: the blocks lie within the file, since they have been read from it, and the file
-        // is never cut. Nobody writes to them or punches them out while the epoch is borrowed: the
-        // pin rule, above.
+        // SAFETY: the blocks are within the file, since they have been read from it, and the file
+        // is never truncated. They are not written or punched out while the epoch is borrowed: see
+        // the pin rule above.
         unsafe { mapping.slice(run.offset(), run.bytes() as usize) }
     }
 }

@@ -1,4 +1,4 @@
-//! Assigns blocks to the nodes and extents of one checkpoint.
+//! Assigns file blocks to the nodes and extents (large values) that a checkpoint writes.
 
 use crate::format::Run;
 use crate::runs::RunSet;

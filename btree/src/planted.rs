@@ -1,14 +1,19 @@
-//! Deliberate bugs that the tests must find, each in the place where a programmer could make it.
+//! Deliberate bugs that a test can switch on, to prove that the test suite detects them. Each bug
+//! is at a place in the code where a programmer could plausibly make that mistake.
 //!
-//! A build without the feature `planted-bugs` has none of them: [`planted`] is then the constant
-//! `false`. To add a bug, add a line to [`Bug`], and call `planted(Bug::…)` in the code that it
-//! changes.
+//! The bugs exist only in builds with the feature `planted-bugs`. In other builds, [`planted`]
+//! always returns `false`. To add a bug, add a variant to [`Bug`], and guard the faulty behaviour
+//! with `planted(Bug::…)`.
 
 /// A bug that [`with_bug`] turns on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(
     not(feature = "planted-bugs"),
-    allow(dead_code, unreachable_pub, reason = "the feature makes it public")
+    allow(
+        dead_code,
+        unreachable_pub,
+        reason = "the enum is exported only with the feature `planted-bugs`"
+    )
 )]
 #[non_exhaustive]
 pub enum Bug {

@@ -1,4 +1,4 @@
-//! Reads a file while another process may be writing it.
+//! Read-only access to a B+tree file that another process may be writing.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -140,7 +140,7 @@ fn load(
     let pages = Arc::new(Pages::new(path.to_owned(), file, None, options.map_bytes)?);
     check_header(&pages, options)?;
     for attempt in 1..=ATTEMPTS {
-        // A slot that is being written may look damaged. Only a slot that stays damaged is.
+        // A slot that is being written may look corrupt. It counts as corrupt only if it stays so.
         let before = read_slots(&pages)?;
         if !before.is_whole() && attempt < ATTEMPTS {
             continue;

@@ -1,4 +1,5 @@
-//! Reads the published state, on any thread.
+//! Reads from any thread. A [`Reader`] hands out [`Pin`]s: immutable snapshots of the state that
+//! the writer last made visible to readers.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -77,8 +78,8 @@ impl Reader {
     }
 
     /// Pins the state that was published last. The pinned state does not change, and its blocks are
-    /// not reused while the pin exists. So hold a pin for one answer, not for a whole connection.
-    /// The cost is a short lock and an `Arc` clone. Readers and the writer do not wait for each
+    /// not reused while the pin exists. So hold a pin for one request, not for a whole connection.
+    /// Pinning takes a short lock and clones an `Arc`. Readers and the writer do not wait for each
     /// other's work.
     pub fn pin(&self) -> Pin<'_> {
         Pin { state: self.published.get(), reader: PhantomData }
@@ -101,7 +102,7 @@ impl fmt::Debug for Reader {
 /// One published state; see [`Reader::pin`]. All returned bytes are borrowed from the file's
 /// mapping or from memory, and never copied.
 #[derive(Clone)]
-#[must_use = "an unused pin only keeps blocks from being reused"]
+#[must_use = "a `Pin` is a read snapshot; if it is not read, it only delays the reuse of blocks"]
 pub struct Pin<'r> {
     state: Arc<State>,
     /// Binds the pin to a borrow of the reader. Only `state` keeps the data.
@@ -135,14 +136,14 @@ impl Pin<'_> {
         view.row(table, key)?.map(|value| view.value(value)).transpose()
     }
 
-    /// Reads a part of this state again from the disk, and compares it with its checksums. Reads at
-    /// least one leaf with its long values, and stops once `max_bytes` were read. Start with the
-    /// default position, and continue with the returned one, each time with a new pin. Of the data
-    /// written during a scrub, some is read only by the next one.
+    /// Rereads a part of this state from the disk, and verifies its checksums. Reads at least one
+    /// leaf with its long values, and stops once `max_bytes` were read. Start with the default
+    /// position, and continue with the returned one, each time with a new pin. Some of the data
+    /// written during a scrub is read only by the next one.
     ///
     /// # Errors
     ///
-    /// [`Error::Corrupt`] names the damaged place. [`Error::Disk`].
+    /// [`Error::Corrupt`] with the offset of the corruption. [`Error::Disk`].
     pub fn scrub(&self, at: ScrubAt, max_bytes: u64) -> Result<Scrubbed, Error> {
         scrub(self.state.view(), at, max_bytes)
     }

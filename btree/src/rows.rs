@@ -1,8 +1,15 @@
-//! Leaves of tables.
+//! Leaves of tables, which are the copy-on-write B+trees that hold mutable rows.
 //!
-//! On disk: kind 2, a zero, count u16, end u32; then `count` offsets u16; then the cells. A cell
-//! has the key (main u64, sub u64, kind u8), the varint of twice the value's length (plus one if
-//! the value is in an extent), and the value or the extent's block u32 and checksum u32.
+//! On disk, a leaf consists of:
+//!
+//! 1. a header: node type u8 (2), a zero byte, row count u16, and end offset of the data u32;
+//! 2. the offset u16 of each row;
+//! 3. the rows. Each row has its key (`main` u64, `sub` u64, `kind` u8), a length field (varint),
+//!    and the value.
+//!
+//! A large value is stored outside the leaf, in consecutive blocks (an *extent*). The row then has
+//! the extent's first block u32 and checksum u32 in place of the value. The length field is twice
+//! the value's length, plus one if the value is in an extent.
 
 use std::sync::Arc;
 
@@ -126,7 +133,9 @@ impl<'a> RowsView<'a> {
             let valid = bytes.first() == Some(&ROWS_KIND) && count > 0;
             valid.then_some(RowsView::Disk { block, count, bytes })
         };
-        view().ok_or_else(|| pages.corrupt(block, "not a table leaf", u64::from(ROWS_KIND), 0))
+        view().ok_or_else(|| {
+            pages.corrupt(block, "the block is not a valid table leaf", u64::from(ROWS_KIND), 0)
+        })
     }
 
     pub(crate) fn count(self) -> usize {
@@ -206,6 +215,6 @@ impl<'a> RowsView<'a> {
             RowsView::Memory(_) => 0,
             RowsView::Disk { block, .. } => block,
         };
-        pages.corrupt(block, "a cell of a table leaf", index as u64, 0)
+        pages.corrupt(block, "a row in a table leaf cannot be decoded", index as u64, 0)
     }
 }

@@ -1,4 +1,4 @@
-//! Sets of blocks, stored as runs.
+//! Sets of file blocks, stored as runs of consecutive blocks.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,9 @@ pub(crate) struct RunSet {
     blocks: u64,
     /// The number of blocks in runs that are too short for a leaf.
     short: u64,
-    /// The last argument and result of [`RunSet::room`]. `None` if the set has changed since.
-    room: Option<(u64, u64)>,
+    /// The cached argument and result of [`RunSet::usable_blocks`]. `None` if the set has changed
+    /// since.
+    usable_blocks: Option<(u64, u64)>,
 }
 
 impl RunSet {
@@ -30,17 +31,17 @@ impl RunSet {
     /// The number of blocks that can certainly be filled with pieces of up to `longest` blocks,
     /// placed one after the other. At the end of each run, fewer than `longest` blocks may stay
     /// unused.
-    pub(crate) fn room(&mut self, longest: u64) -> u64 {
-        if let Some((asked, room)) = self.room
+    pub(crate) fn usable_blocks(&mut self, longest: u64) -> u64 {
+        if let Some((asked, usable_blocks)) = self.usable_blocks
             && asked == longest
         {
-            return room;
+            return usable_blocks;
         }
-        let room =
+        let usable_blocks =
             self.runs.values().map(|&blocks| (u64::from(blocks) + 1).saturating_sub(longest));
-        let room = room.sum();
-        self.room = Some((longest, room));
-        room
+        let usable_blocks = usable_blocks.sum();
+        self.usable_blocks = Some((longest, usable_blocks));
+        usable_blocks
     }
 
     /// The runs, lowest first.
@@ -62,7 +63,7 @@ impl RunSet {
         let mut merged = run;
         if let Some((&block, &blocks)) = self.runs.range(..run.end()).next_back() {
             let before = Run { block, blocks };
-            assert!(before.end() <= run.block, "{run:?} is free already, by {before:?}");
+            assert!(before.end() <= run.block, "{run:?} is free already: it overlaps {before:?}");
             if before.end() == run.block {
                 self.take(block);
                 merged = Run { block, blocks: blocks + run.blocks };
@@ -80,7 +81,7 @@ impl RunSet {
         let around = self.runs.range(..=run.block).next_back();
         let around = around.map(|(&block, &blocks)| Run { block, blocks });
         let Some(around) = around.filter(|around| run.end() <= around.end()) else {
-            panic!("{run:?} is not free, only {around:?} before it");
+            panic!("{run:?} is not entirely free; the nearest free range before it is {around:?}");
         };
         self.take(around.block);
         self.put(Run { block: around.block, blocks: run.block - around.block });
@@ -92,7 +93,7 @@ impl RunSet {
         let blocks = self.runs.remove(&block).unwrap_or(0);
         self.blocks -= u64::from(blocks);
         self.short -= short(blocks);
-        self.room = None;
+        self.usable_blocks = None;
         blocks
     }
 
@@ -102,7 +103,7 @@ impl RunSet {
             self.runs.insert(run.block, run.blocks);
             self.blocks += u64::from(run.blocks);
             self.short += short(run.blocks);
-            self.room = None;
+            self.usable_blocks = None;
         }
     }
 }
@@ -131,9 +132,9 @@ mod tests {
         set.insert(Run { block: 13, blocks: 3 });
         assert_eq!((set.blocks(), set.usable()), (7, 4));
         // The set has runs of 1, 4 and 2 blocks.
-        assert_eq!([1, 2, 4, 5].map(|longest| set.room(longest)), [7, 4, 1, 0]);
+        assert_eq!([1, 2, 4, 5].map(|longest| set.usable_blocks(longest)), [7, 4, 1, 0]);
         set.remove(Run { block: 12, blocks: 1 });
-        assert_eq!(set.room(4), 0);
+        assert_eq!(set.usable_blocks(4), 0);
     }
 
     #[test]

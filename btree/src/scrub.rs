@@ -1,9 +1,10 @@
-//! The scrub reads the whole tree again, in bounded steps.
+//! The *scrub*: a checksum scan that rereads all stored data in bounded steps, to detect bit rot.
 //!
-//! Nodes are checked at the first read after open, and then trusted. A scrub finds damage that
-//! happens later, or where no reads happen. It reads each node and each long value from the disk,
-//! bypassing the page cache if the file system can, and compares it with the checksum in its
-//! parent. Each step needs only a pin, and does not involve the writer.
+//! Ordinary reads verify a node only the first time after the file is opened. A scrub finds
+//! corruption that happens later, or in data that is never read. It reads each node and each large
+//! value from the disk, bypassing the page cache if the file system allows that, and verifies the
+//! checksum stored in the parent node. Each step needs only a read snapshot (`Pin`), and does not
+//! involve the writer.
 
 use std::collections::BTreeSet;
 
@@ -89,7 +90,7 @@ impl Step<'_> {
             // yet.
             Link::Leaf(leaf) => self.values(leaf.view())?,
             Link::Disk(pointer) => self.history_leaf(*pointer)?,
-            other => unreachable!("{other:?} in place of a history leaf"),
+            other => unreachable!("expected a link to a leaf with records, found {other:?}"),
         }
         Ok(next)
     }
@@ -118,7 +119,7 @@ impl Step<'_> {
             level -= 1;
         }
         if high.is_some_and(|high| high <= key) {
-            return Err(self.pages.corrupt(0, "order of leaves", key.main, 0));
+            return Err(self.pages.corrupt(0, "leaves are not in key order", key.main, 0));
         }
         match child.on_disk() {
             Some(pointer) if is_table => self.rows(pointer)?,

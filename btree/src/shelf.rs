@@ -1,7 +1,9 @@
-//! A list that one writer extends while others read it. With it, publishing copies no elements.
+//! [`Shelf`]: an append-only list that one writer extends while other threads read it. New elements
+//! become visible to readers without any copying.
 //!
 //! Elements never move or change, so readers may hold references while the writer appends. Each
-//! published state has a length, and its readers look only at elements below that length.
+//! read snapshot records the length of the list at the time of the snapshot, and its readers access
+//! only elements below that length.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -37,11 +39,14 @@ impl<T, const LEVELS: usize> Shelf<T, LEVELS> {
     /// If the shelf is full, or if two threads push at once.
     pub(crate) fn push(&self, element: T) {
         let index = self.len();
-        assert!(index < Self::CAPACITY, "a shelf of {index} elements is full");
+        assert!(index < Self::CAPACITY, "the append-only list is full at {index} elements");
         let (level, position) = locate(index);
         let slots = self.levels[level]
             .get_or_init(|| (0..FIRST << level).map(|_| OnceLock::new()).collect());
-        assert!(slots[position].set(element).is_ok(), "two writers pushed element {index}");
+        assert!(
+            slots[position].set(element).is_ok(),
+            "two threads appended to the list at index {index} at the same time"
+        );
         self.len.store(index + 1, Ordering::Release);
     }
 

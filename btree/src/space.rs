@@ -1,28 +1,32 @@
-//! Tracks which blocks of the file are used, and when unused blocks may be reused.
+//! The block allocator: tracks which blocks of the file are used, and when unused blocks may be
+//! reused.
 //!
-//! Each block is in one of these conditions:
+//! Each block is in one of these states:
 //!
-//! - **used** by the last checkpoint or the outstanding one: its bit in the allocation map is set;
-//! - **retired**: the last checkpoint does not use the block, but the one before it or a pin may.
-//!   Retired blocks wait in batches, one for each checkpoint;
-//! - **punching**: the outstanding checkpoint will return the block to the file system;
-//! - **backed**: free, and the file system has allocated space for it. Checkpoints use only backed
-//!   blocks. So a full disk is discovered by `append`, which can refuse, and never by a checkpoint;
-//! - **hole**: free, but without allocated space.
+//! - **used** by the last checkpoint or the one in progress: its bit in the allocation map is set;
+//! - **retired**: the last checkpoint does not use the block, but the previous checkpoint or a
+//!   reader's snapshot still may. Retired blocks wait in batches, one for each checkpoint;
+//! - **punching**: the checkpoint in progress will return the block to the file system, by punching
+//!   a hole in the file;
+//! - **backed**: free, and the file system has allocated disk space for the block. Checkpoints use
+//!   only backed blocks. So a full disk is discovered before a change is made, by a call such as
+//!   `append`, `put` or `admit`, which can return an error, and never by a checkpoint;
+//! - **hole**: free, but without allocated disk space.
 //!
 //! Backed blocks are either **primed** (written before) or **raw** (never written). The first write
-//! to a raw block makes the file system record it as written, and then the next sync waits for the
-//! file system's journal. This more than doubles the time of a small checkpoint. So small
-//! checkpoints use primed blocks. When these run out, a checkpoint first fills a stretch of raw
-//! blocks with zeros, for itself and later ones. Large checkpoints use raw blocks directly, because
-//! writing twice would cost more.
+//! to a raw block changes the file system's metadata, so the next sync has to wait for the file
+//! system's journal. This more than doubles the time of a small checkpoint. So small checkpoints
+//! use primed blocks. When no primed blocks are left, a checkpoint first primes a range of raw
+//! blocks by filling them with zeros, for its own use and for later checkpoints. Large checkpoints
+//! use raw blocks directly, because writing each block twice would cost more than the wait.
 //!
 //! The lowest free blocks are used first, so that the end of the file stays free.
 //!
-//! A reserve is held back from growth, so that deletions, sweeps and checkpoints succeed on a full
-//! disk. Its size depends on the used blocks, because the full reserve (64 MiB by default) would
-//! add a tenth to a store of some hundred megabytes. The reserve is never less than twice the
-//! largest recent checkpoint.
+//! Some backed blocks form a *reserve* that ordinary appends and puts may not use, so that deleting
+//! rows, removing old records and writing checkpoints succeed on a full disk. The reserve grows
+//! with the number of used blocks, up to a maximum (64 MiB by default). Always reserving the
+//! maximum would add 10% or more to a store of a few hundred MB. The reserve is never less than
+//! twice the largest recent checkpoint.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -157,7 +161,7 @@ impl Space {
         space.mark(Run { block: 0, blocks: FIRST_FREE_BLOCK }, true);
         assert!(
             space.pages.blocks() >= FIRST_FREE_BLOCK,
-            "the file has no room for its root slots"
+            "the file is too small to hold its header and two root slots"
         );
         let mut start = 0;
         for block in 0..space.pages.blocks() {
@@ -205,8 +209,8 @@ impl Space {
         self.pages.file.is_marked(0..sequence).unwrap_or(true)
     }
 
-    /// Makes sure that `dirty` blocks can be written without using the reserve. Otherwise refuses
-    /// growth.
+    /// Makes sure that `dirty` blocks can be written without using the reserve, or returns
+    /// [`Error::Full`].
     pub(crate) fn admit(&mut self, dirty: u64) -> Result<(), Error> {
         self.admit_keeping(dirty, self.reserve())
     }
@@ -217,7 +221,7 @@ impl Space {
         if self.usable() >= needed {
             return self.back_waiting(dirty);
         }
-        if self.is_full && !self.has_room_again()? {
+        if self.is_full && !self.has_space_again()? {
             return Err(full(self.usable(), needed));
         }
         match self.back(needed + self.step()) {
@@ -248,7 +252,8 @@ impl Space {
     pub(crate) fn back_long(&mut self, dirty: u64, longest: u64) -> Result<(), Error> {
         let longest = longest.max(self.longest).max(1);
         // Priming may cut one run in two.
-        let room = (self.primed.room(longest) + self.raw.room(longest)).saturating_sub(longest);
+        let room = (self.primed.usable_blocks(longest) + self.raw.usable_blocks(longest))
+            .saturating_sub(longest);
         let fits = |run: Run| u64::from(run.blocks) >= dirty;
         if room >= dirty || self.primed.iter().any(fits) || self.raw.iter().any(fits) {
             return Ok(());
@@ -266,9 +271,9 @@ impl Space {
         self.longest = self.longest.max(blocks);
     }
 
-    /// Asks a disk that was full for a small amount of space. So each refused change costs only one
-    /// call, and a change succeeds as soon as there is space for it.
-    fn has_room_again(&mut self) -> Result<bool, Error> {
+    /// Probes a disk that was full with a small allocation. So each rejected change costs only one
+    /// system call, and a change succeeds as soon as there is space for it.
+    fn has_space_again(&mut self) -> Result<bool, Error> {
         match self.back_by(self.usable() + 1, u64::from(RUN_BLOCKS)) {
             Err(Error::Full { .. }) => Ok(false),
             backed => backed.map(|()| true),
@@ -356,7 +361,7 @@ impl Space {
         if smallest(&self.raw).is_none() {
             self.back_in_one_piece(u64::from(blocks))?;
         }
-        let run = smallest(&self.raw).expect("a run of this length has just been backed");
+        let run = smallest(&self.raw).expect("enough consecutive free blocks were allocated above");
         let run = Run { blocks, ..run };
         self.raw.remove(run);
         Ok(run)
@@ -406,8 +411,8 @@ impl Space {
         runs.map(|run| u64::from(run.blocks)).max().unwrap_or(0)
     }
 
-    /// A run behind the end of the file, of `blocks` blocks or as many as the limit allows. `None`
-    /// if the file has reached its limit.
+    /// A run past the end of the file, of `blocks` blocks or as many as the limit allows. `None` if
+    /// the file has reached its limit.
     fn beyond_the_end(&self, blocks: u64) -> Option<Run> {
         let end = self.pages.blocks();
         let blocks = blocks.min(u64::from(self.limit.saturating_sub(end)));
@@ -419,7 +424,7 @@ impl Space {
         self.lacks_address_space || self.pages.blocks() >= self.limit
     }
 
-    /// Asks the file system to allocate space for a run.
+    /// Allocates disk space for a run.
     fn allocate(&mut self, run: Run) -> Result<(), Error> {
         let needed = u64::from(run.blocks);
         if run.end() > self.pages.blocks() {
@@ -455,7 +460,7 @@ impl Space {
         }
     }
 
-    /// Checks that each run lies within the file, is used, and overlaps no other run.
+    /// Checks that each run is within the file, is used, and overlaps no other run.
     pub(crate) fn check_used(&self, mut runs: Vec<Run>) -> Result<(), Error> {
         runs.retain(|run| run.blocks > 0);
         runs.sort_unstable_by_key(|run| run.block);
@@ -464,7 +469,7 @@ impl Space {
             let end = u64::from(run.block) + u64::from(run.blocks);
             let is_apart = run.block >= free && end <= u64::from(self.pages.blocks());
             if !is_apart || !(run.block..run.end()).all(|block| self.is_used(block)) {
-                let what = "blocks to be freed are not in use";
+                let what = "a checkpoint would free blocks that are not in use";
                 return Err(self.pages.corrupt(run.block, what, u64::from(run.blocks), 0));
             }
             free = run.end();
@@ -514,7 +519,8 @@ impl Space {
         self.map_pages_guess = settled.len().max(1) as u32;
         let images = settled.into_iter().map(|index| {
             let page = &self.map[index];
-            let home = page.home.clone().expect("a settled page has a home");
+            let home =
+                page.home.clone().expect("this allocation-map page was assigned a disk block");
             MapImage { home, words: page.words.clone() }
         });
         Ok((images.collect(), old))
@@ -643,8 +649,8 @@ impl Space {
         self.reserve_most.min(share).max(2 * self.largest)
     }
 
-    /// Forgets that the disk was full, so that the next change asks for space again.
-    pub(crate) fn look_for_room(&mut self) {
+    /// Forgets that the disk was full, so that the next change requests space again.
+    pub(crate) fn recheck_space(&mut self) {
         self.is_full = false;
     }
 

@@ -1,4 +1,4 @@
-//! Figures for monitoring a tree.
+//! Statistics for monitoring a B+tree file.
 
 use crate::Tree;
 use crate::format::BLOCK_BYTES;
@@ -16,7 +16,7 @@ pub struct Stats {
     pub used_bytes: u64,
     /// Free bytes that are backed by the disk.
     pub free_bytes: u64,
-    /// Free bytes without room on the disk: holes in the file.
+    /// Free bytes that use no disk space: holes in the file.
     pub hole_bytes: u64,
     /// Bytes that the tree no longer uses, but that a pin or the checkpoint before the last still
     /// needs.

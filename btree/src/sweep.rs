@@ -1,9 +1,10 @@
-//! Sweeps remove records from the history. A sweep reads a run of leaves and writes the records to
-//! keep into new, full leaves, which replace the old ones.
+//! Removes records from the history, which is the append-only B+tree of records. One such operation
+//! is a *sweep*: it reads a range of consecutive leaves, and copies the records to keep into new,
+//! full leaves, which replace the leaves that it read.
 //!
-//! Closed leaves never change. So a [`Sweep`], a value that any thread may run, does all the work
-//! while the writer continues. The writer only plans the sweep and adopts its result, which changes
-//! pointers.
+//! A sweep reads only *closed* leaves, which take no more appends and never change. So a [`Sweep`]
+//! can do all the copying on any thread while the writer continues. The writer only selects the
+//! leaves beforehand and installs the new leaves afterwards, which just updates pointers.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ const WELL_FILLED_BYTES: usize = LEAF_BYTES / 4 * 3;
 
 /// A bounded run of leaves to sweep; see [`Tree::plan_sweep`].
 #[derive(Debug)]
-#[must_use = "a sweep does nothing until it is run"]
+#[must_use = "no records are removed until `Sweep::run` is called"]
 pub struct Sweep {
     pages: Arc<Pages>,
     /// The leaves with their separators. There is at least one.
@@ -39,7 +40,7 @@ pub struct Sweep {
 
 /// New leaves that will replace the swept ones. Hand them to [`Tree::adopt`].
 #[derive(Debug)]
-#[must_use = "a sweep takes effect when it is adopted"]
+#[must_use = "no records are removed until this is passed to `Tree::adopt`"]
 pub struct Swept {
     old: Replacement,
     new: Replacement,
@@ -141,7 +142,7 @@ impl Tree {
             self.pages.poison();
         }
         done?;
-        // A damaged file may hold a wrong number of records, which only `verify` finds out.
+        // A corrupt file may hold a wrong record count, which only `verify` detects.
         self.records = self.records.saturating_sub(swept.removed);
         self.leaves.replace(swept.before, swept.after);
         self.touch();
@@ -204,7 +205,8 @@ impl Sweep {
             let view = match link {
                 Link::Leaf(leaf) => leaf.view(),
                 link => {
-                    let pointer = link.pointer().expect("a closed leaf is in memory or on disk");
+                    let pointer =
+                        link.pointer().expect("a leaf that is not in memory has a disk location");
                     bytes = self.pages.load(pointer)?;
                     LeafView::parse(&bytes, pointer.block, &self.pages)?
                 }
@@ -213,7 +215,7 @@ impl Sweep {
         }
         if leaves.last.zip(self.next).is_some_and(|(last, next)| last >= next) {
             let next = self.next.map_or(0, |next| next.main);
-            return Err(self.pages.corrupt(0, "order of leaves", next, 0));
+            return Err(self.pages.corrupt(0, "leaves are not in key order", next, 0));
         }
         leaves.finish();
         warm(&self.base, self.leaves[0].0, self.next, &self.pages, &self.epoch);
@@ -233,7 +235,7 @@ impl Sweep {
 
 impl Swept {
     /// The key from which to plan the next sweep. `None` if there was no closed leaf after these.
-    /// The key may lie within this range, because the next sweep continues to fill a new leaf that
+    /// The key may be within this range, because the next sweep continues to fill a new leaf that
     /// is not full.
     #[must_use]
     pub fn next(&self) -> Option<Key> {
@@ -284,13 +286,18 @@ impl Leaves {
         let mut kept = Vec::with_capacity(view.count());
         let block = link.run().map_or(0, |run| run.block);
         if self.last.is_some_and(|last| last >= low) {
-            return Err(pages.corrupt(block, "order of leaves", 0, low.main));
+            return Err(pages.corrupt(block, "leaves are not in key order", 0, low.main));
         }
         for index in 0..view.count() {
             let record = view.record(index, pages)?;
-            // The new leaves need rising keys, which a damaged file may not have.
+            // The new leaves need ascending keys, which a corrupt file may not have.
             if record.key < low || self.last.is_some_and(|last| last >= record.key) {
-                return Err(pages.corrupt(block, "order of keys", low.main, record.key.main));
+                return Err(pages.corrupt(
+                    block,
+                    "keys are out of order",
+                    low.main,
+                    record.key.main,
+                ));
             }
             self.last = Some(record.key);
             if keep(record.key, record.head) {
@@ -326,7 +333,7 @@ impl Leaves {
 
     fn push(&mut self, record: &RawRecord<'_>) {
         let len = record.encoded_len();
-        if self.filling.as_ref().is_some_and(|(fill, _)| !fill.has_room(record.key, len)) {
+        if self.filling.as_ref().is_some_and(|(fill, _)| !fill.has_space(record.key, len)) {
             self.finish();
         }
         let (fill, segment) =

@@ -1,7 +1,8 @@
-//! Changes tables. A table is an ordinary B+tree whose nodes are copied before they change.
+//! Inserts and deletes rows in tables, which are ordinary copy-on-write B+trees.
 //!
-//! A node that no published state and no checkpoint shares is changed in place. So between two
-//! checkpoints, many changes copy a node at most once for each publication.
+//! A node is copied before a change only if it is shared with readers or with a checkpoint.
+//! Otherwise it is changed in place. So however many changes touch a node, the node is copied at
+//! most once after each call of `publish`, which makes the changes visible to readers.
 
 use std::sync::Arc;
 
@@ -159,7 +160,7 @@ impl TableEdit<'_> {
         }
         let level = inner.level - 1;
         let [(_, first), (_, second)] = &mut inner.entries[left..left + 2] else {
-            unreachable!("a range of two entries has two")
+            unreachable!("a slice of length 2 matches a two-element pattern")
         };
         if level == 0 {
             let rows = std::mem::take(&mut self.own_rows(second)?.rows);
@@ -202,7 +203,7 @@ impl TableEdit<'_> {
                 let bytes = self.pages.read(*pointer, self.epoch)?;
                 RowsView::parse(bytes, pointer.block, self.pages)
             }
-            link => unreachable!("{link:?} in place of a table leaf"),
+            link => unreachable!("expected a link to a table leaf, found {link:?}"),
         }
     }
 
@@ -217,7 +218,7 @@ impl TableEdit<'_> {
         }
         match link {
             Link::Rows(rows) => Ok(Arc::make_mut(rows)),
-            _ => unreachable!("the link was replaced by a leaf in memory above"),
+            _ => unreachable!("the code above has loaded this leaf into memory"),
         }
     }
 }
@@ -237,7 +238,7 @@ fn first_key(link: &Link) -> Key {
     match link {
         Link::Rows(rows) => rows.rows.first().map_or(Key::MIN, |(key, _)| *key),
         Link::Inner(inner) => inner.first_key(),
-        link => unreachable!("{link:?} was not changed"),
+        link => unreachable!("expected a modified node in memory, found {link:?}"),
     }
 }
 

@@ -1,4 +1,5 @@
-//! The writer: everything that changes a tree.
+//! [`Tree`]: the single writer of a B+tree file. It appends records, changes table rows, and makes
+//! these changes visible to readers.
 
 use std::fmt;
 use std::path::Path;
@@ -31,23 +32,23 @@ pub(crate) const OVERHEAD_BLOCKS: u64 = 32;
 ///
 /// A change goes through three stages:
 ///
-/// 1. [`append`](Tree::append), [`put`](Tree::put) and [`delete`](Tree::delete) change this value
-///    alone.
-/// 2. [`publish`](Tree::publish) shows all changes so far to readers, in one step.
-/// 3. A [`checkpoint`](Tree::checkpoint) makes all published changes durable, in one step, together
-///    with a note of the owner's.
+/// 1. After [`append`](Tree::append), [`put`](Tree::put) or [`delete`](Tree::delete), only the
+///    writer sees it.
+/// 2. [`publish`](Tree::publish) atomically makes all changes so far visible to readers.
+/// 3. A [`checkpoint`](Tree::checkpoint) atomically makes all published changes durable, together
+///    with a note (metadata that the application supplies).
 ///
-/// Changes after the last checkpoint are lost in a crash. An owner that needs every change to be
-/// durable keeps a log beside the tree, and writes the checkpoint's position in the log into the
-/// note.
+/// Changes after the last checkpoint are lost in a crash. An application that needs every change to
+/// be durable keeps a WAL in addition to the tree, and writes the checkpoint's WAL position into
+/// the note.
 ///
 /// Invariants:
 ///
 /// 1. All keys of `base` < those of `recent` < those of `open` < those of `pending` <= `last_key`.
 /// 2. Published and frozen state never changes. Nodes are shared by `Arc` and copied before a
-///    change. Lists that grow in place are cut to a fixed length by each state.
-/// 3. Each block is in exactly one condition of `Space`. The blocks in use are those of the last
-///    durable checkpoint and of the outstanding one.
+///    change. For lists that grow in place, each state records a fixed length.
+/// 3. Each block is in exactly one state of `Space`. The blocks in use are those of the last
+///    durable checkpoint and of the one in progress.
 ///
 /// # Panics
 ///
@@ -136,7 +137,7 @@ impl Tree {
         self.last_key
     }
 
-    /// Appends a record to the history. `head` is a short description that is stored beside the
+    /// Appends a record to the history. `head` is a short description that is stored next to the
     /// key. A value of more than 4 KiB goes into blocks of its own, which are read only when the
     /// value is requested.
     ///
@@ -151,9 +152,8 @@ impl Tree {
         self.append_by(key, head, value, false)
     }
 
-    /// Appends a record that will free room, such as one that marks another record for removal. It
-    /// may use the reserve of a full disk. Use this sparingly: the sweep that frees the room needs
-    /// the reserve, too.
+    /// Appends a record that will free space, such as a tombstone. It may use the reserve of a full
+    /// disk. Use this sparingly: the sweep that frees the space needs the reserve, too.
     ///
     /// # Errors
     ///
@@ -178,7 +178,7 @@ impl Tree {
         if let Some(last) = self.last_key.filter(|last| key <= *last) {
             return Err(Error::OutOfOrder { key, last });
         }
-        check_size("a head", head, HEAD_BYTES_MAX)?;
+        check_size("the `head` field of a record", head, HEAD_BYTES_MAX)?;
         check_size("a value", value, VALUE_BYTES_MAX)?;
         let bytes = (head.len() + value.len()) as u64;
         let dirty = self.dirty_blocks() + bytes / BLOCK_BYTES as u64 + 2;
@@ -209,7 +209,7 @@ impl Tree {
     /// all cases the row is unchanged.
     pub fn put(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), Error> {
         self.check_usable()?;
-        check_size("a row", value, ROW_BYTES_MAX)?;
+        check_size("a table row", value, ROW_BYTES_MAX)?;
         let dirty = self.dirty_blocks() + value.len() as u64 / BLOCK_BYTES as u64 + 4;
         self.space.admit(dirty)?;
         if value.len() > INLINE_ROW_BYTES {
@@ -218,7 +218,7 @@ impl Tree {
         self.put_row(table, key, value)
     }
 
-    /// Sets a row. The caller has checked that there is room.
+    /// Sets a row. The caller has checked that there is space.
     pub(crate) fn put_row(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), Error> {
         let added = self.edit_table(table, |edit, root| edit.put(root, key, value))?;
         if value.len() > INLINE_ROW_BYTES {
@@ -241,7 +241,7 @@ impl Tree {
         self.check_usable()?;
         let removed = self.edit_table(table, |edit, root| edit.delete(root, key))?;
         if removed {
-            // A damaged file may hold a wrong number of rows, which only `verify` finds out.
+            // A corrupt file may hold a wrong row count, which only `verify` detects.
             self.rows = self.rows.saturating_sub(1);
             self.dirty.records += 1;
             self.touch();
@@ -386,7 +386,7 @@ impl Tree {
 
     fn push(&mut self, record: &RawRecord<'_>) {
         let len = record.encoded_len();
-        if self.open.as_ref().is_some_and(|open| !open.fill.has_room(record.key, len)) {
+        if self.open.as_ref().is_some_and(|open| !open.fill.has_space(record.key, len)) {
             self.close_leaf();
         }
         let open = match &mut self.open {

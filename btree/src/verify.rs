@@ -1,5 +1,5 @@
-//! Checks a whole tree: the durable state by its bytes on disk, and the state that readers and the
-//! writer see.
+//! The full integrity check of a B+tree file. It covers both the last checkpoint on disk, and the
+//! in-memory state that readers and the writer see.
 
 use crate::cursor::{Cursor, Rows};
 use crate::format::{
@@ -57,7 +57,14 @@ impl Tree {
         let mut bytes = vec![0; BLOCK_BYTES];
         self.pages.file.read_exact_at(&mut bytes, run.offset())?;
         let slot = Slot::decode(&bytes).filter(|slot| slot.sequence == self.sequence);
-        let corrupt = || self.pages.corrupt(block, "root slot", self.sequence, 0);
+        let corrupt = || {
+            self.pages.corrupt(
+                block,
+                "the root slot does not point to the last checkpoint",
+                self.sequence,
+                0,
+            )
+        };
         let slot = slot.ok_or_else(corrupt)?;
         let commit = read_commit(&self.pages, slot)?;
         let mut walk = Walk::new(&self.pages);
@@ -80,17 +87,21 @@ impl Tree {
         for record in Cursor::new(self.view(), Key::MIN) {
             let record = record?;
             if last.is_some_and(|last| record.key <= last) {
-                return wrong("order of records in memory", 0, record.key.main);
+                return wrong("records in memory are out of order", 0, record.key.main);
             }
             record.value()?;
             last = Some(record.key);
             records += 1;
         }
         if last > self.last_key {
-            return wrong("last key", self.last_key.map_or(0, |key| key.main), 0);
+            return wrong(
+                "a key is greater than the recorded last key",
+                self.last_key.map_or(0, |key| key.main),
+                0,
+            );
         }
         if records != self.records {
-            return wrong("number of records in memory", self.records, records);
+            return wrong("the record count in memory is wrong", self.records, records);
         }
         let mut rows = 0;
         for table in (0..Table::COUNT).map(Table) {
@@ -98,14 +109,14 @@ impl Tree {
             for row in Rows::new(self.view(), table, Key::MIN) {
                 let key = row?.0;
                 if last.is_some_and(|last| key <= last) {
-                    return wrong("order of rows in memory", 0, key.main);
+                    return wrong("table rows in memory are out of order", 0, key.main);
                 }
                 last = Some(key);
                 rows += 1;
             }
         }
         if rows != self.rows {
-            return wrong("number of rows in memory", self.rows, rows);
+            return wrong("the table row count in memory is wrong", self.rows, rows);
         }
         Ok(())
     }
@@ -132,7 +143,7 @@ impl<'p> Walk<'p> {
             let (word, mask) = (block as usize / 64, 1 << (block % 64));
             match self.reached.get_mut(word) {
                 Some(word) if *word & mask == 0 => *word |= mask,
-                _ => return self.wrong(block, "a block that is used twice", 1, 2),
+                _ => return self.wrong(block, "a block is referenced twice", 1, 2),
             }
         }
         self.seen.bytes += run.bytes();
@@ -146,13 +157,18 @@ impl<'p> Walk<'p> {
         Ok(bytes)
     }
 
-    /// Checks that keys rise and lie between the separators around them.
+    /// Checks that keys ascend and are between the separators around them.
     fn pass(&mut self, block: u32, key: Key, high: Option<Key>) -> Result<(), Error> {
         if self.last.is_some_and(|last| key <= last) {
-            return self.wrong(block, "order of keys", 0, key.main);
+            return self.wrong(block, "keys are out of order", 0, key.main);
         }
         if let Some(high) = high.filter(|high| key >= *high) {
-            return self.wrong(block, "a key at or above the next separator", high.main, key.main);
+            return self.wrong(
+                block,
+                "a key is not less than the separator key of the next node",
+                high.main,
+                key.main,
+            );
         }
         self.last = Some(key);
         Ok(())
@@ -174,7 +190,12 @@ impl<'p> Walk<'p> {
         }
         if self.last > commit.last_key {
             let expected = commit.last_key.map_or(0, |key| key.main);
-            return self.wrong(0, "last key", expected, self.last.map_or(0, |key| key.main));
+            return self.wrong(
+                0,
+                "a key is greater than the recorded last key",
+                expected,
+                self.last.map_or(0, |key| key.main),
+            );
         }
         Ok(())
     }
@@ -193,7 +214,11 @@ impl<'p> Walk<'p> {
         for index in 0..inner.count() {
             let low = inner.key(index);
             let next = (index + 1 < inner.count()).then(|| inner.key(index + 1)).or(high);
-            let child = inner.child(index).to_link().pointer().expect("children are on disk");
+            let child = inner
+                .child(index)
+                .to_link()
+                .pointer()
+                .expect("the children of a node on disk are also on disk");
             if inner.level() == 1 {
                 self.history_leaf(child, low, next)?;
             } else {
@@ -207,7 +232,7 @@ impl<'p> Walk<'p> {
         let bytes = self.load(pointer)?;
         let leaf = LeafView::parse(&bytes, pointer.block, self.pages)?;
         if self.last.is_some_and(|last| last >= low) {
-            return self.wrong(pointer.block, "order of leaves", 0, low.main);
+            return self.wrong(pointer.block, "leaves are not in key order", 0, low.main);
         }
         self.seen.leaves += 1;
         self.seen.leaf_bytes += pointer.run().bytes();
@@ -215,7 +240,12 @@ impl<'p> Walk<'p> {
         for index in 0..leaf.count() {
             let record = leaf.record(index, self.pages)?;
             if record.key < low {
-                return self.wrong(pointer.block, "first key", low.main, record.key.main);
+                return self.wrong(
+                    pointer.block,
+                    "a key is less than the lower bound of its leaf",
+                    low.main,
+                    record.key.main,
+                );
             }
             self.pass(pointer.block, record.key, high)?;
             self.extent(record.value)?;
@@ -243,7 +273,12 @@ impl<'p> Walk<'p> {
             for index in 0..rows.count() {
                 let (key, value) = rows.row(index, self.pages)?;
                 if let Some((_, low, _)) = parent.filter(|(_, low, _)| key < *low) {
-                    return self.wrong(block, "first key", low.main, key.main);
+                    return self.wrong(
+                        block,
+                        "a key is less than the lower bound of its leaf",
+                        low.main,
+                        key.main,
+                    );
                 }
                 self.pass(block, key, high)?;
                 self.extent(value)?;
@@ -256,7 +291,11 @@ impl<'p> Walk<'p> {
         self.check_inner(inner, block, level, parent.map(|(_, low, _)| low))?;
         for index in 0..inner.count() {
             let next = (index + 1 < inner.count()).then(|| inner.key(index + 1)).or(high);
-            let child = inner.child(index).to_link().pointer().expect("children are on disk");
+            let child = inner
+                .child(index)
+                .to_link()
+                .pointer()
+                .expect("the children of a node on disk are also on disk");
             self.table(child, Some((inner.level(), inner.key(index), next)))?;
         }
         Ok(())
@@ -270,14 +309,29 @@ impl<'p> Walk<'p> {
         low: Option<Key>,
     ) -> Result<(), Error> {
         if let Some(level) = level.filter(|level| *level != inner.level()) {
-            return self.wrong(block, "level", u64::from(level), u64::from(inner.level()));
+            return self.wrong(
+                block,
+                "an inner node has the wrong level",
+                u64::from(level),
+                u64::from(inner.level()),
+            );
         }
         if let Some(low) = low.filter(|low| *low != inner.key(0)) {
-            return self.wrong(block, "first separator", low.main, inner.key(0).main);
+            return self.wrong(
+                block,
+                "an inner node's first key differs from the separator key in its parent",
+                low.main,
+                inner.key(0).main,
+            );
         }
         for index in 1..inner.count() {
             if inner.key(index) <= inner.key(index - 1) {
-                return self.wrong(block, "order of separators", 0, inner.key(index).main);
+                return self.wrong(
+                    block,
+                    "separator keys are out of order",
+                    0,
+                    inner.key(index).main,
+                );
             }
         }
         Ok(())
@@ -299,7 +353,12 @@ impl<'p> Walk<'p> {
         let LeafTotals { count, blocks, bytes } = commit.leaves;
         for (expected, found) in [count, blocks, bytes].into_iter().zip(found) {
             if expected != found {
-                return self.wrong(0, "size of the closed leaves", expected, found);
+                return self.wrong(
+                    0,
+                    "the leaf count or total leaf size differs from the commit record",
+                    expected,
+                    found,
+                );
             }
         }
         Ok(())
@@ -307,10 +366,20 @@ impl<'p> Walk<'p> {
 
     fn counts(&self, commit: &Commit) -> Result<(), Error> {
         if self.seen.records != commit.records {
-            return self.wrong(0, "number of records", commit.records, self.seen.records);
+            return self.wrong(
+                0,
+                "the record count differs from the commit record",
+                commit.records,
+                self.seen.records,
+            );
         }
         if self.seen.rows != commit.rows {
-            return self.wrong(0, "number of rows", commit.rows, self.seen.rows);
+            return self.wrong(
+                0,
+                "the table row count differs from the commit record",
+                commit.rows,
+                self.seen.rows,
+            );
         }
         Ok(())
     }
@@ -328,7 +397,7 @@ impl<'p> Walk<'p> {
             let used = bit_of(&words, block);
             let reached = bit_of(&self.reached, block);
             if used != reached {
-                let what = "allocation map";
+                let what = "the allocation map disagrees with the blocks actually in use";
                 return self.wrong(block, what, u64::from(reached), u64::from(used));
             }
         }

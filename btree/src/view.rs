@@ -1,8 +1,12 @@
-//! A view of one state of the trees. All reads use it, for nodes in memory and on disk.
+//! [`View`]: read access to one version of all B+trees in the file. Every read goes through it,
+//! whether the nodes are in memory or on disk.
 //!
-//! The history has four parts, in rising order of their keys: the leaves below the inner nodes
-//! (`base`), the closed leaves that no inner node lists yet (`recent`), the open leaf, and the
-//! unpublished records, which only the writer sees.
+//! The history (the append-only B+tree of records) has four parts, in ascending key order:
+//!
+//! 1. `base`: the leaves that are reachable through inner nodes;
+//! 2. `recent`: finished leaves that have not been added to an inner node yet;
+//! 3. the *open* leaf, to which records are being appended;
+//! 4. the records that the writer has appended but not yet made visible to readers.
 
 use crate::format::ROW_BYTES_MAX;
 use crate::inner::{Child, DiskInner, InnerView, level_of};
@@ -99,16 +103,16 @@ impl<'a> View<'a> {
         if self.first_above_base().is_some_and(|first| first <= key) {
             return None;
         }
-        let mut node = DiskInner::parse(self.pages.at_hand(root, self.epoch)?)?;
+        let mut node = DiskInner::parse(self.pages.already_checked(root, self.epoch)?)?;
         let mut mains = node.mains();
         loop {
             let (child, below) = node.child_with(key, mains)?;
-            let bytes = self.pages.at_hand(child, self.epoch)?;
+            let bytes = self.pages.already_checked(child, self.epoch)?;
             if node.level == 1 {
                 leaf::read_ahead(bytes, key.main, below.start?..below.end.unwrap_or(u64::MAX));
                 return DiskLeaf::parse(bytes, child.block)?.find(key);
             }
-            // Each level is less than the one before, so this ends in a damaged file, too.
+            // Levels strictly decrease, so this terminates even in a corrupt file.
             node = DiskInner::parse(bytes).filter(|below| below.level < node.level)?;
             mains = below.start?..below.end.unwrap_or_else(|| node.mains().end);
         }
@@ -163,13 +167,13 @@ impl<'a> View<'a> {
 
     fn recent_leaf(self, index: usize, open: Option<Key>) -> Result<LeafPlace<'a>, Error> {
         let get = |index| if index < self.recent_len { self.recent.get(index) } else { None };
-        let recent: &Recent = get(index).expect("the search has found this index");
+        let recent: &Recent = get(index).expect("the index from the search is in bounds");
         let leaf = self.leaf_of(Child::Link(&recent.link))?;
         let high = get(index + 1).map(|next| next.first).or(open);
         Ok(LeafPlace { leaf, low: recent.first, high })
     }
 
-    /// The leaf of the history behind a link.
+    /// The history leaf that a link points to.
     pub(crate) fn leaf_of(self, child: Child<'a>) -> Result<LeafView<'a>, Error> {
         match (child, child.on_disk()) {
             (Child::Link(Link::Leaf(leaf)), _) => Ok(leaf.view()),
@@ -177,7 +181,9 @@ impl<'a> View<'a> {
                 let bytes = self.pages.read(pointer, self.epoch)?;
                 LeafView::parse(bytes, pointer.block, self.pages)
             }
-            (other, None) => unreachable!("{other:?} in place of a history leaf"),
+            (other, None) => {
+                unreachable!("expected a link to a leaf with records, found {other:?}")
+            }
         }
     }
 
@@ -202,7 +208,7 @@ impl<'a> View<'a> {
                 let bytes = self.pages.read(pointer, self.epoch)?;
                 RowsView::parse(bytes, pointer.block, self.pages)?
             }
-            (other, None) => unreachable!("{other:?} in place of a table leaf"),
+            (other, None) => unreachable!("expected a link to a table leaf, found {other:?}"),
         };
         Ok(Some((rows, found.high)))
     }
@@ -235,7 +241,7 @@ pub(crate) fn value_bytes<'a>(
         Value::Disk { pointer, len } => {
             let bytes = pages.read(pointer, epoch)?;
             bytes.get(..len).ok_or_else(|| {
-                let what = "length of a long value";
+                let what = "a large value is longer than the blocks that store it";
                 pages.corrupt(pointer.block, what, bytes.len() as u64, len as u64)
             })
         }

@@ -1,5 +1,5 @@
-//! Reads a file that another writer changes: in one process on a simulated disk, and from a second
-//! process on a real one.
+//! Tests read-only access to a B+tree file while a writer changes the file. The reader runs either
+//! in the same process, on a simulated disk, or in a second process, on a real disk.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -103,7 +103,7 @@ fn a_reader_keeps_its_state_until_it_refreshes() {
 }
 
 #[test]
-fn a_writer_that_opens_the_file_leaves_marked_blocks_alone() {
+fn a_writer_that_opens_the_file_leaves_marked_blocks_unchanged() {
     let disk = Arc::new(Sim::new(2));
     disk.create_dir(Path::new("/data")).unwrap();
     let path = Path::new("/data/tree");
@@ -125,7 +125,7 @@ fn a_writer_that_opens_the_file_leaves_marked_blocks_alone() {
 }
 
 #[test]
-fn a_stranger_and_a_missing_file_are_refused() {
+fn another_stores_file_and_a_missing_file_are_rejected() {
     let disk = Arc::new(Sim::new(3));
     disk.create_dir(Path::new("/data")).unwrap();
     let path = Path::new("/data/tree");
@@ -149,7 +149,7 @@ fn second_process() {
     assert!(!opened.fell_back);
     let mut out = std::io::stdout();
     writeln!(out, "\nread {}", walk(&reader)).unwrap();
-    // Each line asks for a read of the present state and then of the newest one.
+    // Each input line requests a read of the current state and then of the newest one.
     for line in std::io::stdin().lines() {
         line.unwrap();
         let held = walk(&reader);

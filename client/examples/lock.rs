@@ -1,4 +1,4 @@
-//! Three workers share one account, and none of them loses an update of another.
+//! Three workers update one account under a distributed lock, so that no update is lost.
 //!
 //! `cargo run -p revd-client --example lock`
 
@@ -13,24 +13,24 @@ use revd_server::{Config, Server};
 async fn main() -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir()?;
     let server = Server::start(Config::new("n1", dir.path())).await?;
-    // A program beside its servers takes `Connection::open(Options::new(["http://…"]))` here.
+    // For a remote cluster, pass `Connection::open(Options::new(["http://…"])).await?` instead.
     let client = Client::new(server.channel());
     client.put("account", "0").await?;
 
     let workers = ["ada", "grace", "emmy"].map(|name| {
         let client = client.clone();
         tokio::spawn(async move {
-            // If this worker dies, its locks are free ten seconds later.
+            // If this worker dies, its lock is released within 10 s, when the lease expires.
             let session = client.session(Duration::from_secs(10)).await?;
             let lock = session.lock("account").await?;
             let account = client.get("account").await?.unwrap_or_default();
             let sum: u64 = str::from_utf8(&account.value).unwrap_or("").parse().unwrap_or(0);
 
-            // Nothing is written if the lock was lost since.
+            // The write takes effect only if the lock is still held.
             let value = (sum + 10).to_string().into();
             let put = PutRequest { key: "account".into(), value, ..Default::default() };
             let written = client.txn(Txn::new().when(lock.is_held()).then(put)).await?.succeeded;
-            println!("{name} has found {sum}, written: {written}, fence: {}", lock.revision());
+            println!("{name} read {sum}, written: {written}, fencing token: {}", lock.revision());
             lock.release().await?;
             session.end().await
         })

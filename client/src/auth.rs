@@ -228,7 +228,7 @@ impl<C: Channel> Client<C> {
         response.map_err(Error::of_call(attempt))
     }
 
-    /// Lets a role read or write keys.
+    /// Grants a role permission to read or write keys.
     ///
     /// # Errors
     /// [`Error::Call`].

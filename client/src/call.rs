@@ -1,4 +1,5 @@
-//! What all typed calls share: the deadline, the leader requirement, and retries during elections.
+//! The common path of all typed calls: sets the deadline, requires that the member has a leader,
+//! and retries with backoff during elections.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -16,17 +17,27 @@ use crate::failure::{Attempts, FailureKind, is_unexecuted};
 use crate::kv::Client;
 use crate::retry::Backoff;
 
-/// The metadata key that makes a member without a leader reject a call, or end a stream.
+/// The metadata key that makes a member without a leader reject a call or close a stream.
 pub(crate) const HAS_LEADER: &str = "hasleader";
 
-/// A channel that enforces the deadline itself knows more about the failure, so it goes first.
+/// Extra time for a channel that enforces the deadline itself, because its error has more detail.
 const DEADLINE_GRACE: Duration = Duration::from_millis(100);
 
-/// The extension of a request that may be sent again, whatever its method.
+/// A request extension that marks the request as safe to retry, whatever its method.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idempotent;
 
-/// What a call needs from a member, and whether it may be repeated.
+/// A request extension with the maximum size of each response message, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ResponseLimit(usize);
+
+impl ResponseLimit {
+    pub(crate) fn of<M>(request: &Request<M>) -> usize {
+        request.extensions().get::<Self>().map_or(usize::MAX, |limit| limit.0)
+    }
+}
+
+/// Whether a call needs a leader, and whether it is safe to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// Needs a leader, and must be executed at most once.
@@ -53,16 +64,17 @@ impl Mode {
 macro_rules! rpc {
     ($client:ident :: $method:ident) => {
         |channel, request| async move {
-            $client::new(channel).max_decoding_message_size(usize::MAX).$method(request).await
+            let limit = $crate::call::ResponseLimit::of(&request);
+            $client::new(channel).max_decoding_message_size(limit).$method(request).await
         }
     };
 }
 pub(crate) use rpc;
 
-/// The watches "from now" that no server has confirmed yet. Writes of the same client wait for
-/// them, because otherwise a write could overtake a watch that was created before it.
+/// The watches without a start revision that no server has confirmed yet. The client's writes wait
+/// for them, because otherwise a watch could miss a write that was issued after it was created.
 ///
-/// The list is valid after any panic, so it does not cost [`Client`] its unwind safety.
+/// The list stays valid after a panic, so `AssertUnwindSafe` keeps [`Client`] unwind safe.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StartingWatches(Arc<AssertUnwindSafe<Mutex<Vec<watch::Receiver<()>>>>>);
 
@@ -94,22 +106,26 @@ pub(crate) fn timed_out(limit: Duration) -> Status {
 }
 
 impl<C: Channel> Client<C> {
-    /// A request without a deadline.
+    /// Builds a request without a deadline.
     pub(crate) fn request<M>(&self, mode: Mode, message: M) -> Request<M> {
         let mut request = Request::new(message);
-        // With one server there is nothing to fail over to, so the call waits for a leader there.
+        // An in-process channel has no other server to fail over to, so the call waits for a
+        // leader.
         if matches!(mode, Mode::Write | Mode::Read) && !self.has_one_server {
             request.metadata_mut().insert(HAS_LEADER, MetadataValue::from_static("true"));
         }
         if mode.is_idempotent() {
             request.extensions_mut().insert(Idempotent);
         }
+        if let Some(limit) = self.response_bytes_max {
+            request.extensions_mut().insert(ResponseLimit(limit));
+        }
         request
     }
 
     /// Makes a unary call within the call timeout. While no member has a leader, the call is
     /// retried with backoff: such members reject it without executing it.
-    pub(crate) async fn call<M: Clone, R, F>(
+    pub(crate) async fn call<M: Clone + prost::Message, R, F>(
         &self,
         mode: Mode,
         message: M,
@@ -118,10 +134,18 @@ impl<C: Channel> Client<C> {
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
+        if let Some(limit) = self.request_bytes_max.filter(|limit| message.encoded_len() > *limit) {
+            let size = message.encoded_len();
+            let text = format!("the request has {size} bytes, above the client's limit of {limit}");
+            return Err(Status::resource_exhausted(text));
+        }
         let limit = self.call_timeout();
         let deadline = Instant::now() + limit;
         if mode == Mode::Write && timeout_at(deadline, self.starting.started()).await.is_err() {
-            let text = format!("a watch that was created earlier did not start within {limit:?}");
+            let text = format!(
+                "the write was not sent: it waits for earlier watches of this client to start, \
+                 and one did not start within {limit:?}"
+            );
             return Err(Attempts::default().explain(Status::deadline_exceeded(text)));
         }
         let mut backoff = Backoff::after_failure();
@@ -136,7 +160,8 @@ impl<C: Channel> Client<C> {
             };
             let is_leaderless = FailureKind::of(&status) == Some(FailureKind::NoLeader);
             let is_safe = mode.is_idempotent() || is_unexecuted(&status);
-            // An attempt just before the deadline would turn a certain failure into a timeout.
+            // An attempt just before the deadline could time out, which would make the outcome
+            // uncertain.
             let last_start = deadline - limit / 10;
             if !is_leaderless || !is_safe || timeout_at(last_start, backoff.next()).await.is_err() {
                 return Err(status);
@@ -160,10 +185,10 @@ impl<C: Channel> Client<C> {
     }
 }
 
-/// A response that arrives in parts. Each part must arrive within the call timeout.
+/// A streamed response. Each part must arrive within the call timeout.
 #[derive(Debug)]
 pub struct Parts<T> {
-    /// After a failure, the status.
+    /// The stream, or the status with which it failed.
     stream: Result<Streaming<T>, Status>,
     attempt: String,
     limit: Duration,

@@ -1,3 +1,5 @@
+//! The [`Channel`] trait: the gRPC transports over which a client can send calls.
+
 use std::error::Error;
 
 use bytes::Bytes;
@@ -5,10 +7,10 @@ use http_body::Body as HttpBody;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 
-/// What carries calls to a server and answers back: all that the clients of `revd_api` ask for.
+/// A gRPC transport that the generated clients of `revd_api` accept.
 ///
-/// Nobody implements this by hand. [`Connection`](crate::Connection), tonic's channel and the
-/// channel of a server within the process have it.
+/// There is a blanket implementation, which covers [`Connection`](crate::Connection), tonic's
+/// channel, and the in-process channel of an embedded server.
 pub trait Channel:
     GrpcService<
         Body,

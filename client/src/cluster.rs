@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::kv::Client;
 
 impl<C: Channel> Client<C> {
-    /// The members. Unless `linearizable`, a member without a quorum responds, too.
+    /// Lists the members. Unless `linearizable` is set, this works without a quorum.
     ///
     /// # Errors
     /// [`Error::Call`].

@@ -1,6 +1,7 @@
-//! Comparisons for [`Txn::when`](crate::Txn::when). One on a range holds if it holds for each key.
+//! Comparisons for [`Txn::when`](crate::Txn::when).
 //!
-//! For a key that does not exist, the numbers are 0, and no comparison of the value holds.
+//! A comparison on a range is true if it is true for each key. For a key that does not exist, the
+//! version, revisions and lease are 0, and every comparison of the value is false.
 //!
 //! ```
 //! use revd_client::{Keys, Txn, compare};
@@ -15,7 +16,7 @@ use revd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion}
 
 use crate::keys::Keys;
 
-/// The left side of a comparison: a property of type `T` of some keys.
+/// The left side of a comparison: a property of one or more keys, such as the version.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Property<T> {
@@ -51,22 +52,22 @@ pub fn lease(keys: impl Into<Keys>) -> Property<i64> {
 }
 
 impl<T> Property<T> {
-    /// Holds if the property equals `operand`.
+    /// True if the property equals `operand`.
     pub fn equal(self, operand: impl Into<T>) -> Compare {
         self.is(CompareResult::Equal, operand)
     }
 
-    /// Holds if the property differs from `operand`.
+    /// True if the property differs from `operand`.
     pub fn not_equal(self, operand: impl Into<T>) -> Compare {
         self.is(CompareResult::NotEqual, operand)
     }
 
-    /// Holds if the property is less than `operand`.
+    /// True if the property is less than `operand`.
     pub fn less(self, operand: impl Into<T>) -> Compare {
         self.is(CompareResult::Less, operand)
     }
 
-    /// Holds if the property is greater than `operand`.
+    /// True if the property is greater than `operand`.
     pub fn greater(self, operand: impl Into<T>) -> Compare {
         self.is(CompareResult::Greater, operand)
     }

@@ -1,5 +1,7 @@
-//! Elections: candidates wait in a [`queue`](crate::queue), and the one at its head leads. The
-//! value of its key is what it proclaims.
+//! Leader election for applications, compatible with etcd's Election service.
+//!
+//! Candidates wait in a [`queue`](crate::queue), and the first candidate in the queue is the
+//! leader. The leader proclaims a value by storing it in its own queue key.
 
 use std::collections::VecDeque;
 
@@ -13,21 +15,22 @@ use crate::channel::Channel;
 use crate::error::Error;
 use crate::keys::Keys;
 use crate::kv::Client;
-use crate::queue::{LOOKING, Place, change, head};
-use crate::retry::{Underway, until_answered};
+use crate::queue::{Place, READ_RETRY_TIMEOUT, head, update_key};
+use crate::retry::{InFlight, retry_transient};
 use crate::session::Session;
 use crate::txn::{Txn, is_created_at};
 use crate::watch::{Changes, Watch};
 
-/// An election that was won. Dropping it gives leadership up in the background;
-/// [`Leadership::resign`] waits for that.
+/// Leadership in an election. Dropping it resigns in the background; [`Leadership::resign`] waits
+/// for the resignation.
 ///
-/// It is lost when the session ends. The words on [`Lock`](crate::Lock) hold here, too.
+/// Leadership is lost when the session ends, so the advice on fencing for [`Lock`](crate::Lock)
+/// applies here, too.
 #[derive(Debug)]
 pub struct Leadership<C: Channel>(Place<C>);
 
 impl<C: Channel> Session<C> {
-    /// Waits until nobody else leads in the election with this name, and leads. Others see `value`.
+    /// Waits until this session is the leader of the named election. Observers see `value`.
     ///
     /// # Errors
     /// As [`Session::lock`].
@@ -47,61 +50,60 @@ impl<C: Channel> Leadership<C> {
         self.0.key()
     }
 
-    /// A number that rises from leader to leader.
+    /// A fencing token: a number that increases with each new leader.
     #[must_use]
     pub const fn revision(&self) -> i64 {
         self.0.revision()
     }
 
-    /// Holds in a transaction for as long as leadership lasts.
+    /// A transaction comparison that is true while this leadership lasts.
     #[must_use]
     pub fn is_held(&self) -> pb::Compare {
         self.0.is_held()
     }
 
-    /// Shows others another value.
+    /// Publishes a new value without a new election.
     ///
     /// # Errors
-    /// [`Error::PlaceLost`] if somebody else may lead by now; [`Error::Call`].
+    /// [`Error::PlaceLost`] if leadership was lost; [`Error::Call`].
     pub async fn proclaim(&mut self, value: impl Into<Bytes>) -> Result<(), Error> {
-        // If the answer is lost, leadership can be given up all the same.
-        self.0.may_have_changed();
-        let (client, key, holds) = (self.0.client(), self.0.key(), self.0.is_held());
-        let changed = change(client, key, holds, Some(value.into()), None).await?;
+        // Resigning must still delete the key if the update succeeds but its response is lost.
+        self.0.record_unknown_update();
+        let (client, key, condition) = (self.0.client(), self.0.key(), self.0.is_held());
+        let changed = update_key(client, key, condition, Some(value.into()), None).await?;
         let lost = || Error::PlaceLost { key: self.0.key().clone() };
         let changed = changed.ok_or_else(lost)?;
-        self.0.has_changed(changed.revision);
+        self.0.record_update(changed.revision);
         Ok(())
     }
 
-    /// Gives leadership up.
+    /// Resigns, so that the next candidate becomes the leader.
     ///
     /// # Errors
     /// As [`Lock::release`](crate::Lock::release).
     pub async fn resign(mut self) -> Result<(), Error> {
-        // Others may have proclaimed a value for this leader.
-        self.0.may_have_changed();
+        // Another client may have proclaimed a value with this leader's key.
+        self.0.record_unknown_update();
         self.0.leave().await
     }
 }
 
-/// Changes the value of a leader that is known by its key. A lease of 0 keeps the one that the key
-/// has.
+/// Publishes a new value for the leader with this key. A lease ID of 0 keeps the key's lease.
 ///
 /// # Errors
-/// [`Error::PlaceLost`] if this leader leads no more; [`Error::Call`].
+/// [`Error::PlaceLost`] if it is no longer the leader; [`Error::Call`].
 pub async fn proclaim<C: Channel>(
     client: &Client<C>,
     leader: &LeaderKey,
     value: Bytes,
 ) -> Result<pb::ResponseHeader, Error> {
     let lease = Some(leader.lease).filter(|lease| *lease != 0);
-    let holds = is_created_at(leader.key.clone(), leader.rev);
-    let changed = change(client, &leader.key, holds, Some(value), lease).await?;
+    let condition = is_created_at(leader.key.clone(), leader.rev);
+    let changed = update_key(client, &leader.key, condition, Some(value), lease).await?;
     changed.ok_or_else(|| Error::PlaceLost { key: leader.key.clone() })
 }
 
-/// Ends the leadership of a leader that is known by its key, if it still leads.
+/// Resigns on behalf of the leader with this key. Does nothing if it is no longer the leader.
 ///
 /// # Errors
 /// [`Error::Call`].
@@ -122,16 +124,16 @@ async fn leader_of<C: Channel>(
     client: &Client<C>,
     candidates: &Keys,
 ) -> Result<(pb::ResponseHeader, Option<KeyValue>), Error> {
-    let answer = client.range(head(candidates)).await?;
-    let leader = answer.kvs.iter().next().transpose().map_err(|why| Error::Answer {
-        attempt: format!("read the leader among {candidates}"),
+    let response = client.range(head(candidates)).await?;
+    let leader = response.kvs.iter().next().transpose().map_err(|why| Error::Answer {
+        attempt: format!("read the election leader from the candidate keys {candidates}"),
         why: why.to_string(),
     })?;
-    Ok((answer.header.unwrap_or_default(), leader))
+    Ok((response.header.unwrap_or_default(), leader))
 }
 
 impl<C: Channel> Client<C> {
-    /// Who leads in an election now, with the value that it proclaims.
+    /// The current leader of an election, with the value that it proclaims.
     ///
     /// # Errors
     /// [`Error::Call`].
@@ -140,58 +142,61 @@ impl<C: Channel> Client<C> {
         Ok(leader.map(|kv| LeaderResponse { header: Some(header), kv: Some(kv) }))
     }
 
-    /// Follows an election: each leader in turn, with each value that it proclaims.
+    /// Observes an election: reports each new leader, and each value that it proclaims.
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Observation<C> {
         Observation {
             client: self.clone(),
             candidates: candidates(name),
             watch: None,
-            looking: Underway::default(),
-            is_led: false,
-            heard: VecDeque::new(),
-            told: None,
+            leader_read: InFlight::default(),
+            has_leader: false,
+            pending_events: VecDeque::new(),
+            last_reported: None,
         }
     }
 }
 
-/// An election as others see it. What was over soon may be left out, and nothing comes twice.
+/// A stream of an election's leaders and their values. A short-lived leader may be skipped, and
+/// nothing is reported twice.
 #[derive(Debug)]
 pub struct Observation<C> {
     client: Client<C>,
     candidates: Keys,
-    /// Of the leader's key; of all keys while nobody leads. `None` if the leader is to be read.
+    /// Watches the leader's key, or all candidate keys while there is no leader. `None` if the
+    /// leader must be read first.
     watch: Option<Watch<C>>,
-    looking: Underway<Result<(pb::ResponseHeader, Option<KeyValue>), Error>>,
-    is_led: bool,
-    /// Changes that came together with those that were told.
-    heard: VecDeque<(pb::ResponseHeader, Event)>,
-    /// The key that was told last, and the revision of its change.
-    told: Option<(Bytes, i64)>,
+    leader_read: InFlight<Result<(pb::ResponseHeader, Option<KeyValue>), Error>>,
+    has_leader: bool,
+    /// Events that were received but not handled yet.
+    pending_events: VecDeque<(pb::ResponseHeader, Event)>,
+    /// The key and the mod revision that were reported last.
+    last_reported: Option<(Bytes, i64)>,
 }
 
 impl<C: Channel> Observation<C> {
-    /// The next leader, or the next value of the same one. Cancel safe.
+    /// Returns the next leader, or the next value of the current one. Waits while there is no
+    /// leader. Cancel safe.
     ///
     /// # Errors
-    /// [`Error::Call`]. This waits for as long as nobody leads.
+    /// [`Error::Call`].
     pub async fn next(&mut self) -> Result<LeaderResponse, Error> {
         loop {
-            while let Some((header, event)) = self.heard.pop_front() {
-                if let Some(told) = self.take(header, event) {
-                    return Ok(told);
+            while let Some((header, event)) = self.pending_events.pop_front() {
+                if let Some(leader) = self.handle_event(header, event) {
+                    return Ok(leader);
                 }
             }
             let Some(watch) = &mut self.watch else {
-                if let Some(told) = self.look().await? {
-                    return Ok(told);
+                if let Some(leader) = self.read_leader().await? {
+                    return Ok(leader);
                 }
                 continue;
             };
             match watch.next().await {
                 Ok(Changes { header, events }) => {
-                    self.heard.extend(events.into_iter().map(|event| (header, event)));
+                    self.pending_events.extend(events.into_iter().map(|event| (header, event)));
                 }
-                // A new look tells who leads by now.
+                // Reading the leader again makes up for the missed events.
                 Err(Error::Compacted { .. } | Error::RevisionWentBack { .. }) => self.watch = None,
                 Err(error) => {
                     self.watch = None;
@@ -201,50 +206,55 @@ impl<C: Channel> Observation<C> {
         }
     }
 
-    /// Reads who leads.
-    async fn look(&mut self) -> Result<Option<LeaderResponse>, Error> {
-        let begin = || {
+    /// Reads the leader and starts the next watch. Returns the leader unless it was already
+    /// reported.
+    async fn read_leader(&mut self) -> Result<Option<LeaderResponse>, Error> {
+        let start = || {
             let (client, candidates) = (self.client.clone(), self.candidates.clone());
-            async move { until_answered(LOOKING, || leader_of(&client, &candidates)).await }
+            async move {
+                let read = || leader_of(&client, &candidates);
+                retry_transient(READ_RETRY_TIMEOUT, read).await
+            }
         };
-        let (header, leader) = self.looking.end(begin).await?;
-        self.is_led = leader.is_some();
+        let (header, leader) = self.leader_read.run(start).await?;
+        self.has_leader = leader.is_some();
         let Some(kv) = leader else {
             self.watch =
                 Some(self.client.watch_lazily(self.candidates.clone(), header.revision + 1));
             return Ok(None);
         };
         self.watch = Some(self.client.watch_lazily(kv.key.clone(), header.revision + 1));
-        let is_new = self.told != Some((kv.key.clone(), kv.mod_revision));
-        Ok(is_new.then(|| self.tell(header, kv)))
+        let is_new = self.last_reported != Some((kv.key.clone(), kv.mod_revision));
+        Ok(is_new.then(|| self.report(header, kv)))
     }
 
-    /// What a change tells about the election.
-    fn take(&mut self, header: pb::ResponseHeader, event: Event) -> Option<LeaderResponse> {
+    /// Handles a watch event. Returns the leader if the event is a put.
+    fn handle_event(&mut self, header: pb::ResponseHeader, event: Event) -> Option<LeaderResponse> {
         let is_put = event.r#type() == EventType::Put;
         let kv = event.kv.filter(|_| is_put);
         match kv {
             Some(kv) => {
-                if !self.is_led {
-                    // Whoever comes first leads. The others wait behind it.
-                    self.is_led = true;
+                if !self.has_leader {
+                    // The first candidate becomes the leader, so only its key matters from now on.
+                    self.has_leader = true;
                     self.watch =
                         Some(self.client.watch_lazily(kv.key.clone(), kv.mod_revision + 1));
-                    self.heard.clear();
+                    self.pending_events.clear();
                 }
-                Some(self.tell(pb::ResponseHeader { revision: kv.mod_revision, ..header }, kv))
+                Some(self.report(pb::ResponseHeader { revision: kv.mod_revision, ..header }, kv))
             }
-            // The key of a leader is gone. While nobody leads, no key can go before one has come.
+            // The leader's key was deleted. Without a leader there are no keys, so the first event
+            // is always a put.
             None => {
                 self.watch = None;
-                self.heard.clear();
+                self.pending_events.clear();
                 None
             }
         }
     }
 
-    fn tell(&mut self, header: pb::ResponseHeader, kv: KeyValue) -> LeaderResponse {
-        self.told = Some((kv.key.clone(), kv.mod_revision));
+    fn report(&mut self, header: pb::ResponseHeader, kv: KeyValue) -> LeaderResponse {
+        self.last_reported = Some((kv.key.clone(), kv.mod_revision));
         LeaderResponse { header: Some(header), kv: Some(kv) }
     }
 }

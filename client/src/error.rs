@@ -1,47 +1,50 @@
+//! The client's error type, and which errors are transient or leave the outcome uncertain.
+
 use bytes::Bytes;
 use tonic::{Code, Status};
 
 use crate::failure::{EndpointFailure, FailureKind, is_unexecuted};
 
-/// What servers say when users or roles have changed at the moment of a call. They have done
-/// nothing then.
-pub(crate) const OVERTAKEN: &str = "etcdserver: revision of auth store is old";
+/// The error of a server whose users or roles changed during a call. It has not executed the
+/// request.
+pub(crate) const AUTH_REVISION_OLD: &str = "etcdserver: revision of auth store is old";
 
-/// Why a call has failed.
+/// An error from a call, watch, session, lock or election.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The server has refused the call, or its answer was lost.
-    #[error("cannot {attempt}: {}", described(status))]
+    /// The server rejected the call, or no response arrived.
+    #[error("cannot {attempt}: {}", describe_status(status))]
     Call {
-        /// What was attempted, and on what.
+        /// The operation and its object, such as `put "name"`.
         attempt: String,
-        /// What the server has said, or what the connection says in its place.
+        /// The server's status, or the client's own if no response arrived.
         status: Status,
     },
-    /// An answer cannot be read.
+    /// A response is malformed or unexpected.
     #[error("cannot {attempt}: unexpected response: {why}")]
     Answer {
-        /// What was attempted, and on what.
+        /// The operation and its object.
         attempt: String,
-        /// What is wrong with the answer.
+        /// What is wrong with the response.
         why: String,
     },
-    /// The changes that a watch has not seen are gone.
+    /// Revisions that a watch has not delivered yet were compacted.
     #[error(
         "cannot watch {keys}: the history up to revision {revision} was compacted; read the keys \
-         again, and watch from there"
+         again, and watch from the revision after that read"
     )]
     Compacted {
         /// The keys.
         keys: String,
-        /// The oldest revision from which a watch can go on.
+        /// The oldest revision from which a watch can start.
         revision: i64,
     },
     /// The cluster's revision is below one that a watch has seen.
     #[error(
         "cannot watch {keys}: the revision went back from {seen} to {current}, so the cluster was \
-         restored from a backup or replaced; read the keys again, and watch from there"
+         restored from a backup or replaced; read the keys again, and watch from the revision \
+         after that read"
     )]
     #[non_exhaustive]
     RevisionWentBack {
@@ -55,20 +58,19 @@ pub enum Error {
     /// A snapshot does not match its checksum.
     #[error("the snapshot does not match its SHA-256 checksum; discard it and download it again")]
     SnapshotChecksum,
-    /// The lease of a session has ended, or nobody knows whether it has.
-    #[error("lease {lease:x} has ended, and its keys with it; begin a new session")]
+    /// The session's lease was revoked or has expired, or may have expired because renewals failed.
+    #[error("lease {lease:x} was revoked or may have expired; start a new session")]
     LeaseEnded {
         /// The lease.
         lease: i64,
     },
-    /// Who waited or led has no place in the queue any more.
+    /// The key of a lock holder, leader or waiter was deleted from its queue.
     #[error(
-        "the place {} in the queue is gone: its lease has ended, or somebody has deleted the key; \
-         enter again",
-        shown(key)
+        "the lock or election key {} was deleted, or its lease expired; lock or campaign again",
+        quote_key(key)
     )]
     PlaceLost {
-        /// The key that was the place.
+        /// The deleted key.
         key: Bytes,
     },
 }
@@ -78,7 +80,7 @@ impl Error {
         move |status| Self::Call { attempt, status }
     }
 
-    /// What the server has said, if it was a call that failed.
+    /// The gRPC status of an [`Error::Call`].
     #[must_use]
     pub const fn status(&self) -> Option<&Status> {
         match self {
@@ -97,24 +99,24 @@ impl Error {
     /// the server rejected the request.
     #[must_use]
     pub fn is_uncertain(&self) -> bool {
-        self.status().is_some_and(|status| is_lost(status) && !is_unexecuted(status))
+        self.status().is_some_and(|status| is_transient_status(status) && !is_unexecuted(status))
     }
 
     /// Whether the call failed for lack of a working server, so that it may succeed later. A write
-    /// is safe to repeat only if the error is not also [uncertain](Self::is_uncertain).
+    /// is safe to retry only if the error is not also [uncertain](Self::is_uncertain).
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        self.status().is_some_and(is_lost)
+        self.status().is_some_and(is_transient_status)
     }
 
-    /// Whether nothing was done because users or roles have changed at the same moment.
-    pub(crate) fn is_overtaken(&self) -> bool {
-        self.status().is_some_and(|status| status.message() == OVERTAKEN)
+    /// Whether the call was rejected because users or roles changed concurrently.
+    pub(crate) fn is_auth_revision_old(&self) -> bool {
+        self.status().is_some_and(|status| status.message() == AUTH_REVISION_OLD)
     }
 }
 
-/// Whether a call ended without a word on what was asked. Another attempt may succeed.
-pub(crate) fn is_lost(status: &Status) -> bool {
+/// Whether the status says nothing about the request itself, so that a retry may succeed.
+pub(crate) fn is_transient_status(status: &Status) -> bool {
     use Code::{Aborted, Cancelled, DeadlineExceeded, Internal, Unavailable, Unknown};
     matches!(
         status.code(),
@@ -122,8 +124,9 @@ pub(crate) fn is_lost(status: &Status) -> bool {
     )
 }
 
-/// A status in words. The message of a timeout is etcd's, and does not name the endpoints.
-pub(crate) fn described(status: &Status) -> String {
+/// Formats a status with the endpoint failures that its message lacks. The message of a timeout is
+/// etcd's, and names no endpoints.
+pub(crate) fn describe_status(status: &Status) -> String {
     let failures = EndpointFailure::all_of(status).iter().map(ToString::to_string);
     let details: String = failures
         .filter(|failure| !status.message().contains(failure))
@@ -132,8 +135,8 @@ pub(crate) fn described(status: &Status) -> String {
     format!("{}{details} ({:?})", status.message(), status.code())
 }
 
-/// A key for an error message, shortened to 256 bytes.
-pub(crate) fn shown(key: &[u8]) -> String {
+/// Quotes a key for an error message, truncated to 256 bytes.
+pub(crate) fn quote_key(key: &[u8]) -> String {
     let (start, rest) = key.split_at(key.len().min(256));
     format!("\"{}\"{}", start.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }

@@ -1,4 +1,4 @@
-//! Why a call reached no server, in a form that an application can match on.
+//! Classification of failed calls, in a form that an application can match on.
 
 use std::error::Error;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tonic::{Code, Status};
 
-use crate::error::OVERTAKEN;
+use crate::error::AUTH_REVISION_OLD;
 
 /// The error of a member without a leader. It has not executed the request.
 pub(crate) const NO_LEADER: &str = "etcdserver: no leader";
@@ -22,8 +22,8 @@ const TOO_FEW_STARTED: &str =
 const TOKEN_ERRORS: [&str; 6] = [
     "etcdserver: user name is empty",
     "etcdserver: invalid auth token",
-    OVERTAKEN,
-    // The Maintenance service of etcd 3.4 passes on its internal errors.
+    AUTH_REVISION_OLD,
+    // The Maintenance service of etcd 3.4 returns its internal errors untranslated.
     "auth: user name is empty",
     "auth: invalid auth token",
     "auth: revision in header is old",
@@ -67,11 +67,11 @@ pub enum FailureKind {
 }
 
 impl FailureKind {
-    /// The cause of a status, also of one from a generated client of `revd_api`. `None` for other
-    /// errors, such as an invalid argument.
+    /// Classifies a status, including one from a generated client of `revd_api`. Returns `None` for
+    /// other errors, such as an invalid argument.
     ///
     /// If endpoints failed for different reasons, a specific cause takes precedence over a network
-    /// failure. [`EndpointFailure::all_of`] has each of them.
+    /// failure. [`EndpointFailure::all_of`] returns each of them.
     #[must_use]
     pub fn of(status: &Status) -> Option<Self> {
         let mut kinds = EndpointFailure::all_of(status).iter().map(|failure| failure.kind);
@@ -119,13 +119,13 @@ pub struct EndpointFailure {
     pub endpoint: String,
     /// The cause.
     pub kind: FailureKind,
-    /// The cause in words, with the remedy if one is known.
+    /// A description of the cause, with the remedy if one is known.
     pub message: String,
 }
 
 impl EndpointFailure {
-    /// The failures behind a status, one for each endpoint that was tried. Empty if the status is
-    /// the response of a server.
+    /// The failures that led to a status, one for each endpoint that was tried. Empty if the status
+    /// is a server's response.
     #[must_use]
     pub fn all_of(status: &Status) -> &[Self] {
         Attempts::of(status).map_or(&[], |attempts| &attempts.failures)
@@ -138,7 +138,7 @@ impl fmt::Display for EndpointFailure {
     }
 }
 
-/// The source of a status that the client has made for lack of a response.
+/// The attempts of a call that got no response. Attached to the status as its error source.
 #[derive(Clone, Debug, Default, thiserror::Error)]
 #[error("{}", if *maybe_executed { "a server may have executed the request" }
     else { "no server has executed the request" })]
@@ -159,7 +159,7 @@ impl Attempts {
     }
 }
 
-/// Whether the server asks for a new token.
+/// Whether the server rejected the call because its token is missing or outdated.
 pub(crate) fn is_token_error(status: &Status) -> bool {
     TOKEN_ERRORS.contains(&status.message())
 }

@@ -1,10 +1,12 @@
+//! Key selection: a single key, a prefix or a range, and its wire encoding.
+
 use std::fmt;
 
 use bytes::Bytes;
 
-use crate::error::shown;
+use crate::error::quote_key;
 
-/// The lowest key. As the end of a range on the wire, it means that the range has no end.
+/// The lowest key. As `range_end` on the wire, it means that the range is unbounded.
 const ZERO: Bytes = Bytes::from_static(b"\0");
 
 /// One key, or a range of keys.
@@ -15,18 +17,18 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// This key alone.
+    /// A single key.
     #[must_use]
     pub fn one(key: impl Into<Bytes>) -> Self {
         Self { key: key.into(), range_end: Bytes::new() }
     }
 
-    /// All keys that begin with this; an empty prefix means all keys.
+    /// All keys with this prefix. An empty prefix selects all keys.
     #[must_use]
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let key = prefix.into();
-        // The first key behind all of them: the prefix with its last byte raised by one. A byte
-        // that cannot be raised leaves room behind the one before it only.
+        // The range ends at the prefix with its last byte incremented. Trailing 0xff bytes cannot
+        // be incremented, so they are dropped first.
         let Some(last) = key.iter().rposition(|byte| *byte < u8::MAX) else {
             return Self::from_on(key);
         };
@@ -49,7 +51,8 @@ impl Keys {
         if key < range_end {
             return Self { key, range_end };
         }
-        // An empty range is sent as one that ends at its start, which therefore cannot be ZERO.
+        // An empty range is sent with its end equal to its start. The start cannot be ZERO then,
+        // because that end would mean "unbounded".
         let key = if key == ZERO { Bytes::from_static(b"\x01") } else { key };
         Self { range_end: key.clone(), key }
     }
@@ -77,9 +80,9 @@ impl Keys {
 impl fmt::Display for Keys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.range_end[..] {
-            b"" => f.write_str(&shown(&self.key)),
-            b"\0" => write!(f, "{} and all after it", shown(&self.key)),
-            end => write!(f, "{} to {}", shown(&self.key), shown(end)),
+            b"" => f.write_str(&quote_key(&self.key)),
+            b"\0" => write!(f, "{} and all keys after it", quote_key(&self.key)),
+            end => write!(f, "{} to {}", quote_key(&self.key), quote_key(end)),
         }
     }
 }
@@ -129,7 +132,7 @@ mod tests {
     #[test]
     fn a_range_selects_exactly_the_keys_between_its_bounds() {
         let bounds: [&[u8]; 7] = [b"", b"\0", b"\0\0", b"\x01", b"a", b"b", b"\xff"];
-        // As a server reads the fields. It rejects an empty key.
+        // Interprets the fields as a server does. A server rejects an empty key.
         let selects = |keys: &Keys, key: &[u8]| match &keys.range_end[..] {
             _ if keys.key.is_empty() => panic!("{keys:?} has an empty key"),
             b"" => keys.key == key,

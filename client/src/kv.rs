@@ -1,3 +1,5 @@
+//! The [`Client`] type, and its calls to the KV service.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -7,74 +9,90 @@ use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::response_op::Response;
 use revd_api::mvccpb::KeyValue;
+use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
 use crate::call::{Mode, Parts, StartingWatches, rpc};
 use crate::channel::Channel;
-use crate::error::{Error, shown};
+use crate::error::{Error, quote_key};
+use crate::failure::FailureKind;
 use crate::keys::Keys;
 use crate::request;
+use crate::retry::Backoff;
 use crate::txn::Txn;
 
-/// How long a call may take if nothing else is set. Servers give up after seven seconds.
+/// The default call timeout. It exceeds the 7 s after which a server times out a request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longer timeouts would overflow the clock or the `grpc-timeout` header.
 const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// A client for the servers behind a channel. Cheap to clone.
+/// A typed client for the etcd v3 API over a [`Channel`]. Cheap to clone.
 ///
-/// Each call ends within the [call timeout](Self::with_call_timeout). A call that needs a leader is
-/// rejected by members that have none, and is retried with backoff until that timeout.
+/// Each call completes or fails within the [call timeout](Self::with_call_timeout). A call that
+/// needs a leader is rejected by members that have none, and is retried with backoff until that
+/// timeout.
 #[derive(Clone, Debug)]
 pub struct Client<C> {
     pub(crate) channel: C,
     call_timeout: Duration,
+    pub(crate) request_bytes_max: Option<usize>,
+    pub(crate) response_bytes_max: Option<usize>,
     /// See [`Client::with_one_server`].
     pub(crate) has_one_server: bool,
-    /// The newest revision that an answer has shown.
+    /// The highest revision seen in a response.
     seen: Arc<AtomicI64>,
     pub(crate) starting: StartingWatches,
 }
 
-/// The keys that were found.
+/// The result of [`Client::list`].
 #[derive(Clone, Debug)]
 pub struct Listed {
-    /// The revision at which they were read. A watch from the next one misses nothing.
+    /// The revision at which the keys were read. A watch from the next revision misses nothing.
     pub revision: i64,
-    /// The keys, in order.
+    /// The key-value pairs, in key order.
     pub kvs: Vec<KeyValue>,
 }
 
 impl<C: Channel> Client<C> {
-    /// A client for all that a server has to offer.
+    /// Creates a client that sends its calls over `channel`.
     pub fn new(channel: C) -> Self {
         let (call_timeout, seen) = (CALL_TIMEOUT, Arc::default());
         Self {
             channel,
             call_timeout,
+            request_bytes_max: None,
+            response_bytes_max: None,
             has_one_server: false,
             seen,
             starting: StartingWatches::default(),
         }
     }
 
-    /// The same client, whose calls may take this long; 10 s by default. Watches, and waits for a
-    /// lock or for leadership, last as long as their callers like.
+    /// Sets the call timeout, which is 10 s by default. It does not limit how long a watch lasts,
+    /// or the wait for a lock or for leadership.
     #[must_use]
     pub fn with_call_timeout(self, call_timeout: Duration) -> Self {
         Self { call_timeout: call_timeout.min(CALL_TIMEOUT_MAX), ..self }
     }
 
-    /// The same client, for a channel that leads to one server within the process. When that has
-    /// stopped, watches end; otherwise they wait for a server that answers.
+    /// Limits the size of messages, in bytes. There are no limits by default. A larger unary
+    /// request is not sent, and fails with `ResourceExhausted`. A larger response message fails
+    /// with `OutOfRange`, after the server has executed the request.
+    #[must_use]
+    pub fn with_message_limits(self, request: Option<usize>, response: Option<usize>) -> Self {
+        Self { request_bytes_max: request, response_bytes_max: response, ..self }
+    }
+
+    /// Declares that the channel leads to a single in-process server. Calls then wait there for a
+    /// leader, and watches end when that server stops instead of waiting for another one.
     #[must_use]
     pub fn with_one_server(self) -> Self {
         Self { has_one_server: true, ..self }
     }
 
-    /// Whether no other server will answer in place of one that has said this.
-    pub(crate) fn is_end(&self, error: &Error) -> bool {
+    /// Whether this error means that the only server has stopped, so that retries are pointless.
+    pub(crate) fn is_final(&self, error: &Error) -> bool {
         let has_stopped = |status: &Status| status.message() == "etcdserver: server stopped";
         self.has_one_server && error.status().is_some_and(has_stopped)
     }
@@ -84,17 +102,17 @@ impl<C: Channel> Client<C> {
         &self.channel
     }
 
-    /// The newest revision that this client has seen.
+    /// The highest revision that this client has seen.
     pub(crate) fn seen(&self) -> i64 {
         self.seen.load(Ordering::Relaxed)
     }
 
-    /// The same client, which has seen only this revision.
-    pub(crate) fn seen_only(&self, revision: i64) -> Self {
+    /// A clone that tracks its highest seen revision separately, starting at `revision`.
+    pub(crate) fn with_seen_revision(&self, revision: i64) -> Self {
         Self { seen: Arc::new(revision.into()), ..self.clone() }
     }
 
-    /// Learns that a revision exists.
+    /// Tells the client that the cluster has reached this revision.
     pub fn has_seen(&self, revision: i64) {
         self.seen.fetch_max(revision, Ordering::Relaxed);
     }
@@ -109,7 +127,7 @@ impl<C: Channel> Client<C> {
         self.call_timeout
     }
 
-    /// The key with its value, if it exists.
+    /// Reads one key. Returns `None` if it does not exist.
     ///
     /// # Errors
     /// [`Error::Call`].
@@ -117,17 +135,17 @@ impl<C: Channel> Client<C> {
         Ok(self.list(Keys::one(key)).await?.kvs.pop())
     }
 
-    /// All these keys with their values.
+    /// Reads these keys with their values.
     ///
     /// # Errors
     /// [`Error::Call`].
     pub async fn list(&self, keys: impl Into<Keys>) -> Result<Listed, Error> {
-        let answer = self.range(request::get(keys)).await?;
-        let revision = answer.header.unwrap_or_default().revision;
-        Ok(Listed { revision, kvs: decoded(&answer, || "read a range".to_owned())? })
+        let response = self.range(request::get(keys)).await?;
+        let revision = response.header.unwrap_or_default().revision;
+        Ok(Listed { revision, kvs: decode_kvs(&response, || "read a range".to_owned())? })
     }
 
-    /// Reads with all options that a range has.
+    /// Reads a range, with all options of a `RangeRequest`.
     ///
     /// # Errors
     /// [`Error::Call`].
@@ -150,7 +168,18 @@ impl<C: Channel> Client<C> {
     ) -> Result<Parts<pb::RangeStreamResponse>, Error> {
         let keys = Keys::from_wire(request.key.clone(), request.range_end.clone());
         let mode = Mode::read(!request.serializable);
-        let opened = self.open_stream(mode, request, rpc!(KvClient::range_stream)).await;
+        let last_start = Instant::now() + self.call_timeout();
+        let mut backoff = Backoff::after_failure();
+        let opened = loop {
+            let opened =
+                self.open_stream(mode, request.clone(), rpc!(KvClient::range_stream)).await;
+            let kind = opened.as_ref().err().and_then(FailureKind::of);
+            if kind != Some(FailureKind::NoLeader)
+                || timeout_at(last_start, backoff.next()).await.is_err()
+            {
+                break opened;
+            }
+        };
         Parts::new(opened, format!("read {keys}"), self.call_timeout)
     }
 
@@ -163,27 +192,26 @@ impl<C: Channel> Client<C> {
     /// Puts a key. Returns the revision of the change.
     ///
     /// # Errors
-    /// [`Error::Call`]; [`Error::is_uncertain`] tells whether the key may have been put all the
-    /// same.
+    /// [`Error::Call`]. If [`Error::is_uncertain`], the write may have taken effect.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<i64, Error> {
-        let answer = self.put_with(request::put(key, value)).await?;
-        Ok(answer.header.unwrap_or_default().revision)
+        let response = self.put_with(request::put(key, value)).await?;
+        Ok(response.header.unwrap_or_default().revision)
     }
 
-    /// Puts a key with all options that a put has, such as a lease.
+    /// Puts a key, with all options of a `PutRequest`, such as a lease.
     ///
     /// # Errors
     /// As [`Client::put`].
     pub async fn put_with(&self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
         let key = request.key.clone();
-        let answer = self.call(Mode::Write, request, rpc!(KvClient::put)).await;
-        let failed = |status| Error::of_call(format!("put {}", shown(&key)))(status);
-        let answer = answer.map_err(failed)?;
-        self.header(answer.header);
-        Ok(answer)
+        let response = self.call(Mode::Write, request, rpc!(KvClient::put)).await;
+        let failed = |status| Error::of_call(format!("put {}", quote_key(&key)))(status);
+        let response = response.map_err(failed)?;
+        self.header(response.header);
+        Ok(response)
     }
 
-    /// Deletes keys. Returns how many there were.
+    /// Deletes keys. Returns the number of deleted keys.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -191,7 +219,7 @@ impl<C: Channel> Client<C> {
         Ok(self.delete_with(request::delete(keys)).await?.deleted)
     }
 
-    /// Deletes keys with all options that a deletion has.
+    /// Deletes keys, with all options of a `DeleteRangeRequest`.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -200,23 +228,23 @@ impl<C: Channel> Client<C> {
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Error> {
         let keys = Keys::from_wire(request.key.clone(), request.range_end.clone());
-        let answer = self.call(Mode::Write, request, rpc!(KvClient::delete_range)).await;
+        let response = self.call(Mode::Write, request, rpc!(KvClient::delete_range)).await;
         let failed = |status| Error::of_call(format!("delete {keys}"))(status);
-        let answer = answer.map_err(failed)?;
-        self.header(answer.header);
-        Ok(answer)
+        let response = response.map_err(failed)?;
+        self.header(response.header);
+        Ok(response)
     }
 
-    /// Carries out a transaction. The answer tells which branch was taken, and has an answer to
-    /// each of its operations.
+    /// Executes a transaction. The response says which branch ran, and has the result of each of
+    /// its operations.
     ///
     /// # Errors
     /// As [`Client::put`].
     pub async fn txn(&self, txn: Txn) -> Result<pb::TxnResponse, Error> {
-        let answer = self.call(txn.mode(), txn.0, rpc!(KvClient::txn)).await;
-        let answer = answer.map_err(Error::of_call("carry out a transaction".to_owned()))?;
-        self.header(answer.header);
-        Ok(answer)
+        let response = self.call(txn.mode(), txn.0, rpc!(KvClient::txn)).await;
+        let response = response.map_err(Error::of_call("execute a transaction".to_owned()))?;
+        self.header(response.header);
+        Ok(response)
     }
 
     /// Discards the history before a revision. If `physical`, waits until it is removed from disk.
@@ -234,20 +262,23 @@ impl<C: Channel> Client<C> {
     }
 }
 
-/// The records of a range.
-fn decoded(
-    answer: &pb::RangeResponse,
+/// Decodes the key-value pairs of a range response.
+fn decode_kvs(
+    response: &pb::RangeResponse,
     attempt: impl FnOnce() -> String,
 ) -> Result<Vec<KeyValue>, Error> {
-    let kvs = answer.kvs.decode();
+    let kvs = response.kvs.decode();
     kvs.map_err(|why| Error::Answer { attempt: attempt(), why: why.to_string() })
 }
 
-/// The first record that an operation of a transaction has found.
-pub(crate) fn found(answer: &pb::TxnResponse, operation: usize) -> Result<Option<KeyValue>, Error> {
-    let attempt = || "read the answer to a transaction".to_owned();
-    match answer.responses.get(operation).and_then(|answer| answer.response.as_ref()) {
-        Some(Response::ResponseRange(range)) => Ok(decoded(range, attempt)?.into_iter().next()),
-        _ => Err(Error::Answer { attempt: attempt(), why: "a range has no answer".to_owned() }),
+/// The first key-value pair found by the range operation at this index of a transaction.
+pub(crate) fn first_kv(
+    response: &pb::TxnResponse,
+    operation: usize,
+) -> Result<Option<KeyValue>, Error> {
+    let attempt = || "read a transaction response".to_owned();
+    match response.responses.get(operation).and_then(|response| response.response.as_ref()) {
+        Some(Response::ResponseRange(range)) => Ok(decode_kvs(range, attempt)?.into_iter().next()),
+        _ => Err(Error::Answer { attempt: attempt(), why: "a range result is missing".to_owned() }),
     }
 }

@@ -15,7 +15,7 @@ impl<C: Channel> Client<C> {
     /// # Errors
     /// [`Error::Call`].
     pub async fn lease_grant(&self, ttl: i64, id: i64) -> Result<pb::LeaseGrantResponse, Error> {
-        let attempt = "get a lease".to_owned();
+        let attempt = "grant a lease".to_owned();
         let request = pb::LeaseGrantRequest { ttl, id };
         let response = self.call(Mode::Write, request, rpc!(LeaseClient::lease_grant)).await;
         let response = response.map_err(Error::of_call(attempt))?;
@@ -23,12 +23,12 @@ impl<C: Channel> Client<C> {
         Ok(response)
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease, which deletes its keys.
     ///
     /// # Errors
     /// [`Error::Call`].
     pub async fn lease_revoke(&self, id: i64) -> Result<pb::LeaseRevokeResponse, Error> {
-        let attempt = format!("end lease {id:x}");
+        let attempt = format!("revoke lease {id:x}");
         let request = pb::LeaseRevokeRequest { id };
         let response = self.call(Mode::Write, request, rpc!(LeaseClient::lease_revoke)).await;
         let response = response.map_err(Error::of_call(attempt))?;
@@ -44,7 +44,7 @@ impl<C: Channel> Client<C> {
         let renew = |channel, request: Request<_>| async move {
             let mut client = LeaseClient::new(channel);
             let responses = client.lease_keep_alive(request.map(tokio_stream::once)).await?;
-            let ended = || Status::unavailable("the stream has ended without a response");
+            let ended = || Status::unavailable("the stream closed without a response");
             responses.into_inner().message().await?.map(Response::new).ok_or_else(ended)
         };
         let response = self.call(Mode::Read, pb::LeaseKeepAliveRequest { id }, renew).await;

@@ -1,4 +1,5 @@
-//! A client for revd and etcd: keys, watches that resume, sessions, locks and elections.
+//! An async client for revd and etcd: typed calls, resumable watches, sessions, locks and
+//! elections.
 //!
 //! ```no_run
 //! use revd_client::{Client, Connection, Keys, Options};
@@ -19,17 +20,17 @@
 //! # }
 //! ```
 //!
-//! Everything works over any [`Channel`]: the [`Connection`] of this crate, the channel of a server
-//! within the process, or one of the program's own.
+//! Everything works over any [`Channel`]: this crate's [`Connection`], the in-process channel of an
+//! embedded server, or the application's own.
 //!
-//! | about | where |
+//! | topic | see |
 //! | --- | --- |
-//! | endpoints, failover, TLS, users | [`connect`] |
-//! | typed calls for all of etcd's API | [`Client`], with [`request`], [`Txn`] and [`compare`] |
+//! | endpoints, failover, TLS, authentication | [`connect`] |
+//! | typed calls for the whole etcd API | [`Client`], with [`request`], [`Txn`] and [`compare`] |
 //! | watches | [`Watch`] |
 //! | leases that are kept alive | [`Session`] |
-//! | locks and elections | [`Lock`], [`election`], and the [`queue`] behind both |
-//! | why a call failed | [`Error`], [`FailureKind`] |
+//! | locks and elections | [`Lock`], [`election`], and the [`queue`] that both use |
+//! | errors | [`Error`], [`FailureKind`] |
 
 mod auth;
 mod call;

@@ -1,5 +1,5 @@
-//! The Maintenance service. Most of its calls concern the one member that receives them, so they
-//! are made over `Connection::to_endpoint`.
+//! The Maintenance service. Most of its calls concern only the member that receives them; use
+//! `Connection::to_endpoint` to choose that member.
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::alarm_request::AlarmAction;
@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::kv::Client;
 
 impl<C: Channel> Client<C> {
-    /// The status of one member, also of one without a leader.
+    /// The status of one member. This works without a leader.
     ///
     /// # Errors
     /// [`Error::Call`].

@@ -1,22 +1,23 @@
-//! Deliberate bugs that the simulation must find. They exist in this crate's own tests alone.
+//! Planted bugs: deliberate defects that the simulations must detect. They can be enabled only in
+//! this crate's own tests.
 
 /// A bug that the simulation can turn on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[cfg_attr(not(test), allow(dead_code, reason = "nobody turns them on"))]
+#[cfg_attr(not(test), allow(dead_code, reason = "only tests enable these deliberate bugs"))]
 pub(crate) enum Bug {
-    /// Who waits does not look whether its own key is still there.
+    /// A waiter does not check that its own key still exists.
     ForgetOwnKey,
-    /// A deletion between a look at the queue and the watch for it is missed.
+    /// A waiter misses a deletion between reading the queue and starting its watch.
     WatchFromNow,
-    /// Who gives up leaves its key in the queue.
+    /// A cancelled waiter leaves its key in the queue.
     KeepPlace,
-    /// Who gives up deletes the key of whoever has entered again with the same lease.
+    /// A cancelled waiter deletes the key although another task has re-entered with the same lease.
     LeaveForAll,
-    /// Who enters a queue does not look whether somebody was there before.
+    /// A new waiter does not check for predecessors.
     JumpQueue,
-    /// If the answer to the entry is lost, the key stays.
+    /// The key is not cleaned up if the response to entering the queue is lost.
     ForgetLostEntry,
-    /// A watch that resumes begins where it has begun before.
+    /// A resumed watch restarts at its original revision.
     RepeatChanges,
     /// The TLS and HTTP/2 handshakes have no timeout.
     NoHandshakeTimeout,
@@ -33,7 +34,7 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
-/// Turns a bug on for this thread, or all of them off.
+/// Enables one bug for this thread, or none.
 #[cfg(test)]
 pub(crate) fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);

@@ -1,21 +1,22 @@
-//! The recipe behind locks and elections: a queue of keys below one name.
+//! The wait queue that implements distributed locks and elections: keys under a common prefix,
+//! ordered by create revision.
 //!
 //! ```text
-//!  name/LEASE   created at 7   ◄── holds the lock, or leads
+//!  name/LEASE   created at 7   ◄── holds the lock, or is the leader
 //!  name/LEASE   created at 9   ◄── waits for the deletion of 7
 //!  name/LEASE   created at 12  ◄── waits for the deletion of 9
 //! ```
 //!
-//! Each key hangs on the lease of its owner and is a [`Place`]. The one that was created first is
-//! at the head. So its creation revision rises from owner to owner, and fences: who compares on it
-//! in a transaction ([`Place::is_held`]) changes nothing after somebody else could have had the
-//! lock.
+//! Each key is attached to its owner's lease, and is represented by a [`Place`]. The oldest key is
+//! the head of the queue. Its owner holds the lock. Each holder's key has a higher create revision
+//! than the previous holder's, so that revision is a fencing token: a transaction guarded by
+//! [`Place::is_held`] has no effect once another client may have acquired the lock.
 //!
-//! A place never outlives the interest in it. Who gives up takes its key away, also if the answer
-//! that told of the key was lost; what cannot be taken away goes with its lease. And who waits
-//! watches its own key, too, so it learns at once that it has lost its place.
+//! A client that stops waiting deletes its key, even if it never received the response to the
+//! request that created the key. A key that cannot be deleted expires with its lease. A waiter also
+//! watches its own key, so it notices immediately if that is deleted.
 //!
-//! The keys are those of etcd's clients and servers, so all of them can wait in one queue.
+//! The key format is that of etcd's clients and servers, so all of them can wait in one queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,143 +34,160 @@ use tonic::Status;
 use crate::channel::Channel;
 use crate::error::Error;
 use crate::keys::Keys;
-use crate::kv::{Client, found};
+use crate::kv::{Client, first_kv};
 use crate::planted::{Bug, planted};
-use crate::retry::{Backoff, until_answered};
+use crate::retry::{Backoff, retry_transient};
 use crate::txn::{Txn, is_changed_at, is_created_at};
 use crate::watch::Subscription;
 
-/// How long somebody who waits asks for the state of the queue again if the answers are lost.
-pub(crate) const LOOKING: Duration = Duration::from_secs(10);
+/// How long a read of the queue is retried after transient errors.
+pub(crate) const READ_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long somebody asks to enter a queue if the answers are lost. A server that has no quorum
-/// says so later, and only once.
-const ENTERING: Duration = Duration::from_secs(5);
+/// How long entering a queue is retried after transient errors. A server without a quorum takes
+/// longer than this to time out, so that failure is not retried.
+const ENTER_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a client tries to take a key away. After that, the key goes with its lease.
-const LEAVING: Duration = Duration::from_secs(60);
+/// How long the deletion of a key is retried. After that, the key expires with its lease.
+const LEAVE_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The way into a queue.
+/// A handle for entering a named queue with one lease.
 #[derive(Clone, Debug)]
 pub struct Queue<C> {
     client: Client<C>,
-    sweeper: Client<C>,
+    cleanup_client: Client<C>,
     /// All keys of the queue.
     keys: Keys,
-    /// The key with the lease of whoever enters.
+    /// This lease's key in the queue.
     key: Bytes,
     lease: i64,
     /// See [`Queue::held_by_lease`].
     is_held_by_lease: bool,
-    /// Held by whoever enters or leaves.
-    turn: Arc<Mutex<()>>,
-    /// Where a dropped place is left: the runtime of the session, or else that of the entry.
+    /// Held while entering or leaving the queue.
+    entry_lock: Arc<Mutex<()>>,
+    /// The runtime that deletes the key of a dropped place: the session's, or else the one in which
+    /// the queue was entered.
     runtime: Option<Handle>,
 }
 
 type Entered<C> = Result<Place<C>, Error>;
 
-/// A place in a queue. Dropping it, on any thread, leaves the queue in the background.
+/// A position in a queue, held by one key. Dropping it, on any thread, leaves the queue in the
+/// background.
 #[derive(Debug)]
 pub struct Place<C: Channel> {
     queue: Queue<C>,
     /// The revision at which the key was created.
     created: i64,
-    /// Holds for as long as the key is this entry's to delete. `None` if it is not.
-    own: Option<pb::Compare>,
+    /// A comparison that is true while this place owns the key. `None` if dropping the place must
+    /// not delete the key.
+    ownership: Option<pb::Compare>,
     entered: pb::ResponseHeader,
     is_first: bool,
 }
 
 impl<C: Channel> Queue<C> {
-    /// The queue for a name. Its keys begin with the name and a slash.
+    /// Creates a handle for the named queue. The queue's keys have the prefix `name/`.
     pub fn new(client: Client<C>, name: impl AsRef<[u8]>, lease: i64) -> Self {
         let mut prefix = name.as_ref().to_vec();
         prefix.push(b'/');
         let sign = if lease < 0 { "-" } else { "" };
         let end = format!("{sign}{:x}", lease.unsigned_abs());
         let key = [&prefix, end.as_bytes()].concat().into();
-        let (sweeper, keys) = (client.clone(), Keys::prefix(prefix));
-        let turn = Arc::default();
-        Self { client, sweeper, keys, key, lease, is_held_by_lease: false, turn, runtime: None }
+        let (cleanup_client, keys) = (client.clone(), Keys::prefix(prefix));
+        let entry_lock = Arc::default();
+        Self {
+            client,
+            cleanup_client,
+            keys,
+            key,
+            lease,
+            is_held_by_lease: false,
+            entry_lock,
+            runtime: None,
+        }
     }
 
-    /// Lets the head of the queue belong to the lease, and not to the [`Place`]: it stays when that
-    /// is dropped, and whoever enters again with the lease is at the head without a change of the
-    /// key. For owners that may lose the answer and ask again, maybe another server.
+    /// Makes the head of the queue belong to the lease instead of the [`Place`]. The key then
+    /// survives when the place is dropped, and entering again with the same lease succeeds without
+    /// modifying it. This suits callers that may lose the response and retry, possibly on another
+    /// server.
     #[must_use]
     pub fn held_by_lease(self) -> Self {
         Self { is_held_by_lease: true, ..self }
     }
 
-    /// Has another client take away the keys of those who give up, when the first one may not be
-    /// let in any more.
+    /// Sets a separate client for deleting the keys of cancelled waiters, in case the waiter's own
+    /// credentials are no longer accepted.
     #[must_use]
-    pub fn swept_by(self, sweeper: Client<C>) -> Self {
-        Self { sweeper, ..self }
+    pub fn swept_by(self, cleanup_client: Client<C>) -> Self {
+        Self { cleanup_client, ..self }
     }
 
-    /// Serializes entries and exits with those of a session's other queues, and runs the cleanup of
+    /// Serializes entering and leaving with a session's other queues, and runs the cleanup of
     /// dropped places in the session's runtime.
-    pub(crate) fn of_session(self, turn: &Arc<Mutex<()>>, runtime: &Handle) -> Self {
-        Self { turn: Arc::clone(turn), runtime: Some(runtime.clone()), ..self }
+    pub(crate) fn of_session(self, entry_lock: &Arc<Mutex<()>>, runtime: &Handle) -> Self {
+        Self { entry_lock: Arc::clone(entry_lock), runtime: Some(runtime.clone()), ..self }
     }
 
-    /// Whether any lease is at the head.
+    /// Whether the queue has any key.
     pub(crate) async fn is_taken(&self) -> Result<bool, Error> {
         let head = self.client.txn(Txn::new().then(self.head())).await?;
-        Ok(found(&head, 0)?.is_some())
+        Ok(first_kv(&head, 0)?.is_some())
     }
 
-    /// Enters the queue, and returns at once. Who is in it already with the same lease keeps its
-    /// place, which then belongs to this entry alone. A new value replaces the old one.
+    /// Enters the queue without waiting to reach its head. If the lease already has a key in the
+    /// queue, that key keeps its position and now belongs only to the returned place. A given value
+    /// replaces the old one.
     ///
-    /// This runs to its end even if nobody waits for it, so that it is known which key to delete.
+    /// The request completes in the background if this future is dropped, so that the key can be
+    /// cleaned up.
     ///
     /// # Errors
     /// [`Error::Call`].
     pub async fn enter(mut self, value: Option<Bytes>) -> Result<Place<C>, Error> {
         self.runtime.get_or_insert_with(Handle::current);
         let (caller, entered) = oneshot::channel();
-        tokio::spawn(self.enter_for(caller, value));
+        tokio::spawn(self.enter_task(caller, value));
         entered.await.unwrap_or_else(|_| {
-            let status = Status::cancelled("the runtime has ended");
-            Err(Error::of_call("enter a queue".to_owned())(status))
+            let status = Status::cancelled("the tokio runtime has shut down");
+            Err(Error::of_call("enter a lock or election queue".to_owned())(status))
         })
     }
 
-    async fn enter_for(self, caller: oneshot::Sender<Entered<C>>, value: Option<Bytes>) {
-        let turn = Arc::clone(&self.turn);
-        let _turn = turn.lock().await;
+    async fn enter_task(self, caller: oneshot::Sender<Entered<C>>, value: Option<Bytes>) {
+        let entry_lock = Arc::clone(&self.entry_lock);
+        let _guard = entry_lock.lock().await;
         let seen = self.client.seen();
-        let Some(entered) = self.enter_at_last(&caller, value).await else { return };
-        let is_unknown = entered.as_ref().is_err_and(Error::is_uncertain);
-        // If nobody waits any more, the place is dropped, and thereby left.
+        let Some(entered) = self.enter_with_retries(&caller, value).await else { return };
+        let is_uncertain = entered.as_ref().is_err_and(Error::is_uncertain);
+        // If the caller has cancelled, this drops the place, which leaves the queue.
         drop(caller.send(entered));
-        if is_unknown && !planted(Bug::ForgetLostEntry) {
-            // After an error the key goes with its lease.
-            drop(until_answered(LEAVING, || self.take_back(seen)).await);
+        if is_uncertain && !planted(Bug::ForgetLostEntry) {
+            // If this fails, the key expires with its lease.
+            drop(retry_transient(LEAVE_RETRY_TIMEOUT, || self.delete_orphan(seen)).await);
         }
     }
 
-    /// Enters, and once more if the answer is lost: whoever has got in finds its place. `None` if
-    /// the caller has gone, and somebody else has come with its lease.
-    async fn enter_at_last(
+    /// Enters the queue, and retries after transient errors. A retry finds the key of an earlier
+    /// attempt. Returns `None` if the caller has cancelled and another task has entered with the
+    /// same lease.
+    async fn enter_with_retries(
         &self,
         caller: &oneshot::Sender<Entered<C>>,
         value: Option<Bytes>,
     ) -> Option<Entered<C>> {
-        let limit = if planted(Bug::ForgetLostEntry) { Duration::ZERO } else { ENTERING };
-        let (begun, mut backoff) = (Instant::now(), Backoff::default());
+        let limit =
+            if planted(Bug::ForgetLostEntry) { Duration::ZERO } else { ENTER_RETRY_TIMEOUT };
+        let (started, mut backoff) = (Instant::now(), Backoff::default());
         // The error of an attempt that may have created the key.
         let mut uncertain = None;
         loop {
             backoff.next().await;
-            let is_unknown = uncertain.is_some();
-            let is_over = || caller.is_closed() && !is_unknown;
-            let error = match self.try_enter(value.clone(), is_over).await {
+            let is_uncertain = uncertain.is_some();
+            let is_abandoned = || caller.is_closed() && !is_uncertain;
+            let error = match self.try_enter(value.clone(), is_abandoned).await {
                 Ok(Some(place)) => return Some(Ok(place)),
-                Ok(None) if is_over() => return None,
+                Ok(None) if is_abandoned() => return None,
                 Ok(None) => continue,
                 Err(error) if error.is_transient() => error,
                 Err(error) => return Some(Err(error)),
@@ -177,18 +195,18 @@ impl<C: Channel> Queue<C> {
             if error.is_uncertain() {
                 uncertain = Some(error.clone());
             }
-            if begun.elapsed() >= limit {
+            if started.elapsed() >= limit {
                 return Some(Err(uncertain.unwrap_or(error)));
             }
         }
     }
 
-    /// `None` if somebody else has changed the key between two steps, or has come with the same
-    /// lease when this entry is over.
+    /// Makes one attempt. Returns `None` if the key was modified between two steps, or if it
+    /// already exists and this attempt is abandoned.
     async fn try_enter(
         &self,
         value: Option<Bytes>,
-        is_over: impl Fn() -> bool,
+        is_abandoned: impl Fn() -> bool,
     ) -> Result<Option<Place<C>>, Error> {
         let Self { key, lease, .. } = self.clone();
         let put = value.clone().unwrap_or_default();
@@ -200,28 +218,28 @@ impl<C: Channel> Queue<C> {
             .then(self.head())
             .otherwise(own)
             .otherwise(self.head());
-        let answer = self.client.txn(enter).await?;
-        let entered = answer.header.unwrap_or_default();
-        let head = found(&answer, 1)?.map_or(0, |head| head.create_revision);
+        let response = self.client.txn(enter).await?;
+        let entered = response.header.unwrap_or_default();
+        let head = first_kv(&response, 1)?.map_or(0, |head| head.create_revision);
         let place = |created| Place {
             queue: self.clone(),
             created,
-            own: None,
+            ownership: None,
             entered,
             is_first: head == created || planted(Bug::JumpQueue),
         };
-        if answer.succeeded {
+        if response.succeeded {
             let mut place = place(entered.revision);
-            place.has_changed(entered.revision);
+            place.record_update(entered.revision);
             return Ok(Some(place));
         }
-        let own = found(&answer, 0)?.filter(|_| !is_over());
+        let own = first_kv(&response, 0)?.filter(|_| !is_abandoned());
         let Some(own) = own else { return Ok(None) };
-        self.enter_again(place(own.create_revision), own, value).await
+        self.reenter(place(own.create_revision), own, value).await
     }
 
-    /// Takes over a place that somebody has got with the same lease.
-    async fn enter_again(
+    /// Takes ownership of a key that was created earlier with the same lease.
+    async fn reenter(
         &self,
         mut place: Place<C>,
         own: KeyValue,
@@ -233,43 +251,47 @@ impl<C: Channel> Queue<C> {
         {
             return Ok(Some(place));
         }
-        // Whoever gives up the earlier entry sees by this change that the key is not his to delete.
+        // Modifying the key makes the ownership check of the earlier place fail, so that dropping
+        // that place does not delete the key.
         let is_same = is_changed_at(self.key.clone(), own.mod_revision);
-        let changed = change(&self.client, &self.key, is_same, value, None).await?;
+        let changed = update_key(&self.client, &self.key, is_same, value, None).await?;
         let Some(changed) = changed else { return Ok(None) };
-        place.has_changed(changed.revision);
+        place.record_update(changed.revision);
         Ok(Some(place))
     }
 
-    /// Whether the key was at the head when it was created. Then no entry has ever waited with it,
-    /// and none will delete it if the head belongs to the lease.
+    /// Whether the key was at the head when it was created. If so, it never belonged to a waiter,
+    /// so with [`Queue::held_by_lease`] no cancelled waiter will delete it.
     async fn was_first(&self, client: &Client<C>, created: i64) -> Result<bool, Error> {
         let head = pb::RangeRequest { revision: created, ..self.head() };
         match client.range(head).await {
-            Ok(answer) => {
-                let head = answer.kvs.iter().next().and_then(Result::ok);
+            Ok(response) => {
+                let head = response.kvs.iter().next().and_then(Result::ok);
                 Ok(head.is_some_and(|head| head.create_revision == created))
             }
             Err(error) if error.is_transient() => Err(error),
-            // It is too long ago.
+            // Typically, the revision was compacted.
             Err(_) => Ok(false),
         }
     }
 
-    /// Asks for the key at the head.
+    /// The request for the key at the head.
     fn head(&self) -> pb::RangeRequest {
         head(&self.keys)
     }
 
-    /// Leaves an entry that was given up.
+    /// Deletes the key of a dropped place.
     async fn leave(self, own: pb::Compare) {
-        let turn = Arc::clone(&self.turn);
-        let _turn = turn.lock().await;
-        // After an error the key goes with its lease.
-        drop(until_answered(LEAVING, || self.delete(&self.sweeper, own.clone())).await);
+        let entry_lock = Arc::clone(&self.entry_lock);
+        let _guard = entry_lock.lock().await;
+        // If this fails, the key expires with its lease.
+        drop(
+            retry_transient(LEAVE_RETRY_TIMEOUT, || self.delete(&self.cleanup_client, own.clone()))
+                .await,
+        );
     }
 
-    /// Deletes the key if it still is that of an entry.
+    /// Deletes the key if the ownership comparison `own` is true.
     async fn delete(&self, client: &Client<C>, own: pb::Compare) -> Result<(), Error> {
         let leave = match planted(Bug::LeaveForAll) {
             true => Txn::new(),
@@ -279,21 +301,23 @@ impl<C: Channel> Queue<C> {
         client.txn(leave.then(delete)).await.map(drop)
     }
 
-    /// Deletes the key of an entry without an answer: one that was created after this revision, if
-    /// there is any, and never changed.
-    async fn take_back(&self, seen: i64) -> Result<(), Error> {
-        let found = self.sweeper.get(self.key.clone()).await?;
+    /// Deletes the key that an attempt with an uncertain outcome may have left: one that was
+    /// created after revision `seen` and never modified.
+    async fn delete_orphan(&self, seen: i64) -> Result<(), Error> {
+        let found = self.cleanup_client.get(self.key.clone()).await?;
         let is_own = |found: &KeyValue| found.create_revision > seen && found.version == 1;
         let Some(found) = found.filter(is_own) else { return Ok(()) };
-        if self.is_held_by_lease && self.was_first(&self.sweeper, found.create_revision).await? {
+        if self.is_held_by_lease
+            && self.was_first(&self.cleanup_client, found.create_revision).await?
+        {
             return Ok(());
         }
         let own = is_changed_at(self.key.clone(), found.mod_revision);
-        self.delete(&self.sweeper, own).await
+        self.delete(&self.cleanup_client, own).await
     }
 }
 
-/// Asks for the key at the head of a queue.
+/// The request for the key at the head of a queue.
 pub(crate) fn head(keys: &Keys) -> pb::RangeRequest {
     let Keys { key, range_end } = keys.clone();
     pb::RangeRequest {
@@ -306,12 +330,12 @@ pub(crate) fn head(keys: &Keys) -> pb::RangeRequest {
     }
 }
 
-/// Changes the key of a place if a comparison holds: its value and its lease, as far as they are
-/// given. Returns `None` if the comparison does not hold.
-pub(crate) async fn change<C: Channel>(
+/// Puts a queue key if `condition` is true, keeping its value and lease unless new ones are given.
+/// Returns `None` if the condition is false.
+pub(crate) async fn update_key<C: Channel>(
     client: &Client<C>,
     key: &Bytes,
-    holds: pb::Compare,
+    condition: pb::Compare,
     value: Option<Bytes>,
     lease: Option<i64>,
 ) -> Result<Option<pb::ResponseHeader>, Error> {
@@ -323,8 +347,8 @@ pub(crate) async fn change<C: Channel>(
         lease: lease.unwrap_or_default(),
         ..Default::default()
     };
-    let answer = client.txn(Txn::new().when(holds).then(put)).await?;
-    Ok(answer.succeeded.then(|| answer.header.unwrap_or_default()))
+    let response = client.txn(Txn::new().when(condition).then(put)).await?;
+    Ok(response.succeeded.then(|| response.header.unwrap_or_default()))
 }
 
 impl<C: Channel> Place<C> {
@@ -334,83 +358,84 @@ impl<C: Channel> Place<C> {
         &self.queue.key
     }
 
-    /// The revision at which the key was created. Whoever is at the head later has a higher one.
+    /// The key's create revision. Every later head of the queue has a higher one.
     #[must_use]
     pub const fn revision(&self) -> i64 {
         self.created
     }
 
-    /// The lease on which the key hangs.
+    /// The lease to which the key is attached.
     #[must_use]
     pub const fn lease(&self) -> i64 {
         self.queue.lease
     }
 
-    /// The header of the answer with which the queue was entered.
+    /// The header of the response to entering the queue.
     #[must_use]
     pub const fn entered(&self) -> pb::ResponseHeader {
         self.entered
     }
 
-    /// Holds in a transaction for as long as the place is held.
+    /// A transaction comparison that is true while the place is held.
     #[must_use]
     pub fn is_held(&self) -> pb::Compare {
         is_created_at(self.key().clone(), self.created)
     }
 
-    /// Waits until this place is at the head of the queue. Returns the header of the answer that
-    /// has shown so.
+    /// Waits until this place is at the head of the queue. Returns the header of the response that
+    /// confirmed it.
     ///
     /// # Errors
-    /// [`Error::PlaceLost`] as soon as the key is gone; [`Error::Call`].
+    /// [`Error::PlaceLost`] as soon as the key is deleted; [`Error::Call`].
     pub async fn first(&mut self) -> Result<pb::ResponseHeader, Error> {
         if self.is_first {
             return Ok(self.entered);
         }
         loop {
-            let (header, before) = until_answered(LOOKING, || self.look()).await?;
-            let Some(before) = before else {
+            let (header, predecessor) =
+                retry_transient(READ_RETRY_TIMEOUT, || self.read_predecessor()).await?;
+            let Some(predecessor) = predecessor else {
                 self.is_first = true;
-                self.own = self.own.take().filter(|_| !self.stays());
+                self.ownership = self.ownership.take().filter(|_| !self.belongs_to_lease());
                 return Ok(header);
             };
-            match self.changed_since(before.key, header.revision).await {
-                // A new look tells as much as the lost changes.
+            match self.wait_for_deletion(predecessor.key, header.revision).await {
+                // Reading the queue again makes up for the missed events.
                 Ok(()) | Err(Error::Compacted { .. } | Error::RevisionWentBack { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// The last key before this one, if there is any.
-    async fn look(&self) -> Result<(pb::ResponseHeader, Option<KeyValue>), Error> {
-        let before = pb::RangeRequest {
+    /// Reads the key directly in front of this one, if any, and checks that this one still exists.
+    async fn read_predecessor(&self) -> Result<(pb::ResponseHeader, Option<KeyValue>), Error> {
+        let predecessor = pb::RangeRequest {
             max_create_revision: self.created - 1,
             sort_order: SortOrder::Descend.into(),
             keys_only: true,
             ..self.queue.head()
         };
-        let look = match planted(Bug::ForgetOwnKey) {
+        let txn = match planted(Bug::ForgetOwnKey) {
             true => Txn::new(),
             false => Txn::new().when(self.is_held()),
         };
-        let answer = self.queue.client.txn(look.then(before)).await?;
-        if !answer.succeeded {
+        let response = self.queue.client.txn(txn.then(predecessor)).await?;
+        if !response.succeeded {
             return Err(Error::PlaceLost { key: self.key().clone() });
         }
-        Ok((answer.header.unwrap_or_default(), found(&answer, 0)?))
+        Ok((response.header.unwrap_or_default(), first_kv(&response, 0)?))
     }
 
-    /// Waits until the key before this one is deleted, or this one. Also returns after a
-    /// reconnect: a cluster that was restored meanwhile has lost keys without an event.
-    async fn changed_since(&self, before: Bytes, revision: i64) -> Result<(), Error> {
+    /// Waits until the predecessor or this key is deleted. Also returns after a reconnect, because
+    /// a cluster that was restored meanwhile may have lost keys without an event.
+    async fn wait_for_deletion(&self, predecessor: Bytes, revision: i64) -> Result<(), Error> {
         let deletion = |key: &Bytes| pb::WatchCreateRequest {
             key: key.clone(),
             start_revision: if planted(Bug::WatchFromNow) { 0 } else { revision + 1 },
             filters: vec![FilterType::Noput.into()],
             ..Default::default()
         };
-        let deletions = vec![deletion(&before), deletion(self.key())];
+        let deletions = vec![deletion(&predecessor), deletion(self.key())];
         Subscription::new(self.queue.client.clone(), deletions).change_or_reconnect().await
     }
 
@@ -423,43 +448,44 @@ impl<C: Channel> Place<C> {
         &self.queue.client
     }
 
-    /// The owner has changed the key. Whoever enters again with the same lease changes it, too, and
-    /// it is his from then on.
-    pub(crate) fn has_changed(&mut self, revision: i64) {
+    /// Records that this place modified the key at `revision`. It owns the key until a task that
+    /// re-enters with the same lease modifies it again.
+    pub(crate) fn record_update(&mut self, revision: i64) {
         let own = is_changed_at(self.key().clone(), revision);
-        self.own = Some(own).filter(|_| !self.stays());
+        self.ownership = Some(own).filter(|_| !self.belongs_to_lease());
     }
 
-    /// The key may have been changed for the owner, and nobody knows at which revision.
-    pub(crate) fn may_have_changed(&mut self) {
-        self.own = self.own.take().map(|_| self.is_held());
+    /// Records that the key may have been modified for this place at an unknown revision. From now
+    /// on, only the create revision is checked before deleting it.
+    pub(crate) fn record_unknown_update(&mut self) {
+        self.ownership = self.ownership.take().map(|_| self.is_held());
     }
 
-    /// Whether the key is no more this entry's to delete.
-    const fn stays(&self) -> bool {
+    /// Whether the key outlives this place; see [`Queue::held_by_lease`].
+    const fn belongs_to_lease(&self) -> bool {
         self.is_first && self.queue.is_held_by_lease
     }
 
-    /// Leaves the key where it is, until somebody deletes it or its lease ends.
+    /// Keeps the key in the queue until it is deleted explicitly or its lease ends.
     pub fn keep(mut self) {
-        self.own = None;
+        self.ownership = None;
     }
 
-    /// Leaves the queue, unless somebody else has entered again with the same lease.
+    /// Leaves the queue, unless another task has re-entered with the same lease.
     ///
     /// # Errors
-    /// [`Error::Call`]. Then the key goes with its lease, if not before.
+    /// [`Error::Call`]. The key is still deleted, at the latest when its lease ends.
     pub async fn leave(mut self) -> Result<(), Error> {
-        let own = self.own.clone().unwrap_or_else(|| self.is_held());
+        let own = self.ownership.clone().unwrap_or_else(|| self.is_held());
         self.queue.delete(&self.queue.client, own).await?;
-        self.own = None;
+        self.ownership = None;
         Ok(())
     }
 }
 
 impl<C: Channel> Drop for Place<C> {
     fn drop(&mut self) {
-        let Some(own) = self.own.take().filter(|_| !planted(Bug::KeepPlace)) else { return };
+        let Some(own) = self.ownership.take().filter(|_| !planted(Bug::KeepPlace)) else { return };
         // A runtime that has shut down cancels a new task at once. If there is no other runtime,
         // the key expires with its lease.
         for runtime in self.queue.runtime.clone().into_iter().chain(Handle::try_current().ok()) {

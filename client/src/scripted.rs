@@ -1,4 +1,5 @@
-//! Servers that say what a test wants, where no real one would do so on demand.
+//! Mock gRPC servers for tests. They follow a script, so a test can trigger failures that are hard
+//! to cause in a real server.
 
 use std::collections::VecDeque;
 use std::future::{Ready, pending, poll_fn, ready};
@@ -21,31 +22,30 @@ use crate::{Client, Connection, Options};
 
 /// What a server does once it has read the first message of a call.
 pub(crate) enum Reply {
-    /// It says nothing at all, as if its machine were gone.
+    /// Never responds, like a frozen machine.
     Silence,
-    /// It refuses the call at once.
-    Refusal(Status),
-    /// It begins to answer, sends these messages, and ends with this status. Without one, the
-    /// answer goes on in silence.
-    Answer(Vec<Vec<u8>>, Option<Status>),
+    /// Rejects the call immediately.
+    Error(Status),
+    /// Sends the headers, these messages, and this status. Without a status, the stream stays open.
+    Stream(Vec<Vec<u8>>, Option<Status>),
 }
 
 impl Reply {
-    /// The answer to a call with one message.
+    /// A successful response with one message.
     pub(crate) fn message(message: &[u8]) -> Self {
-        Self::Answer(vec![message.to_vec()], Some(Status::ok("")))
+        Self::Stream(vec![message.to_vec()], Some(Status::ok("")))
     }
 }
 
-/// The rest of an answer.
-struct Script {
+/// The body of a [`Reply::Stream`].
+struct ScriptedBody {
     messages: VecDeque<Vec<u8>>,
     end: Option<Status>,
     /// Dropping it would end the call.
-    _question: Incoming,
+    _request: Incoming,
 }
 
-impl HttpBody for Script {
+impl HttpBody for ScriptedBody {
     type Data = Bytes;
     type Error = io::Error;
 
@@ -65,14 +65,14 @@ impl HttpBody for Script {
     }
 }
 
-async fn answer(mut question: Request<Incoming>, reply: Reply) -> io::Result<Response<Body>> {
-    poll_fn(|cx| Pin::new(question.body_mut()).poll_frame(cx)).await;
+async fn respond(mut request: Request<Incoming>, reply: Reply) -> io::Result<Response<Body>> {
+    poll_fn(|cx| Pin::new(request.body_mut()).poll_frame(cx)).await;
     Ok(match reply {
         Reply::Silence => pending().await,
-        Reply::Refusal(status) => status.into_http(),
-        Reply::Answer(messages, end) => {
-            let (messages, _question) = (messages.into(), question.into_body());
-            Response::new(Body::new(Script { messages, end, _question }))
+        Reply::Error(status) => status.into_http(),
+        Reply::Stream(messages, end) => {
+            let (messages, _request) = (messages.into(), request.into_body());
+            Response::new(Body::new(ScriptedBody { messages, end, _request }))
         }
     })
 }
@@ -84,10 +84,10 @@ pub(crate) fn connector(
     move |url: String| {
         let reply = reply.clone();
         let (near, far) = tokio::io::duplex(1 << 16);
-        let service = service_fn(move |question: Request<Incoming>| {
-            let method = question.uri().path().rsplit('/').next().unwrap();
+        let service = service_fn(move |request: Request<Incoming>| {
+            let method = request.uri().path().rsplit('/').next().unwrap();
             let reply = reply(&url, method);
-            answer(question, reply)
+            respond(request, reply)
         });
         let server = Builder::new(TokioExecutor::new());
         tokio::spawn(server.serve_connection(TokioIo::new(far), service));
@@ -104,13 +104,12 @@ pub(crate) async fn client(
     Client::new(Connection::open_with(options, connector(reply)).await.unwrap())
 }
 
-/// Says that the first watch of a call has begun.
-pub(crate) const WATCH_BEGINS: [u8; 4] = [0x10, 1, 0x18, 1];
+/// An encoded `WatchResponse` that confirms the creation of watch 1.
+pub(crate) const WATCH_CREATED: [u8; 4] = [0x10, 1, 0x18, 1];
 
-/// Tells the first watch of a call that a key was changed at each of these revisions. If the answer
-/// `goes_on`, more of it comes in the next message.
-pub(crate) fn changes(revisions: &[u8], goes_on: bool) -> Vec<u8> {
+/// An encoded `WatchResponse` for watch 1, with one put at each of these revisions.
+pub(crate) fn changes(revisions: &[u8], is_fragment: bool) -> Vec<u8> {
     let change = |revision: &u8| [0x5a, 7, 0x12, 5, 0x0a, 1, b'k', 0x18, *revision];
-    let head = [0x10, 1, 0x38, u8::from(goes_on)];
+    let head = [0x10, 1, 0x38, u8::from(is_fragment)];
     revisions.iter().map(change).fold(head.to_vec(), |all, change| [&all[..], &change].concat())
 }

@@ -1,4 +1,5 @@
-//! Sessions: leases that are kept alive, and that know when they may have expired.
+//! Sessions: leases that are kept alive in the background, and that report when they may have
+//! expired.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -19,36 +20,36 @@ use crate::planted::{Bug, planted};
 use crate::queue::{Place, Queue};
 
 /// A lease is renewed after a third of its TTL, so two renewals may time out.
-const RENEWALS: u32 = 3;
+const RENEWALS_PER_TTL: u32 = 3;
 
-/// After a failed renewal, this fraction of the TTL passes before the next one.
-const RETRIES: u32 = 20;
+/// A failed renewal is retried after the TTL divided by this number.
+const RETRIES_PER_TTL: u32 = 20;
 
 /// A lease that is kept alive, and that reports when it may be lost. Keys with this lease show that
 /// its owner is running.
 ///
-/// The renewals run in the runtime that created the session. When a session is dropped, they stop,
-/// and its keys expire with the lease. [`Session::end`] deletes them at once.
+/// The renewals run in the runtime that created the session. Dropping the session stops them, and
+/// its keys expire with the lease. [`Session::end`] deletes the keys immediately.
 #[derive(Debug)]
 pub struct Session<C> {
-    /// Has seen only the revisions of this session.
+    /// Tracks only the revisions seen in this session.
     client: Client<C>,
     lease: i64,
-    /// The earliest time at which the lease can expire. Closed when the renewals have ended.
+    /// The earliest time at which the lease can expire. The channel closes when renewals stop.
     expiry: watch::Receiver<Instant>,
     /// The key of the last lock or leadership that the session has acquired.
     last_key: LastKey,
     renewals: JoinHandle<()>,
     runtime: Handle,
     /// Held while entering or leaving a queue with this lease.
-    turn: Arc<Mutex<()>>,
+    entry_lock: Arc<Mutex<()>>,
 }
 
 type LastKey = Arc<parking_lot::Mutex<Option<Bytes>>>;
 
 impl<C: Channel> Client<C> {
-    /// Begins a session. Its lease expires `ttl`, in whole seconds, after the last renewal. Servers
-    /// have a minimum TTL, which is 2 s by default.
+    /// Starts a session. Its lease expires `ttl`, rounded down to whole seconds, after the last
+    /// renewal. Servers enforce a minimum TTL, which is 2 s by default.
     ///
     /// # Errors
     /// [`Error::Call`].
@@ -57,18 +58,26 @@ impl<C: Channel> Client<C> {
         let granted = self.lease_grant(whole_seconds(ttl), 0).await?;
         let (lease, ttl) = (granted.id, duration(granted.ttl));
         // The TTL counts from the request, which may have waited for a failover or an election.
-        if sent.elapsed() > ttl / RENEWALS {
+        if sent.elapsed() > ttl / RENEWALS_PER_TTL {
             let now = Instant::now();
             if self.lease_keep_alive(lease).await?.ttl > 0 {
                 sent = now;
             }
         }
-        let client = self.seen_only(granted.header.unwrap_or_default().revision);
+        let client = self.with_seen_revision(granted.header.unwrap_or_default().revision);
         let ((sender, expiry), last_key) = (watch::channel(sent + ttl), LastKey::default());
         let renewer =
             Renewer { client: client.clone(), lease, expiry: sender, last_key: last_key.clone() };
         let (renewals, runtime) = (tokio::spawn(renewer.run(ttl)), Handle::current());
-        Ok(Session { client, lease, expiry, last_key, renewals, runtime, turn: Arc::default() })
+        Ok(Session {
+            client,
+            lease,
+            expiry,
+            last_key,
+            renewals,
+            runtime,
+            entry_lock: Arc::default(),
+        })
     }
 
     /// Grants a lease that is not renewed.
@@ -79,7 +88,7 @@ impl<C: Channel> Client<C> {
         Ok(self.lease_grant(whole_seconds(ttl), 0).await?.id)
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease, which deletes its keys.
     ///
     /// # Errors
     /// [`Error::Call`].
@@ -92,7 +101,7 @@ fn whole_seconds(ttl: Duration) -> i64 {
     i64::try_from(ttl.as_secs().max(1)).unwrap_or(i64::MAX)
 }
 
-/// A TTL from a server, limited to what the clock can add.
+/// Converts a server's TTL, clamped so that adding it to an `Instant` cannot overflow.
 fn duration(seconds: i64) -> Duration {
     Duration::from_secs(seconds.clamp(0, i64::from(u32::MAX)).unsigned_abs())
 }
@@ -105,9 +114,9 @@ struct Renewer<C> {
 }
 
 impl<C: Channel> Renewer<C> {
-    /// Renews the lease until it has ended or may have expired.
+    /// Renews the lease until it is revoked or may have expired.
     async fn run(self, mut ttl: Duration) {
-        let mut next = *self.expiry.borrow() - (ttl - ttl / RENEWALS);
+        let mut next = *self.expiry.borrow() - (ttl - ttl / RENEWALS_PER_TTL);
         loop {
             let expiry = *self.expiry.borrow();
             sleep_until(next.min(expiry)).await;
@@ -115,11 +124,11 @@ impl<C: Channel> Renewer<C> {
             if sent >= expiry {
                 return;
             }
-            match timeout_at(expiry, self.renew(ttl / RENEWALS)).await {
+            match timeout_at(expiry, self.renew(ttl / RENEWALS_PER_TTL)).await {
                 Ok(Ok(Some(granted))) => {
-                    (ttl, next) = (granted, sent + granted / RENEWALS);
-                    // The server counts from later than `sent`. The check is under the channel's
-                    // lock, so a session that was seen as expired never comes back to life.
+                    (ttl, next) = (granted, sent + granted / RENEWALS_PER_TTL);
+                    // The server's TTL starts after `sent`, so this is a lower bound. The check is
+                    // under the channel's lock, so a session that was seen as expired stays so.
                     self.expiry.send_if_modified(|expiry| {
                         let is_in_time = Instant::now() < *expiry;
                         if is_in_time {
@@ -128,8 +137,8 @@ impl<C: Channel> Renewer<C> {
                         is_in_time
                     });
                 }
-                Ok(Err(error)) if error.is_transient() || error.is_overtaken() => {
-                    next = Instant::now() + ttl / RETRIES;
+                Ok(Err(error)) if error.is_transient() || error.is_auth_revision_old() => {
+                    next = Instant::now() + ttl / RETRIES_PER_TTL;
                 }
                 _ => return,
             }
@@ -161,14 +170,14 @@ impl<C> Session<C> {
     }
 
     /// Whether the lease is known not to have expired. This reads the monotonic clock, so it is
-    /// also right after the process or its runtime was stalled. Once false, it stays false.
+    /// correct even after the process or its runtime was stalled. Once false, it stays false.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         !self.time_left().is_zero()
     }
 
-    /// How long the lease lasts at least without another renewal, unless it is revoked. Zero once
-    /// the session has ended.
+    /// The minimum time until the lease expires without another renewal, unless it is revoked. Zero
+    /// once the session has ended.
     #[must_use]
     pub fn time_left(&self) -> Duration {
         match self.expiry.has_changed() {
@@ -183,15 +192,15 @@ impl<C> Session<C> {
         let mut expiry = self.expiry.clone();
         while self.is_alive() {
             let until = *expiry.borrow_and_update();
-            // The loop's condition covers each way in which this can end.
+            // The loop condition handles a timeout, a renewal and a closed channel alike.
             let _ = timeout_at(until, expiry.changed()).await;
         }
     }
 
-    /// Runs `work` while the session is alive. That is checked each time before `work` is polled.
+    /// Runs `work` while the session is alive, which is checked each time before `work` is polled.
     ///
     /// # Errors
-    /// [`Error::LeaseEnded`], or that of the work.
+    /// [`Error::LeaseEnded`], or the error of `work`.
     pub async fn during<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
@@ -209,7 +218,8 @@ impl<C> Session<C> {
 impl<C: Channel> Session<C> {
     /// The queue with this name, for the lease of this session.
     pub(crate) fn queue(&self, name: impl AsRef<[u8]>) -> Queue<C> {
-        Queue::new(self.client.clone(), name, self.lease).of_session(&self.turn, &self.runtime)
+        Queue::new(self.client.clone(), name, self.lease)
+            .of_session(&self.entry_lock, &self.runtime)
     }
 
     /// Enters a queue, and waits until the session is at its head.
@@ -223,12 +233,15 @@ impl<C: Channel> Session<C> {
             place.first().await?;
             Ok(place)
         };
-        // Boxed, because every future that awaits a lock would have its size.
-        self.acquired(self.during(Box::pin(wait)).await.map_err(|error| self.explain(error))?)
+        // Boxed, so that this large future does not inflate every future that awaits a lock.
+        self.acquired(
+            self.during(Box::pin(wait)).await.map_err(|error| self.map_lease_error(error))?,
+        )
     }
 
-    /// A lease that was revoked looks alive until its next renewal.
-    pub(crate) fn explain(&self, error: Error) -> Error {
+    /// Turns "lease not found" into [`Error::LeaseEnded`]. A call can get that error first, because
+    /// a revoked lease looks alive until its next renewal.
+    pub(crate) fn map_lease_error(&self, error: Error) -> Error {
         match error.status().map(tonic::Status::message) {
             Some("etcdserver: requested lease not found") => {
                 Error::LeaseEnded { lease: self.lease }
@@ -243,10 +256,10 @@ impl<C: Channel> Session<C> {
         if self.is_alive() { Ok(place) } else { Err(Error::LeaseEnded { lease: self.lease }) }
     }
 
-    /// Ends the lease, and deletes its keys.
+    /// Revokes the lease, which deletes its keys.
     ///
     /// # Errors
-    /// [`Error::Call`]. The keys are deleted anyway when the lease expires.
+    /// [`Error::Call`]. The keys are still deleted when the lease expires.
     pub async fn end(self) -> Result<(), Error> {
         self.renewals.abort();
         self.client.revoke(self.lease).await
@@ -268,11 +281,11 @@ mod tests {
     use crate::Connection;
     use crate::scripted::{self, Reply};
 
-    /// Lease 7, with ten seconds to live: an answer to its grant, and to its renewal.
+    /// An encoded grant or keep-alive response for lease 7, with a TTL of 10 s.
     const LEASE: [u8; 4] = [0x10, 7, 0x18, 10];
 
-    /// A session with a lease of ten seconds, from a server that answers renewals in its own way.
-    /// The next server renews.
+    /// A session with a TTL of 10 s. The first server replies to renewals with `renewal`, and the
+    /// second one renews normally.
     async fn session(renewal: fn() -> Reply) -> Session<Connection> {
         let reply = move |url: &str, method: &str| match (url, method) {
             ("http://a", "LeaseKeepAlive") => renewal(),
@@ -284,7 +297,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_session_outlives_its_server() {
-        let cut_off = || Reply::Answer(Vec::new(), Some(Status::unavailable("no leader")));
+        let cut_off = || Reply::Stream(Vec::new(), Some(Status::unavailable("no leader")));
         for renewal in [cut_off, || Reply::Silence] {
             let session = session(renewal).await;
             sleep(Duration::from_secs(60)).await;
@@ -293,15 +306,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_session_that_nobody_renews_ends_with_its_lease() {
-        let refuse = |_: &str, method: &str| match method {
-            "LeaseKeepAlive" => Reply::Refusal(Status::unavailable("no leader")),
+    async fn a_session_whose_renewals_fail_ends_when_its_lease_expires() {
+        let reject = |_: &str, method: &str| match method {
+            "LeaseKeepAlive" => Reply::Error(Status::unavailable("no leader")),
             _ => Reply::message(&LEASE),
         };
-        let begun = Instant::now();
-        let client = scripted::client(&["http://a"], refuse).await;
+        let started = Instant::now();
+        let client = scripted::client(&["http://a"], reject).await;
         client.session(Duration::from_secs(10)).await.unwrap().ended().await;
-        assert_eq!(begun.elapsed().as_secs(), 10);
-        assert!(begun.elapsed() < Duration::from_millis(10_010), "{:?}", begun.elapsed());
+        assert_eq!(started.elapsed().as_secs(), 10);
+        assert!(started.elapsed() < Duration::from_millis(10_010), "{:?}", started.elapsed());
     }
 }

@@ -1,15 +1,17 @@
-//! Owners of leases who lock, give up, lose their leases, ask again and disturb each other, before
-//! a real server on a simulated disk. Requests and answers are lost, watches break off, and the
-//! server is killed and started again.
+//! A randomized lock simulation with fault injection, against a real server on a simulated disk.
 //!
-//! The judge asks the store itself, at the revision that the winner was shown:
+//! Contenders acquire locks, cancel their waits, lose their leases and join the wait queue again.
+//! Requests and responses are lost, watch streams break, and the server is killed and restarted.
 //!
-//! - whoever is told that it is at the head of a queue is there, and so for as long as its lease
-//!   lives and it does not leave;
-//! - nobody loses a place without a reason;
-//! - whoever waits gets its turn soon after all before it have gone, however they went;
-//! - in the end no key is left over;
-//! - a watch has told all that was written, once and in order.
+//! Whenever a contender is told that it holds the lock, the simulation reads the store at the
+//! reported revision. The simulation checks that:
+//!
+//! - a contender that is told that it holds the lock is first in the wait queue, and stays first
+//!   until it leaves or its lease ends;
+//! - no contender loses its position in the queue without a reason;
+//! - a waiter acquires the lock soon after its predecessors are gone, however they left;
+//! - no key is left at the end;
+//! - a watch delivers every write once and in order.
 
 mod outages;
 
@@ -25,7 +27,7 @@ use http_body::{Body as HttpBody, Frame};
 use parking_lot::Mutex;
 use revd_api::etcdserverpb as pb;
 use revd_disk::Sim;
-use revd_server::server::Channel as Inside;
+use revd_server::server::Channel as InProcess;
 use revd_server::{Config, Server};
 use revd_sim::Chance;
 use revd_sim::runs::{self, Seeds};
@@ -39,36 +41,35 @@ use crate::planted::{Bug, plant};
 use crate::queue::{Place, Queue};
 use crate::{Client, Error, Keys, Txn};
 
-/// How many owners compete.
-const OWNERS: u64 = 5;
+const CONTENDERS: u64 = 5;
 
-/// How often each of them wants a lock.
-const TURNS: u64 = 12;
+/// How many times each contender tries to acquire a lock.
+const ROUNDS: u64 = 12;
 
-/// How long somebody may wait though nothing is in its way. A turn takes milliseconds.
-const SOON: Duration = Duration::from_secs(20);
+/// A longer wait counts as a hang. A round takes milliseconds.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The same while a bug is searched that may let somebody wait for ever.
-const SOON_ENOUGH: Duration = Duration::from_secs(5);
+/// The shorter limit while searching for a planted bug, which may cause a hang.
+const BUG_SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Leases end by themselves much later than a run.
-const LEASE: Duration = Duration::from_secs(600);
+/// Long enough that no lease expires during a run.
+const LEASE_TTL: Duration = Duration::from_secs(600);
 
-/// A channel that loses requests and answers.
+/// A channel that loses requests and responses.
 #[derive(Clone)]
-struct Line(Arc<Mutex<Fate>>);
+struct LossyChannel(Arc<Mutex<ChannelState>>);
 
-struct Fate {
-    server: Inside,
-    chance: Chance,
-    /// How many of a thousand messages are lost.
-    losses: u64,
+struct ChannelState {
+    server: InProcess,
+    rng: Chance,
+    /// The probability of each kind of loss, per thousand calls.
+    loss_permille: u64,
 }
 
-/// An answer that breaks off after some messages.
-struct Broken(Body, u64);
+/// A response body that fails after a number of frames.
+struct TruncatedBody(Body, u64);
 
-impl HttpBody for Broken {
+impl HttpBody for TruncatedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -84,7 +85,7 @@ impl HttpBody for Broken {
     }
 }
 
-impl Service<Request<Body>> for Line {
+impl Service<Request<Body>> for LossyChannel {
     type Response = Response<Body>;
     type Error = Status;
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Status>> + Send>>;
@@ -94,185 +95,195 @@ impl Service<Request<Body>> for Line {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let mut fate = self.0.lock();
-        let (mut server, losses) = (fate.server.clone(), fate.losses);
-        let [lost, unanswered, breaks] = [(); 3].map(|()| fate.chance.permille(losses));
-        let messages = if breaks { fate.chance.below(4) } else { u64::MAX };
-        drop(fate);
+        let mut state = self.0.lock();
+        let (mut server, loss_permille) = (state.server.clone(), state.loss_permille);
+        let [lost, response_lost, breaks] = [(); 3].map(|()| state.rng.permille(loss_permille));
+        let messages = if breaks { state.rng.below(4) } else { u64::MAX };
+        drop(state);
         Box::pin(async move {
             if lost {
                 return Err(Status::unavailable("the request is lost"));
             }
-            let answer = server.call(request).await.unwrap_or_else(|never| match never {});
-            if unanswered {
-                return Err(Status::unavailable("the answer is lost"));
+            let response = server.call(request).await.unwrap_or_else(|never| match never {});
+            if response_lost {
+                return Err(Status::unavailable("the response is lost"));
             }
-            Ok(answer.map(|body| Body::new(Broken(Body::new(body), messages))))
+            Ok(response.map(|body| Body::new(TruncatedBody(Body::new(body), messages))))
         })
     }
 }
 
-/// What has happened, to see that the runs are worth something.
+/// Counts of what happened, to check that the runs exercise every case.
 #[derive(Clone, Copy, Debug, Default)]
 struct Totals {
-    won: u64,
+    acquired: u64,
     waited: u64,
-    given_up: u64,
+    cancelled: u64,
     revoked: u64,
-    asked_again: u64,
+    reentered: u64,
     restarts: u64,
 }
 
 impl AddAssign for Totals {
     fn add_assign(&mut self, other: Self) {
-        self.won += other.won;
+        self.acquired += other.acquired;
         self.waited += other.waited;
-        self.given_up += other.given_up;
+        self.cancelled += other.cancelled;
         self.revoked += other.revoked;
-        self.asked_again += other.asked_again;
+        self.reentered += other.reentered;
         self.restarts += other.restarts;
     }
 }
 
-/// One who wants locks, each time with another lease.
-struct Owner {
-    client: Client<Line>,
-    /// Loses nothing.
-    judge: Client<Line>,
-    chance: Chance,
-    soon: Duration,
+/// A client that competes for locks, with a new lease in each round.
+struct Contender {
+    client: Client<LossyChannel>,
+    /// A client whose channel loses nothing.
+    oracle: Client<LossyChannel>,
+    rng: Chance,
+    wait_timeout: Duration,
     totals: Totals,
 }
 
-type Won = (Place<Line>, pb::ResponseHeader);
+type Acquired = (Place<LossyChannel>, pb::ResponseHeader);
 
-async fn take(queue: Queue<Line>) -> Result<Won, Error> {
+async fn acquire(queue: Queue<LossyChannel>) -> Result<Acquired, Error> {
     let mut place = queue.enter(None).await?;
     let header = place.first().await?;
     Ok((place, header))
 }
 
-/// Repeats what the judge asks while the server is down.
-async fn at_last<T, F>(mut ask: impl FnMut() -> F) -> T
+/// Retries a call of the oracle while the server is down.
+async fn retry_uncertain<T, F>(mut call: impl FnMut() -> F) -> T
 where
     F: Future<Output = Result<T, Error>>,
 {
     loop {
-        match ask().await {
-            Ok(answer) => return answer,
+        match call().await {
+            Ok(response) => return response,
             Err(error) if error.is_uncertain() => sleep(Duration::from_millis(2)).await,
-            Err(error) => panic!("the judge is refused: {error}"),
+            Err(error) => panic!("a call of the oracle was rejected: {error}"),
         }
     }
 }
 
-async fn revoke(judge: &Client<Line>, lease: i64) {
+async fn revoke(oracle: &Client<LossyChannel>, lease: i64) {
     let revoke = || async move {
-        match judge.revoke(lease).await {
-            // It has ended before, with an answer that was lost.
+        match oracle.revoke(lease).await {
+            // An earlier attempt revoked the lease, and its response was lost.
             Err(error) if !error.is_uncertain() => Ok(()),
             outcome => outcome,
         }
     };
-    at_last(revoke).await;
+    retry_uncertain(revoke).await;
 }
 
-impl Owner {
-    async fn play(mut self) -> Result<Totals, String> {
-        for _ in 0..TURNS {
-            let name = self.chance.pick(&["a", "b"]);
-            let lease = at_last(|| self.judge.lease(LEASE)).await;
+impl Contender {
+    async fn compete(mut self) -> Result<Totals, String> {
+        for _ in 0..ROUNDS {
+            let name = self.rng.pick(&["a", "b"]);
+            let lease = retry_uncertain(|| self.oracle.lease(LEASE_TTL)).await;
             let mut queue = Queue::new(self.client.clone(), name, lease);
-            let is_held_by_lease = self.chance.permille(500);
+            let is_held_by_lease = self.rng.permille(500);
             if is_held_by_lease {
                 queue = queue.held_by_lease();
             }
-            match self.chance.below(8) {
+            match self.rng.below(8) {
                 0..=2 => self.hold(name, queue, false).await?,
-                3 | 4 => self.give_up(queue).await,
+                3 | 4 => self.cancel_wait(queue).await,
                 5 => self.lose_lease(name, queue, lease).await?,
                 _ => {
-                    self.give_up(queue.clone()).await;
-                    self.totals.asked_again += 1;
+                    self.cancel_wait(queue.clone()).await;
+                    self.totals.reentered += 1;
                     self.hold(name, queue, false).await?;
                 }
             }
-            // What belongs to the lease goes with it. All else has to go by itself.
+            // A key that belongs to the lease is deleted with it. The queue must delete all others.
             if is_held_by_lease {
-                revoke(&self.judge, lease).await;
+                revoke(&self.oracle, lease).await;
             }
         }
         Ok(self.totals)
     }
 
-    /// Takes a lock, uses it, and leaves it.
-    async fn hold(&mut self, name: &str, queue: Queue<Line>, may_lose: bool) -> Result<(), String> {
-        let Ok(outcome) = timeout(self.soon, take(queue)).await else {
-            let left = at_last(|| self.judge.list(Keys::prefix(format!("{name}/"))));
-            return Err(format!("nobody moves in the queue {:?}", left.await));
+    /// Acquires a lock, writes under it, and releases it.
+    async fn hold(
+        &mut self,
+        name: &str,
+        queue: Queue<LossyChannel>,
+        may_lose: bool,
+    ) -> Result<(), String> {
+        let Ok(outcome) = timeout(self.wait_timeout, acquire(queue)).await else {
+            let left = retry_uncertain(|| self.oracle.list(Keys::prefix(format!("{name}/"))));
+            return Err(format!("the queue is stuck: {:?}", left.await));
         };
         let (place, header) = match outcome {
-            Ok(won) => won,
+            Ok(acquired) => acquired,
             Err(error) if may_lose || error.is_uncertain() => return Ok(()),
             Err(error) => return Err(format!("a place is lost without a reason: {error}")),
         };
-        self.totals.won += 1;
+        self.totals.acquired += 1;
         self.totals.waited += u64::from(header.revision > place.revision());
-        self.judge(name, &place, header.revision).await?;
-        for _ in 0..self.chance.below(3) {
+        self.check_head(name, &place, header.revision).await?;
+        for _ in 0..self.rng.below(3) {
             let put = pb::PutRequest { key: "log".into(), ..Default::default() };
             let write = Txn::new().when(place.is_held()).then(put);
-            let written = at_last(|| self.judge.txn(write.clone())).await;
+            let written = retry_uncertain(|| self.oracle.txn(write.clone())).await;
             if !written.succeeded && !may_lose {
-                return Err(format!("who holds {:?} has lost it", place.key()));
+                return Err(format!("the holder of {:?} has lost the lock", place.key()));
             }
-            sleep(Duration::from_micros(self.chance.below(500))).await;
+            sleep(Duration::from_micros(self.rng.below(500))).await;
         }
-        if self.chance.permille(500) {
+        if self.rng.permille(500) {
             drop(place.leave().await);
         }
         Ok(())
     }
 
-    /// Looks at the queue as it was when somebody was told that it is at the head.
-    async fn judge(&self, name: &str, place: &Place<Line>, revision: i64) -> Result<(), String> {
+    /// Checks that `place` was the head of the queue at the revision reported to it.
+    async fn check_head(
+        &self,
+        name: &str,
+        place: &Place<LossyChannel>,
+        revision: i64,
+    ) -> Result<(), String> {
         let keys = Keys::prefix(format!("{name}/"));
         let then = pb::RangeRequest { revision, ..crate::queue::head(&keys) };
-        let found = at_last(|| self.judge.range(then.clone())).await;
-        let head = found.kvs.decode().expect("the server's records").pop();
+        let found = retry_uncertain(|| self.oracle.range(then.clone())).await;
+        let head = found.kvs.decode().expect("the response is valid").pop();
         match head {
             Some(head) if head.key == place.key() && head.create_revision == place.revision() => {
                 Ok(())
             }
             other => {
                 let key = place.key();
-                Err(format!("{key:?} is told that it is at the head, where {other:?} is"))
+                Err(format!("{key:?} was reported as the head, but the head is {other:?}"))
             }
         }
     }
 
-    /// Wants a lock, and loses interest soon.
-    async fn give_up(&mut self, queue: Queue<Line>) {
-        let patience = Duration::from_micros(self.chance.below(4000));
-        let outcome = timeout(patience, take(queue)).await;
-        self.totals.given_up += u64::from(outcome.is_err());
+    /// Waits for a lock, and cancels within 4 ms.
+    async fn cancel_wait(&mut self, queue: Queue<LossyChannel>) {
+        let limit = Duration::from_micros(self.rng.below(4000));
+        let outcome = timeout(limit, acquire(queue)).await;
+        self.totals.cancelled += u64::from(outcome.is_err());
     }
 
-    /// Wants a lock with a lease that ends soon.
+    /// Waits for a lock with a lease that is revoked within 4 ms.
     async fn lose_lease(
         &mut self,
         name: &str,
-        queue: Queue<Line>,
+        queue: Queue<LossyChannel>,
         lease: i64,
     ) -> Result<(), String> {
-        let (judge, after) = (self.judge.clone(), Duration::from_micros(self.chance.below(4000)));
+        let (oracle, after) = (self.oracle.clone(), Duration::from_micros(self.rng.below(4000)));
         let revokes = tokio::spawn(async move {
             sleep(after).await;
-            revoke(&judge, lease).await;
+            revoke(&oracle, lease).await;
         });
         self.totals.revoked += 1;
         let held = self.hold(name, queue, true).await;
-        revokes.await.expect("it ends");
+        revokes.await.expect("the task does not panic");
         held
     }
 }
@@ -280,101 +291,105 @@ impl Owner {
 /// The last value that is written.
 const LAST: &str = "last";
 
-/// Follows what is written under the locks. Returns the revisions.
-async fn follow(client: Client<Line>) -> Vec<i64> {
-    let (mut watch, mut told) = (client.watch_from("log", 1), Vec::new());
+/// Watches the key that is written under the locks. Returns the revisions of its events.
+async fn watch_log(client: Client<LossyChannel>) -> Vec<i64> {
+    let (mut watch, mut delivered) = (client.watch_from("log", 1), Vec::new());
     loop {
         for event in watch.next().await.expect("nothing is compacted").events {
             let kv = event.kv.expect("a put has a record");
-            told.push(kv.mod_revision);
+            delivered.push(kv.mod_revision);
             if kv.value == LAST {
-                return told;
+                return delivered;
             }
         }
     }
 }
 
-/// Starts the server on its disk, killed or stopped before.
+/// Starts or restarts the server on its disk.
 async fn start(disk: &Sim) -> Server {
-    Server::start_on(Arc::new(disk.clone()), Config::new("n1", "data")).await.expect("it starts")
+    Server::start_on(Arc::new(disk.clone()), Config::new("n1", "data"))
+        .await
+        .expect("the server starts")
 }
 
-async fn compete(seed: u64, soon: Duration) -> Result<Totals, String> {
-    let (disk, mut chance) = (Sim::new(seed), Chance::new(seed));
+async fn compete(seed: u64, wait_timeout: Duration) -> Result<Totals, String> {
+    let (disk, mut rng) = (Sim::new(seed), Chance::new(seed));
     let mut server = start(&disk).await;
-    let line = |chance: &mut Chance, losses| {
-        let (server, chance) = (server.channel(), Chance::new(chance.next()));
-        Line(Arc::new(Mutex::new(Fate { server, chance, losses })))
+    let channel = |rng: &mut Chance, loss_permille| {
+        let (server, rng) = (server.channel(), Chance::new(rng.next()));
+        LossyChannel(Arc::new(Mutex::new(ChannelState { server, rng, loss_permille })))
     };
-    let lines = [line(&mut chance, 30), line(&mut chance, 0)];
-    let [client, judge] = [&lines[0], &lines[1]].map(|line| Client::new(line.clone()));
-    let mut owners = JoinSet::new();
-    for _ in 0..OWNERS {
-        let (client, judge) = (client.clone(), judge.clone());
-        let (chance, totals) = (Chance::new(chance.next()), Totals::default());
-        owners.spawn(Owner { client, judge, chance, soon, totals }.play());
+    let channels = [channel(&mut rng, 30), channel(&mut rng, 0)];
+    let [client, oracle] = [&channels[0], &channels[1]].map(|channel| Client::new(channel.clone()));
+    let mut contenders = JoinSet::new();
+    for _ in 0..CONTENDERS {
+        let (client, oracle) = (client.clone(), oracle.clone());
+        let (rng, totals) = (Chance::new(rng.next()), Totals::default());
+        contenders.spawn(Contender { client, oracle, rng, wait_timeout, totals }.compete());
     }
-    let follower = tokio::spawn(follow(client));
+    let watcher = tokio::spawn(watch_log(client));
     let mut totals = Totals::default();
     loop {
-        let pause = sleep(Duration::from_millis(chance.between(20, 60)));
+        let pause = sleep(Duration::from_millis(rng.between(20, 60)));
         tokio::select! {
-            played = owners.join_next() => match played {
-                Some(played) => totals += played.expect("an owner ends")?,
+            result = contenders.join_next() => match result {
+                Some(result) => totals += result.expect("no contender panics")?,
                 None => break,
             },
             () = pause, if totals.restarts < 2 => {
-                if chance.permille(500) {
+                if rng.permille(500) {
                     server.stop().await;
                 } else {
                     drop(server);
                 }
                 server = start(&disk).await;
-                lines.iter().for_each(|line| line.0.lock().server = server.channel());
+                channels.iter().for_each(|channel| channel.0.lock().server = server.channel());
                 totals.restarts += 1;
             }
         }
     }
-    // Who has given up last may still be leaving.
+    // The cleanup of the last cancelled wait may still be in progress.
     let empty = async {
-        while !at_last(|| judge.list(Keys::between("a/", "b0"))).await.kvs.is_empty() {
+        while !retry_uncertain(|| oracle.list(Keys::between("a/", "b0"))).await.kvs.is_empty() {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    let is_empty = timeout(soon, empty).await.is_ok();
-    at_last(|| judge.put("log", LAST)).await;
-    let told = timeout(soon, follower).await;
-    let written = follow(judge).await;
+    let is_empty = timeout(wait_timeout, empty).await.is_ok();
+    retry_uncertain(|| oracle.put("log", LAST)).await;
+    let delivered = timeout(wait_timeout, watcher).await;
+    let written = watch_log(oracle).await;
     server.stop().await;
-    match told {
+    match delivered {
         _ if !is_empty => Err("a key is left over".to_owned()),
-        Ok(told) if told.as_ref().is_ok_and(|told| *told == written) => Ok(totals),
-        told => Err(format!("a watch has told {told:?}, where {written:?} was written")),
+        Ok(delivered) if delivered.as_ref().is_ok_and(|delivered| *delivered == written) => {
+            Ok(totals)
+        }
+        delivered => Err(format!("a watch delivered {delivered:?}, but {written:?} was written")),
     }
 }
 
-/// Each run has one thread, on which its bug is planted.
+/// Each run uses one thread, because a bug is planted per thread.
 fn run(seed: u64, bug: Option<Bug>) -> Result<Totals, String> {
     plant(bug);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let soon = if bug.is_some() { SOON_ENOUGH } else { SOON };
-    let outcome = runtime.expect("a runtime").block_on(compete(seed, soon));
+    let wait_timeout = if bug.is_some() { BUG_SEARCH_TIMEOUT } else { WAIT_TIMEOUT };
+    let outcome = runtime.expect("a runtime").block_on(compete(seed, wait_timeout));
     plant(None);
     outcome
 }
 
 #[test]
-fn whoever_is_told_to_hold_a_lock_holds_it_and_every_wait_ends() {
+fn locks_are_exclusive_and_every_wait_ends() {
     let seeds = Seeds::wanted(20);
     let all = runs::each(seeds, |seed| run(seed, None).unwrap_or_else(|what| panic!("{what}")));
-    let Totals { won, waited, given_up, revoked, asked_again, restarts } = all.totals;
-    println!("{} runs\n{won} locks held\n{waited} of them after a wait", all.runs);
+    let Totals { acquired, waited, cancelled, revoked, reentered, restarts } = all.totals;
+    println!("{} runs\n{acquired} locks held\n{waited} of them after a wait", all.runs);
     println!(
-        "{given_up} waits given up\n{revoked} leases ended\n{asked_again} locks asked for again"
+        "{cancelled} waits cancelled\n{revoked} leases revoked\n{reentered} queues re-entered"
     );
-    println!("{restarts} starts of a server");
-    let all = [won, waited, given_up, revoked, asked_again, restarts];
-    assert!(!seeds.are_fixed() || all.iter().all(|count| *count >= 20), "too little happens");
+    println!("{restarts} server restarts");
+    let all = [acquired, waited, cancelled, revoked, reentered, restarts];
+    assert!(!seeds.are_fixed() || all.iter().all(|count| *count >= 20), "a case is too rare");
 }
 
 #[test]
@@ -388,12 +403,12 @@ fn planted_bugs_are_found() {
         Bug::ForgetLostEntry,
         Bug::RepeatChanges,
     ];
-    // Some of them show when nothing happens for a while, so all are searched side by side.
+    // Some bugs show only as a timeout, so the searches run concurrently.
     let missed: Vec<Bug> = std::thread::scope(|scope| {
         let search = |bug| scope.spawn(move || (0..20).find_map(|seed| run(seed, Some(bug)).err()));
         let searches: Vec<_> = bugs.into_iter().map(|bug| (bug, search(bug))).collect();
         let missed = searches.into_iter().filter_map(|(bug, search)| {
-            let found = search.join().expect("a search ends");
+            let found = search.join().expect("no search panics");
             println!("{bug:?}: {found:?}");
             found.is_none().then_some(bug)
         });

@@ -1,4 +1,5 @@
-//! Real servers behind relays that can freeze or partition them, with optional TLS and users.
+//! A test cluster of real servers, behind relays that can freeze or partition them. TLS and
+//! authentication are optional.
 
 use std::future::pending;
 use std::io;
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use revd_server::config::{TlsSettings, Urls};
-use revd_server::member::tls::{Protocol, Side, Towards};
+use revd_server::member::tls::{Protocol, TlsContext, TlsRole};
 use revd_server::restore::{self, restore};
 use revd_server::{Config, Server};
 use tempfile::TempDir;
@@ -20,10 +21,10 @@ use tokio::time::{sleep, timeout};
 use crate::connect::Builder;
 use crate::{Client, ConnectError, Connection, Error, Options, Tls};
 
-/// The limit for everything that should happen soon, on a machine under load.
-pub(crate) const SOON: Duration = Duration::from_secs(60);
+/// The timeout for anything that should happen promptly, with a margin for a loaded machine.
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Repeats a call while it fails for lack of a server.
+/// Retries a call while it fails with a transient error.
 pub(crate) async fn retry<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
     let attempts = async {
         loop {
@@ -33,7 +34,7 @@ pub(crate) async fn retry<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
             }
         }
     };
-    timeout(SOON, attempts).await.expect("a server responds")
+    timeout(TEST_TIMEOUT, attempts).await.expect("a server responds")
 }
 
 /// Creates a CA and a certificate for 127.0.0.1 that both servers and clients can use.
@@ -57,11 +58,11 @@ pub(crate) fn certificates(dir: &Path, name: &str) -> TlsSettings {
     }
 }
 
-/// Who does TLS for a client.
+/// The TLS implementation that a client uses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Connector {
     BuiltIn,
-    /// That of revd's own commands.
+    /// revd-net, as in revd's own commands.
     Custom,
 }
 
@@ -73,9 +74,10 @@ impl Connector {
         configure: impl FnOnce(Builder) -> Builder,
     ) -> Result<Connection, ConnectError> {
         if let Self::Custom = self {
-            let side = Side::open(Towards::Servers, files.clone(), &Protocol::default()).unwrap();
+            let context =
+                TlsContext::open(TlsRole::Servers, files.clone(), &Protocol::default()).unwrap();
             let dial = move |url: String| {
-                let dialler = side.dialler();
+                let dialler = context.dialler();
                 async move { dialler.dial(&url).await }
             };
             return configure(Connection::builder(options)).open_with(dial).await;
@@ -91,7 +93,7 @@ impl Connector {
     }
 }
 
-/// What the relays hold back. They stay silent and close nothing, like a dead network.
+/// The traffic that the relays block. They close no connection, like a dead network.
 #[derive(Clone, Default)]
 struct Outage {
     /// The member whose clients get no response.

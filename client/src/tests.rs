@@ -1,4 +1,4 @@
-//! Sessions, elections and watches before a server within the process.
+//! Tests of sessions, elections and watches against an in-process server.
 
 mod calls;
 mod guarantees;
@@ -16,7 +16,7 @@ use crate::{Client, Error, Keys};
 
 async fn start() -> (Server, Client<Channel>) {
     let mut config = Config::new("n1", "data");
-    // So leases may be as short as a second.
+    // A short election timeout allows a TTL of 1 s.
     (config.heartbeat_interval, config.election_timeout) = (10, 100);
     let server = Server::start_on(Arc::new(Sim::new(1)), config).await.unwrap();
     let client = Client::new(server.channel());
@@ -24,7 +24,7 @@ async fn start() -> (Server, Client<Channel>) {
 }
 
 #[tokio::test]
-async fn a_watch_says_which_changes_are_gone() {
+async fn a_watch_reports_the_compacted_revision() {
     let (server, client) = start().await;
     for value in ["one", "two", "three"] {
         client.put("key", value).await.unwrap();
@@ -39,12 +39,12 @@ async fn a_watch_says_which_changes_are_gone() {
 }
 
 #[tokio::test]
-async fn a_session_lives_longer_than_its_lease_and_says_when_it_is_lost() {
+async fn a_session_outlives_its_ttl_and_reports_a_revoked_lease() {
     let (server, client) = start().await;
     let ttl = Duration::from_secs(1);
     let session = client.session(ttl).await.unwrap();
     let lock = session.lock("lock").await.unwrap();
-    // Nobody renews this one, which is younger.
+    // This lease is granted later and not renewed, so its expiry shows that a full TTL has passed.
     let lease = client.lease(ttl).await.unwrap();
     let put = PutRequest { key: "other".into(), lease, ..Default::default() };
     let revision = client.put_with(put).await.unwrap().header.unwrap().revision;
@@ -59,7 +59,7 @@ async fn a_session_lives_longer_than_its_lease_and_says_when_it_is_lost() {
 }
 
 #[tokio::test]
-async fn a_lock_that_its_session_has_taken_anew_is_not_released_by_the_first_task() {
+async fn a_lock_that_its_session_acquired_again_is_not_released_by_the_first_task() {
     let (server, client) = start().await;
     let session = client.session(Duration::from_secs(9)).await.unwrap();
     let first = session.lock("lock").await.unwrap();
@@ -73,7 +73,7 @@ async fn a_lock_that_its_session_has_taken_anew_is_not_released_by_the_first_tas
 }
 
 #[tokio::test]
-async fn an_election_has_one_leader_whom_all_can_see() {
+async fn an_election_has_one_leader_that_observers_see() {
     let (server, client) = start().await;
     let value = |seen: revd_api::v3electionpb::LeaderResponse| seen.kv.unwrap().value;
     let mut observation = client.observe("office");
@@ -91,7 +91,7 @@ async fn an_election_has_one_leader_whom_all_can_see() {
     let next = second.campaign("office", "three");
     tokio::pin!(next);
     let waits = tokio::time::timeout(Duration::from_millis(20), &mut next).await;
-    assert!(waits.is_err(), "two lead");
+    assert!(waits.is_err(), "there are two leaders");
     let fence = leader.revision();
     drop(leader);
     let leader = next.await.unwrap();

@@ -1,3 +1,5 @@
+//! A builder for transactions.
+
 use bytes::Bytes;
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::request_op::Request;
@@ -5,7 +7,7 @@ use revd_api::etcdserverpb::request_op::Request;
 use crate::call::Mode;
 use crate::compare;
 
-/// A transaction: comparisons, what is done if all of them hold, and what is done otherwise.
+/// A transaction: comparisons, the operations to run if all are true, and those to run otherwise.
 ///
 /// ```
 /// use revd_client::request::{get, put};
@@ -23,35 +25,35 @@ use crate::compare;
 pub struct Txn(pub(crate) pb::TxnRequest);
 
 impl Txn {
-    /// Does nothing yet.
+    /// Creates an empty transaction.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Compares something first.
+    /// Adds a comparison.
     #[must_use]
     pub fn when(mut self, compare: pb::Compare) -> Self {
         self.0.compare.push(compare);
         self
     }
 
-    /// Does this if all comparisons hold.
+    /// Adds an operation that runs if all comparisons are true.
     #[must_use]
     pub fn then(mut self, operation: impl Operation) -> Self {
         self.0.success.push(operation.into_request());
         self
     }
 
-    /// Does this if a comparison does not hold.
+    /// Adds an operation that runs if any comparison is false.
     #[must_use]
     pub fn otherwise(mut self, operation: impl Operation) -> Self {
         self.0.failure.push(operation.into_request());
         self
     }
 
-    /// A transaction that only reads can be repeated. It needs no leader if it has reads and all of
-    /// them are serializable.
+    /// A read-only transaction is idempotent. It needs no leader if it has reads and all of them
+    /// are serializable.
     pub(crate) fn mode(&self) -> Mode {
         let is_serializable = |operation: &pb::RequestOp| match &operation.request {
             Some(Request::RequestRange(range)) => range.serializable,
@@ -89,9 +91,9 @@ impl Operation for Txn {
     }
 }
 
-/// What a transaction can do: a range, a put, a deletion, another transaction.
+/// An operation in a transaction: a range, a put, a delete, or a nested transaction.
 pub trait Operation {
-    /// The operation as a part of a transaction.
+    /// Converts the operation to its protobuf form.
     fn into_request(self) -> pb::RequestOp;
 }
 
@@ -112,17 +114,18 @@ operations! {
     pb::TxnRequest => RequestTxn;
 }
 
-/// Holds if the key was created at this revision; at 0, if there is no such key.
+/// A comparison that is true if the key was created at this revision. Revision 0 means that the key
+/// does not exist.
 pub fn is_created_at(key: impl Into<Bytes>, revision: i64) -> pb::Compare {
     compare::create_revision(key.into()).equal(revision)
 }
 
-/// Holds if the key was changed last at this revision.
+/// A comparison that is true if the key was last modified at this revision.
 pub(crate) fn is_changed_at(key: Bytes, revision: i64) -> pb::Compare {
     compare::mod_revision(key).equal(revision)
 }
 
-/// Holds if the key has this value.
+/// A comparison that is true if the key has this value.
 pub fn is_value(key: impl Into<Bytes>, value: impl Into<Bytes>) -> pb::Compare {
     compare::value(key.into()).equal(value)
 }

@@ -1,4 +1,4 @@
-//! Cuts the power at every step of a small program and shows what is left on the disk.
+//! Cuts the power at every step of a short write sequence, and shows what is left on the disk.
 //!
 //! `cargo run -p revd-disk --example power_cut`
 
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use revd_disk::{Access, Disk, Error, Open, Sim};
 
-/// This program writes a file in two halves and forgets a sync. Which one?
+/// Writes a file in two halves and forgets a sync. Which one?
 fn program(disk: &Sim) -> Result<(), Error> {
     let dir = Path::new("/data");
     disk.create_dir(dir)?;
@@ -45,7 +45,7 @@ fn main() -> Result<(), Error> {
         left.sort();
         left.dedup();
         let end = outcome.err().map_or("returned".to_owned(), |error| error.to_string());
-        println!("step {step}: the program {end}\n  left: {}", left.join(" or "));
+        println!("step {step}: the writer {end}\n  left: {}", left.join(" or "));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A byte buffer with the alignment that direct writes need.
+//! A byte buffer with the memory alignment that direct I/O (`O_DIRECT`) writes need.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -7,7 +7,7 @@ use memmap2::MmapMut;
 
 use crate::BLOCK;
 
-/// A growable byte buffer whose first byte lies at a multiple of [`BLOCK`].
+/// A growable byte buffer whose address is a multiple of [`BLOCK`].
 ///
 /// The alignment needs no `unsafe`: the buffer allocates one block more than it uses, and starts at
 /// the first aligned byte. It keeps its memory when it is cleared, so it can be filled again
@@ -42,7 +42,7 @@ impl Buffer {
         Buffer { raw: Raw::Heap(Vec::new()), start: 0, len: 0 }
     }
 
-    /// An empty buffer with room for `capacity` bytes.
+    /// An empty buffer that can hold `capacity` bytes without reallocating.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Buffer {
         let mut buffer = Buffer::new();
@@ -65,9 +65,9 @@ impl Buffer {
         self.raw.len() - self.start
     }
 
-    /// Makes room for `additional` more bytes.
+    /// Reserves capacity for `additional` more bytes.
     pub fn reserve(&mut self, additional: usize) {
-        let needed = self.len.checked_add(additional).expect("a buffer is smaller than memory");
+        let needed = self.len.checked_add(additional).expect("the buffer size fits in usize");
         if needed <= self.capacity() {
             return;
         }
@@ -145,7 +145,7 @@ impl Raw {
     /// there.
     fn zeroed(capacity: usize) -> (Raw, usize) {
         if capacity >= HUGE_PAGE && !cfg!(miri) {
-            // Without huge pages the mapping has ordinary ones; without a mapping the heap serves.
+            // Falls back to ordinary pages, and to the heap if the mapping fails.
             if let Ok(map) = MmapMut::map_anon(capacity + HUGE_PAGE) {
                 crate::system::use_huge_pages(&map);
                 let start = map.as_ptr().align_offset(HUGE_PAGE);
@@ -156,7 +156,7 @@ impl Raw {
         }
         let mut raw = vec![0; capacity + BLOCK];
         let start = raw.as_ptr().align_offset(BLOCK);
-        assert!(start < BLOCK, "memory cannot be aligned: offset {start}");
+        assert!(start < BLOCK, "cannot align the buffer to a block: got offset {start}");
         raw.truncate(start + capacity);
         (Raw::Heap(raw), start)
     }
@@ -197,7 +197,7 @@ impl DerefMut for Buffer {
 }
 
 impl Clone for Buffer {
-    /// A copy with memory of its own, also aligned.
+    /// A deep copy, also aligned.
     fn clone(&self) -> Buffer {
         let mut copy = Buffer::new();
         copy.extend_from_slice(self);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_room_can_be_given_back() {
+    fn a_large_allocation_can_be_released() {
         let mut buffer = Buffer::zeroed(100 * BLOCK);
         buffer.clear_and_shrink(200 * BLOCK);
         assert_eq!(buffer.capacity(), 100 * BLOCK);

@@ -1,4 +1,4 @@
-//! The operations on a file system, and how to open a file.
+//! The [`Disk`] trait: path operations, open modes and file locks.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -17,12 +17,11 @@ use crate::{Error, File, Kind, Operation};
 ///   of all others.
 /// - The **entries** of a directory (created, renamed and removed files) are durable once
 ///   [`Disk::sync_dir`] of that directory has returned. Until then each change of an entry may
-///   survive or not, independently of all others; a rename survives as a whole or not at all.
-/// - A directory made by [`Disk::create_dir`] is durable once the call has returned.
+///   survive or not, independently of all others; a rename is atomic.
+/// - A directory created by [`Disk::create_dir`] is durable once the call has returned.
 pub trait Disk: Debug + Send + Sync {
-    /// Returns a path that still leads to this file or directory after the process has changed its
-    /// current directory. A store calls this once, when it is opened, and uses the result from then
-    /// on.
+    /// Returns a path that stays valid after the process changes its current directory. A store
+    /// calls this once, when it is opened, and uses the result from then on.
     ///
     /// A disk without a current directory, such as [`Sim`](crate::Sim), returns `path` itself. So
     /// does this default method: a disk that wraps another one has to forward the call.
@@ -40,30 +39,30 @@ pub trait Disk: Debug + Send + Sync {
     /// # Errors
     ///
     /// If the file exists or is missing, contrary to `how`; if `path` is a directory; or if the
-    /// operating system refuses.
+    /// system call fails.
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>, Error>;
 
-    /// Creates a directory and its missing parents, with mode 0700. They are durable on return. A
-    /// directory that exists already is no error.
+    /// Creates a directory and its missing parents, with mode 0700. They are durable on return.
+    /// Succeeds if the directory already exists.
     ///
     /// # Errors
     ///
-    /// If a part of the path is a file, or if the operating system refuses.
+    /// If a component of the path is a file, or if a system call fails.
     fn create_dir(&self, path: &Path) -> Result<(), Error>;
 
-    /// Renames a file atomically. A file that is already at `to` is replaced.
+    /// Renames a file atomically. An existing file at `to` is replaced.
     ///
     /// # Errors
     ///
-    /// If `from` does not exist, if `from` or `to` is a directory, if `to` does not lie in an
-    /// existing directory, or if the operating system refuses.
+    /// If `from` does not exist, if `from` or `to` is a directory, if the parent directory of `to`
+    /// does not exist, or if the system call fails.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error>;
 
     /// Removes a file. Open handles stay usable.
     ///
     /// # Errors
     ///
-    /// If `path` does not exist or is a directory, or if the operating system refuses.
+    /// If `path` does not exist or is a directory, or if the system call fails.
     fn remove(&self, path: &Path) -> Result<(), Error>;
 
     /// Lists the names in a directory, sorted. Bytes that are not UTF-8 become replacement
@@ -71,14 +70,14 @@ pub trait Disk: Debug + Send + Sync {
     ///
     /// # Errors
     ///
-    /// If `dir` is not a directory, or if the operating system refuses.
+    /// If `dir` is not a directory, or if a system call fails.
     fn list(&self, dir: &Path) -> Result<Vec<String>, Error>;
 
     /// True if there is a file or directory at `path`.
     ///
     /// # Errors
     ///
-    /// If the operating system refuses.
+    /// If the system call fails.
     fn exists(&self, path: &Path) -> Result<bool, Error>;
 
     /// Makes the entries of a directory durable.
@@ -89,24 +88,25 @@ pub trait Disk: Debug + Send + Sync {
     /// a power loss.
     fn sync_dir(&self, dir: &Path) -> Result<(), Error>;
 
-    /// Takes an exclusive lock on the file or directory at `path`, without waiting. If nothing
-    /// exists there, an empty file is created. The lock ends when it is dropped or the process
-    /// ends. It is advisory: it affects only other calls of `lock`. On a file system without locks
-    /// it affects only those of this process; see [`Lock::excludes_processes`].
+    /// Takes an exclusive lock on the file or directory at `path`, without blocking. If nothing
+    /// exists there, an empty file is created. The lock is released when it is dropped or the
+    /// process exits. It is advisory: it affects only other calls of `lock`. On a file system
+    /// without locks it affects only calls in this process; see [`Lock::excludes_processes`].
     ///
     /// # Errors
     ///
-    /// [`Error::is_locked`] if another process, or this one, holds the lock already;
-    /// [`Error::holder`] tells which process.
+    /// [`Error::is_locked`] if another process, or this one, already holds the lock;
+    /// [`Error::holder`] identifies the process.
     fn lock(&self, path: &Path) -> Result<Lock, Error>;
 
-    /// Makes the path `at` lead to the directory `to`, durably, unless something is there. Returns
-    /// `None` if `at` leads to `to` then, and otherwise where it leads.
+    /// Durably creates a symbolic link at `at` to the directory `to`, unless `at` already exists.
+    /// Returns `None` if `at` resolves to `to` afterwards, and otherwise the path that it resolves
+    /// to.
     ///
     /// # Errors
     ///
-    /// [`Kind::Unsupported`](crate::Kind::Unsupported) from a disk without such links, as
-    /// [`Sim`](crate::Sim) is one; else if the operating system refuses.
+    /// [`Kind::Unsupported`](crate::Kind::Unsupported) if the disk has no symbolic links, like
+    /// [`Sim`](crate::Sim). Otherwise, if a system call fails.
     fn link_dir(&self, at: &Path, to: &Path) -> Result<Option<PathBuf>, Error> {
         let _ = to;
         Err(Error::new(Operation::Link, at, Kind::Unsupported))
@@ -117,7 +117,7 @@ pub trait Disk: Debug + Send + Sync {
     ///
     /// # Errors
     ///
-    /// If the operating system rejects the call.
+    /// If the system call fails.
     fn link_target(&self, path: &Path) -> Result<Option<PathBuf>, Error> {
         let _ = path;
         Ok(None)
@@ -127,7 +127,7 @@ pub trait Disk: Debug + Send + Sync {
     ///
     /// # Errors
     ///
-    /// If `from` is no directory, or if `to` exists or has no parent.
+    /// If `from` is not a directory, or if `to` exists or has no parent.
     /// [`Kind::OtherDisk`](crate::Kind::OtherDisk) if `to` is on another file system or `from` is a
     /// mount point. This default method returns [`Kind::Unsupported`](crate::Kind::Unsupported).
     fn rename_dir(&self, from: &Path, to: &Path) -> Result<(), Error> {
@@ -199,10 +199,10 @@ pub enum Access {
     Read,
     /// Reading and writing through the page cache. Writes are durable after [`File::sync_data`].
     Buffered,
-    /// Reading through the page cache and writing past it: a write is durable when it returns.
-    /// Writes must be aligned, reads need not be. If the file system has no direct writes, the file
-    /// behaves like `Buffered`, and [`File::is_direct`] is false; writes must be aligned all the
-    /// same.
+    /// Reads use the page cache and writes bypass it (`O_DIRECT`): a write is durable when it
+    /// returns. Writes must be aligned, reads need not be. If the file system does not support
+    /// direct writes, the file behaves like `Buffered` and [`File::is_direct`] is false; writes
+    /// must still be aligned.
     Direct,
 }
 
@@ -220,12 +220,13 @@ impl Lock {
         Lock { _held: Box::new(held), excludes_processes: true }
     }
 
-    /// As [`Lock::new`], but for a lock that no other process sees.
+    /// Like [`Lock::new`], but for a lock that other processes cannot see.
     pub fn within_process(held: impl Any + Debug + Send + Sync) -> Lock {
         Lock { excludes_processes: false, ..Lock::new(held) }
     }
 
-    /// False if the file system has no locks. Then nothing keeps another process out.
+    /// False if the file system does not support locks, so that this lock does not exclude other
+    /// processes.
     #[must_use]
     pub fn excludes_processes(&self) -> bool {
         self.excludes_processes

@@ -1,11 +1,11 @@
-//! Errors of the file system, by what the caller can do about them.
+//! The error type of all disk operations: the operation, the path, the offset and the cause.
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The operation that failed, for messages; also the operation that a [`Fault`](crate::Fault)
-/// strikes.
+/// A file system operation: the one that failed in an [`Error`], or the one that a
+/// [`Fault`](crate::Fault) applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Operation {
@@ -19,17 +19,17 @@ pub enum Operation {
     Remove,
     /// Listing a directory.
     List,
-    /// Asking whether a path exists.
+    /// Checking whether a path exists.
     Exists,
     /// Making the entries of a directory durable.
     SyncDir,
-    /// Making a path independent of the current directory.
+    /// Making a path absolute.
     Absolute,
     /// Taking an exclusive lock.
     Lock,
-    /// Making a path lead to a directory.
+    /// Creating or reading a symbolic link to a directory.
     Link,
-    /// Asking for the length of a file.
+    /// Querying the length of a file.
     Length,
     /// Reading.
     Read,
@@ -43,11 +43,11 @@ pub enum Operation {
     PunchHole,
     /// Changing the length of a file.
     Truncate,
-    /// Asking how much disk space a file takes.
+    /// Querying how much disk space a file uses.
     Allocated,
     /// Mapping a file into memory.
     Map,
-    /// Marking a byte number of a file, or looking for the marks of other handles.
+    /// Setting a mark on a file, or looking for the marks of other handles.
     Mark,
 }
 
@@ -61,15 +61,15 @@ impl Operation {
             Operation::List => "list",
             Operation::Exists => "look up",
             Operation::SyncDir => "sync directory",
-            Operation::Absolute => "find the whole path of",
+            Operation::Absolute => "resolve the absolute path of",
             Operation::Lock => "lock",
             Operation::Link => "link",
             Operation::Length => "get the length of",
             Operation::Read => "read",
             Operation::Write => "write",
             Operation::Sync => "sync",
-            Operation::Allocate => "allocate room for",
-            Operation::PunchHole => "punch a hole into",
+            Operation::Allocate => "allocate space for",
+            Operation::PunchHole => "punch a hole in",
             Operation::Truncate => "truncate",
             Operation::Allocated => "get the size on disk of",
             Operation::Map => "map",
@@ -93,12 +93,12 @@ pub enum Kind {
     Exists,
     /// The file ends before the end of the range to be read.
     UnexpectedEnd,
-    /// An earlier write or sync through this handle failed. What the file holds is unknown until it
-    /// is opened again.
+    /// An earlier write or sync through this handle failed. The content of the file is unknown
+    /// until it is opened again.
     Poisoned,
-    /// The operating system or the file system has no such operation.
+    /// The operating system or the file system does not support the operation.
     Unsupported,
-    /// The file cannot get that name, because it lies on another disk.
+    /// The destination of a rename is on another file system.
     OtherDisk,
     /// The simulated machine has lost its power.
     Crashed,
@@ -128,7 +128,7 @@ struct Inner {
 }
 
 impl Clone for Error {
-    /// The same error, for another caller who waited for the same operation.
+    /// Copies the error for another caller that waited for the same operation.
     fn clone(&self) -> Error {
         let Inner { operation, ref path, offset, kind, holder, ref source } = *self.0;
         let source = source.as_ref().map(|source| match source.raw_os_error() {
@@ -149,7 +149,7 @@ impl Error {
         Error(Box::new(Inner { operation, path, offset, kind, holder, source }))
     }
 
-    /// An error of the operating system; `source` decides the kind.
+    /// An operating system error; `source` determines the kind.
     #[must_use]
     pub fn from_io(operation: Operation, path: &Path, source: io::Error) -> Error {
         let kind = match source.kind() {
@@ -188,7 +188,7 @@ impl Error {
         self.0.operation
     }
 
-    /// The file or directory that the operation was about.
+    /// The file or directory on which the operation failed.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0.path
@@ -219,7 +219,7 @@ impl Error {
     }
 
     /// The process that holds the lock, which may be this one. `None` if the operating system does
-    /// not tell, as when the process runs on another machine or in another container.
+    /// not report it, as when the process runs on another machine or in another container.
     #[must_use]
     pub fn holder(&self) -> Option<u32> {
         self.0.holder
@@ -245,7 +245,7 @@ impl fmt::Display for Error {
             write!(f, " at offset {offset}")?;
         }
         let reason = match self.0.kind {
-            Kind::Full => "no room is left",
+            Kind::Full => "out of disk space",
             Kind::Locked => match self.0.holder {
                 Some(process) if process == std::process::id() => {
                     "this process has locked it already"
@@ -254,13 +254,18 @@ impl fmt::Display for Error {
                 None => "another process has locked it",
             },
             Kind::NotFound => "not found",
-            Kind::Exists => "it exists already",
-            Kind::UnexpectedEnd => "the file ends before",
+            Kind::Exists => "it already exists",
+            Kind::UnexpectedEnd => "unexpected end of file",
             Kind::Poisoned => "an earlier write or sync of this file failed",
-            Kind::Unsupported => "the file system has no such operation",
-            Kind::OtherDisk => "the new name lies on another disk",
+            Kind::Unsupported => "not supported by the file system",
+            Kind::OtherDisk => "the destination is on another file system",
             Kind::Crashed => "the simulated machine has crashed",
-            Kind::Io => "input/output error",
+            Kind::Io => match &self.0.source {
+                Some(source) if source.raw_os_error() != Some(libc::EIO) => {
+                    return write!(f, ": {source}");
+                }
+                _ => "input/output error",
+            },
         };
         write!(f, ": {reason}")
     }

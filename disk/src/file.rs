@@ -1,20 +1,20 @@
-//! An open file.
+//! The [`File`] trait: positional reads and writes, syncs, space allocation and memory mapping.
 
 use std::fmt::Debug;
 use std::ops::Range;
 
 use crate::{Error, Mapping};
 
-/// An open file. Used as `Arc<dyn File>`. Several threads may make any calls at the same time;
-/// writes to disjoint ranges do not affect each other.
+/// An open file. Used as `Arc<dyn File>`. All methods may be called concurrently; writes to
+/// disjoint ranges do not affect each other.
 ///
-/// [`Disk`](crate::Disk) says what is durable when.
+/// [`Disk`](crate::Disk) documents what is durable when.
 pub trait File: Debug + Send + Sync {
     /// The length in bytes.
     ///
     /// # Errors
     ///
-    /// If the operating system refuses.
+    /// If the system call fails.
     fn len(&self) -> Result<u64, Error>;
 
     /// True if the file has no bytes.
@@ -80,20 +80,20 @@ pub trait File: Debug + Send + Sync {
     /// True if every `write_at` is durable when it returns, without a call of `sync_data`.
     fn is_direct(&self) -> bool;
 
-    /// Makes all earlier writes durable, and the length of the file.
+    /// Makes all earlier writes and the file length durable.
     ///
     /// # Errors
     ///
-    /// Any error poisons the file: later changes and syncs through this handle fail, because nobody
-    /// can tell which of the pending writes were lost.
+    /// Any error poisons the file: later changes and syncs through this handle fail, because it is
+    /// unknown which of the pending writes were lost.
     fn sync_data(&self) -> Result<(), Error>;
 
-    /// Reserves disk space for a range. Bytes of the range that were never written read as zeros. A
-    /// file that ends before the end of the range grows to it. Nobody may write to the range
-    /// meanwhile.
+    /// Reserves disk space for a range. Bytes of the range that were never written read as zeros.
+    /// The file grows to the end of the range if it is shorter. The range must not be written
+    /// concurrently.
     ///
-    /// Some file systems write changed blocks elsewhere (ZFS, or btrfs after a snapshot). There, a
-    /// later write may find the disk full all the same.
+    /// On copy-on-write file systems (ZFS, or btrfs after a snapshot), a later write may still find
+    /// the disk full.
     ///
     /// # Errors
     ///
@@ -101,7 +101,7 @@ pub trait File: Debug + Send + Sync {
     /// [`Access::Read`](crate::Access::Read) cannot allocate.
     fn allocate(&self, offset: u64, len: u64) -> Result<(), Error>;
 
-    /// Frees the disk space of a range, which reads as zeros from then on. The length stays.
+    /// Frees the disk space of a range, which reads as zeros from then on. The length is unchanged.
     ///
     /// # Errors
     ///
@@ -113,50 +113,50 @@ pub trait File: Debug + Send + Sync {
     ///
     /// # Errors
     ///
-    /// If the operating system refuses. A handle opened with [`Access::Read`](crate::Access::Read)
-    /// cannot truncate.
+    /// If the system call fails. A handle opened with [`Access::Read`](crate::Access::Read) cannot
+    /// truncate.
     fn truncate(&self, len: u64) -> Result<(), Error>;
 
     /// The disk space that the file takes, in bytes.
     ///
     /// # Errors
     ///
-    /// If the operating system refuses.
+    /// If the system call fails.
     fn allocated(&self) -> Result<u64, Error>;
 
-    /// Maps `[0, len)` for reading. The mapping shows all later writes. `len` may exceed the length
-    /// of the file, so that the mapping shows later growth too. Reading from the mapping beyond the
-    /// end of the file is a mistake of the caller: the process gets a SIGBUS.
+    /// Maps `[0, len)` for reading. The mapping reflects all later writes. `len` may exceed the
+    /// length of the file, so that the mapping also covers later growth. The caller must not read
+    /// the mapping past the end of the file: that raises SIGBUS.
     ///
     /// # Errors
     ///
-    /// If the process has not enough address space.
+    /// If the process does not have enough address space.
     fn map(&self, len: u64) -> Result<Mapping, Error>;
 
-    /// Sets this handle's mark on the byte number `at`. Other handles and processes can see the
-    /// mark with [`File::is_marked`]; it has no other effect. With it a reader tells a writer which
-    /// parts of the file are still in use; the two agree on what the numbers mean.
+    /// Sets this handle's *mark*, an advisory shared lock, at offset `at`. Other handles and
+    /// processes can see the mark with [`File::is_marked`]; it has no other effect. A reader uses
+    /// it to tell a writer which parts of the file are still in use; the two agree on what the
+    /// offsets mean.
     ///
-    /// `at` may lie far beyond the end of the file, up to [`i64::MAX`]` - 1`. A handle has one
-    /// mark: a second call sets the new mark first and then removes the old one. The mark also goes
-    /// when the handle is dropped or the process ends. Handles opened only for reading may set it
-    /// too.
+    /// `at` may be far past the end of the file, up to [`i64::MAX`]` - 1`. A handle has one mark: a
+    /// second call sets the new mark first and then removes the old one. The mark is also removed
+    /// when the handle is dropped or the process exits. Read-only handles can set marks too.
     ///
     /// # Errors
     ///
-    /// If `at` is too large. [`Kind::Unsupported`](crate::Kind::Unsupported) if the file system has
-    /// no marks: then this one is set all the same, but only this process sees it.
+    /// If `at` is too large. [`Kind::Unsupported`](crate::Kind::Unsupported) if the file system
+    /// does not support marks: the mark is still set, but only this process sees it.
     fn mark(&self, at: u64) -> Result<(), Error>;
 
     /// True if any other handle of this file, in this process or another, has its mark in `range`.
-    /// If the file system has no marks, this finds only those of this process.
+    /// If the file system does not support marks, this finds only the marks of this process.
     ///
     /// # Errors
     ///
-    /// If the operating system fails to look.
+    /// If the system call fails.
     fn is_marked(&self, range: Range<u64>) -> Result<bool, Error>;
 }
 
-/// The largest byte number that can be marked. The operating system counts in signed 64-bit
-/// numbers, and the end of a range has to fit too.
+/// The largest offset that can be marked. File offsets are signed 64-bit numbers, and the end of
+/// the locked range has to fit too.
 pub(crate) const MARK_MAX: u64 = i64::MAX as u64 - 1;

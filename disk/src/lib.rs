@@ -1,16 +1,15 @@
-//! File access for storage code: the real file system, and a simulated one with faults.
+//! File access for storage code: the real file system, and a simulated one with fault injection.
 //!
-//! Storage code is only as good as the failures it was tested with. This crate puts everything that
-//! a store asks of a file system behind two traits, [`Disk`] and [`File`], with two
-//! implementations. [`Real`] is the file system of the operating system. [`Sim`] is a disk
-//! in memory that loses whatever was not synced, tears writes at sectors, fills up, rots and fails
-//! on demand, all repeatable from a seed. The contract of the traits says what is durable when.
-//! `Sim` promises nothing beyond that contract, so code that survives `Sim` relies only on what the
-//! contract promises.
+//! This crate puts every file system operation that a store needs behind two traits, [`Disk`] and
+//! [`File`], so that the store can be tested against disk failures. [`Real`] is the operating
+//! system's file system. [`Sim`] is an in-memory disk for deterministic simulation: it loses
+//! unsynced data, tears writes at sector boundaries, fills up, flips bits and fails on demand, all
+//! reproducibly from a seed. The traits document what is durable when. `Sim` guarantees nothing
+//! beyond that contract, so code that survives `Sim` relies only on the contract.
 //!
-//! The crate knows no file format, no clock and none of the crates above it, and starts no thread.
-//! Two functions are not about files: [`take_short_turns`], for threads that wait for a disk, and
-//! [`address_space_limit`], for code that maps files.
+//! The crate defines no file format, reads no clock, starts no thread and depends on no other revd
+//! crate. Two functions are unrelated to files: [`request_short_time_slices`], for threads that
+//! wait for a disk, and [`address_space_limit`], for code that maps files.
 //!
 //! ```
 //! use std::path::Path;
@@ -46,12 +45,12 @@
 //!
 //! # Invariants
 //!
-//! - After a failed sync, a handle never succeeds in writing or syncing again. The kernel marks the
+//! - After a failed sync, every later write or sync through that handle fails. The kernel marks the
 //!   lost pages as clean, so a second sync would report success without having written them.
-//! - Mapped and positional reads return the same bytes, on both disks.
+//! - Mapped and positional reads return the same bytes, on both [`Real`] and [`Sim`].
 //! - `unsafe` code exists only in the modules `mapping` (the one unsafe function,
 //!   [`Mapping::slice`], and the signal handler of [`report_bus_errors`]), `system::marks` and
-//!   `system::turns` (system calls).
+//!   `system::time_slice` (system calls).
 
 mod disk;
 mod file;
@@ -62,10 +61,12 @@ mod buffer;
 mod mapping;
 mod system;
 
+mod in_process;
 mod real;
-mod within;
 
 mod sim;
+
+mod compat;
 
 pub use buffer::Buffer;
 pub use disk::{Access, Create, Disk, Lock, Open};
@@ -74,13 +75,17 @@ pub use file::File;
 pub use mapping::{Mapping, address_space_limit, report_bus_errors};
 pub use real::Real;
 pub use sim::{Chances, Effect, Fault, Sim, Survivors};
-pub use system::take_short_turns;
+pub use system::request_short_time_slices;
+
+#[doc(hidden)]
+#[expect(deprecated, reason = "keeps the former name importable")]
+pub use compat::take_short_turns;
 
 /// The unit of direct writes, in bytes: the size of a memory page and of a file system block.
 pub const BLOCK: usize = 4096;
 
-/// The unit that a disk writes as a whole or not at all, in bytes. Real disks may have larger
-/// sectors; they tear fewer writes.
+/// The unit that a disk writes atomically, in bytes. Real disks may have larger sectors, and then
+/// tear fewer writes.
 pub const SECTOR: usize = 512;
 
 /// Compiles the examples of the README.

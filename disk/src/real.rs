@@ -1,7 +1,7 @@
-//! The file system of the operating system.
+//! [`Real`]: the implementation of [`Disk`] for the operating system's file system.
 //!
-//! Where Linux or a file system can do more than others (`system`), that is used. Else this module
-//! takes the plain way, with the calls of the standard library alone.
+//! It uses the Linux-specific calls in `system` where the kernel and the file system support them,
+//! and otherwise falls back to the standard library.
 
 use std::fs;
 use std::io;
@@ -13,20 +13,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::file::MARK_MAX;
 use crate::{Access, BLOCK, Create, Disk, Error, File, Kind, Lock, Mapping, Open, Operation};
-use crate::{system, within};
+use crate::{in_process, system};
 
-/// The file system of the operating system.
+/// The operating system's file system.
 #[derive(Clone, Copy, Debug)]
 pub struct Real {
-    /// Whether calls may be used that only Linux has.
+    /// Whether Linux-specific calls may be used.
     is_native: bool,
-    takes_direct: bool,
+    allows_direct: bool,
     syncs: bool,
 }
 
 impl Default for Real {
     fn default() -> Real {
-        Real { is_native: true, takes_direct: true, syncs: true }
+        Real { is_native: true, allows_direct: true, syncs: true }
     }
 }
 
@@ -42,25 +42,24 @@ impl Real {
     /// writes are slow.
     #[must_use]
     pub fn without_direct() -> Real {
-        Real { takes_direct: false, ..Real::default() }
+        Real { allows_direct: false, ..Real::default() }
     }
 
-    /// The file system through the calls of the standard library alone, as on systems other than
-    /// Linux. For tests.
+    /// The file system through the standard library only, as on platforms other than Linux. For
+    /// tests.
     #[must_use]
     pub fn plain() -> Real {
         Real { is_native: false, ..Real::without_direct() }
     }
 
-    /// The file system without any sync: a power loss, or a crash of the system, may destroy
-    /// everything that was written. The end of a process alone loses nothing. For data that nobody
-    /// will miss, as in tests.
+    /// The file system without any sync: a power loss or a kernel crash may destroy everything that
+    /// was written. A process crash loses nothing. For disposable data, as in tests.
     #[must_use]
     pub fn without_sync() -> Real {
         Real { syncs: false, ..Real::without_direct() }
     }
 
-    /// Makes a call that only Linux has. `Unsupported` if it must not be used.
+    /// Makes a Linux-specific call, or returns `Unsupported` if those are disabled.
     fn native<T>(self, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         if self.is_native { call() } else { Err(io::ErrorKind::Unsupported.into()) }
     }
@@ -71,7 +70,7 @@ impl Real {
             return Ok(());
         }
         match dir.sync_all() {
-            // Such a file system keeps names in its own way, and offers no other.
+            // This file system cannot sync directories, and there is no alternative.
             Err(error)
                 if [io::ErrorKind::InvalidInput, io::ErrorKind::Unsupported]
                     .contains(&error.kind()) =>
@@ -85,7 +84,7 @@ impl Real {
     /// Creates the missing directories, and syncs the parent of each: `create_dir` promises
     /// durability.
     fn create_dirs(self, path: &Path) -> io::Result<()> {
-        if folder(path).is_dir() {
+        if or_current_dir(path).is_dir() {
             return Ok(());
         }
         let parent = path.parent().unwrap_or(Path::new("/"));
@@ -131,7 +130,7 @@ impl Real {
 
 impl Disk for Real {
     fn absolute(&self, path: &Path) -> Result<PathBuf, Error> {
-        std::path::absolute(folder(path))
+        std::path::absolute(or_current_dir(path))
             .map_err(|source| Error::from_io(Operation::Absolute, path, source))
     }
 
@@ -147,7 +146,7 @@ impl Disk for Real {
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), Error> {
         let renamed =
-            refuse_directory(fs::symlink_metadata(from)).and_then(|()| fs::rename(from, to));
+            reject_directory(fs::symlink_metadata(from)).and_then(|()| fs::rename(from, to));
         renamed.map_err(|source| Error::from_io(Operation::Rename, from, source))
     }
 
@@ -157,7 +156,7 @@ impl Disk for Real {
 
     fn list(&self, dir: &Path) -> Result<Vec<String>, Error> {
         let names = || {
-            fs::read_dir(folder(dir))?
+            fs::read_dir(or_current_dir(dir))?
                 .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
                 .collect::<io::Result<Vec<_>>>()
         };
@@ -207,7 +206,7 @@ impl Disk for Real {
             Ok(()) => Ok(Lock::new(file)),
             Err(fs::TryLockError::WouldBlock) => Err(locked.held_by(system::lock_holder(&file))),
             Err(fs::TryLockError::Error(source)) if has_no_locks(&source) => {
-                let held = within::lock(file).map_err(failed)?;
+                let held = in_process::lock(file).map_err(failed)?;
                 held.map(Lock::within_process)
                     .ok_or_else(|| locked.held_by(Some(std::process::id())))
             }
@@ -221,19 +220,26 @@ const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 
 fn open_dir(dir: &Path) -> io::Result<fs::File> {
-    fs::OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(folder(dir))
+    fs::OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(or_current_dir(dir))
 }
 
-/// Takes an empty path as the current directory: the parent of a plain file name is empty, but the
-/// operating system needs a name.
-fn folder(dir: &Path) -> &Path {
+/// Maps an empty path to the current directory: the parent of a bare file name is empty, which the
+/// operating system does not accept.
+fn or_current_dir(dir: &Path) -> &Path {
     if dir.as_os_str().is_empty() { Path::new(".") } else { dir }
 }
 
-/// Opens a directory as it is, so that a lock leaves no file in it; else opens or creates a file.
+/// Opens a directory itself, so that locking it leaves no lock file. Otherwise opens or creates a
+/// file.
 fn open_to_lock(path: &Path) -> io::Result<fs::File> {
     let mut options = fs::OpenOptions::new();
-    match options.write(true).create(true).truncate(false).mode(FILE_MODE).open(folder(path)) {
+    match options
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(FILE_MODE)
+        .open(or_current_dir(path))
+    {
         Err(error) if error.kind() == io::ErrorKind::IsADirectory => open_dir(path),
         opened => opened,
     }
@@ -246,30 +252,30 @@ fn has_no_locks(error: &io::Error) -> bool {
 
 /// Fails on a directory, for calls that would otherwise do something that [`Disk`] does not
 /// promise.
-fn refuse_directory(metadata: io::Result<fs::Metadata>) -> io::Result<()> {
+fn reject_directory(metadata: io::Result<fs::Metadata>) -> io::Result<()> {
     if metadata?.is_dir() { Err(io::ErrorKind::IsADirectory.into()) } else { Ok(()) }
 }
 
 #[derive(Debug)]
 struct RealFile {
     path: PathBuf,
-    /// The mark where the file system has none. Dropped before the file is closed.
-    mark_within: within::Mark,
+    /// The fallback if the file system does not support marks. Dropped before the file is closed.
+    in_process_mark: in_process::Mark,
     /// For reads, syncs and allocations, and for the writes of a file that is not direct.
     file: fs::File,
-    /// For writes past the page cache. This descriptor is separate, so that reads need no
-    /// alignment. The kernel drops cached pages of a range before and after a direct write to it,
-    /// so reads through `file` see the written bytes.
+    /// For direct writes. This descriptor is separate, so that reads need no alignment. The kernel
+    /// drops cached pages of a range before and after a direct write to it, so reads through `file`
+    /// see the written bytes.
     direct: Option<fs::File>,
     access: Access,
-    way: Real,
+    settings: Real,
     mark: system::Mark,
     /// Set by a failed sync, and by a failed direct write, which is also a sync.
     poisoned: AtomicBool,
 }
 
 impl RealFile {
-    fn open(path: &Path, how: Open, way: Real) -> io::Result<RealFile> {
+    fn open(path: &Path, how: Open, settings: Real) -> io::Result<RealFile> {
         let mut options = fs::OpenOptions::new();
         options.read(true).write(how.access != Access::Read).mode(FILE_MODE);
         match how.create {
@@ -284,19 +290,19 @@ impl RealFile {
         let file = options.open(path)?;
         if how.access == Access::Read {
             // The operating system opens a directory for reading, and then every read fails.
-            refuse_directory(file.metadata())?;
+            reject_directory(file.metadata())?;
         }
-        if way.is_native && how.create != Create::Existing && file.metadata()?.len() == 0 {
+        if settings.is_native && how.create != Create::Existing && file.metadata()?.len() == 0 {
             system::keep_in_place(&file);
         }
-        let wants_direct = how.access == Access::Direct && way.takes_direct;
+        let wants_direct = how.access == Access::Direct && settings.allows_direct;
         Ok(RealFile {
             path: path.to_owned(),
-            mark_within: within::Mark::new(),
+            in_process_mark: in_process::Mark::new(),
             direct: if wants_direct { system::open_direct(path, &file)? } else { None },
             file,
             access: how.access,
-            way,
+            settings,
             mark: system::Mark::default(),
             poisoned: AtomicBool::new(false),
         })
@@ -344,8 +350,8 @@ impl RealFile {
     }
 }
 
-/// Writes all of `buf`, which is durable on return: with one call, or with a write and a sync where
-/// the system refuses that call.
+/// Writes all of `buf` durably: with one system call, or with a write and a sync where that call is
+/// unsupported.
 fn write_durably(file: &fs::File, buf: &[u8], offset: u64) -> io::Result<()> {
     match system::write_durably(file, buf, offset) {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
@@ -360,8 +366,8 @@ fn write_durably(file: &fs::File, buf: &[u8], offset: u64) -> io::Result<()> {
 /// The number of bytes that [`fill`] writes at once.
 const FILL_BYTES: u64 = 1 << 20;
 
-/// Reserves disk space by writing: zeros behind the end of the file, and within it what is there
-/// already. If there is not enough, the file keeps its length.
+/// Reserves disk space by writing: zeros past the end of the file, and the existing bytes within
+/// it. If there is not enough space, the file keeps its length.
 fn fill(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
     let end = offset.checked_add(len).ok_or(io::ErrorKind::InvalidInput)?;
     let metadata = file.metadata()?;
@@ -426,7 +432,7 @@ impl File for RealFile {
 
     fn sync_data(&self) -> Result<(), Error> {
         self.check_poison(Operation::Sync)?;
-        if !self.way.syncs {
+        if !self.settings.syncs {
             return Ok(());
         }
         self.file.sync_data().map_err(|source| {
@@ -440,7 +446,7 @@ impl File for RealFile {
         if len == 0 {
             return Ok(());
         }
-        let reserved = self.way.native(|| system::allocate(&self.file, offset, len));
+        let reserved = self.settings.native(|| system::allocate(&self.file, offset, len));
         let reserved = match reserved {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 fill(&self.file, offset, len)
@@ -455,7 +461,7 @@ impl File for RealFile {
         if len == 0 {
             return Ok(());
         }
-        let punched = self.way.native(|| system::punch_hole(&self.file, offset, len));
+        let punched = self.settings.native(|| system::punch_hole(&self.file, offset, len));
         punched.map_err(|source| self.error(Operation::PunchHole, source).at(offset))
     }
 
@@ -479,12 +485,12 @@ impl File for RealFile {
         let marked = if at > MARK_MAX {
             Err(io::ErrorKind::InvalidInput.into())
         } else {
-            self.way.native(|| self.mark.set(&self.file, at))
+            self.settings.native(|| self.mark.set(&self.file, at))
         };
         let marked = match marked {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                // The caller is told all the same, because no other process sees this mark.
-                self.mark_within.set(&self.file, at).and(Err(error))
+                // Still return the error, because other processes cannot see this mark.
+                self.in_process_mark.set(&self.file, at).and(Err(error))
             }
             marked => marked,
         };
@@ -493,9 +499,9 @@ impl File for RealFile {
 
     fn is_marked(&self, range: Range<u64>) -> Result<bool, Error> {
         let start = range.start;
-        let marked = match self.way.native(|| self.mark.is_marked(&self.file, range.clone())) {
+        let marked = match self.settings.native(|| self.mark.is_marked(&self.file, range.clone())) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                self.mark_within.is_marked(&self.file, &range)
+                self.in_process_mark.is_marked(&self.file, &range)
             }
             marked => marked,
         };
@@ -503,7 +509,7 @@ impl File for RealFile {
     }
 }
 
-/// Panics on a misaligned direct write. Without this check, only some machines would refuse it.
+/// Panics on a misaligned direct write. Without this check, it would fail only on some machines.
 pub(crate) fn assert_aligned(buf: &[u8], offset: u64) {
     let address = buf.as_ptr() as usize;
     assert!(
@@ -558,14 +564,14 @@ mod tests {
         let how = Open::new_file(Access::Direct);
         let mut file = RealFile::open(&dir.path().join("file"), how, Real::without_sync()).unwrap();
         assert!(!file.is_direct());
-        // A pipe cannot be synced, but nobody tries.
+        // A pipe cannot be synced, so any attempt would fail.
         let (_reader, pipe) = io::pipe().unwrap();
         file.file = fs::File::from(std::os::fd::OwnedFd::from(pipe));
         file.sync_data().unwrap();
     }
 
     #[test]
-    fn room_is_reserved_by_writing_where_nothing_else_is_left() {
+    fn space_is_reserved_by_writing_when_fallocate_is_unavailable() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let file = fs::File::options().read(true).write(true).create_new(true).open(path).unwrap();

@@ -1,5 +1,5 @@
-//! Marks, locks and bus errors between two processes. Each test starts this program again, to run
-//! only that test in a second process.
+//! Tests of file locks, marks (advisory locks on single offsets) and SIGBUS reports across two
+//! processes. Each test starts the test binary again, to run only that test in a child process.
 
 #![cfg(not(miri))]
 #![expect(unsafe_code, reason = "reads mappings and sends signals")]

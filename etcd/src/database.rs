@@ -1,4 +1,5 @@
-//! Copies the database of an etcd member, or a snapshot of it, into a new tree.
+//! Reads etcd's bbolt database, from a data directory or a snapshot, and copies it into a new revd
+//! database file (the *tree*).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,41 +12,41 @@ use revd_bolt::{Database, Record};
 use revd_disk::{Disk, Open};
 use revd_mvcc::{Change, Compactions, Fill, Lease, LeaseId};
 use revd_replica::auth::Accounts;
-use revd_replica::backup::LeaseRow;
 use revd_replica::command::{Alarm, AlarmType};
+use revd_replica::maintenance::backup::LeaseRow;
 
 use crate::members::Roster;
 use crate::replay::Version;
-use crate::{Error, NUMBER_MAX, Progress, follow};
+use crate::{Error, INDEX_MAX, Progress, follow};
 
-/// After how many records somebody hears of the progress.
-const REPORT: u64 = 1 << 16;
+/// Progress is reported after this many records.
+const PROGRESS_INTERVAL_RECORDS: u64 = 1 << 16;
 
-/// The length of a revision in the keys of the history. That of a deletion has a mark behind it.
-const REVISION: usize = 17;
+/// The length of a revision key in the `key` bucket. A tombstone's key has one more byte.
+const REVISION_KEY_BYTES: usize = 17;
 
 /// An etcd database.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct EtcdDatabase {
     path: PathBuf,
-    /// `None` stands for an empty one.
+    /// `None` for an empty database.
     database: Option<Database>,
     pub(crate) meta: Meta,
 }
 
-/// What the bucket `meta` says.
+/// The contents of the `meta` bucket, and the cluster version.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Meta {
     /// The last entry whose effects are in the database, and its term; 0 if unknown.
     pub(crate) index: u64,
     pub(crate) term: u64,
-    /// Whether the database says who the members are.
-    pub(crate) knows_members: bool,
+    /// Whether the member list in the database is authoritative, as it is from etcd 3.6 on.
+    pub(crate) has_members: bool,
     pub(crate) version: Version,
     pub(crate) compactions: Compactions,
 }
 
-impl Source {
+impl EtcdDatabase {
     pub(crate) fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, Error> {
         let file = disk.open(path, Open::read())?;
         let wrap = |error| Error::Database { path: path.to_owned(), error };
@@ -60,7 +61,7 @@ impl Source {
         Self { path: path.to_owned(), database: None, meta: Meta::default() }
     }
 
-    /// Compares a snapshot with the hash at its end.
+    /// Verifies a snapshot against its trailing SHA-256 hash.
     pub(crate) fn verify(&self) -> Result<(), Error> {
         self.database.iter().try_for_each(Database::verify).map_err(|error| self.wrap(error))
     }
@@ -69,22 +70,22 @@ impl Source {
         Error::Database { path: self.path.clone(), error }
     }
 
-    fn damaged(&self, bucket: &str, record: &Record, what: &dyn std::fmt::Display) -> Error {
+    fn corrupt(&self, bucket: &str, record: &Record, what: &dyn std::fmt::Display) -> Error {
         let key = record.key.escape_ascii();
-        let what = format!("the record {key} in the bucket {bucket} is not readable: {what}");
+        let what = format!("record {key} in bucket {bucket} is invalid: {what}");
         Error::Damaged { path: self.path.clone(), what }
     }
 
-    /// Gives the records of a bucket to `take`. A bucket that does not exist has none.
+    /// Calls `visit` for each record of a bucket. A missing bucket counts as empty.
     fn each(
         &self,
         bucket: &str,
-        take: &mut dyn FnMut(&Record) -> Result<(), Error>,
+        visit: &mut dyn FnMut(&Record) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let Some(database) = &self.database else { return Ok(()) };
         let found = database.bucket(bucket.as_bytes()).map_err(|error| self.wrap(error))?;
         for record in found.iter().flat_map(revd_bolt::Bucket::records) {
-            take(&record.map_err(|error| self.wrap(error))?)?;
+            visit(&record.map_err(|error| self.wrap(error))?)?;
         }
         Ok(())
     }
@@ -101,7 +102,7 @@ impl Source {
     fn messages<M: Message + Default>(&self, bucket: &str) -> Result<Vec<M>, Error> {
         let records = self.records(bucket)?;
         let read = |record: &Record| {
-            M::decode(record.value.clone()).map_err(|error| self.damaged(bucket, record, &error))
+            M::decode(record.value.clone()).map_err(|error| self.corrupt(bucket, record, &error))
         };
         records.iter().map(read).collect()
     }
@@ -115,9 +116,9 @@ impl Source {
         let read = |record: &Record| match M::decode(record.value.clone()) {
             Ok(message) if !record.key.is_empty() && name(&message) == record.key => Ok(message),
             Ok(_) => {
-                Err(self.damaged(bucket, record, &"its name is empty or differs from its key"))
+                Err(self.corrupt(bucket, record, &"its name is empty or differs from its key"))
             }
-            Err(error) => Err(self.damaged(bucket, record, &error)),
+            Err(error) => Err(self.corrupt(bucket, record, &error)),
         };
         self.records(bucket)?.iter().map(read).collect()
     }
@@ -126,17 +127,17 @@ impl Source {
         let mut meta = Meta::default();
         self.each("meta", &mut |record| {
             let number = record.value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
-            let number = number.ok_or_else(|| self.damaged("meta", record, &"it is too short"));
+            let number = number.ok_or_else(|| self.corrupt("meta", record, &"it is too short"));
             match &record.key[..] {
                 b"consistent_index" => meta.index = number?,
                 b"term" => meta.term = number?,
                 b"scheduledCompactRev" => meta.compactions.scheduled = Some(number? as i64),
                 b"finishedCompactRev" => meta.compactions.finished = Some(number? as i64),
-                b"storageVersion" => meta.knows_members = true,
+                b"storageVersion" => meta.has_members = true,
                 _ => {}
             }
-            if meta.index.max(meta.term) > NUMBER_MAX {
-                return Err(self.damaged("meta", record, &"it is out of range"));
+            if meta.index.max(meta.term) > INDEX_MAX {
+                return Err(self.corrupt("meta", record, &"it is out of range"));
             }
             Ok(())
         })?;
@@ -144,21 +145,21 @@ impl Source {
         let version = cluster.iter().find(|record| record.key == "clusterVersion");
         meta.version = version.and_then(|record| Version::parse(&record.value)).unwrap_or_default();
         // An older release keeps the storage version of a snapshot that it has restored.
-        meta.knows_members &= !(Version(3, 4)..Version(3, 6)).contains(&meta.version);
+        meta.has_members &= !(Version(3, 4)..Version(3, 6)).contains(&meta.version);
         Ok(meta)
     }
 
     pub(crate) fn roster(&self) -> Result<Roster, Error> {
         let [members, removed] = ["members", "members_removed"].map(|bucket| self.records(bucket));
-        let damaged = |what| Error::Damaged { path: self.path.clone(), what };
-        Roster::from_buckets(&members?, &removed?).map_err(damaged)
+        let corrupt = |what| Error::Damaged { path: self.path.clone(), what };
+        Roster::from_buckets(&members?, &removed?).map_err(corrupt)
     }
 
     pub(crate) fn alarms(&self) -> Result<Vec<Alarm>, Error> {
         let mut alarms = Vec::new();
         self.each("alarm", &mut |record| {
             let alarm = AlarmMember::decode(record.key.clone());
-            let alarm = alarm.map_err(|error| self.damaged("alarm", record, &error))?;
+            let alarm = alarm.map_err(|error| self.corrupt("alarm", record, &error))?;
             let kind = AlarmType::from_number(alarm.alarm).filter(|kind| *kind != AlarmType::None);
             alarms.extend(kind.map(|kind| Alarm { member: alarm.member_id, alarm: kind }));
             Ok(())
@@ -185,7 +186,7 @@ impl Source {
         Ok((accounts.revision > 1 || accounts.is_enabled).then_some(accounts))
     }
 
-    /// The leases.
+    /// Reads the leases.
     pub(crate) fn leases(&self) -> Result<Vec<(LeaseId, Lease)>, Error> {
         let rows = self.messages::<LeaseRow>("lease")?.into_iter();
         Ok(rows
@@ -197,8 +198,8 @@ impl Source {
             .collect())
     }
 
-    /// Copies leases and history. Returns how far the history is compacted. With a `bump`, the
-    /// revision rises by that much, and everything before is compacted.
+    /// Copies the leases and the key history, and returns the compaction state. With a `bump`, the
+    /// revision is raised by that amount, and all earlier revisions are compacted.
     pub(crate) fn copy(
         &self,
         bump: Option<u64>,
@@ -210,23 +211,23 @@ impl Source {
         }
         let mut compactions = self.meta.compactions;
         let (mut copied, mut last) = (0, 1);
-        let emptied = self.changes(&mut |record, Change { is_put, sub, kv }| {
+        let bumped = self.changes(&mut |record, Change { is_put, sub, kv }| {
             last = kv.mod_revision;
             let added = match is_put {
                 true => keys.put(sub, kv.as_ref()),
                 false => keys.deletion((kv.mod_revision as u64, sub), &kv.key),
             };
             if let Err(error @ revd_mvcc::ImportError::Record { .. }) = added {
-                return Err(self.damaged("key", record, &error));
+                return Err(self.corrupt("key", record, &error));
             }
             copied += 1;
-            if copied % REPORT == 0 {
+            if copied % PROGRESS_INTERVAL_RECORDS == 0 {
                 progress(Progress::Records(copied));
             }
             Ok(added?)
         })?;
         progress(Progress::Records(copied));
-        compactions.scheduled = compactions.scheduled.max(emptied);
+        compactions.scheduled = compactions.scheduled.max(bumped);
         if let Some(bump) = bump {
             let last = last.max(compactions.scheduled.max(compactions.finished).unwrap_or(0));
             compactions.scheduled = Some(last.saturating_add_unsigned(bump));
@@ -234,31 +235,31 @@ impl Source {
         Ok(compactions)
     }
 
-    /// Gives the history to `take`, each change with its record. Returns the revision that
-    /// `--bump-revision` has left, if any: it is there for all that follows, and nothing before it
-    /// can be read.
+    /// Calls `visit` for each change in the key history, with its record. Returns the revision of
+    /// the marker that `--bump-revision` left, if any: later revisions continue from it, and
+    /// earlier ones cannot be read.
     pub(crate) fn changes(
         &self,
-        take: &mut dyn FnMut(&Record, Change) -> Result<(), Error>,
+        visit: &mut dyn FnMut(&Record, Change) -> Result<(), Error>,
     ) -> Result<Option<i64>, Error> {
-        let mut emptied = None;
+        let mut bumped = None;
         self.each("key", &mut |record| {
-            let damaged = |what: &dyn std::fmt::Display| self.damaged("key", record, what);
+            let corrupt = |what: &dyn std::fmt::Display| self.corrupt("key", record, what);
             let number = |at: usize| {
                 let bytes = record.key.get(at..).and_then(|rest| rest.first_chunk());
                 bytes.map(|bytes| u64::from_be_bytes(*bytes))
             };
             let (Some(main), Some(sub)) = (number(0), number(9)) else {
-                return Err(damaged(&"its key is no revision"));
+                return Err(corrupt(&"its key is not a revision"));
             };
-            let mut kv = KeyValue::decode(record.value.clone()).map_err(|error| damaged(&error))?;
+            let mut kv = KeyValue::decode(record.value.clone()).map_err(|error| corrupt(&error))?;
             if kv.key.is_empty() {
-                emptied = Some(main as i64);
+                bumped = Some(main as i64);
                 return Ok(());
             }
             kv.mod_revision = main as i64;
-            take(record, follow::change(record.key.len() <= REVISION, sub, kv))
+            visit(record, follow::change(record.key.len() <= REVISION_KEY_BYTES, sub, kv))
         })?;
-        Ok(emptied)
+        Ok(bumped)
     }
 }

@@ -1,8 +1,8 @@
-//! What an entry of etcd's log does, as a command of ours.
+//! Translates an entry of etcd's Raft log into a revd command.
 //!
-//! The members of a cluster translate their logs each for itself, and consensus takes entries with
-//! the same index and term for the same. So the translation depends only on the entry
-//! and on those before it ([`crate::replay`]).
+//! Each member translates its own log, and Raft assumes that entries with the same index and term
+//! are identical. The translation therefore depends only on the entry and on those before it
+//! ([`crate::replay`]).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,13 +21,14 @@ use crate::replay::Version;
 use crate::wal::Entry;
 use crate::{Error, members, v2};
 
-/// The shortest lease that etcd grants with its usual settings, in seconds.
-const TTL_MIN: i64 = 2;
+/// etcd's minimum lease TTL with default settings.
+const TTL_SECONDS_MIN: i64 = 2;
 
-/// What bcrypt costs in etcd, unless somebody has changed it.
+/// etcd's default `--bcrypt-cost`.
 const BCRYPT_COST: u32 = 10;
 
-/// An ordinary entry. The fields of requests that change nothing are only there to be known.
+/// etcd's `InternalRaftRequest`. Requests that change nothing are declared only so that they are
+/// recognized.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 struct Request {
@@ -86,7 +87,7 @@ struct Request {
     role_list: Option<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "1202")]
     role_get: Option<Bytes>,
-    /// The members of the new cluster decide on its version themselves.
+    /// Ignored, because revd's members negotiate the cluster version themselves.
     #[prost(bytes = "bytes", optional, tag = "1300")]
     cluster_version: Option<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "1302")]
@@ -95,16 +96,16 @@ struct Request {
     downgrade_test: Option<Bytes>,
 }
 
-/// The one ordinary request that is about a member.
+/// The `InternalRaftRequest` that sets a member's name and client URLs.
 #[derive(Clone, PartialEq, Message)]
-struct AboutMember {
+struct AttributesRequest {
     #[prost(message, optional, tag = "1301")]
     attributes: Option<Attributes>,
 }
 
-/// The request by which etcd sets the version of the cluster, from 3.5 on.
+/// The `InternalRaftRequest` that sets the cluster version, from etcd 3.5 on.
 #[derive(Clone, PartialEq, Message)]
-struct AboutVersion {
+struct VersionRequest {
     #[prost(message, optional, tag = "1300")]
     set: Option<SetVersion>,
 }
@@ -154,7 +155,7 @@ struct NameAndUrls {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ChangeOfMembers {
+struct ConfChange {
     #[prost(int32, tag = "2")]
     kind: i32,
     #[prost(uint64, tag = "3")]
@@ -163,23 +164,23 @@ struct ChangeOfMembers {
     context: Bytes,
 }
 
-/// A command that changes nothing. It keeps the place of an entry in the log.
-pub(crate) const fn nothing() -> Command {
+/// A command that changes nothing, for an entry that must still occupy its log index.
+pub(crate) const fn noop() -> Command {
     Command::LeaseCheckpoint { remaining: Vec::new(), term: 0 }
 }
 
-/// What an entry does, if it is about members.
-pub(crate) fn about_members(entry: &Entry) -> Result<Option<Command>, Error> {
+/// Translates an entry that changes the membership or a member's attributes; `None` for others.
+pub(crate) fn membership_command(entry: &Entry) -> Result<Option<Command>, Error> {
     let unknown = |what: String| Error::Entry { index: entry.index, what };
     let unreadable = |error: prost::DecodeError| unknown(error.to_string());
-    if entry.kind == Entry::CHANGE {
-        let change = ChangeOfMembers::decode(entry.data.clone()).map_err(unreadable)?;
-        return change_of_members(&change).map(Some).map_err(unknown);
+    if entry.kind == Entry::CONF_CHANGE {
+        let change = ConfChange::decode(entry.data.clone()).map_err(unreadable)?;
+        return conf_change(&change).map(Some).map_err(unknown);
     }
     if let Some(request) = v2::Request::of(entry) {
         return Ok(attributes_in_v2(&request));
     }
-    let request = AboutMember::decode(entry.data.clone()).map_err(unreadable)?;
+    let request = AttributesRequest::decode(entry.data.clone()).map_err(unreadable)?;
     Ok(request.attributes.map(|Attributes { member, attributes }| {
         let NameAndUrls { name, client_urls } = attributes.unwrap_or_default();
         Command::Attributes { member, name, client_urls }
@@ -191,24 +192,24 @@ pub(crate) fn cluster_version(entry: &Entry) -> Option<Version> {
     if let Some(request) = v2::Request::of(entry) {
         return Version::parse(&request.value).filter(|_| request.path == "/0/version");
     }
-    let request = AboutVersion::decode(entry.data.clone()).ok().filter(|_| entry.kind == 0)?;
+    let request = VersionRequest::decode(entry.data.clone()).ok().filter(|_| entry.kind == 0)?;
     Version::parse(&request.set?.version)
 }
 
-/// What an entry does, and who has asked for it. With `skips_ranges`, a Txn loses its ranges, but
-/// for those in nested transactions.
+/// Translates an entry into its command and author. With `skips_ranges`, a Txn's range operations
+/// are dropped, except those in nested transactions.
 pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(Command, Author), Error> {
     let unknown = |what: String| Error::Entry { index: entry.index, what };
     let unreadable = |error: prost::DecodeError| unknown(error.to_string());
-    let ours = Author::from(&Caller::Internal);
-    if let Some(command) = about_members(entry)? {
-        return Ok((command, ours));
+    let internal = Author::from(&Caller::Internal);
+    if let Some(command) = membership_command(entry)? {
+        return Ok((command, internal));
     }
     if entry.kind != 0 {
-        return Err(unknown(format!("it is of kind {}", entry.kind)));
+        return Err(unknown(format!("it has the unsupported type {}", entry.kind)));
     }
     if entry.data.is_empty() || v2::Request::of(entry).is_some() {
-        return Ok((nothing(), ours));
+        return Ok((noop(), internal));
     }
     let mut request = Request::decode(entry.data.clone()).map_err(unreadable)?;
     if let Some(txn) = request.txn.as_mut().filter(|_| skips_ranges) {
@@ -223,15 +224,16 @@ pub(crate) fn translate(entry: &Entry, skips_ranges: bool) -> Result<(Command, A
     }
     let author = Author { user: header.username, auth_revision: header.auth_revision };
     let command = command(request, entry).map_err(unknown)?;
-    // etcd judges these at its door alone, and we would judge them again.
-    let is_judged = !matches!(
+    // etcd authorizes these only before proposing them. With an author, revd would check them again
+    // at apply time.
+    let is_authorized_at_apply = !matches!(
         command,
         Command::Compact { .. } | Command::LeaseGrant { .. } | Command::Alarm { .. }
     );
-    Ok((command, if is_judged { author } else { ours }))
+    Ok((command, if is_authorized_at_apply { author } else { internal }))
 }
 
-/// etcd up to 3.5 sets the attributes of members by the v2 API.
+/// etcd up to 3.5 sets member attributes through the v2 API.
 fn attributes_in_v2(request: &v2::Request) -> Option<Command> {
     let path = std::str::from_utf8(&request.path).ok()?;
     let member = path.strip_prefix("/0/members/")?.strip_suffix("/attributes")?;
@@ -241,7 +243,7 @@ fn attributes_in_v2(request: &v2::Request) -> Option<Command> {
     Some(Command::Attributes { member, name, client_urls })
 }
 
-fn change_of_members(change: &ChangeOfMembers) -> Result<Command, String> {
+fn conf_change(change: &ConfChange) -> Result<Command, String> {
     let context = if change.context.is_empty() { &b"{}"[..] } else { &change.context };
     let context: Value = serde_json::from_slice(context).map_err(|error| error.to_string())?;
     let member = Member { id: change.member, ..members::read(&context) };
@@ -252,7 +254,7 @@ fn change_of_members(change: &ChangeOfMembers) -> Result<Command, String> {
         0 | 3 => Command::Membership(Membership::Add(member)),
         1 => Command::Membership(Membership::Remove(change.member)),
         2 => Command::MemberUpdate { member: change.member, peer_urls: member.peer_urls },
-        kind => return Err(format!("it changes members in a way {kind}")),
+        kind => return Err(format!("it has the unknown configuration change type {kind}")),
     })
 }
 
@@ -276,8 +278,8 @@ fn command(request: Request, entry: &Entry) -> Result<Command, String> {
         request.downgrade_test,
     ];
     match changes_nothing.iter().any(Option::is_some) {
-        true => Ok(nothing()),
-        false => Err("it has a request that this version does not know".to_owned()),
+        true => Ok(noop()),
+        false => Err("it has a request that this version of revd does not support".to_owned()),
     }
 }
 
@@ -297,7 +299,7 @@ fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<Command>, S
     } else if let Some(pb::CompactionRequest { revision, physical }) = request.compaction {
         Command::Compact { revision, physical }
     } else if let Some(pb::LeaseGrantRequest { id, ttl }) = request.lease_grant {
-        Command::LeaseGrant { id, ttl: ttl.max(TTL_MIN) }
+        Command::LeaseGrant { id, ttl: ttl.max(TTL_SECONDS_MIN) }
     } else if let Some(pb::LeaseRevokeRequest { id }) = request.lease_revoke {
         Command::LeaseRevoke { id }
     } else if let Some(LeaseCheckpoint { checkpoints }) = &request.lease_checkpoint {
@@ -308,9 +310,9 @@ fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<Command>, S
             0 => AlarmAction::Get,
             1 => AlarmAction::Activate,
             2 => AlarmAction::Deactivate,
-            _ => return Err(format!("it asks for the action {action} on an alarm")),
+            _ => return Err(format!("it has the unknown alarm action {action}")),
         };
-        let alarm = AlarmType::from_number(alarm).ok_or(format!("there is no alarm {alarm}"))?;
+        let alarm = AlarmType::from_number(alarm).ok_or(format!("unknown alarm type {alarm}"))?;
         Command::Alarm { action, member: member_id, alarm }
     } else {
         return Ok(None);
@@ -319,7 +321,8 @@ fn keys_or_leases(request: &Request, entry: &Entry) -> Result<Option<Command>, S
 
 fn accounts(request: &Request, entry: &Entry) -> Result<Option<Change>, String> {
     Ok(Some(if request.auth_enable.is_some() {
-        // Members would not agree on a secret that nobody can guess. The first login brings one.
+        // Members cannot derive the same secret without making it guessable. The first login sets
+        // one.
         Change::Enable { secret: Secret::default() }
     } else if request.auth_disable.is_some() {
         Change::Disable
@@ -354,8 +357,8 @@ fn accounts(request: &Request, entry: &Entry) -> Result<Option<Change>, String> 
     }))
 }
 
-/// The hash of a password. etcd 3.4 keeps the password itself in its log, and each member hashes it
-/// with a salt of its own. Ours have to agree, so their salt comes from the entry.
+/// The password hash of a request. etcd 3.4 logs the plaintext password, and each member hashes it
+/// with its own salt. revd's members must get the same hash, so the salt is derived from the entry.
 fn hash(hashed: &str, password: &str, entry: &Entry) -> Result<PasswordHash, String> {
     let text = if hashed.is_empty() {
         let salt = xxh3_128(&[&entry.data[..], &entry.index.to_le_bytes()].concat());

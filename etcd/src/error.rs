@@ -1,39 +1,39 @@
-//! Why the files of etcd cannot be taken over.
+//! The errors of an import, a restore or a live migration.
 
 use std::path::PathBuf;
 
-/// Why the files of etcd cannot be taken over. They are never changed.
+/// An error from an import, a restore or a live migration. etcd's files are never modified.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The file system refuses.
+    /// A file system operation failed.
     #[error(transparent)]
     Disk(#[from] revd_disk::Error),
-    /// There is no file of a log.
+    /// The directory has no WAL files.
     #[error(
-        "there is no log of etcd in {}: if it has a place of its own, name that with --wal-dir",
+        "no etcd WAL found in {}: if etcd used a separate WAL directory, set --wal-dir",
         .0.display()
     )]
     NoLog(PathBuf),
     /// The member was added to a cluster, and stopped before it received anything.
     #[error(
-        "the WAL in {} has no entries: the member was stopped before it received any. Remove its \
+        "the WAL in {} has no entries: the member was stopped before it received any; remove its \
          data directory and WAL, and start it with --initial-cluster-state=existing",
         .0.display()
     )]
     EmptyLog(PathBuf),
-    /// A file cannot be read to its end.
+    /// Reading a WAL file failed.
     #[error("cannot read {}: {error}", path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         error: std::io::Error,
     },
-    /// A file is damaged, or was copied while etcd wrote to it.
+    /// A file is corrupt, or was copied while etcd was writing to it.
     #[error(
-        "{} is damaged, or was copied while etcd wrote to it: {what}. Take another copy of a \
-         stopped member, or begin with a snapshot",
+        "{} is corrupt, or was copied while etcd was writing to it: {what}; copy it again from a \
+         stopped member, or restore a snapshot",
         path.display()
     )]
     Damaged {
@@ -47,51 +47,60 @@ pub enum Error {
     Database {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         #[source]
         error: revd_bolt::Error,
     },
-    /// Entries are missing between the database and the log.
+    /// A snapshot in revd's own format is corrupt or truncated.
+    #[error("cannot read snapshot {}: {error}; use another copy", path.display())]
+    #[non_exhaustive]
+    Snapshot {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        error: revd_mvcc::ImportError,
+    },
+    /// Entries are missing between the database and the WAL.
     #[error(
         "gap between the database (ends at entry {needed}) and the WAL (starts after entry \
          {found}): WAL files are missing, or the WAL belongs to a different database"
     )]
     Gap {
-        /// The entry before the first one that the log has.
+        /// The index before the WAL's first entry.
         found: u64,
         /// The last entry in the database.
         needed: u64,
     },
-    /// An entry of the log cannot be understood.
-    #[error("entry {index} of etcd's log cannot be understood: {what}")]
+    /// A WAL entry is invalid or cannot be translated.
+    #[error("cannot import entry {index} of etcd's WAL: {what}")]
     Entry {
         /// The index.
         index: u64,
         /// What is wrong with it.
         what: String,
     },
-    /// A watch cannot go on, because the source has compacted what it needs.
+    /// The source cluster has compacted revisions that the live migration still needs.
     #[error(
-        "etcd has compacted its history up to revision {compacted}, and the cluster that follows \
-         has it up to {has}: it needs a snapshot"
+        "the source cluster has compacted its history up to revision {compacted}, but this \
+         cluster is at revision {has}: a new snapshot is needed"
     )]
     Behind {
-        /// The revision that the cluster has.
+        /// The revision of this cluster.
         has: i64,
         /// The oldest revision that the source still has.
         compacted: i64,
     },
-    /// A watch has ended, or says what cannot be understood.
-    #[error("the watch at etcd has ended: {0}")]
+    /// The watch on the source cluster was cancelled, or sent a malformed response.
+    #[error("the watch on the source cluster failed: {0}")]
     Watch(String),
-    /// The cluster that follows cannot be read.
-    #[error("cannot read the keys that are here: {0}")]
+    /// Reading this cluster's own keys failed.
+    #[error("cannot read this cluster's keys: {0}")]
     Here(#[from] revd_mvcc::ReadError),
-    /// Somebody has ended the work, such as another leader.
-    #[error("the work was ended: {0}")]
+    /// The caller aborted the operation, for example after a leader change.
+    #[error("replication from the source cluster was aborted: {0}")]
     Ended(String),
-    /// The files of the new member cannot be written.
-    #[error("cannot write the files of the new member: {0}")]
+    /// The new member's files cannot be created.
+    #[error("cannot create the new member's files: {0}")]
     Write(#[from] revd_replica::OpenError),
 }
 

@@ -1,36 +1,41 @@
-//! Makes the files of a revd member from those of etcd.
+//! Migration from etcd: imports a data directory, restores a snapshot, or replicates a running
+//! cluster.
 //!
-//! [`take_over`] goes on with the directory of an etcd member as the same member: same ids, same
-//! revisions, history, leases and users. [`restore`] begins a new cluster with a snapshot. Neither
-//! changes what it reads. [`follow`] has a cluster follow a running etcd instead, until it takes
-//! its place.
+//! - [`import`] converts an etcd member's data directory into the same member of revd, with the
+//!   same IDs, revisions, history, leases and users.
+//! - [`restore`] bootstraps a new cluster from a snapshot.
+//! - [`follow`] implements live migration: it replicates a running etcd until cutover.
 //!
-//! # How a member goes on
+//! etcd's files are never modified.
 //!
-//! etcd writes to its log at once, and to its database later. So a member that was killed has
-//! entries that the database lacks.
+//! # How an import works
+//!
+//! etcd writes an entry to its WAL immediately, and to its database later. A member that was killed
+//! therefore has entries that its database lacks.
 //!
 //! ```text
-//!  member/snap/db   ──► the tree, with everything up to entry n
-//!  member/wal       ──► the log, from entry n + 1 on: each entry as a command of ours, under its
-//!                       index and term
+//!  member/snap/db   ──► revd's database, with everything up to entry n
+//!  member/wal       ──► the Raft log from entry n + 1 on: each entry is translated to a revd
+//!                       command, and keeps its index and term
 //! ```
 //!
-//! The member starts like any other with a tree and a log, and consensus decides what is committed.
-//! So of several members, whose logs end in different places, those with the newest log bring the
-//! others up to it, as etcd would. Only committed membership changes, and the entries before them,
-//! are applied here: the members that they have removed will never vote again.
+//! The member then starts like any other, and Raft decides what is committed. If the members' logs
+//! end at different indexes, the elected leader brings the others up to date, as in etcd. The
+//! import itself applies the log only up to the last committed membership change. Such changes must
+//! be applied before the first election. Otherwise the election could need the vote of a member
+//! that was already removed, and that will never vote again.
 
+mod compat;
 mod database;
 mod entry;
 mod error;
 pub mod follow;
 mod members;
-mod own;
+mod native_snapshot;
 mod replay;
-mod survey;
 mod v2;
 mod wal;
+mod wal_summary;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,67 +43,69 @@ use std::sync::Arc;
 use revd_disk::{Access, Disk, Open};
 use revd_raft::{HardState, Index, Position, Term};
 use revd_replica::command::AlarmType;
-use revd_replica::v2::Heritage;
-use revd_replica::{Beginning, Identity, Member, NewMember};
+use revd_replica::v2::V2Import;
+use revd_replica::{Beginning, Command, Identity, Member, NewMember};
 
+#[doc(hidden)]
+pub use compat::*;
 pub use error::Error;
 
-use database::Source;
+use database::EtcdDatabase;
 use members::Roster;
 use replay::Replay;
-use survey::Survey;
-use wal::Log;
+use wal::Wal;
+use wal_summary::WalSummary;
 
-/// The file in the data directory of revd that says where etcd's log ended when it was taken over.
+/// The file in revd's data directory that records where etcd's WAL ended at the time of the import.
 pub const MARK: &str = "from-etcd";
 
-/// The largest index or term that is accepted. No cluster gets there, and sums of such numbers
-/// cannot overflow.
-const NUMBER_MAX: u64 = 1 << 62;
+/// The largest accepted index or term. No real cluster reaches it, and sums of such numbers cannot
+/// overflow.
+const INDEX_MAX: u64 = 1 << 62;
 
-/// The files of an etcd member.
+/// The location of an etcd member's files.
 #[derive(Clone, Debug)]
 pub struct Directory {
     data: PathBuf,
-    log: PathBuf,
+    wal: PathBuf,
     max_learners: u32,
 }
 
-/// How far the work has come.
+/// The progress of an import or a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Progress {
-    /// So many records of the history are copied.
+    /// The number of key history records copied so far.
     Records(u64),
-    /// So many entries of the log are copied.
+    /// The number of WAL entries copied.
     Entries(u64),
 }
 
-/// What was taken over.
+/// The result of an [`import`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-pub struct Taken {
-    /// Who the member is.
+pub struct ImportReport {
+    /// The member and cluster IDs.
     pub identity: Identity,
-    /// The last entry in the tree.
+    /// The index of the last entry applied to the tree.
     pub applied: u64,
-    /// The last entry of the log.
+    /// The index of the last entry in the Raft log.
     pub last: u64,
-    /// Whether there were keys of the v2 API.
+    /// Whether the member had v2 API keys.
     pub has_v2_keys: bool,
 }
 
-/// How a new cluster begins.
+/// The parameters of a [`restore`].
 #[derive(Clone, Debug)]
 pub struct NewCluster {
-    /// The member whose files are made.
+    /// The IDs of the member to create, and of its cluster.
     pub identity: Identity,
-    /// All members.
+    /// The initial members.
     pub founders: Vec<Member>,
-    /// By how much the revision rises above that of the snapshot. Everything before is compacted
-    /// then, so that clients which have seen later revisions notice.
+    /// The amount by which to raise the snapshot's revision. All earlier revisions are then
+    /// compacted, so that clients which have seen later revisions notice the restore.
     pub bump: Option<u64>,
-    /// Whether the snapshot may lack its hash, like a copy of a data directory's file.
+    /// Whether to skip the hash check, as is needed for a `db` file copied from a data directory.
     pub skip_hash_check: bool,
 }
 
@@ -107,12 +114,12 @@ fn position(index: u64, term: u64) -> Position {
 }
 
 impl Directory {
-    /// The files below a data directory. The log may have a place of its own.
+    /// Takes etcd's `--data-dir` and, if it was set, its `--wal-dir`.
     #[must_use]
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Self {
         let data = data_dir.join("member");
-        let log = wal_dir.map_or_else(|| data.join("wal"), Path::to_owned);
-        Self { data, log, max_learners: 1 }
+        let wal = wal_dir.map_or_else(|| data.join("wal"), Path::to_owned);
+        Self { data, wal, max_learners: 1 }
     }
 
     /// Sets the `--max-learners` with which etcd 3.6 or later has run; the default is 1. etcd logs
@@ -127,109 +134,124 @@ impl Directory {
         self.data.join("snap").join(name)
     }
 
-    /// Opens the database. If the member was stopped while it took over a state from its leader,
-    /// that is in another file.
-    fn database(&self, disk: &Arc<dyn Disk>, survey: &Survey) -> Result<Source, Error> {
-        let (path, received) = (self.snapshot_file("db"), survey.snapshot());
+    /// Opens the database. If the member was stopped while installing a snapshot from its leader,
+    /// that is the received `.snap.db` file.
+    fn database(&self, disk: &Arc<dyn Disk>, summary: &WalSummary) -> Result<EtcdDatabase, Error> {
+        let (path, received) = (self.snapshot_file("db"), summary.snapshot());
         // Until its first snapshot, etcd can rebuild the database from the WAL.
         if received.index.0 == 0
             && (!disk.exists(&path)? || disk.open(&path, Open::read())?.len()? == 0)
         {
-            return Ok(Source::empty(&path));
+            return Ok(EtcdDatabase::empty(&path));
         }
-        let usual = Source::open(disk, &path)?;
-        if received.index.0 <= usual.meta.index {
-            return Ok(usual);
+        let database = EtcdDatabase::open(disk, &path)?;
+        if received.index.0 <= database.meta.index {
+            return Ok(database);
         }
         let path = self.snapshot_file(&format!("{:016x}.snap.db", received.index.0));
         if !disk.exists(&path)? {
-            return Err(Error::Gap { found: received.index.0, needed: usual.meta.index });
+            return Err(Error::Gap { found: received.index.0, needed: database.meta.index });
         }
-        Source::open(disk, &path)
+        EtcdDatabase::open(disk, &path)
     }
 
-    /// The newest v2 snapshot that is readable and that the log continues, as etcd up to 3.5 picks
-    /// it: its index, members and keys. The start of the log counts as an empty one.
+    /// Returns the index, members and keys of the newest readable v2 snapshot from which the WAL
+    /// continues, which is how etcd up to 3.5 chooses it. The start of the log counts as an empty
+    /// snapshot.
     fn v2_snapshot(
         &self,
         disk: &Arc<dyn Disk>,
-        survey: &Survey,
-    ) -> Result<(u64, Roster, Heritage), Error> {
+        summary: &WalSummary,
+    ) -> Result<(u64, Roster, V2Import), Error> {
         let mut newest_error = None;
-        let is_usable = |index: u64| survey.check_reaches(index).is_ok();
-        for at in survey.snapshots().filter(|at| at.index.0 > 0 && is_usable(at.index.0)) {
+        let is_usable = |index: u64| summary.check_continues_after(index).is_ok();
+        for at in summary.snapshots().filter(|at| at.index.0 > 0 && is_usable(at.index.0)) {
             let path = self.snapshot_file(&members::snapshot_name(at));
-            let damaged = |what| Error::Damaged { path: path.clone(), what };
-            let read = members::stored(disk, &path).and_then(|store| {
-                let roster = Roster::from_store(&store).map_err(damaged)?;
-                Ok((at.index.0, roster, v2::heritage(&store).map_err(damaged)?))
+            let corrupt = |what| Error::Damaged { path: path.clone(), what };
+            let read = members::read_v2_store(disk, &path).and_then(|store| {
+                let roster = Roster::from_store(&store).map_err(corrupt)?;
+                Ok((at.index.0, roster, v2::read_keys(&store).map_err(corrupt)?))
             });
             match read {
                 Ok(read) => return Ok(read),
                 Err(error) => newest_error = newest_error.or(Some(error)),
             }
         }
-        survey.check_reaches(0).map_err(|gap| newest_error.unwrap_or(gap))?;
-        Ok((0, Roster::default(), Heritage::new(0)))
+        summary.check_continues_after(0).map_err(|gap| newest_error.unwrap_or(gap))?;
+        Ok((0, Roster::default(), V2Import::new(0)))
     }
 
-    /// The state next to the database, as of entry `applied`.
+    /// Reconstructs the members, cluster version and v2 keys as of entry `applied`.
     fn replay(
         &self,
         disk: &Arc<dyn Disk>,
-        log: &Log,
-        (source, survey): (&Source, &Survey),
+        wal: &Wal,
+        (source, summary): (&EtcdDatabase, &WalSummary),
         applied: u64,
     ) -> Result<Replay, Error> {
         // Until a restored member has run, its database may name the members of the old cluster.
         let (known, roster, v2_keys) =
-            if source.meta.knows_members && source.meta.index > survey.founded() {
+            if source.meta.has_members && source.meta.index > summary.last_bootstrap_index() {
                 (source.meta.index, source.roster()?, None)
             } else {
-                let (known, roster, keys) = self.v2_snapshot(disk, survey)?;
-                (known, roster, Some(keys).filter(|keys| !keys.is_empty() || survey.has_v2_keys()))
+                let (known, roster, keys) = self.v2_snapshot(disk, summary)?;
+                (known, roster, Some(keys).filter(|keys| !keys.is_empty() || summary.has_v2_keys()))
             };
         let (version, max_learners) = (source.meta.version, self.max_learners);
         let mut replay = Replay { roster, v2_keys, version, max_learners };
-        survey.read(log, known + 1..=applied, &mut |entry| replay.apply(entry).map(drop))?;
+        summary.read(wal, known + 1..=applied, &mut |entry| replay.apply(entry).map(drop))?;
         Ok(replay)
     }
 }
 
-/// Makes the files of a member in `dir` that goes on where an etcd member has stopped.
+/// Imports a stopped etcd member: creates the files of the same member for revd in `dir`.
 ///
 /// # Errors
-/// [`Error`]. `dir` has no member then, and the next attempt begins anew.
+/// [`Error`]. `dir` then contains no member, and the next attempt starts from scratch.
 ///
 /// # Panics
-/// `dir` has a member.
-pub fn take_over(
+/// `dir` already contains a member.
+pub fn import(
     disk: &Arc<dyn Disk>,
     from: &Directory,
     dir: &Path,
     progress: &mut dyn FnMut(Progress),
-) -> Result<Taken, Error> {
-    let log = Log::find(Arc::clone(disk), &from.log)?;
-    let survey = Survey::of(&log)?;
-    let identity = survey.identity().ok_or_else(|| Error::NoLog(from.log.clone()))?;
-    let source = from.database(disk, &survey)?;
+) -> Result<ImportReport, Error> {
+    import_member(disk, from, dir, progress).map_err(|error| match error {
+        Error::Entry { index, what } => {
+            Error::Entry { index, what: format!("{what} (in {})", from.wal.display()) }
+        }
+        other => other,
+    })
+}
+
+fn import_member(
+    disk: &Arc<dyn Disk>,
+    from: &Directory,
+    dir: &Path,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<ImportReport, Error> {
+    let wal = Wal::find(Arc::clone(disk), &from.wal)?;
+    let summary = WalSummary::of(&wal)?;
+    let identity = summary.identity().ok_or_else(|| Error::NoLog(from.wal.clone()))?;
+    let source = from.database(disk, &summary)?;
     let meta = source.meta;
-    // The first entries bring the first members, without whom there is no state.
-    let index = meta.index.max(survey.founded());
-    // A log that was copied before the database may end earlier.
-    let applied = survey.position(index).unwrap_or_else(|| {
-        let term = if meta.term == 0 { survey.state().term.0 } else { meta.term };
+    // The bootstrap entries add the initial members, without which there is no valid state.
+    let index = meta.index.max(summary.last_bootstrap_index());
+    // A WAL that was copied before the database may end at a lower index.
+    let applied = summary.position(index).unwrap_or_else(|| {
+        let term = if meta.term == 0 { summary.state().term.0 } else { meta.term };
         position(index, term)
     });
-    survey.check_reaches(index)?;
-    let last = survey.last().index.0.max(index);
+    summary.check_continues_after(index)?;
+    let last = summary.last().index.0.max(index);
     if last == 0 {
-        return Err(Error::EmptyLog(from.log.clone()));
+        return Err(Error::EmptyLog(from.wal.clone()));
     }
-    let mut replay = from.replay(disk, &log, (&source, &survey), index)?;
+    let mut replay = from.replay(disk, &wal, (&source, &summary), index)?;
     if replay.roster.members.is_empty() {
-        let what = "nothing says who the members are".to_owned();
-        return Err(Error::Damaged { path: from.log.clone(), what });
+        let what = "neither the WAL nor a snapshot lists the cluster's members".to_owned();
+        return Err(Error::Damaged { path: from.wal.clone(), what });
     }
 
     let mut member = NewMember::begin(Arc::clone(disk), dir, identity)?;
@@ -245,29 +267,29 @@ pub fn take_over(
         member.v2_nodes(keys)?;
     }
     let mut copy = member.log(beginning)?;
-    survey.read(&log, index + 1..=last, &mut |entry| {
+    summary.read(&wal, index + 1..=last, &mut |entry| {
         let (command, author) = replay.translate(entry)?;
         Ok(copy.push(entry.position(), &command, &author)?)
     })?;
     progress(Progress::Entries(last - index));
-    let committed = survey.last_committed_change();
+    let committed = summary.last_committed_change();
     if committed > index {
         copy.apply_committed(Index(committed))?;
     }
-    mark(&**disk, dir, log.end()?)?;
-    copy.finish(survey.state())?;
+    write_mark(&**disk, dir, wal.end()?)?;
+    copy.finish(summary.state())?;
     let has_v2_keys = replay.v2_keys.is_some();
-    Ok(Taken { identity, applied: index.max(committed), last, has_v2_keys })
+    Ok(ImportReport { identity, applied: index.max(committed), last, has_v2_keys })
 }
 
-/// Makes the files of a member in `dir` that founds a new cluster with the content of a snapshot,
-/// of etcd or in the own form of revd. All founders use the same one.
+/// Creates a member of a new cluster in `dir` from a snapshot in etcd's or revd's own format. All
+/// initial members must use the same snapshot.
 ///
 /// # Errors
-/// [`Error`]. `dir` has no member then, and the next attempt begins anew.
+/// [`Error`]. `dir` then contains no member, and the next attempt starts from scratch.
 ///
 /// # Panics
-/// `dir` has a member.
+/// `dir` already contains a member.
 pub fn restore(
     disk: &Arc<dyn Disk>,
     snapshot: &Path,
@@ -275,16 +297,16 @@ pub fn restore(
     cluster: NewCluster,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<(), Error> {
-    if own::is_of_revd(&**disk, snapshot)? {
-        return own::restore(disk, snapshot, dir, cluster);
+    if native_snapshot::is_native(&**disk, snapshot)? {
+        return native_snapshot::restore(disk, snapshot, dir, cluster);
     }
     let NewCluster { identity, founders, bump, skip_hash_check } = cluster;
-    let source = Source::open(disk, snapshot)?;
+    let source = EtcdDatabase::open(disk, snapshot)?;
     if !skip_hash_check {
         source.verify()?;
     }
     let mut alarms = source.alarms()?;
-    // The new cluster has other disks.
+    // The old cluster's NOSPACE alarms do not apply to the new disks.
     alarms.retain(|alarm| alarm.alarm != AlarmType::NoSpace);
     let mut member = NewMember::begin(Arc::clone(disk), dir, identity)?;
     let beginning = Beginning {
@@ -298,34 +320,56 @@ pub fn restore(
     Ok(member.log(beginning)?.finish(HardState::default())?)
 }
 
-/// Notes where etcd's log has ended.
-fn mark(disk: &dyn Disk, dir: &Path, end: Position) -> Result<(), Error> {
+/// Calls `visit` for each current entry in the WAL of a stopped etcd member, with the revd command
+/// that corresponds to it. A new leader's empty entry has no command.
+///
+/// # Errors
+/// [`Error`]
+pub fn read_log(
+    disk: &Arc<dyn Disk>,
+    from: &Directory,
+    visit: &mut dyn FnMut(Position, Option<Command>),
+) -> Result<(), Error> {
+    let wal = Wal::find(Arc::clone(disk), &from.wal)?;
+    WalSummary::of(&wal)?.read(&wal, 1..=INDEX_MAX, &mut |entry| {
+        let translated = (!entry.data.is_empty()).then(|| entry::translate(entry, false));
+        visit(entry.position(), translated.transpose()?.map(|(command, _)| command));
+        Ok(())
+    })
+}
+
+/// Records the end of etcd's WAL in the [`MARK`] file.
+fn write_mark(disk: &dyn Disk, dir: &Path, end: Position) -> Result<(), Error> {
     let file = disk.open(&dir.join(MARK), Open::either(Access::Buffered))?;
     file.truncate(0)?;
-    file.write_at(text(end).as_bytes(), 0)?;
+    file.write_at(mark_text(end).as_bytes(), 0)?;
     file.sync_data()?;
     Ok(disk.sync_dir(dir)?)
 }
 
-fn text(end: Position) -> String {
+fn mark_text(end: Position) -> String {
     format!("entry {} of term {}\n", end.index, end.term.0)
 }
 
-/// Whether etcd has written to its own files since they were taken over into `dir`. Then the member
-/// in `dir` must not go on: it lacks what etcd has acknowledged.
+/// Whether etcd has written to its WAL since it was imported into `dir`. If so, the member in `dir`
+/// must not start, because it lacks writes that etcd acknowledged.
 ///
 /// # Errors
 /// [`Error`]
-pub fn has_gone_on(disk: &Arc<dyn Disk>, from: &Directory, dir: &Path) -> Result<bool, Error> {
+pub fn has_changed_since_import(
+    disk: &Arc<dyn Disk>,
+    from: &Directory,
+    dir: &Path,
+) -> Result<bool, Error> {
     let mark = dir.join(MARK);
-    if !disk.exists(&mark)? || !disk.exists(&from.log)? {
+    if !disk.exists(&mark)? || !disk.exists(&from.wal)? {
         return Ok(false);
     }
     let file = disk.open(&mark, Open::read())?;
     let mut found = vec![0; file.len()? as usize];
     file.read_exact_at(&mut found, 0)?;
-    let end = Log::find(Arc::clone(disk), &from.log)?.end()?;
-    Ok(found != text(end).as_bytes())
+    let end = Wal::find(Arc::clone(disk), &from.wal)?.end()?;
+    Ok(found != mark_text(end).as_bytes())
 }
 
 /// Compiles the examples of the README.

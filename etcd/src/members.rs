@@ -1,8 +1,8 @@
-//! Who the members of a cluster are.
+//! Reads an etcd cluster's membership, and applies membership changes by etcd's rules.
 //!
-//! From 3.6 on, the database says so. Before that, the truth is the last file with the ending
-//! `snap` that the log knows, and the entries behind it; what the database has then may be left
-//! from another cluster.
+//! From etcd 3.6 on, the database is authoritative. Before that, the membership is that of the last
+//! `.snap` file recorded in the WAL, plus the entries after it. Those versions' databases also have
+//! a member list, but it may be left over from another cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -39,7 +39,7 @@ struct Snapshot {
     data: Bytes,
 }
 
-/// A member as JSON. What is missing is empty.
+/// Reads a member from etcd's JSON. Missing fields are empty.
 pub(crate) fn read(value: &Value) -> Member {
     let urls = |name: &str| {
         let urls = value[name].as_array().into_iter().flatten();
@@ -54,9 +54,9 @@ pub(crate) fn read(value: &Value) -> Member {
     }
 }
 
-/// The id in the name of a bucket's record or of a folder.
+/// Parses the member ID in a bucket key or a v2 directory name.
 fn id(name: &str) -> Result<u64, String> {
-    u64::from_str_radix(name, 16).map_err(|_| format!("{name:?} is no id of a member"))
+    u64::from_str_radix(name, 16).map_err(|_| format!("{name:?} is not a member ID"))
 }
 
 impl Roster {
@@ -101,8 +101,8 @@ impl Roster {
         Ok(roster)
     }
 
-    /// Applies a command about members by the rules of etcd's `ValidateConfigurationChange`.
-    /// Returns whether it was accepted.
+    /// Applies a membership command by the rules of etcd's `ValidateConfigurationChange`. Returns
+    /// whether it was accepted.
     pub(crate) fn apply(&mut self, command: Command, max_learners: u32) -> bool {
         match command {
             Command::Membership(Membership::Add(member)) => {
@@ -142,21 +142,21 @@ impl Roster {
     }
 }
 
-/// Reads the v2 store from the file with its snapshot.
-pub(crate) fn stored(disk: &Arc<dyn Disk>, path: &Path) -> Result<Value, Error> {
-    let damaged = |what: String| Error::Damaged { path: path.to_owned(), what };
+/// Reads the v2 store from a `.snap` file.
+pub(crate) fn read_v2_store(disk: &Arc<dyn Disk>, path: &Path) -> Result<Value, Error> {
+    let corrupt = |what: String| Error::Damaged { path: path.to_owned(), what };
     let file = disk.open(path, Open::read())?;
     let mut bytes = vec![0; file.len()? as usize];
     file.read_exact_at(&mut bytes, 0)?;
-    let File { crc, data } = File::decode(&bytes[..]).map_err(|e| damaged(e.to_string()))?;
+    let File { crc, data } = File::decode(&bytes[..]).map_err(|e| corrupt(e.to_string()))?;
     if crc32c::crc32c(&data) != crc {
-        return Err(damaged("it does not match its checksum".to_owned()));
+        return Err(corrupt("it does not match its checksum".to_owned()));
     }
-    let Snapshot { data } = Snapshot::decode(data).map_err(|e| damaged(e.to_string()))?;
-    serde_json::from_slice(&data).map_err(|e| damaged(e.to_string()))
+    let Snapshot { data } = Snapshot::decode(data).map_err(|e| corrupt(e.to_string()))?;
+    serde_json::from_slice(&data).map_err(|e| corrupt(e.to_string()))
 }
 
-/// The name of the file with the snapshot of the v2 store at an entry.
+/// The name of the `.snap` file for the snapshot at an entry.
 pub(crate) fn snapshot_name(at: Position) -> String {
     format!("{:016x}-{:016x}.snap", at.term.0, at.index.0)
 }

@@ -1,10 +1,13 @@
-//! The part of etcd's state machine that the import has to run itself.
+//! Replays the part of etcd's state machine that the import needs: members, cluster version and v2
+//! keys.
 //!
-//! What etcd does with an entry can depend on the members and on the cluster version, and the
-//! database lacks the keys of the v2 API. All three follow from the entries so far, so every member
-//! translates an entry alike, wherever its own database ends.
+//! The members and the cluster version are needed because the effect of a WAL entry can depend on
+//! them. The v2 keys are needed because etcd's database does not store them. The import translates
+//! each WAL entry into a revd command, and every member must arrive at the same command. The
+//! members' databases may have applied different numbers of entries, so the state that an entry is
+//! translated against is computed by replaying the entries before it.
 
-use revd_replica::v2::Heritage;
+use revd_replica::v2::V2Import;
 use revd_replica::{Author, Caller, Command};
 
 use crate::members::Roster;
@@ -23,12 +26,12 @@ impl Version {
     }
 }
 
-/// The state after some entry.
+/// The replayed state as of some entry.
 #[derive(Debug)]
 pub(crate) struct Replay {
     pub(crate) roster: Roster,
-    /// `None` if there never were any.
-    pub(crate) v2_keys: Option<Heritage>,
+    /// `None` if the member never had v2 keys.
+    pub(crate) v2_keys: Option<V2Import>,
     pub(crate) version: Version,
     /// etcd's `--max-learners`.
     pub(crate) max_learners: u32,
@@ -39,14 +42,15 @@ impl Replay {
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Option<Command>, Error> {
         self.version = entry::cluster_version(entry).unwrap_or(self.version);
         let max_learners = if self.version < Version(3, 6) { 1 } else { self.max_learners };
-        if let Some(command) = entry::about_members(entry)?
+        if let Some(command) = entry::membership_command(entry)?
             && !self.roster.apply(command, max_learners)
-            && entry.kind == Entry::CHANGE
+            && entry.kind == Entry::CONF_CHANGE
         {
-            // revd limits learners before it proposes a change, so it would accept this entry.
-            return Ok(Some(entry::nothing()));
+            // etcd rejected this change at apply time. revd checks its learner limit before
+            // proposing, so it could accept the entry.
+            return Ok(Some(entry::noop()));
         }
-        self.v2_keys.as_mut().map_or(Ok(None), |keys| v2::follow(keys, entry))
+        self.v2_keys.as_mut().map_or(Ok(None), |keys| v2::apply(keys, entry))
     }
 
     /// Applies the next entry, and returns its command and author.

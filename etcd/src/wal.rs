@@ -1,8 +1,8 @@
-//! Reads the log of an etcd member, which must not run.
+//! Reads the WAL of a stopped etcd member.
 //!
-//! The log is a row of files. Each has frames: a length, a record, and zeros up to a multiple of
-//! eight bytes. The checksum of a record goes on from that of the record before. What a crash has
-//! torn at the end of the last file was never acknowledged, and is left out.
+//! The WAL is a sequence of files. Each consists of frames: a length, a record, and zero padding to
+//! a multiple of 8 bytes. Each record's CRC continues from that of the previous record. A torn
+//! write at the end of the last file was never acknowledged, and is ignored.
 
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -14,35 +14,35 @@ use revd_disk::{Disk, File, Open};
 use revd_raft::{HardState, NodeId, Position, Term};
 use revd_replica::Identity;
 
-use crate::{Error, NUMBER_MAX, position};
+use crate::{Error, INDEX_MAX, position};
 
-/// How much is read at a time.
-const PIECE: usize = 1 << 20;
+/// The size of the read buffer.
+const READ_BYTES: usize = 1 << 20;
 
-/// A disk writes blocks of this size whole, or not at all.
-const SECTOR: usize = 512;
+/// A disk writes a sector atomically.
+const SECTOR_BYTES: usize = 512;
 
-/// The low bits of a frame's first word are the length of its record. The highest bit says that
-/// there is padding, and the three bits of the same byte above the length say how much.
-const LENGTH: u64 = (1 << 56) - 1;
-const PADDED: u64 = 1 << 63;
+/// The low 56 bits of a frame's first word are the record's length. The highest bit is set if there
+/// is padding, and bits 56 to 58 are the padding's length.
+const LENGTH_MASK: u64 = (1 << 56) - 1;
+const PADDING_FLAG: u64 = 1 << 63;
 
-/// A record of the log.
+/// A WAL record.
 #[derive(Debug)]
 pub(super) enum Record {
-    /// Who the member is.
+    /// The member and cluster IDs.
     Identity(Identity),
     Entry(Entry),
-    /// Term, vote and the last entry that was known to be committed.
+    /// The term and vote, and the commit index.
     State(HardState, u64),
     /// A snapshot was taken at this entry.
     Snapshot(Position),
 }
 
-/// An entry of consensus.
+/// A Raft log entry (`raftpb.Entry`).
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Entry {
-    /// See [`Entry::CHANGE`]; 0 is an ordinary one.
+    /// 0 for a normal entry, or [`Entry::CONF_CHANGE`].
     #[prost(int32, tag = "1")]
     pub(super) kind: i32,
     #[prost(uint64, tag = "2")]
@@ -54,8 +54,8 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// The kind of an entry that changes members.
-    pub(super) const CHANGE: i32 = 1;
+    /// The type of a configuration change entry.
+    pub(super) const CONF_CHANGE: i32 = 1;
 
     pub(super) fn position(&self) -> Position {
         position(self.index, self.term)
@@ -98,17 +98,17 @@ struct Snapshot {
     term: u64,
 }
 
-/// The files of a log, in their order.
+/// The files of a WAL, in order.
 #[derive(Debug)]
-pub(super) struct Log {
+pub(super) struct Wal {
     disk: Arc<dyn Disk>,
     files: Vec<PathBuf>,
 }
 
-impl Log {
+impl Wal {
     pub(super) fn find(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, Error> {
         let mut names = if disk.exists(dir)? { disk.list(dir)? } else { Vec::new() };
-        names.retain(|name| number(name).is_some());
+        names.retain(|name| sequence_number(name).is_some());
         names.sort();
         if names.is_empty() {
             return Err(Error::NoLog(dir.to_owned()));
@@ -116,25 +116,25 @@ impl Log {
         let gap = names
             .iter()
             .zip(&names[1..])
-            .find(|(a, b)| number(a).and_then(|n| n.checked_add(1)) != number(b));
+            .find(|(a, b)| sequence_number(a).and_then(|n| n.checked_add(1)) != sequence_number(b));
         if let Some((before, _)) = gap {
-            let what = "the file after it is missing".to_owned();
+            let what = "the next WAL file is missing".to_owned();
             return Err(Error::Damaged { path: dir.join(before), what });
         }
         Ok(Self { disk, files: names.iter().map(|name| dir.join(name)).collect() })
     }
 
-    /// Gives all records to `take`, from the first to the last.
+    /// Calls `visit` for each record, in order.
     pub(super) fn read(
         &self,
-        take: &mut dyn FnMut(Record) -> Result<(), Error>,
+        visit: &mut dyn FnMut(Record) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        self.read_files(&self.files, take)
+        self.read_files(&self.files, visit)
     }
 
-    /// Where the log ends, for which its last file is enough.
+    /// The position of the WAL's last entry or snapshot. This usually reads only the last file.
     pub(super) fn end(&self) -> Result<Position, Error> {
-        // A file that was begun just before the end has no entry yet.
+        // A newly started file has no entry yet, so earlier files may be needed.
         let mut end = Position::default();
         for from in (0..self.files.len()).rev() {
             self.read_files(&self.files[from..], &mut |record| {
@@ -155,26 +155,26 @@ impl Log {
     fn read_files(
         &self,
         files: &[PathBuf],
-        take: &mut dyn FnMut(Record) -> Result<(), Error>,
+        visit: &mut dyn FnMut(Record) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut sum = None;
+        let mut running_crc = None;
         for (n, path) in files.iter().enumerate() {
             let file = self.disk.open(path, Open::read())?;
             let len = file.len()?;
-            let input = BufReader::with_capacity(PIECE, Input { file, at: 0 });
+            let input = BufReader::with_capacity(READ_BYTES, Input { file, at: 0 });
             let is_last = n + 1 == files.len();
-            let mut frames = Frames { path, input, len, left: len, sum, is_last };
+            let mut frames = Frames { path, input, len, left: len, running_crc, is_last };
             while let Some(record) = frames.next()? {
-                take(record)?;
+                visit(record)?;
             }
-            sum = frames.sum;
+            running_crc = frames.running_crc;
         }
         Ok(())
     }
 }
 
-/// The number of a file among those of its log. Other files are no part of it.
-fn number(name: &str) -> Option<u64> {
+/// Parses the sequence number in a WAL file name; `None` for other files.
+fn sequence_number(name: &str) -> Option<u64> {
     let (number, first) = name.strip_suffix(".wal")?.split_once('-')?;
     u64::from_str_radix(first, 16).ok()?;
     u64::from_str_radix(number, 16).ok()
@@ -199,8 +199,8 @@ struct Frames<'a> {
     input: BufReader<Input>,
     len: u64,
     left: u64,
-    /// The checksum of all records so far; `None` before the first one of a log.
-    sum: Option<u32>,
+    /// The CRC of all records so far; `None` before the first record.
+    running_crc: Option<u32>,
     is_last: bool,
 }
 
@@ -223,23 +223,27 @@ impl Frames<'_> {
                     let vote = Some(NodeId(vote)).filter(|id| id.0 != 0);
                     Record::State(HardState { term: Term(term), vote }, commit)
                 }
-                4 if self.sum.is_none_or(|sum| sum == crc) => {
-                    self.sum = Some(crc);
+                4 if self.running_crc.is_none_or(|running_crc| running_crc == crc) => {
+                    self.running_crc = Some(crc);
                     continue;
                 }
-                4 => return Err(self.damaged("it does not continue the file before it")),
+                4 => {
+                    return Err(
+                        self.corrupt("its first CRC differs from the previous file's last CRC")
+                    );
+                }
                 5 => {
                     let Snapshot { index, term } = self.decode(data)?;
                     self.check_range([index, term])?;
                     Record::Snapshot(position(index, term))
                 }
-                _ => return Err(self.damaged("it has a record of an unknown kind")),
+                _ => return Err(self.corrupt("it has a record of an unknown type")),
             }));
         }
         Ok(None)
     }
 
-    /// The next frame whose checksum is right; `None` at the end.
+    /// The next frame, with its CRC verified; `None` at the end.
     fn frame(&mut self) -> Result<Option<Frame>, Error> {
         if self.left < 8 {
             return Ok(None);
@@ -250,30 +254,30 @@ impl Frames<'_> {
         if word == 0 {
             return Ok(None);
         }
-        let padding = if word & PADDED == 0 { 0 } else { word >> 56 & 7 };
-        let len = word & LENGTH;
+        let padding = if word & PADDING_FLAG == 0 { 0 } else { word >> 56 & 7 };
+        let len = word & LENGTH_MASK;
         if len + padding > self.left {
-            return if self.is_last { Ok(None) } else { Err(self.damaged("it is cut short")) };
+            return if self.is_last { Ok(None) } else { Err(self.corrupt("it is truncated")) };
         }
-        let begin = self.len - self.left;
+        let offset = self.len - self.left;
         let mut record = vec![0; (len + padding) as usize];
         self.fill(&mut record)?;
-        let is_torn = self.is_last && has_empty_sector(begin, &record);
+        let is_torn = self.is_last && has_empty_sector(offset, &record);
         record.truncate(len as usize);
         let frame = Frame::decode(Bytes::from(record)).ok().filter(|frame| {
-            // A frame of kind 4 tells the sum that the others continue.
+            // A CRC record (type 4) holds the value from which the following records continue.
             frame.kind == 4
-                || crc32c::crc32c_append(self.sum.unwrap_or(0), &frame.data) == frame.crc
+                || crc32c::crc32c_append(self.running_crc.unwrap_or(0), &frame.data) == frame.crc
         });
         match frame {
             Some(frame) => {
                 if frame.kind != 4 {
-                    self.sum = Some(frame.crc);
+                    self.running_crc = Some(frame.crc);
                 }
                 Ok(Some(frame))
             }
             None if is_torn => Ok(None),
-            None => Err(self.damaged("a record does not match its checksum")),
+            None => Err(self.corrupt("a record does not match its checksum")),
         }
     }
 
@@ -285,25 +289,27 @@ impl Frames<'_> {
     }
 
     fn decode<M: Message + Default>(&self, data: Bytes) -> Result<M, Error> {
-        M::decode(data).map_err(|error| self.damaged(&format!("a record is not readable: {error}")))
+        M::decode(data).map_err(|error| self.corrupt(&format!("cannot decode a record: {error}")))
     }
 
     fn check_range(&self, numbers: [u64; 2]) -> Result<(), Error> {
-        if numbers.iter().any(|number| *number > NUMBER_MAX) {
-            return Err(self.damaged("the index or term of a record is out of range"));
+        if numbers.iter().any(|number| *number > INDEX_MAX) {
+            return Err(self.corrupt("the index or term of a record is out of range"));
         }
         Ok(())
     }
 
-    fn damaged(&self, what: &str) -> Error {
+    fn corrupt(&self, what: &str) -> Error {
         Error::Damaged { path: self.path.to_owned(), what: what.to_owned() }
     }
 }
 
-/// Whether one of the sectors that hold a record was never written. `begin` is the record's place
-/// in the file.
-fn has_empty_sector(begin: u64, record: &[u8]) -> bool {
-    let first = SECTOR - (begin % SECTOR as u64) as usize;
+/// Whether any sector of a record is all zeros, which indicates a torn write. `offset` is the
+/// record's position in the file.
+fn has_empty_sector(offset: u64, record: &[u8]) -> bool {
+    let first = SECTOR_BYTES - (offset % SECTOR_BYTES as u64) as usize;
     let (first, rest) = record.split_at(first.min(record.len()));
-    std::iter::once(first).chain(rest.chunks(SECTOR)).any(|part| part.iter().all(|byte| *byte == 0))
+    std::iter::once(first)
+        .chain(rest.chunks(SECTOR_BYTES))
+        .any(|part| part.iter().all(|byte| *byte == 0))
 }

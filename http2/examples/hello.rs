@@ -1,12 +1,13 @@
-//! A server on plain threads: `cargo run -p revd-http2 --example hello`, then
-//! `curl --http2-prior-knowledge http://127.0.0.1:8080/you`. With `--test` it asks itself.
+//! An HTTP/2 server on blocking threads. Run `cargo run -p revd-http2 --example hello`, then `curl
+//! --http2-prior-knowledge http://127.0.0.1:8080/you`. With `--test`, it sends itself one request
+//! and exits.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use revd_http2::{Connection, Event, Field, Fields, Head, Limits, PREFACE};
 
-/// What this server wants to know of a request.
+/// The only part of the request headers that this server needs.
 #[derive(Clone)]
 struct Path(String);
 
@@ -16,7 +17,7 @@ impl Head for Path {
     }
 }
 
-/// Serves one connection to its end.
+/// Serves one connection until it closes.
 fn serve(mut socket: TcpStream) -> Result<(), Box<dyn std::error::Error>> {
     let mut connection = Connection::<Path>::new(Limits::default());
     let mut buffer = vec![0; 64 << 10];
@@ -25,7 +26,12 @@ fn serve(mut socket: TcpStream) -> Result<(), Box<dyn std::error::Error>> {
             match event {
                 Event::Call { call, head, .. } => {
                     let text = format!("hello {}\n", head.0.trim_start_matches('/'));
-                    connection.answer(call, 200, &[Field::usual("server", "revd-http2")], false);
+                    connection.send_response(
+                        call,
+                        200,
+                        &[Field::indexed("server", "revd-http2")],
+                        false,
+                    );
                     connection.send(call, text.into());
                     connection.end(call, &[]);
                 }
@@ -52,15 +58,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         let mut client = TcpStream::connect(listener.local_addr()?)?;
         let (socket, _) = listener.accept()?;
         let server = std::thread::spawn(|| serve(socket).map_err(|error| error.to_string()));
-        // No settings; then GET / as call 1.
+        // An empty SETTINGS frame, then `GET /` on stream 1.
         client.write_all(PREFACE)?;
         client.write_all(b"\0\0\0\x04\0\0\0\0\0\0\0\x03\x01\x05\0\0\0\x01\x82\x86\x84")?;
         client.shutdown(std::net::Shutdown::Write)?;
-        let mut answer = Vec::new();
-        client.read_to_end(&mut answer)?;
+        let mut response = Vec::new();
+        client.read_to_end(&mut response)?;
         server.join().map_err(|_| "the server has panicked")??;
-        assert!(answer.windows(6).any(|text| text == b"hello "), "{answer:?}");
-        println!("it answers");
+        assert!(response.windows(6).any(|text| text == b"hello "), "{response:?}");
+        println!("the server responded");
         return Ok(());
     }
     println!("listening on {}", listener.local_addr()?);

@@ -1,10 +1,11 @@
-//! A connection as a value: bytes in, calls out; answers in, bytes out.
+//! The sans-I/O HTTP/2 connection: its state, events, backpressure signals and graceful shutdown.
+//!
+//! `incoming` handles the frames that the client sends, and `outgoing` sends responses.
 
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::call::{Call, Credit};
 use crate::drain::Drains;
 use crate::error::{Code, Fatal};
 use crate::fields::Fields;
@@ -13,177 +14,180 @@ use crate::hpack::{Decoder, Encoder};
 use crate::limits::Limits;
 use crate::map::{CallMap, forget_call};
 use crate::output::Output;
-use crate::request::{Head, Length};
+use crate::request::{ContentLength, Head};
+use crate::stream::{ReceiveWindow, Stream};
 
-/// What a client sends first. HTTP/1.1 never begins like this.
+/// The client connection preface. No HTTP/1.1 request starts with these bytes.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The windows that both sides begin with.
-pub(crate) const FIRST_WINDOW: u32 = 65_535;
+/// The initial size of every flow-control window (RFC 9113, section 6.9.2).
+pub(crate) const INITIAL_WINDOW_BYTES: u32 = 65_535;
 
-/// So many calls that are over may stand in the queue beside open ones.
-const QUEUED: usize = 64;
+/// The send queue is pruned when it has this many entries more than twice the open streams.
+const QUEUE_SLACK_ENTRIES: usize = 64;
 
-/// What a call takes beside its data, also when its answer is complete and waits.
-const CALL_BYTES: usize = 512;
+/// The memory counted for each stream in addition to its data, until its response is fully sent.
+const STREAM_OVERHEAD_BYTES: usize = 512;
 
-/// The names of the settings that are sent.
+/// Identifiers of the settings that the server sends.
 const MAX_CONCURRENT_STREAMS: u16 = 3;
 const INITIAL_WINDOW_SIZE: u16 = 4;
 const MAX_FRAME_SIZE: u16 = 5;
 const MAX_HEADER_LIST_SIZE: u16 = 6;
 
-/// Something that the client has done. Calls have the numbers of their streams.
+/// An event caused by the client. The field `call` is always an HTTP/2 stream ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event<H> {
-    /// A call begins.
+    /// The client has opened a stream with a request.
     Call {
-        /// The number of the call.
+        /// The stream ID.
         call: u32,
-        /// What its header fields say.
+        /// The parsed request headers.
         head: H,
-        /// Whether that was all.
+        /// Whether the request has no body (`END_STREAM`).
         ends: bool,
     },
-    /// Data of a call. They count against its window until they are released.
+    /// Request body data. It counts against the receive windows until [`Connection::release`].
     Data {
-        /// The number of the call.
+        /// The stream ID.
         call: u32,
-        /// The data; may be empty at the end.
+        /// The data. It can be empty if `ends` is set.
         data: Bytes,
-        /// Whether that was all.
+        /// Whether this completes the request (`END_STREAM`).
         ends: bool,
     },
-    /// The client does not want the answer any more, or has broken a rule that ends this call
-    /// alone. The number means nothing from now on.
+    /// The stream was reset, either by the client or because the client caused a stream error. The
+    /// stream ID is no longer valid.
     Cancelled {
-        /// The number of the call.
+        /// The stream ID.
         call: u32,
     },
-    /// All data of this call that had to wait are on their way.
+    /// A stream that was blocked by flow control has send capacity again: all of its pending data
+    /// has moved to the output.
     Room {
-        /// The number of the call.
+        /// The stream ID.
         call: u32,
     },
-    /// The client has asked for a sign of life, and gets one. Who has a clock may judge how often.
+    /// The client has sent a PING, and the acknowledgement is queued. Use
+    /// [`PingPolicy`](crate::PingPolicy) to limit the rate.
     Ping,
-    /// The client has answered [`Connection::ping`].
+    /// The client has acknowledged a [`Connection::ping`] with this payload.
     Pong([u8; 8]),
-    /// The client will make no more calls.
+    /// The client has sent GOAWAY and will open no more streams.
     Leaving,
 }
 
-/// The server's side of one connection.
+/// The server side of one HTTP/2 connection.
 #[derive(Debug)]
 pub struct Connection<H> {
     pub(crate) limits: Limits,
     pub(crate) state: State,
     pub(crate) input: BytesMut,
-    /// The largest capacity of the input since its memory was last given back. Its present
-    /// capacity leaves out the frames that were taken.
+    /// The peak capacity of `input` since it was last reallocated. Its current capacity omits the
+    /// frames that were split off, although they share the allocation.
     pub(crate) input_memory: usize,
     pub(crate) output: Output,
     pub(crate) events: VecDeque<Event<H>>,
-    pub(crate) calls: CallMap<Call>,
-    /// How many bytes of answers wait for the windows of their calls.
-    pub(crate) waiting: usize,
-    /// The sum of [`Call::moved`].
-    pub(crate) moved: usize,
-    pub(crate) closed: Closed,
+    pub(crate) streams: CallMap<Stream>,
+    /// The total response bytes that are blocked by flow control.
+    pub(crate) pending: usize,
+    /// The sum of [`Stream::flushed`].
+    pub(crate) flushed: usize,
+    pub(crate) closed: ClosedStreams,
     pub(crate) drains: Drains,
-    /// The highest number of a call that the client has made.
-    pub(crate) last: u32,
+    /// The highest stream ID that the client has used.
+    pub(crate) last_stream_id: u32,
     pub(crate) decoder: Decoder,
     pub(crate) encoder: Encoder,
     pub(crate) fields: Fields,
-    pub(crate) known: Known<H>,
-    /// The head that was read last.
+    pub(crate) head_cache: HeadCache<H>,
+    /// The most recently parsed head, for [`Head::read_after`].
     pub(crate) last_head: Option<H>,
-    /// Header fields that come in several frames.
-    pub(crate) block: Option<Block>,
-    /// What the client may send, over all calls.
-    pub(crate) credit: Credit,
-    /// What the client takes, over all calls, and its settings.
-    pub(crate) window: i64,
-    pub(crate) call_window: u32,
-    pub(crate) frame_bytes: u32,
-    /// The calls that wait for the window of the connection, in turn.
+    /// A header block that awaits CONTINUATION frames.
+    pub(crate) block: Option<PartialHeaderBlock>,
+    /// The connection-level receive window.
+    pub(crate) receive_window: ReceiveWindow,
+    /// The connection-level send window, followed by the client's settings.
+    pub(crate) send_window: i64,
+    pub(crate) peer_initial_window: u32,
+    pub(crate) peer_frame_bytes: u32,
+    /// The streams that are blocked on the connection's send window, in round-robin order.
     pub(crate) queue: VecDeque<u32>,
-    /// Where header fields are encoded before their length is known.
+    /// A buffer for encoding a header block before it is split into frames.
     pub(crate) scratch: Vec<u8>,
     pub(crate) cancelled: u32,
-    pub(crate) idle_frames: u32,
-    /// Whether anything of an answer was sent since somebody asked.
-    pub(crate) has_answered: bool,
+    pub(crate) ignored_frames: u32,
+    /// Whether response headers or data were sent since [`Connection::take_has_responded`].
+    pub(crate) has_responded: bool,
 }
 
-/// How far a connection is.
+/// The lifecycle stage of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// The client's first bytes have not come.
-    Begun,
-    /// The first frame must be the client's settings.
-    Greeted,
+    /// The client preface has not arrived.
+    AwaitingPreface,
+    /// The next frame must be the client's SETTINGS.
+    AwaitingSettings,
     Open,
-    /// The client was told to make no more calls. Those under way still arrive.
-    Leaving,
-    /// Calls above `last` are ignored.
-    Left,
-    /// Nothing is read any more.
-    Over,
+    /// Graceful shutdown has started: the first GOAWAY was sent. Requests in flight are accepted.
+    ShuttingDown,
+    /// The final GOAWAY was sent. Streams above `last_stream_id` are ignored.
+    ShutdownAcknowledged,
+    /// No more input is processed.
+    Closed,
 }
 
-/// Header fields that are not complete.
+/// A header block whose `END_HEADERS` flag has not arrived.
 #[derive(Debug)]
-pub(crate) struct Block {
-    pub(crate) call: u32,
+pub(crate) struct PartialHeaderBlock {
+    pub(crate) stream: u32,
     pub(crate) ends: bool,
     pub(crate) bytes: Vec<u8>,
 }
 
 impl<H: Head> Connection<H> {
-    /// A connection to a client of which nothing has been read.
+    /// Creates a connection that has read nothing yet. The server's SETTINGS frame is queued.
     ///
     /// # Panics
-    /// A limit is outside of what the protocol allows: see [`Limits`].
+    /// A limit is outside the range that the protocol allows. See [`Limits`].
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         limits.check();
         let mut connection = Self {
             limits,
-            state: State::Begun,
+            state: State::AwaitingPreface,
             input: BytesMut::new(),
             input_memory: 0,
             output: Output::default(),
             events: VecDeque::new(),
-            calls: CallMap::default(),
-            waiting: 0,
-            moved: 0,
-            closed: Closed::default(),
+            streams: CallMap::default(),
+            pending: 0,
+            flushed: 0,
+            closed: ClosedStreams::default(),
             drains: Drains::default(),
-            last: 0,
+            last_stream_id: 0,
             decoder: Decoder::new(),
             encoder: Encoder::new(),
             fields: Fields::new(limits.header_bytes as usize),
-            known: Known::new(),
+            head_cache: HeadCache::new(),
             last_head: None,
             block: None,
-            credit: Credit::new(limits.connection_window),
-            window: i64::from(FIRST_WINDOW),
-            call_window: FIRST_WINDOW,
-            frame_bytes: 16_384,
+            receive_window: ReceiveWindow::new(limits.connection_window),
+            send_window: i64::from(INITIAL_WINDOW_BYTES),
+            peer_initial_window: INITIAL_WINDOW_BYTES,
+            peer_frame_bytes: 16_384,
             queue: VecDeque::new(),
             scratch: Vec::new(),
             cancelled: 0,
-            idle_frames: 0,
-            has_answered: false,
+            ignored_frames: 0,
+            has_responded: false,
         };
-        connection.greet();
+        connection.send_settings();
         connection
     }
 
-    /// Sends the settings, and opens the window of the connection.
-    fn greet(&mut self) {
+    /// Sends the server's SETTINGS, and enlarges the connection's receive window.
+    fn send_settings(&mut self) {
         let Limits { calls, call_window, frame_bytes, header_bytes, connection_window, .. } =
             self.limits;
         let settings = [
@@ -200,186 +204,189 @@ impl<H: Head> Connection<H> {
                 }
             }
         });
-        let more = connection_window - FIRST_WINDOW;
+        let more = connection_window - INITIAL_WINDOW_BYTES;
         if more > 0 {
-            self.tell_window(0, more);
+            self.send_window_update(0, more);
         }
     }
 
-    pub(crate) fn tell_window(&mut self, call: u32, bytes: u32) {
-        self.output.frame(frame::WINDOW_UPDATE, 0, call, |payload| {
+    pub(crate) fn send_window_update(&mut self, stream: u32, bytes: u32) {
+        self.output.frame(frame::WINDOW_UPDATE, 0, stream, |payload| {
             payload.extend_from_slice(&bytes.to_be_bytes());
         });
     }
 
-    /// Takes bytes that have come from the client. [`Connection::next_event`] says what they mean.
+    /// Buffers bytes from the client. [`Connection::next_event`] parses them.
     pub fn receive(&mut self, bytes: &[u8]) {
-        if self.state != State::Over {
+        if self.state != State::Closed {
             self.input.extend_from_slice(bytes);
             self.input_memory = self.input_memory.max(self.input.capacity());
         }
     }
 
-    /// Whether more bytes from the client are of use now. Who reads only then keeps little memory
-    /// for a client that does not take its answers.
+    /// Whether the caller should read more from the socket. Reading only while this is true bounds
+    /// the input that is buffered for a client that does not read its responses.
     #[must_use]
     pub fn wants_input(&self) -> bool {
-        let most = frame::HEAD + self.limits.frame_bytes as usize;
-        self.state != State::Over && self.input.len() < most
+        let max = frame::HEADER_BYTES + self.limits.frame_bytes as usize;
+        self.state != State::Closed && self.input.len() < max
     }
 
-    /// Whether the client has to take answers before the next event. Then sending goes before all.
+    /// Whether backpressure has paused input processing, because more than [`Limits::owed_frames`]
+    /// control frames are unsent. There are no further events until the caller sends the output.
     #[must_use]
-    pub fn is_held_back(&self) -> bool {
-        self.state != State::Over && self.output.owed() > self.limits.owed_frames
+    pub fn is_backpressured(&self) -> bool {
+        self.state != State::Closed && self.output.control_frames() > self.limits.owed_frames
     }
 
-    /// Releases data of a call, so that the client may send more. A call that is over counts, too:
-    /// its data still take from the window of the connection.
+    /// Releases request data, so that flow control lets the client send more. Data of a closed
+    /// stream must be released too, because it still counts against the connection's window.
     ///
     /// # Panics
-    /// More data are released than have come.
-    pub fn release(&mut self, call: u32, bytes: usize) {
-        self.release_to_all(bytes);
-        let open = self.calls.get_mut(&call).filter(|call| !call.has_asked);
-        if let Some(more) = open.and_then(|open| open.credit.release(bytes)) {
-            self.tell_window(call, more);
+    /// More bytes are released than were received.
+    pub fn release(&mut self, stream: u32, bytes: usize) {
+        self.release_connection_window(bytes);
+        let open = self.streams.get_mut(&stream).filter(|stream| !stream.is_request_complete);
+        if let Some(more) = open.and_then(|open| open.receive_window.release(bytes)) {
+            self.send_window_update(stream, more);
         }
     }
 
-    /// Releases data for the window of the connection alone.
-    pub(crate) fn release_to_all(&mut self, bytes: usize) {
-        if let Some(more) = self.credit.release(bytes) {
-            self.tell_window(0, more);
+    /// Releases data from the connection's window only.
+    pub(crate) fn release_connection_window(&mut self, bytes: usize) {
+        if let Some(more) = self.receive_window.release(bytes) {
+            self.send_window_update(0, more);
         }
     }
 
-    /// The bytes that are to be sent, in their order, in one or more parts.
+    /// The unsent bytes, in order, as one or more slices.
     pub fn output(&self) -> impl Iterator<Item = &[u8]> {
         self.output.parts()
     }
 
-    /// How many bytes are to be sent. Who makes large answers makes the next piece when this is
-    /// small.
+    /// The number of unsent bytes. To apply backpressure, produce the next chunk of a large
+    /// response only when this is small.
     #[must_use]
     pub const fn unsent(&self) -> usize {
         self.output.len()
     }
 
-    /// How many bytes are kept for the client: what it has sent and nobody has looked at, what it
-    /// has not taken yet, and the calls of which that is. Who has many clients adds this up.
+    /// The bytes buffered for this client: unparsed input, unsent response data, and a fixed amount
+    /// for each open stream.
     #[must_use]
     pub fn held(&self) -> usize {
         let block = self.block.as_ref().map_or(0, |block| block.bytes.len());
-        let calls = self.calls.len() * CALL_BYTES;
-        self.input.len() + block + self.waiting + self.output.len() + calls
+        let streams = self.streams.len() * STREAM_OVERHEAD_BYTES;
+        self.input.len() + block + self.pending + self.output.len() + streams
     }
 
-    /// As [`Connection::held`], with the bytes that are sent but still allocated: a buffer that was
-    /// passed to [`Connection::send`] is freed only with its last byte, which a client can leave
-    /// unread. A memory budget should count this number.
+    /// As [`Connection::held`], plus the bytes that are sent but still allocated: a buffer passed
+    /// to [`Connection::send`] is freed only with its last byte, which a client can leave unread. A
+    /// memory budget should count this number.
     #[must_use]
     pub fn retained(&self) -> usize {
-        let spare = |block: &Block| block.bytes.capacity() - block.bytes.len();
+        let spare = |block: &PartialHeaderBlock| block.bytes.capacity() - block.bytes.len();
         let pinned = self.output.pinned().saturating_sub(self.output.len());
-        self.held() + self.block.as_ref().map_or(0, spare) + self.moved + pinned
+        self.held() + self.block.as_ref().map_or(0, spare) + self.flushed + pinned
     }
 
-    /// Lowers the limit for the header fields of the next calls, for a server that is short of
-    /// memory: a few compressed bytes can stand for very large fields. Calls with more get status
-    /// 431. The limit never exceeds [`Limits::header_bytes`].
+    /// Lowers the header size limit for subsequent requests. This is for a server that is short of
+    /// memory, because a few compressed bytes can expand to very large headers. Requests over the
+    /// limit get status 431. The limit never exceeds [`Limits::header_bytes`].
     pub fn set_header_bytes_max(&mut self, bytes: usize) {
-        self.fields.keep_at_most(bytes);
+        self.fields.set_soft_limit(bytes);
     }
 
-    /// Whether data of this call wait for its client.
-    /// [`Event::Room`] follows, unless the call ends.
+    /// Whether the stream has data that is blocked by flow control. If so, [`Event::Room`] follows
+    /// once that data is unblocked, unless the stream ends.
     #[must_use]
-    pub fn is_waiting(&self, call: u32) -> bool {
-        self.calls.get(&call).is_some_and(|call| !call.waiting.is_empty())
+    pub fn is_waiting(&self, stream: u32) -> bool {
+        self.streams.get(&stream).is_some_and(|stream| !stream.pending.is_empty())
     }
 
-    /// Forgets bytes that were sent.
+    /// Removes `bytes` from the front of the output, after the caller has written them.
     ///
     /// # Panics
-    /// There were fewer.
+    /// `bytes` exceeds [`Connection::unsent`].
     pub fn sent(&mut self, bytes: usize) {
         self.output.advance(bytes);
     }
 
-    /// How many calls are not over.
+    /// The number of open streams.
     #[must_use]
     pub fn calls(&self) -> usize {
-        self.calls.len()
+        self.streams.len()
     }
 
-    /// Whether the connection can be closed once all output is sent: it has failed, or was left and
-    /// has no calls.
+    /// Whether the socket can be closed once the output is sent: the connection has failed or was
+    /// closed, or a graceful shutdown has no streams left.
     #[must_use]
     pub fn is_over(&self) -> bool {
-        self.state == State::Over || (self.state == State::Left && self.calls.is_empty())
+        self.state == State::Closed
+            || (self.state == State::ShutdownAcknowledged && self.streams.is_empty())
     }
 
-    /// Whether anything of an answer was sent since this was last called. Servers for gRPC count
-    /// only the pings that come while nothing is answered.
-    pub const fn take_answered(&mut self) -> bool {
-        std::mem::replace(&mut self.has_answered, false)
+    /// Whether response headers or data were sent since the previous call. gRPC servers count a
+    /// ping against the client only if nothing was sent in between.
+    pub const fn take_has_responded(&mut self) -> bool {
+        std::mem::replace(&mut self.has_responded, false)
     }
 
-    /// Asks the client for a sign of life: [`Event::Pong`].
+    /// Sends a PING. The acknowledgement produces an [`Event::Pong`].
     pub fn ping(&mut self, payload: [u8; 8]) {
         self.output.frame(frame::PING, 0, 0, |bytes| bytes.extend_from_slice(&payload));
     }
 
-    /// Asks the client to make no more calls on this connection. Those under way are served.
-    pub fn leave(&mut self) {
-        if matches!(self.state, State::Begun | State::Greeted | State::Open) {
-            self.state = State::Leaving;
-            // The client may have made calls that are on their way. They have arrived when it
-            // answers the ping.
-            self.go_away(u32::MAX >> 1, Code::NO_ERROR, "");
-            self.ping(LEAVING);
+    /// Starts a graceful shutdown: sends GOAWAY, so that the client opens no more streams. Requests
+    /// that are already in flight are still served.
+    pub fn graceful_shutdown(&mut self) {
+        if matches!(self.state, State::AwaitingPreface | State::AwaitingSettings | State::Open) {
+            self.state = State::ShuttingDown;
+            // Requests may be in flight. All of them have arrived once the client acknowledges the
+            // ping.
+            self.send_goaway(u32::MAX >> 1, Code::NO_ERROR, "");
+            self.ping(SHUTDOWN_PING_PAYLOAD);
         }
     }
 
-    /// Whether the client knows that it is to make no more calls. All that it has made have
-    /// arrived.
-    pub const fn has_left(&self) -> bool {
-        matches!(self.state, State::Left | State::Over)
+    /// Whether no more requests will be delivered: the client has acknowledged the graceful
+    /// shutdown, or the connection is closed.
+    pub const fn is_shutdown_acknowledged(&self) -> bool {
+        matches!(self.state, State::ShutdownAcknowledged | State::Closed)
     }
 
-    /// Ends the connection at once, with all calls.
+    /// Sends GOAWAY and closes the connection immediately, dropping all streams.
     pub fn close(&mut self, code: Code, reason: &str) {
-        if self.state != State::Over {
-            self.go_away(self.last, code, reason);
-            self.state = State::Over;
-            self.calls = CallMap::default();
+        if self.state != State::Closed {
+            self.send_goaway(self.last_stream_id, code, reason);
+            self.state = State::Closed;
+            self.streams = CallMap::default();
             self.drains = Drains::default();
-            self.waiting = 0;
+            self.pending = 0;
             self.input = BytesMut::new();
             self.block = None;
         }
     }
 
-    /// Forgets a call with all that waits of its answer.
-    pub(crate) fn forget(&mut self, call: u32) -> Option<Call> {
-        let call = forget_call(&mut self.calls, call)?;
-        self.waiting -= call.waiting.iter().map(Bytes::len).sum::<usize>();
-        self.moved -= call.moved;
-        if call.moved > 0 && self.output.len() > 0 {
-            self.output.pin(call.moved + call.waiting.front().map_or(0, Bytes::len), 0);
+    /// Removes a stream and drops its pending response data.
+    pub(crate) fn remove_stream(&mut self, stream: u32) -> Option<Stream> {
+        let stream = forget_call(&mut self.streams, stream)?;
+        self.pending -= stream.pending.iter().map(Bytes::len).sum::<usize>();
+        self.flushed -= stream.flushed;
+        if stream.flushed > 0 && self.output.len() > 0 {
+            self.output.pin(stream.flushed + stream.pending.front().map_or(0, Bytes::len), 0);
         }
-        if self.queue.len() > 2 * self.calls.len() + QUEUED {
-            // The client may never open the window at whose opening they would leave.
-            self.queue.retain(|call| self.calls.contains_key(call));
+        if self.queue.len() > 2 * self.streams.len() + QUEUE_SLACK_ENTRIES {
+            // Entries normally leave when the window opens, but the client may never open it.
+            self.queue.retain(|stream| self.streams.contains_key(stream));
         }
-        if self.queue.capacity() > QUEUED.max(8 * self.calls.len()) {
-            self.queue.shrink_to(QUEUED.max(2 * self.calls.len()));
+        if self.queue.capacity() > QUEUE_SLACK_ENTRIES.max(8 * self.streams.len()) {
+            self.queue.shrink_to(QUEUE_SLACK_ENTRIES.max(2 * self.streams.len()));
         }
-        Some(call)
+        Some(stream)
     }
 
-    pub(crate) fn go_away(&mut self, last: u32, code: Code, reason: &str) {
+    pub(crate) fn send_goaway(&mut self, last: u32, code: Code, reason: &str) {
         self.output.frame(frame::GOAWAY, 0, 0, |bytes| {
             bytes.extend_from_slice(&last.to_be_bytes());
             bytes.extend_from_slice(&code.0.to_be_bytes());
@@ -393,61 +400,61 @@ impl<H: Head> Connection<H> {
     }
 }
 
-/// The payload of the ping that shows when all calls have arrived.
-pub(crate) const LEAVING: [u8; 8] = *b"goodbye.";
+/// The payload of the PING that follows the first GOAWAY of a graceful shutdown.
+pub(crate) const SHUTDOWN_PING_PAYLOAD: [u8; 8] = *b"goodbye.";
 
-/// The numbers of calls that ended a short while ago, and whether the server has ended them before
-/// the client was done. What still comes for those is no mistake.
+/// The IDs of recently closed streams, each with whether the server closed it before the request
+/// was complete. Late frames on such a stream are not an error.
 #[derive(Debug)]
-pub(crate) struct Closed {
+pub(crate) struct ClosedStreams {
     ring: [(u32, bool); 64],
     next: usize,
 }
 
-impl Default for Closed {
+impl Default for ClosedStreams {
     fn default() -> Self {
         Self { ring: [(0, false); 64], next: 0 }
     }
 }
 
-impl Closed {
-    pub(crate) const fn add(&mut self, call: u32, early: bool) {
-        self.ring[self.next] = (call, early);
+impl ClosedStreams {
+    pub(crate) const fn add(&mut self, stream: u32, early: bool) {
+        self.ring[self.next] = (stream, early);
         self.next = (self.next + 1) % self.ring.len();
     }
 
-    /// Whether the call has ended early; `None` if it is not known any more.
-    pub(crate) fn find(&self, call: u32) -> Option<bool> {
-        self.ring.iter().find(|closed| closed.0 == call).map(|closed| closed.1)
+    /// Whether the server closed the stream early, or `None` if the stream is not remembered.
+    pub(crate) fn find(&self, stream: u32) -> Option<bool> {
+        self.ring.iter().find(|closed| closed.0 == stream).map(|closed| closed.1)
     }
 }
 
-/// Header fields that came before, and what they mean. Clients repeat the same bytes call by call,
-/// as long as the table of fields does not change.
+/// A cache from encoded header blocks to parsed heads. Clients repeat the same bytes in each
+/// request, and those decode identically as long as the HPACK dynamic table is unchanged.
 #[derive(Debug)]
-pub(crate) struct Known<H> {
+pub(crate) struct HeadCache<H> {
     changes: u64,
-    blocks: Vec<(Vec<u8>, H, Length)>,
+    blocks: Vec<(Vec<u8>, H, ContentLength)>,
     next: usize,
 }
 
-impl<H: Clone> Known<H> {
-    const MOST: usize = 8;
-    const LONGEST: usize = 128;
-    /// A short block may mean long fields.
-    pub(crate) const LARGEST: usize = 2 << 10;
+impl<H: Clone> HeadCache<H> {
+    const ENTRIES_MAX: usize = 8;
+    const BLOCK_BYTES_MAX: usize = 128;
+    /// The limit on the decoded size, because a short block can expand to large fields.
+    pub(crate) const DECODED_BYTES_MAX: usize = 2 << 10;
 
     fn new() -> Self {
         Self { changes: 0, blocks: Vec::new(), next: 0 }
     }
 
-    pub(crate) fn find(&self, block: &[u8], changes: u64) -> Option<(H, Length)> {
+    pub(crate) fn find(&self, block: &[u8], changes: u64) -> Option<(H, ContentLength)> {
         let (_, head, length) = self.blocks.iter().find(|known| known.0 == block)?;
         (self.changes == changes).then(|| (head.clone(), *length))
     }
 
-    pub(crate) fn add(&mut self, block: &[u8], changes: u64, head: &H, length: Length) {
-        if block.len() > Self::LONGEST {
+    pub(crate) fn add(&mut self, block: &[u8], changes: u64, head: &H, length: ContentLength) {
+        if block.len() > Self::BLOCK_BYTES_MAX {
             return;
         }
         if self.changes != changes {
@@ -455,10 +462,10 @@ impl<H: Clone> Known<H> {
             self.changes = changes;
         }
         let known = (block.to_vec(), head.clone(), length);
-        if self.blocks.len() < Self::MOST {
+        if self.blocks.len() < Self::ENTRIES_MAX {
             return self.blocks.push(known);
         }
         self.blocks[self.next] = known;
-        self.next = (self.next + 1) % Self::MOST;
+        self.next = (self.next + 1) % Self::ENTRIES_MAX;
     }
 }

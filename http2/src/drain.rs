@@ -1,15 +1,15 @@
-//! Streams whose response is complete while the client is still sending the request.
+//! Drains streams whose response is complete while the client is still sending the request.
 //!
 //! RFC 9113, section 8.1, lets a server reset such a stream with `NO_ERROR`. But curl 7.88 and
-//! HAProxy discard a response that the reset follows closely, so a server can choose to discard the
-//! rest of the request first.
+//! HAProxy lose the response if the reset arrives right after it. A server can therefore choose to
+//! read and discard the rest of the request before it resets the stream.
 
-use crate::call::Credit;
 use crate::connection::Connection;
 use crate::error::Code;
 use crate::frame;
 use crate::map::{CallMap, forget_call};
 use crate::request::Head;
+use crate::stream::ReceiveWindow;
 
 /// The maximum number of streams that a connection drains at a time.
 const STREAMS_MAX: usize = 256;
@@ -23,7 +23,7 @@ pub(crate) struct Drains {
 
 #[derive(Debug)]
 struct Drain {
-    credit: Credit,
+    receive_window: ReceiveWindow,
     bytes_left: usize,
     /// Whether [`Connection::expire_drains`] has seen this stream before.
     is_old: bool,
@@ -69,14 +69,14 @@ impl<H: Head> Connection<H> {
     }
 
     /// Drains a stream whose response has just ended, or resets it.
-    pub(crate) fn begin_drain(&mut self, stream: u32, mut credit: Credit) {
+    pub(crate) fn begin_drain(&mut self, stream: u32, mut receive_window: ReceiveWindow) {
         if self.drains.bytes_max == 0 || self.drains.streams.len() >= STREAMS_MAX {
             return self.stop_request(stream);
         }
-        if let Some(bytes) = credit.release_all() {
-            self.tell_window(stream, bytes);
+        if let Some(bytes) = receive_window.release_all() {
+            self.send_window_update(stream, bytes);
         }
-        let drain = Drain { credit, bytes_left: self.drains.bytes_max, is_old: false };
+        let drain = Drain { receive_window, bytes_left: self.drains.bytes_max, is_old: false };
         self.drains.streams.insert(stream, drain);
     }
 
@@ -86,14 +86,14 @@ impl<H: Head> Connection<H> {
         if ends {
             self.drains.remove(stream);
             // curl 7.88 notices that its last frame has closed the stream only when it reads again.
-            return self.output.owe(frame::PING, 0, 0, b"drained.");
+            return self.output.control_frame(frame::PING, 0, 0, b"drained.");
         }
-        if bytes >= drain.bytes_left || !drain.credit.take(bytes) {
+        if bytes >= drain.bytes_left || !drain.receive_window.take(bytes) {
             return self.stop_request(stream);
         }
         drain.bytes_left -= bytes;
-        if let Some(bytes) = drain.credit.release_all() {
-            self.tell_window(stream, bytes);
+        if let Some(bytes) = drain.receive_window.release_all() {
+            self.send_window_update(stream, bytes);
         }
     }
 

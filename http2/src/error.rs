@@ -1,40 +1,40 @@
-//! Why a call or a connection ends.
+//! HTTP/2 error codes, stream errors and connection errors.
 
 use std::fmt;
 
-/// The codes of HTTP/2 for the end of a call or a connection (RFC 9113, section 7).
+/// An error code for `RST_STREAM` and GOAWAY frames (RFC 9113, section 7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Code(pub u32);
 
 impl Code {
-    /// Nothing is wrong.
+    /// Not an error, as in a graceful shutdown.
     pub const NO_ERROR: Self = Self(0);
-    /// The other side has broken a rule that has no code of its own.
+    /// A protocol violation that has no more specific code.
     pub const PROTOCOL_ERROR: Self = Self(1);
-    /// Something has failed on this side.
+    /// The sender of the code has had an internal error.
     pub const INTERNAL_ERROR: Self = Self(2);
-    /// More data came than was allowed.
+    /// The peer has violated flow control.
     pub const FLOW_CONTROL_ERROR: Self = Self(3);
-    /// Something came for a call that was over.
+    /// A frame arrived on a closed or half-closed stream.
     pub const STREAM_CLOSED: Self = Self(5);
-    /// A frame has a wrong length.
+    /// A frame has an invalid size.
     pub const FRAME_SIZE_ERROR: Self = Self(6);
-    /// The call was not looked at, so it can be made again.
+    /// The request was not processed, so the client can safely retry it.
     pub const REFUSED_STREAM: Self = Self(7);
-    /// Nobody waits for the answer.
+    /// The stream is no longer needed.
     pub const CANCEL: Self = Self(8);
-    /// Header fields cannot be read.
+    /// A header block cannot be decoded.
     pub const COMPRESSION_ERROR: Self = Self(9);
-    /// The other side asks for too much.
+    /// The peer is generating excessive load.
     pub const ENHANCE_YOUR_CALM: Self = Self(11);
 }
 
-/// A connection cannot go on. What is left to send says so to the client; then it is to be closed.
+/// A connection error. A GOAWAY frame is queued: send the remaining output, then close the socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fatal {
-    /// The code that the client gets.
+    /// The error code in the GOAWAY frame.
     pub code: Code,
-    /// What the client has done.
+    /// The client's violation. It is also sent as the debug data of the GOAWAY frame.
     pub reason: &'static str,
 }
 
@@ -50,22 +50,22 @@ impl Fatal {
 
 impl fmt::Display for Fatal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the client broke the rules of HTTP/2: {} (code {})", self.reason, self.code.0)
+        write!(f, "HTTP/2 protocol violation by the client: {} (code {})", self.reason, self.code.0)
     }
 }
 
 impl std::error::Error for Fatal {}
 
-/// What is wrong with a frame.
+/// An error caused by a received frame (RFC 9113, section 5.4).
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fault {
-    /// The call ends, and the connection goes on.
-    Call(u32, Code),
-    /// The connection ends.
+pub(crate) enum FrameError {
+    /// A stream error: the stream is reset, and the connection stays open.
+    Stream(u32, Code),
+    /// A connection error: the connection is closed.
     Connection(Fatal),
 }
 
-impl From<Fatal> for Fault {
+impl From<Fatal> for FrameError {
     fn from(fatal: Fatal) -> Self {
         Self::Connection(fatal)
     }

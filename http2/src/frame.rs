@@ -1,4 +1,4 @@
-//! Frames: nine bytes, and what they announce (RFC 9113, section 4.1).
+//! HTTP/2 frame parsing and encoding: a 9-byte header and a payload (RFC 9113, section 4.1).
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -19,12 +19,12 @@ pub(crate) const END_STREAM: u8 = 1;
 pub(crate) const ACK: u8 = 1;
 pub(crate) const END_HEADERS: u8 = 4;
 pub(crate) const PADDED: u8 = 8;
-pub(crate) const PRIORITISED: u8 = 0x20;
+pub(crate) const HAS_PRIORITY: u8 = 0x20;
 
-/// The bytes before the payload.
-pub(crate) const HEAD: usize = 9;
+/// The size of a frame header.
+pub(crate) const HEADER_BYTES: usize = 9;
 
-/// A frame that has arrived.
+/// A received frame.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) kind: u8,
@@ -34,20 +34,20 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// Takes the next frame from the input; `None` if it is not whole.
-    pub(crate) fn take(input: &mut BytesMut, largest: u32) -> Result<Option<Self>, Fatal> {
-        let Some((head, _)) = input.split_first_chunk::<HEAD>() else { return Ok(None) };
+    /// Splits the next frame off the input. Returns `None` if it is incomplete.
+    pub(crate) fn take(input: &mut BytesMut, bytes_max: u32) -> Result<Option<Self>, Fatal> {
+        let Some((head, _)) = input.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let [a, b, c, kind, flags, ..] = *head;
         let length = u32::from_be_bytes([0, a, b, c]);
         let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]) & (u32::MAX >> 1);
-        if length > largest {
-            return Err(Fatal::new(Code::FRAME_SIZE_ERROR, "a frame is larger than allowed"));
+        if length > bytes_max {
+            return Err(Fatal::new(Code::FRAME_SIZE_ERROR, "frame exceeds the maximum frame size"));
         }
         let length = length as usize;
-        if input.len() < HEAD + length {
+        if input.len() < HEADER_BYTES + length {
             return Ok(None);
         }
-        input.advance(HEAD);
+        input.advance(HEADER_BYTES);
         Ok(Some(Self { kind, flags, stream, payload: input.split_to(length).freeze() }))
     }
 
@@ -55,30 +55,30 @@ impl Frame {
         self.flags & flag != 0
     }
 
-    /// Removes the padding, and returns how many bytes it had.
+    /// Removes the padding. Returns its size, including the length byte.
     pub(crate) fn unpad(&mut self) -> Result<usize, Fatal> {
         if !self.has(PADDED) {
             return Ok(0);
         }
-        let whole = self.payload.len();
-        let short = Fatal::protocol("a frame has more padding than bytes");
+        let padded_length = self.payload.len();
+        let short = Fatal::protocol("padding exceeds the frame payload");
         let padding = usize::from(*self.payload.first().ok_or(short)?);
         self.payload.advance(1);
         let kept = self.payload.len().checked_sub(padding).ok_or(short)?;
         self.payload.truncate(kept);
-        Ok(whole - kept)
+        Ok(padded_length - kept)
     }
 
-    /// The payload, if it has exactly this length.
+    /// The payload, which must be exactly `N` bytes long.
     pub(crate) fn exactly<const N: usize>(&self) -> Result<[u8; N], Fatal> {
-        let wrong = Fatal::new(Code::FRAME_SIZE_ERROR, "a frame has a wrong length");
+        let wrong = Fatal::new(Code::FRAME_SIZE_ERROR, "invalid frame length");
         self.payload.as_ref().try_into().map_err(|_| wrong)
     }
 }
 
-/// The nine bytes before a payload.
-pub(crate) fn head(kind: u8, flags: u8, stream: u32, length: usize) -> [u8; HEAD] {
-    let length = u32::try_from(length).expect("frames are cut to their largest size");
+/// Encodes a frame header.
+pub(crate) fn head(kind: u8, flags: u8, stream: u32, length: usize) -> [u8; HEADER_BYTES] {
+    let length = u32::try_from(length).expect("payloads are split at the maximum frame size");
     let ([_, a, b, c], id) = (length.to_be_bytes(), stream.to_be_bytes());
     [a, b, c, kind, flags, id[0], id[1], id[2], id[3]]
 }

@@ -1,36 +1,37 @@
-//! What a client may take, and what happens at each bound.
+//! Per-connection resource limits, and what happens when a client exceeds them.
 
-/// The bounds of one connection. [`Limits::default`] suits services with many small calls.
+/// The limits of one connection. [`Limits::default`] suits services with many small requests.
 ///
-/// | what | at the bound |
+/// | limit | when it is exceeded |
 /// | --- | --- |
-/// | `calls` | a further call is refused (`REFUSED_STREAM`), and the client may repeat it |
-/// | `header_bytes` | status 431; at twice the bound the connection ends |
-/// | `call_window`, `connection_window` | the client waits; one that does not is cut off |
-/// | `frame_bytes` | the connection ends (`FRAME_SIZE_ERROR`) |
-/// | `cancelled` | the connection ends (`ENHANCE_YOUR_CALM`) |
-/// | `idle_frames` | the connection ends (`ENHANCE_YOUR_CALM`) |
-/// | `owed_frames` | nothing more is read until the client has taken its answers |
+/// | `calls` | the new stream is reset with `REFUSED_STREAM`, and the client may retry |
+/// | `header_bytes` | status 431; GOAWAY at twice the limit, or if the encoded block exceeds it |
+/// | `call_window`, `connection_window` | the client must wait, or gets `FLOW_CONTROL_ERROR` |
+/// | `frame_bytes` | GOAWAY with `FRAME_SIZE_ERROR` |
+/// | `cancelled` | GOAWAY with `ENHANCE_YOUR_CALM` |
+/// | `idle_frames` | GOAWAY with `ENHANCE_YOUR_CALM` |
+/// | `owed_frames` | backpressure: input processing pauses until the client reads |
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Most calls that are open at a time; `None` for no bound, which is then not announced either.
-    /// (Some clients read the largest number as a negative one.)
+    /// The maximum number of concurrent streams. With `None` there is no limit and none is
+    /// advertised, because some clients read the largest value as negative.
     pub calls: Option<u32>,
-    /// Most bytes of the header fields of a call, with 32 more for each field.
+    /// The maximum size of a request's header list in bytes, counting 32 extra for each field.
     pub header_bytes: u32,
-    /// How many bytes of a call may arrive before the server has released them; at least 65,535.
+    /// The receive window of each stream: how many unreleased bytes may arrive. At least 65,535.
     pub call_window: u32,
-    /// As `call_window`, for all calls together.
+    /// As `call_window`, for the whole connection.
     pub connection_window: u32,
-    /// The largest frame; from 16,384 to 16,777,215.
+    /// The maximum frame payload in bytes, from 16,384 to 16,777,215.
     pub frame_bytes: u32,
-    /// How many calls the client may give up, or have refused by a mistake of its own, before it
-    /// has had an answer. Each answered call gives one back.
+    /// How many streams the client may cancel, or lose to a stream error, before their responses
+    /// start. Each completed response lowers the count by one.
     pub cancelled: u32,
-    /// How many frames that lead to nothing may follow each other.
+    /// The maximum number of consecutive frames that make no progress, such as empty DATA frames.
     pub idle_frames: u32,
-    /// How many answers to the client's own housekeeping (pings, settings, refusals) may wait to be
-    /// sent. A new window for all calls counts for more while many are open.
+    /// The maximum number of unsent control frames that the client has triggered: PING and SETTINGS
+    /// acknowledgements, and resets. A change of the initial window size counts as several frames
+    /// while many streams are open.
     pub owed_frames: u32,
 }
 
@@ -51,9 +52,15 @@ impl Default for Limits {
 
 impl Limits {
     pub(crate) fn check(&self) {
-        assert!(self.call_window >= 65_535, "a call's window has at least 65,535 bytes");
-        assert!(self.connection_window >= 65_535, "a window has at least 65,535 bytes");
-        assert!(self.call_window.max(self.connection_window) < 1 << 31, "windows end at 2^31 - 1");
-        assert!((16_384..1 << 24).contains(&self.frame_bytes), "frames have 16,384 bytes or more");
+        assert!(self.call_window >= 65_535, "call_window must be at least 65,535");
+        assert!(self.connection_window >= 65_535, "connection_window must be at least 65,535");
+        assert!(
+            self.call_window.max(self.connection_window) < 1 << 31,
+            "windows must be below 2^31"
+        );
+        assert!(
+            (16_384..1 << 24).contains(&self.frame_bytes),
+            "frame_bytes must be 16,384 to 16,777,215"
+        );
     }
 }

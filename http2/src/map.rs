@@ -1,29 +1,29 @@
-//! A hash map for calls.
+//! A hash map keyed by stream ID.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// What a server knows of each call, by the call's number.
-pub type CallMap<T> = HashMap<u32, T, BuildHasherDefault<Spread>>;
+/// Per-stream state, keyed by stream ID.
+pub type CallMap<T> = HashMap<u32, T, BuildHasherDefault<StreamIdHasher>>;
 
-/// Up to so many places for calls are kept.
-const KEPT: usize = 64;
+/// A map is not shrunk while its capacity is at most this.
+const CAPACITY_RETAINED: usize = 64;
 
-/// Removes a call. Gives memory back once there are far fewer calls than there were.
+/// Removes a stream, and shrinks the map if it is mostly empty.
 pub fn forget_call<T>(calls: &mut CallMap<T>, call: u32) -> Option<T> {
     let found = calls.remove(&call);
-    if calls.capacity() > KEPT.max(8 * calls.len()) {
+    if calls.capacity() > CAPACITY_RETAINED.max(8 * calls.len()) {
         calls.shrink_to(2 * calls.len());
     }
     found
 }
 
-/// Spreads the numbers of calls over a [`CallMap`]. They are odd and grow by two, so a
-/// multiplication is enough.
+/// The hasher of a [`CallMap`]. Stream IDs are consecutive odd numbers, so one multiplication
+/// distributes them well enough.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Spread(u64);
+pub struct StreamIdHasher(u64);
 
-impl Hasher for Spread {
+impl Hasher for StreamIdHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -32,7 +32,7 @@ impl Hasher for Spread {
         bytes.iter().for_each(|byte| self.write_u32(u32::from(*byte)));
     }
 
-    fn write_u32(&mut self, number: u32) {
-        self.0 = (self.0 ^ u64::from(number)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    fn write_u32(&mut self, stream_id: u32) {
+        self.0 = (self.0 ^ u64::from(stream_id)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 }

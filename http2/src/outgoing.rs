@@ -1,213 +1,231 @@
-//! Answers on their way to the client, as fast as it takes them.
+//! Sends responses, subject to the client's flow-control windows.
+//!
+//! Data that exceeds a window is queued on its stream, and [`Event::Room`] tells the application
+//! when that stream can take more data. Streams that are blocked on the connection's window are
+//! served round-robin.
 
 use bytes::Bytes;
 
-use crate::call::End;
 use crate::connection::{Connection, Event};
 use crate::error::Code;
 use crate::fields::Field;
 use crate::frame;
 use crate::request::Head;
+use crate::stream::ResponseEnd;
 
-/// Up to this size, memory is kept for the fields of the next answer.
-const KEPT: usize = 1 << 10;
+/// A header encoding buffer up to this size is reused for the next response.
+const SCRATCH_BYTES_RETAINED: usize = 1 << 10;
 
-/// What became of an attempt to send a frame of a call.
+/// The result of trying to send a stream's next DATA frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    /// A frame was sent, and there may be more.
+enum SendResult {
+    /// A frame was sent, and more data is pending.
     Sent,
-    /// The client takes no more of this call, or of all calls.
+    /// The send window of the stream or of the connection is exhausted.
     Blocked,
-    /// Nothing waits any more.
+    /// The stream has no more pending data.
     Done,
 }
 
-/// The digits of a status.
-fn digits(status: u16) -> [u8; 3] {
-    assert!((100..1000).contains(&status), "{status} is no status of HTTP");
+/// Formats a status code as ASCII digits.
+fn status_digits(status: u16) -> [u8; 3] {
+    assert!((100..1000).contains(&status), "{status} is not an HTTP status code");
     [status / 100, status / 10 % 10, status % 10].map(|digit| b'0' + digit as u8)
 }
 
 impl<H: Head> Connection<H> {
-    /// Begins the answer of a call with its status and header fields. With `ends`, that is all of
-    /// it. Returns false if nobody wants the answer any more; so do all functions that answer.
+    /// Sends the status and headers of a response. With `ends`, the response has no body. Returns
+    /// false if the stream is no longer open, as do [`send`](Self::send), [`end`](Self::end) and
+    /// [`reset`](Self::reset).
     ///
     /// # Panics
-    /// The answer has begun already.
-    pub fn answer(&mut self, call: u32, status: u16, fields: &[Field<'_>], ends: bool) -> bool {
-        let Some(open) = self.calls.get_mut(&call) else { return false };
-        assert!(!open.is_begun, "call {call} is answered twice");
-        open.is_begun = true;
-        let status = digits(status);
-        let status = Field::usual(":status", &status);
-        self.write_fields(call, std::iter::once(&status).chain(fields), ends);
+    /// The headers were already sent, or `status` does not have three digits.
+    pub fn send_response(
+        &mut self,
+        stream: u32,
+        status: u16,
+        fields: &[Field<'_>],
+        ends: bool,
+    ) -> bool {
+        let Some(open) = self.streams.get_mut(&stream) else { return false };
+        assert!(!open.has_sent_headers, "stream {stream} already has response headers");
+        open.has_sent_headers = true;
+        let status = status_digits(status);
+        let status = Field::indexed(":status", &status);
+        self.write_fields(stream, std::iter::once(&status).chain(fields), ends);
         if ends {
-            self.finished(call);
+            self.finish_response(stream);
         }
         true
     }
 
-    /// Sends data of an answer that has begun. What the client does not take yet waits: see
+    /// Sends response body data. Data that exceeds the flow-control windows is queued: see
     /// [`Event::Room`].
     ///
     /// # Panics
-    /// The answer has not begun, or has ended.
-    pub fn send(&mut self, call: u32, data: Bytes) -> bool {
-        let Some(open) = self.calls.get_mut(&call) else { return false };
-        assert!(open.is_begun && open.end.is_none(), "call {call} takes no data now");
+    /// The response has not started, or has already ended.
+    pub fn send(&mut self, stream: u32, data: Bytes) -> bool {
+        let Some(open) = self.streams.get_mut(&stream) else { return false };
+        assert!(
+            open.has_sent_headers && open.end.is_none(),
+            "cannot send on stream {stream}: no response is in progress"
+        );
         if data.is_empty() {
             return true;
         }
-        let room = open.window.min(self.window).min(i64::from(self.frame_bytes));
-        if open.waiting.is_empty() && data.len() as i64 <= room {
-            open.window -= data.len() as i64;
-            self.window -= data.len() as i64;
-            self.has_answered = true;
-            self.output.data(frame::DATA, 0, call, data);
+        let capacity = open.send_window.min(self.send_window).min(i64::from(self.peer_frame_bytes));
+        if open.pending.is_empty() && data.len() as i64 <= capacity {
+            open.send_window -= data.len() as i64;
+            self.send_window -= data.len() as i64;
+            self.has_responded = true;
+            self.output.data(frame::DATA, 0, stream, data);
             return true;
         }
-        self.waiting += data.len();
-        open.waiting.push_back(data);
-        self.pump(call);
+        self.pending += data.len();
+        open.pending.push_back(data);
+        self.flush_stream(stream);
         true
     }
 
-    /// Ends an answer that has begun, with or without fields behind its data.
+    /// Ends a response after its queued data. `trailers` may be empty.
     ///
     /// # Panics
-    /// The answer has not begun, or has ended.
-    pub fn end(&mut self, call: u32, trailers: &[Field<'_>]) -> bool {
-        let Some(open) = self.calls.get_mut(&call) else { return false };
-        assert!(open.is_begun && open.end.is_none(), "call {call} cannot end now");
-        if !open.waiting.is_empty() {
-            open.end = Some(End::new(trailers));
+    /// The response has not started, or has already ended.
+    pub fn end(&mut self, stream: u32, trailers: &[Field<'_>]) -> bool {
+        let Some(open) = self.streams.get_mut(&stream) else { return false };
+        assert!(
+            open.has_sent_headers && open.end.is_none(),
+            "cannot end stream {stream}: no response is in progress"
+        );
+        if !open.pending.is_empty() {
+            open.end = Some(ResponseEnd::new(trailers));
             return true;
         }
         if trailers.is_empty() {
-            self.output.frame(frame::DATA, frame::END_STREAM, call, |_| {});
+            self.output.frame(frame::DATA, frame::END_STREAM, stream, |_| {});
         } else {
-            self.write_fields(call, trailers, true);
+            self.write_fields(stream, trailers, true);
         }
-        self.finished(call);
+        self.finish_response(stream);
         true
     }
 
-    /// Ends a call without an answer, or in the middle of it.
-    pub fn reset(&mut self, call: u32, code: Code) -> bool {
-        let is_open = self.forget(call).is_some();
+    /// Resets a stream with `RST_STREAM`, before or during its response.
+    pub fn reset(&mut self, stream: u32, code: Code) -> bool {
+        let is_open = self.remove_stream(stream).is_some();
         if is_open {
-            self.closed.add(call, true);
-            self.output.frame(frame::RST_STREAM, 0, call, |payload| {
+            self.closed.add(stream, true);
+            self.output.frame(frame::RST_STREAM, 0, stream, |payload| {
                 payload.extend_from_slice(&code.0.to_be_bytes());
             });
         }
         is_open
     }
 
-    /// Writes header fields, in more than one frame if they are long.
+    /// Writes a header block as a HEADERS frame and, if necessary, CONTINUATION frames.
     fn write_fields<'a, 'b: 'a>(
         &mut self,
-        call: u32,
+        stream: u32,
         fields: impl IntoIterator<Item = &'a Field<'b>>,
         ends: bool,
     ) {
-        self.has_answered = true;
+        self.has_responded = true;
         let mut block = std::mem::take(&mut self.scratch);
         block.clear();
         self.encoder.begin(&mut block);
         fields.into_iter().for_each(|field| self.encoder.put(&mut block, field));
         let mut kind = frame::HEADERS;
         let mut flags = if ends { frame::END_STREAM } else { 0 };
-        let mut parts = block.chunks(self.frame_bytes as usize).peekable();
+        let mut parts = block.chunks(self.peer_frame_bytes as usize).peekable();
         while let Some(part) = parts.next() {
             flags |= if parts.peek().is_none() { frame::END_HEADERS } else { 0 };
-            self.output.frame(kind, flags, call, |payload| payload.extend_from_slice(part));
+            self.output.frame(kind, flags, stream, |payload| payload.extend_from_slice(part));
             (kind, flags) = (frame::CONTINUATION, 0);
         }
-        if block.capacity() <= KEPT {
+        if block.capacity() <= SCRATCH_BYTES_RETAINED {
             self.scratch = block;
         }
     }
 
-    /// Closes a call whose answer is complete.
-    fn finished(&mut self, call: u32) {
-        let Some(open) = self.forget(call) else { return };
+    /// Closes a stream whose response is complete.
+    fn finish_response(&mut self, stream: u32) {
+        let Some(open) = self.remove_stream(stream) else { return };
         self.cancelled = self.cancelled.saturating_sub(1);
-        self.closed.add(call, !open.has_asked);
-        if !open.has_asked {
-            self.begin_drain(call, open.credit);
+        self.closed.add(stream, !open.is_request_complete);
+        if !open.is_request_complete {
+            self.begin_drain(stream, open.receive_window);
         }
     }
 
-    /// Sends what waits of a call, as far as the client takes it.
-    pub(crate) fn pump(&mut self, call: u32) {
-        while self.step(call) == Step::Sent {}
+    /// Sends as much of a stream's pending data as flow control allows.
+    pub(crate) fn flush_stream(&mut self, stream: u32) {
+        while self.send_next_frame(stream) == SendResult::Sent {}
     }
 
-    /// Lets the calls that wait for the window of the connection send a frame each, in turn.
-    pub(crate) fn resume(&mut self) {
-        while self.window > 0
-            && let Some(call) = self.queue.pop_front()
+    /// Serves the streams that are blocked on the connection's window, one frame each, round-robin.
+    pub(crate) fn flush_queued_streams(&mut self) {
+        while self.send_window > 0
+            && let Some(stream) = self.queue.pop_front()
         {
-            if let Some(open) = self.calls.get_mut(&call) {
+            if let Some(open) = self.streams.get_mut(&stream) {
                 open.is_queued = false;
             }
-            if self.step(call) == Step::Sent
-                && let Some(open) = self.calls.get_mut(&call)
+            if self.send_next_frame(stream) == SendResult::Sent
+                && let Some(open) = self.streams.get_mut(&stream)
                 && !std::mem::replace(&mut open.is_queued, true)
             {
-                self.queue.push_back(call);
+                self.queue.push_back(stream);
             }
         }
     }
 
-    /// Sends the next frame of a call.
-    fn step(&mut self, call: u32) -> Step {
-        let Some(open) = self.calls.get_mut(&call) else { return Step::Done };
-        let Some(first) = open.waiting.front_mut() else { return Step::Done };
-        let room = open.window.min(self.window).min(i64::from(self.frame_bytes));
-        if room <= 0 {
-            open.has_waited = true;
-            let waits_for_all = open.window > 0 && !std::mem::replace(&mut open.is_queued, true);
-            if waits_for_all {
-                self.queue.push_back(call);
+    /// Sends a stream's next DATA frame, and ends the response if that was the last one.
+    fn send_next_frame(&mut self, stream: u32) -> SendResult {
+        let Some(open) = self.streams.get_mut(&stream) else { return SendResult::Done };
+        let Some(first) = open.pending.front_mut() else { return SendResult::Done };
+        let capacity = open.send_window.min(self.send_window).min(i64::from(self.peer_frame_bytes));
+        if capacity <= 0 {
+            open.was_blocked = true;
+            let is_blocked_on_connection =
+                open.send_window > 0 && !std::mem::replace(&mut open.is_queued, true);
+            if is_blocked_on_connection {
+                self.queue.push_back(stream);
             }
-            return Step::Blocked;
+            return SendResult::Blocked;
         }
-        let part = first.split_to(first.len().min(room as usize));
-        open.moved += part.len();
-        self.moved += part.len();
+        let part = first.split_to(first.len().min(capacity as usize));
+        open.flushed += part.len();
+        self.flushed += part.len();
         if first.is_empty() {
-            open.waiting.pop_front();
-            self.moved -= open.moved;
-            self.output.pin(std::mem::take(&mut open.moved), frame::HEAD + part.len());
+            open.pending.pop_front();
+            self.flushed -= open.flushed;
+            self.output.pin(std::mem::take(&mut open.flushed), frame::HEADER_BYTES + part.len());
         }
-        open.window -= part.len() as i64;
-        self.window -= part.len() as i64;
-        self.waiting -= part.len();
-        self.has_answered = true;
-        if !open.waiting.is_empty() {
-            self.output.data(frame::DATA, 0, call, part);
-            return Step::Sent;
+        open.send_window -= part.len() as i64;
+        self.send_window -= part.len() as i64;
+        self.pending -= part.len();
+        self.has_responded = true;
+        if !open.pending.is_empty() {
+            self.output.data(frame::DATA, 0, stream, part);
+            return SendResult::Sent;
         }
-        let (end, has_waited) = (open.end.take(), std::mem::take(&mut open.has_waited));
-        let flags = if matches!(end, Some(End::Data)) { frame::END_STREAM } else { 0 };
-        self.output.data(frame::DATA, flags, call, part);
+        let (end, was_blocked) = (open.end.take(), std::mem::take(&mut open.was_blocked));
+        let flags = if matches!(end, Some(ResponseEnd::Data)) { frame::END_STREAM } else { 0 };
+        self.output.data(frame::DATA, flags, stream, part);
         match end {
-            None if has_waited => self.events.push_back(Event::Room { call }),
+            None if was_blocked => self.events.push_back(Event::Room { call: stream }),
             None => {}
-            Some(End::Data) => self.finished(call),
-            Some(End::Trailers(fields)) => {
-                let fields = fields.iter().map(|(name, value, is_usual)| Field {
+            Some(ResponseEnd::Data) => self.finish_response(stream),
+            Some(ResponseEnd::Trailers(fields)) => {
+                let fields = fields.iter().map(|(name, value, is_indexed)| Field {
                     name: name.as_bytes(),
                     value,
-                    is_usual: *is_usual,
+                    is_indexed: *is_indexed,
                 });
-                self.write_fields(call, &fields.collect::<Vec<_>>(), true);
-                self.finished(call);
+                self.write_fields(stream, &fields.collect::<Vec<_>>(), true);
+                self.finish_response(stream);
             }
         }
-        Step::Done
+        SendResult::Done
     }
 }

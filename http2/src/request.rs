@@ -1,37 +1,37 @@
-//! The rules for the header fields of a request (RFC 9113, section 8).
+//! Validation of request headers (RFC 9113, section 8), and the [`Head`] trait that parses them.
 
 use crate::fields::Fields;
 
-/// What a server wants to know of the header fields of a call.
+/// The application's parsed form of the request headers.
 ///
-/// Clients send the same fields with most calls. They are read once, and the result is cloned for
-/// each further call. So a cheap `Clone`, such as that of an `Arc`, makes calls cheap.
+/// Clients send the same headers with most requests. These are parsed once, and the result is
+/// cloned for each repetition, so `Clone` should be cheap, like that of an `Arc`.
 pub trait Head: Clone {
-    /// Reads the fields. They have a method, a scheme and a path.
+    /// Parses the fields. They always include `:method`, `:scheme` and `:path`.
     fn read(fields: &Fields) -> Self;
 
-    /// As [`Head::read`], for a client that has made calls before. Some fields, such as time
-    /// limits, differ from call to call; what does not can be taken from the last head.
+    /// As [`Head::read`], with the previous head of the same connection. If only a few fields
+    /// differ, such as a timeout, the rest can be reused from `last`.
     fn read_after(fields: &Fields, last: &Self) -> Self {
         let _ = last;
         Self::read(fields)
     }
 }
 
-/// Names that only HTTP/1.1 may have.
-const OF_A_CONNECTION: [&[u8]; 5] =
+/// Connection-specific headers, which HTTP/2 forbids.
+const CONNECTION_SPECIFIC_HEADERS: [&[u8]; 5] =
     [b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"];
 
-/// How long the body has to be, if the client has said so.
-pub(crate) type Length = Option<u64>;
+/// The value of `content-length`, if the request has one.
+pub(crate) type ContentLength = Option<u64>;
 
-/// Checks the fields of a request; `None` if they break a rule.
-pub(crate) fn check(fields: &Fields) -> Option<Length> {
+/// Validates request headers and returns the content length. Returns `None` if they are malformed.
+pub(crate) fn check(fields: &Fields) -> Option<ContentLength> {
     let [mut method, mut scheme, mut path, mut authority, mut protocol] = [None; 5];
     let (mut length, mut is_regular) = (None, false);
     for (name, value) in fields.iter() {
         if let Some(pseudo) = name.strip_prefix(b":") {
-            let place = match pseudo {
+            let slot = match pseudo {
                 b"method" => &mut method,
                 b"scheme" => &mut scheme,
                 b"path" => &mut path,
@@ -39,7 +39,7 @@ pub(crate) fn check(fields: &Fields) -> Option<Length> {
                 b"protocol" => &mut protocol,
                 _ => return None,
             };
-            if is_regular || place.replace(value).is_some() {
+            if is_regular || slot.replace(value).is_some() {
                 return None;
             }
             continue;
@@ -54,15 +54,15 @@ pub(crate) fn check(fields: &Fields) -> Option<Length> {
             }
         }
     }
-    // Only a proxy gets CONNECT, and extended CONNECT is not announced.
-    let is_whole = method.is_some_and(|method| method != b"CONNECT")
+    // CONNECT is only for proxies, and extended CONNECT is not advertised.
+    let is_valid = method.is_some_and(|method| method != b"CONNECT")
         && scheme.is_some()
         && path.is_some_and(|path| !path.is_empty())
         && protocol.is_none();
-    is_whole.then_some(length)
+    is_valid.then_some(length)
 }
 
-/// Checks the fields behind a body; `None` if they break a rule.
+/// Validates request trailers. Returns `None` if they are malformed.
 pub(crate) fn check_trailers(fields: &Fields) -> Option<()> {
     fields.iter().try_for_each(|(name, value)| check_regular(name, value))
 }
@@ -70,12 +70,12 @@ pub(crate) fn check_trailers(fields: &Fields) -> Option<()> {
 fn check_regular(name: &[u8], value: &[u8]) -> Option<()> {
     let is_name =
         |byte: &u8| byte.is_ascii_graphic() && !byte.is_ascii_uppercase() && *byte != b':';
-    let is_fit = !name.is_empty()
+    let is_valid = !name.is_empty()
         && name.iter().all(is_name)
         && !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'))
-        && !OF_A_CONNECTION.contains(&name)
+        && !CONNECTION_SPECIFIC_HEADERS.contains(&name)
         && (name != b"te" || value == b"trailers");
-    is_fit.then_some(())
+    is_valid.then_some(())
 }
 
 #[cfg(test)]
@@ -88,11 +88,12 @@ mod tests {
         fields
     }
 
-    const LINE: [(&str, &str); 3] = [(":method", "POST"), (":scheme", "http"), (":path", "/a")];
+    const PSEUDO_HEADERS: [(&str, &str); 3] =
+        [(":method", "POST"), (":scheme", "http"), (":path", "/a")];
 
     #[test]
-    fn a_request_has_a_line_and_fields() {
-        let with = |more: &[(&str, &str)]| check(&fields(&[&LINE[..], more].concat()));
+    fn request_headers_are_validated() {
+        let with = |more: &[(&str, &str)]| check(&fields(&[&PSEUDO_HEADERS[..], more].concat()));
         assert_eq!(with(&[]), Some(None));
         assert_eq!(with(&[(":authority", "#initially=[a:1]"), ("te", "trailers")]), Some(None));
         assert_eq!(with(&[("content-length", "7")]), Some(Some(7)));
@@ -116,14 +117,17 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_its_line_is_none() {
-        for missing in 0..LINE.len() {
-            let mut line = LINE.to_vec();
+    fn a_request_without_required_pseudo_headers_is_rejected() {
+        for missing in 0..PSEUDO_HEADERS.len() {
+            let mut line = PSEUDO_HEADERS.to_vec();
             line.remove(missing);
             assert_eq!(check(&fields(&line)), None, "{line:?}");
         }
-        assert_eq!(check(&fields(&[(":method", "CONNECT"), LINE[1], LINE[2]])), None);
-        assert_eq!(check(&fields(&[LINE[0], LINE[1], (":path", "")])), None);
+        assert_eq!(
+            check(&fields(&[(":method", "CONNECT"), PSEUDO_HEADERS[1], PSEUDO_HEADERS[2]])),
+            None
+        );
+        assert_eq!(check(&fields(&[PSEUDO_HEADERS[0], PSEUDO_HEADERS[1], (":path", "")])), None);
         assert_eq!(check_trailers(&fields(&[(":path", "/")])), None);
     }
 }

@@ -1,15 +1,15 @@
-//! The settings `--auto-compaction-mode` and `--auto-compaction-retention`.
+//! Parses `--auto-compaction-mode` and `--auto-compaction-retention`.
 //!
-//! As in etcd, the mode decides what a retention means. A number alone means hours or revisions;
-//! anything else is a duration as Go writes it. In the revision mode, a duration means as many
-//! revisions as it has nanoseconds. Hardly anybody wants that, but scripts that say so must go on
-//! working.
+//! As in etcd, the mode determines how the retention is interpreted. A plain integer means hours in
+//! periodic mode and revisions in revision mode. Anything else is parsed as a Go duration. In
+//! revision mode, a duration retains one revision per nanosecond. That is rarely intended, but
+//! existing scripts may rely on it.
 
 use revd_replica::Retain;
 
-const SECOND: u64 = 1_000_000_000;
+const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// How the history to keep is measured.
+/// How the retained history is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompactionMode {
     /// By time.
@@ -19,7 +19,7 @@ pub enum CompactionMode {
 }
 
 impl CompactionMode {
-    /// The mode with this name.
+    /// Parses `periodic` or `revision`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text {
@@ -29,7 +29,7 @@ impl CompactionMode {
         }
     }
 
-    /// The name of the mode, as the flag has it.
+    /// Returns the mode as it is spelled in the flag.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -39,12 +39,12 @@ impl CompactionMode {
     }
 }
 
-/// Which history the member compacts by itself.
+/// The automatic compaction policy. It is disabled by default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AutoCompaction {
-    /// How the history to keep is measured.
+    /// How the retained history is measured.
     pub mode: CompactionMode,
-    /// How much history to keep, as given.
+    /// How much history to retain, as it was configured.
     pub retention: String,
     retain: Option<Retain>,
 }
@@ -56,12 +56,12 @@ impl Default for AutoCompaction {
 }
 
 impl AutoCompaction {
-    /// Reads a retention; `None` if it is neither a number nor a duration.
+    /// Parses a retention. Returns `None` if it is neither an integer nor a duration.
     #[must_use]
     pub fn new(mode: CompactionMode, retention: &str) -> Option<Self> {
         let retain = match (mode, retention.parse::<u32>()) {
             (CompactionMode::Periodic, Ok(hours)) => {
-                Retain::Period(u64::from(hours) * 3_600 * SECOND)
+                Retain::Period(u64::from(hours) * 3_600 * NANOS_PER_SECOND)
             }
             (CompactionMode::Revision, Ok(revisions)) => Retain::Revisions(i64::from(revisions)),
             (CompactionMode::Periodic, Err(_)) => Retain::Period(duration(retention)?),
@@ -75,15 +75,15 @@ impl AutoCompaction {
         Some(Self { mode, retention: retention.to_owned(), retain })
     }
 
-    /// Which history to keep; `None` if the member compacts nothing by itself.
+    /// Returns how much history to retain, or `None` if automatic compaction is disabled.
     #[must_use]
     pub fn retain(&self) -> Option<Retain> {
         self.retain
     }
 }
 
-/// The nanoseconds of a duration in Go's form: numbers with a unit each, as in `1h30m` or `1.5s`.
-/// `None` for negative durations, and for those that Go cannot hold.
+/// Parses a Go duration, such as `1h30m` or `1.5s`, into nanoseconds. Returns `None` if it is
+/// malformed, negative, or overflows Go's `time.Duration`.
 #[must_use]
 pub fn duration(text: &str) -> Option<u64> {
     let mut rest = text.strip_prefix('+').unwrap_or(text);
@@ -108,8 +108,8 @@ pub fn duration(text: &str) -> Option<u64> {
         total += number.parse::<f64>().ok()? * nanoseconds;
         rest = tail;
     }
-    let is_some = !text.is_empty() && text != "+" && total < i64::MAX as f64;
-    is_some.then_some(total as u64)
+    let is_valid = !text.is_empty() && text != "+" && total < i64::MAX as f64;
+    is_valid.then_some(total as u64)
 }
 
 #[cfg(test)]
@@ -117,17 +117,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rule_7_11_retentions_are_read_as_etcd_does() {
+    fn rule_7_11_retentions_are_parsed_like_etcd() {
         use CompactionMode::{Periodic, Revision};
-        let minute = 60 * SECOND;
+        let minute = 60 * NANOS_PER_SECOND;
         for (mode, text, expected) in [
             (Periodic, "0", Some(None)),
             (Periodic, "0s", Some(None)),
             (Periodic, "1", Some(Some(Retain::Period(60 * minute)))),
             (Periodic, "5m", Some(Some(Retain::Period(5 * minute)))),
             (Periodic, "1h30m", Some(Some(Retain::Period(90 * minute)))),
-            (Periodic, "1.5s", Some(Some(Retain::Period(3 * SECOND / 2)))),
-            (Periodic, "100ms", Some(Some(Retain::Period(SECOND / 10)))),
+            (Periodic, "1.5s", Some(Some(Retain::Period(3 * NANOS_PER_SECOND / 2)))),
+            (Periodic, "100ms", Some(Some(Retain::Period(NANOS_PER_SECOND / 10)))),
             (Revision, "1000", Some(Some(Retain::Revisions(1000)))),
             (Revision, "0", Some(None)),
             (Revision, "5m", Some(Some(Retain::Revisions(5 * minute as i64)))),

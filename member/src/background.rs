@@ -1,51 +1,51 @@
-//! Blocking work on snapshots, at a low priority. A member reads and writes snapshots while it
-//! serves clients, and must not take the processors from them.
+//! Runs blocking snapshot and backup work on low-priority threads, so that it does not take CPU
+//! time away from client requests.
 
 use std::thread::JoinHandle;
 
 use rustix::process::{getpriority_process, setpriority_process};
 use tokio::sync::oneshot;
 
-/// How far the priority is below that of the threads that serve clients, in steps of niceness. If
-/// the processors are busy, the work gets about a tenth of what one such thread gets.
-const NICENESS: i32 = 10;
+/// Added to the nice value of a background thread. When the CPUs are saturated, the thread gets
+/// about 10% of the CPU time of a normal thread.
+const NICE_INCREMENT: i32 = 10;
 
-/// The lowest priority that there is.
-const NICEST: i32 = 19;
+/// The highest nice value, which is the lowest priority.
+const NICE_MAX: i32 = 19;
 
-/// Why the work is not done.
+/// Why background work did not complete.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotDone {
-    /// The system refused to start a thread.
-    #[error("cannot start a thread: {0}")]
-    NoThread(#[from] std::io::Error),
-    /// The work has panicked. The panic was printed.
-    #[error("the thread has panicked")]
+pub(crate) enum BackgroundError {
+    /// The thread could not be spawned.
+    #[error("cannot spawn a thread: {0}")]
+    Spawn(#[from] std::io::Error),
+    /// The work panicked. The panic hook has already reported it.
+    #[error("the background thread panicked")]
     Panicked,
 }
 
-/// Runs work on a thread of its own, at a low priority.
+/// Runs `work` on a new low-priority thread.
 ///
-/// A new thread each time costs nothing beside the megabytes that each piece of work moves. And a
-/// thread whose priority was lowered cannot raise it again.
+/// The threads are not pooled: spawning one is negligible compared with the data that each piece of
+/// work moves, and a thread cannot raise its priority again once it has lowered it.
 pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, NotDone> {
+) -> Result<T, BackgroundError> {
     let (_thread, done) = spawn(work)?;
-    done.await.map_err(|_| NotDone::Panicked)
+    done.await.map_err(|_| BackgroundError::Panicked)
 }
 
-/// As [`run`], for work that changes files. Dropping the future blocks until the work has ended, so
-/// that it cannot disturb the next member in the same directory.
+/// Like [`run`], for work that modifies files. Dropping the future blocks until the work has
+/// finished, so that it cannot interfere with a member that is restarted in the same directory.
 pub(crate) async fn run_to_completion<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, NotDone> {
+) -> Result<T, BackgroundError> {
     let (thread, done) = spawn(work)?;
     let mut thread = JoinOnDrop(Some(thread));
     let outcome = done.await;
-    // The work is done. At its low priority, the thread may take a while to exit.
+    // The work is done. Do not join the thread: at its low priority it may be slow to exit.
     thread.0 = None;
-    outcome.map_err(|_| NotDone::Panicked)
+    outcome.map_err(|_| BackgroundError::Panicked)
 }
 
 fn spawn<T: Send + 'static>(
@@ -53,8 +53,8 @@ fn spawn<T: Send + 'static>(
 ) -> std::io::Result<(JoinHandle<()>, oneshot::Receiver<T>)> {
     let (sender, done) = oneshot::channel();
     let thread = std::thread::Builder::new().name("revd-snapshot".into()).spawn(move || {
-        give_way();
-        // Sending fails if the caller has given up.
+        lower_priority();
+        // Fails if the caller was cancelled.
         let _ = sender.send(work());
     })?;
     Ok((thread, done))
@@ -64,16 +64,16 @@ struct JoinOnDrop(Option<JoinHandle<()>>);
 
 impl Drop for JoinOnDrop {
     fn drop(&mut self) {
-        // A panic was printed.
+        // The panic hook has already reported any panic.
         drop(self.0.take().map(JoinHandle::join));
     }
 }
 
-/// Lowers the priority of the calling thread, which Linux means by "this process" here.
-fn give_way() {
-    // Errors do not matter: the work is done at any priority.
+/// Lowers the priority of the calling thread. On Linux, the "process" priority is per thread.
+fn lower_priority() {
+    // Ignore errors: the work can run at any priority.
     if let Ok(priority) = getpriority_process(None) {
-        let _ = setpriority_process(None, (priority + NICENESS).min(NICEST));
+        let _ = setpriority_process(None, (priority + NICE_INCREMENT).min(NICE_MAX));
     }
 }
 
@@ -82,10 +82,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_is_done_at_a_lower_priority_than_this_thread_has() {
+    async fn work_runs_at_a_lower_priority() {
         let own = getpriority_process(None).unwrap();
-        let its = run(|| getpriority_process(None).unwrap()).await.unwrap();
-        assert_eq!(its, (own + NICENESS).min(NICEST));
+        let worker = run(|| getpriority_process(None).unwrap()).await.unwrap();
+        assert_eq!(worker, (own + NICE_INCREMENT).min(NICE_MAX));
         assert_eq!(getpriority_process(None).unwrap(), own);
     }
 
@@ -103,6 +103,6 @@ mod tests {
     #[tokio::test]
     async fn a_panic_is_reported() {
         let outcome: Result<(), _> = run(|| panic!("as intended")).await;
-        assert!(matches!(outcome, Err(NotDone::Panicked)));
+        assert!(matches!(outcome, Err(BackgroundError::Panicked)));
     }
 }

@@ -1,83 +1,88 @@
-//! Backups of a running member, as files of etcd or in revd's own form.
+//! Online backups of a member, as an etcd snapshot file or in revd's native format.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use revd_mvcc::ExportError;
 
-use crate::background::{self, NotDone};
-use crate::driver::{CallError, Handle};
+use crate::background::{self, BackgroundError};
+use crate::error::CallError;
+use crate::handle::Handle;
 
-/// A backup that is being made. It is read at a low priority, beside everything else.
+/// A backup in progress. Its data is read on low-priority threads while the member keeps serving.
 #[derive(Debug)]
 pub struct Backup {
     len: Option<u64>,
-    /// Shared with the thread that reads the next part.
-    form: Arc<Mutex<Form>>,
+    /// Shared with the thread that reads the next chunk.
+    format: Arc<Mutex<Format>>,
 }
 
 #[derive(Debug)]
-enum Form {
+enum Format {
     Etcd(Box<revd_replica::Backup>),
-    Own(revd_replica::backup::Stream),
+    Native(revd_replica::maintenance::backup::Stream),
 }
 
-/// Why there is no backup.
+/// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The member refuses. [`CallError::TooManyRequests`] means that two are being made already.
-    #[error("the member makes no backup: {0:?}")]
+    /// The member rejected the request. [`CallError::TooManyRequests`] means that two backups are
+    /// already in progress.
+    #[error("the member rejected the backup request: {0:?}")]
     Refused(CallError),
     /// The state could not be read.
     #[error(transparent)]
     Export(#[from] ExportError),
-    /// The thread that reads the state has failed.
+    /// The thread that reads the state could not be spawned, or panicked.
     #[error("{0}")]
     NotDone(String),
 }
 
-impl From<NotDone> for BackupError {
-    fn from(why: NotDone) -> Self {
-        Self::NotDone(why.to_string())
+impl From<BackgroundError> for BackupError {
+    fn from(error: BackgroundError) -> Self {
+        Self::NotDone(error.to_string())
     }
 }
 
 impl Backup {
-    /// Begins a backup of what is published now, as a file of etcd.
+    /// Starts a backup of the currently published state, as an etcd snapshot file.
     ///
     /// # Errors
-    /// [`BackupError`]
+    /// [`BackupError`] if the member rejects the request or the state cannot be read.
     pub async fn begin(member: &Handle) -> Result<Self, BackupError> {
         let source = member.backup_source().await.map_err(BackupError::Refused)?;
         let file = background::run(move || source.measure()).await??;
-        Ok(Self { len: Some(file.len()), form: Arc::new(Mutex::new(Form::Etcd(Box::new(file)))) })
+        Ok(Self {
+            len: Some(file.len()),
+            format: Arc::new(Mutex::new(Format::Etcd(Box::new(file)))),
+        })
     }
 
-    /// Begins a backup in revd's own form, which is smaller and needs no second look at everything.
+    /// Starts a backup in revd's native format, which is smaller and reads the data only once.
     ///
     /// # Errors
-    /// [`BackupError`]
+    /// [`BackupError::Refused`] if the member rejects the request.
     pub async fn begin_in_own_form(member: &Handle) -> Result<Self, BackupError> {
         let source = member.backup_source().await.map_err(BackupError::Refused)?;
-        Ok(Self { len: None, form: Arc::new(Mutex::new(Form::Own(source.stream()))) })
+        Ok(Self { len: None, format: Arc::new(Mutex::new(Format::Native(source.stream()))) })
     }
 
-    /// The length of the whole file, if it is known.
+    /// Returns the total size in bytes. It is unknown for the native format.
     #[must_use]
-    #[expect(clippy::len_without_is_empty, reason = "no backup is empty")]
+    #[expect(clippy::len_without_is_empty, reason = "a backup is never empty")]
     pub const fn len(&self) -> Option<u64> {
         self.len
     }
 
-    /// The next part of the file, of about `budget` bytes; `None` at the end.
+    /// Returns the next chunk, of about `budget` bytes, or `None` at the end.
     ///
     /// # Errors
-    /// [`BackupError`]. After an error the backup is of no use.
+    /// [`BackupError`] if the state cannot be read. The backup cannot be continued after an error.
     pub async fn next(&mut self, budget: usize) -> Result<Option<Vec<u8>>, BackupError> {
-        let form = Arc::clone(&self.form);
-        let next = move || match &mut *form.lock() {
-            Form::Etcd(file) => file.next_chunk(budget),
-            Form::Own(stream) => stream.next_chunk(budget),
+        let format = Arc::clone(&self.format);
+        let next = move || match &mut *format.lock() {
+            Format::Etcd(file) => file.next_chunk(budget),
+            Format::Native(stream) => stream.next_chunk(budget),
         };
         Ok(background::run(next).await??)
     }

@@ -1,42 +1,82 @@
-//! A member of a cluster: a replica with threads, a clock, and streams to the other members.
+//! A running cluster member: drives a `revd_replica` replica with threads, a clock and a peer
+//! transport.
 //!
-//! `revd_replica` computes what a member does; this crate runs it on a machine. It has no gRPC, no
-//! command line and no listener: the embedding program makes calls through a [`Handle`], and passes
-//! the requests on the member's peer port to [`port::Port::answer`].
+//! The crate has no gRPC, no command line and no listener. Use `revd_server` to serve the etcd API.
 //!
-//! - [`Options`]: the settings of a member;
-//! - [`driver`]: the threads that run consensus and the state machine, and the handle to them;
-//! - [`membership`]: changes of members, and whether they put the quorum at risk;
-//! - [`peer`]: the streams between members;
-//! - [`questions`]: requests between members beside these streams, one file each;
-//! - [`port`]: the peer port, at which both arrive;
-//! - [`comparing`]: checks that all members have the same state;
-//! - [`memory`]: ties a client's memory reservation to its proposals;
-//! - [`metric`]: numbers for monitoring;
-//! - [`trail`]: the way of single calls, for distributed tracing.
+//! # Supported API
 //!
-//! [`connection`], [`fields`], [`tls`] and [`url`] are those of `revd_net`.
+//! | to | use |
+//! |---|---|
+//! | start and stop a member | [`start`], [`Options`], [`Bootstrap`], [`Driver`], [`Ended`] |
+//! | write | [`Handle::propose`] |
+//! | read and watch | [`Handle::ensure_linearizable`], [`Handle::view`], [`Handle::hub`] |
+//! | renew leases | [`Handle::keep_alive`], [`Handle::time_to_live`] |
+//! | serve peers | [`Port::handle_request`], called from your HTTP/1.1 listener |
+//! | change the cluster | [`Handle::publish`], [`membership::change`], [`Handle::transfer`] |
+//! | maintain the data | [`auto_compaction`], [`backup`], [`consistency`] |
+//! | monitor | [`Handle::status`], [`Handle::metrics`], [`trace`] |
+//!
+//! Modules that are hidden from this documentation are public only for other revd crates and for
+//! compatibility with earlier releases.
+
+// Layering: each module imports only from the lines below its own.
+//
+// - `compat`
+// - `driver`, `consistency`
+// - `port`
+// - `peer_rpc`
+// - `membership`, `backup`
+// - `handle`
+// - `peer`
+// - `metric`, `options`
+// - all others
+
+pub mod auto_compaction;
+pub mod backup;
+pub mod consistency;
+pub mod membership;
+pub mod metric;
+pub mod trace;
 
 #[doc(hidden)]
 pub mod audit;
-pub mod auto_compaction;
-mod background;
-pub mod backup;
-pub mod comparing;
+#[doc(hidden)]
 pub mod driver;
-pub mod membership;
+#[doc(hidden)]
 pub mod memory;
-pub mod metric;
 #[doc(hidden)]
 pub mod names;
+#[doc(hidden)]
+pub mod peer;
+#[doc(hidden)]
+pub mod peer_rpc;
+#[doc(hidden)]
+pub mod port;
+
+mod background;
+mod compat;
+mod error;
+mod handle;
 mod options;
 mod outage;
-pub mod peer;
-pub mod port;
-pub mod questions;
-pub mod trail;
 
-pub use driver::{Birth, CallError, Driver, DriverError, Ended, Handle, Sizes, Status, start};
+#[doc(inline)]
+pub use driver::{Bootstrap, Driver, DriverError, Ended, start};
+pub use error::CallError;
+pub use handle::{Handle, Leader, Sizes, Status};
 pub use options::{DEFAULT_QUOTA, Options};
-#[doc(no_inline)]
+#[doc(inline)]
+pub use port::Port;
+
+#[doc(hidden)]
+pub use compat::{comparing, questions, trail};
+#[doc(hidden)]
+#[expect(deprecated, reason = "re-exports a deprecated name for compatibility")]
+pub use driver::Birth;
+#[doc(hidden)]
 pub use revd_net::{connection, fields, tls, url};
+
+/// Compiles the examples of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,10 +1,10 @@
-//! Changes of members. The leader makes them, after checking that they do not put the quorum at
-//! risk (`--strict-reconfig-check`).
+//! Membership changes: adding, removing and promoting members. The leader first checks that a
+//! change does not endanger the quorum (`--strict-reconfig-check`).
 //!
-//! The checks here are etcd's: they ask which members have ever started, and for how long each has
-//! been connected. Two other checks happen elsewhere. Consensus, which every change passes, knows
-//! who answers the leader and refuses to lose the quorum. And whether a change fits the list of
-//! members is decided when it is applied.
+//! This module makes the same checks as etcd, based on which members have ever started and how long
+//! each has been connected. Two more checks happen elsewhere. Raft rejects a change that would
+//! leave too few responsive voters, and the state machine validates the change against the member
+//! list at apply time.
 
 use std::time::{Duration, Instant};
 
@@ -12,23 +12,25 @@ use revd_net::url::Url;
 use revd_replica::auth::Refused;
 use revd_replica::{Caller, Command, Member, Membership, Rejected};
 
-use crate::driver::{CallError, Handle, Leader};
+use crate::error::CallError;
+use crate::handle::{Handle, Leader};
 
-/// How long a promotion waits for a learner that has started and lacks entries. A learner that says
-/// that it is ready has everything, but its last acknowledgement may still be on its way; and a new
-/// leader has not heard from it yet.
-const CATCH_UP: Duration = Duration::from_secs(2);
+/// How long a promotion waits for a started learner to catch up. A learner that reports ready has
+/// all entries, but its last acknowledgement may still be in flight, or a new leader may not have
+/// heard from it yet.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause between two looks at such a learner.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// How often a promotion rechecks the learner while it waits.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The maximum number of peer URLs of a member, and the maximum length of each. They keep the
 /// member list within the size that peer RPCs accept.
 const URLS_MAX: usize = 64;
 const URL_BYTES_MAX: usize = 1024;
 
-/// Whether a member could be dialled at these URLs: at least one, each with a scheme that peers
-/// speak, a host and a port. Only the URL of a socket may have a path.
+/// Returns whether `urls` are valid peer URLs for one member: between 1 and 64 URLs of at most
+/// 1,024 bytes, each with a supported scheme, a host and a port. Only a Unix socket URL may have a
+/// path.
 #[must_use]
 pub fn are_peer_urls(urls: &[String]) -> bool {
     let is_valid = |text: &String| {
@@ -38,25 +40,25 @@ pub fn are_peer_urls(urls: &[String]) -> bool {
     (1..=URLS_MAX).contains(&urls.len()) && urls.iter().all(is_valid)
 }
 
-/// How many of `voters` are a majority.
+/// The size of a majority of `voters`.
 const fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The number of voters other than `id`, and how many of them have ever started.
-fn voters_but(handle: &Handle, id: u64) -> (usize, usize) {
+/// Returns the number of voters other than `id`, and how many of them have ever started.
+fn count_voters_except(handle: &Handle, id: u64) -> (usize, usize) {
     let members = handle.members();
     let voters = || members.iter().filter(|member| !member.is_learner && member.id != id);
     (voters().count(), voters().filter(|member| !member.name.is_empty()).count())
 }
 
-/// Refuses a new member that would put the quorum at risk: a voter if too few voters have started,
-/// and any member if too few voters are connected. A cluster of one may always grow.
+/// Rejects an addition that would endanger the quorum: a voter if too few voters have started, and
+/// any member if too few voters are connected. A single-member cluster may always grow.
 fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
     if !handle.options().strict_reconfig_check {
         return Ok(());
     }
-    let (voters, started) = voters_but(handle, 0);
+    let (voters, started) = count_voters_except(handle, 0);
     if !is_learner && started < quorum(voters + 1) && (voters, started) != (1, 1) {
         return Err(CallError::NotEnoughStarted);
     }
@@ -66,30 +68,30 @@ fn check_addition(handle: &Handle, is_learner: bool) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Refuses to remove a voter if too few of the remaining voters have started, or if the voter is
-/// connected and too few others have been connected for long enough.
+/// Rejects the removal of a voter if too few of the remaining voters have started, or if the voter
+/// is connected and too few others have been connected for long enough.
 fn check_removal(handle: &Handle, id: u64) -> Result<(), CallError> {
     let is_learner = handle.members().iter().any(|member| member.id == id && member.is_learner);
     if is_learner || !handle.options().strict_reconfig_check {
         return Ok(());
     }
-    let (left, started) = voters_but(handle, id);
-    if started < quorum(left) {
+    let (remaining, started) = count_voters_except(handle, id);
+    if started < quorum(remaining) {
         return Err(CallError::NotEnoughStarted);
     }
     let is_voter = handle.members().iter().any(|member| member.id == id);
-    if is_voter && handle.is_connected(id) && handle.settled_voters() <= quorum(left) {
+    if is_voter && handle.is_connected(id) && handle.settled_voters() <= quorum(remaining) {
         return Err(CallError::Unhealthy);
     }
     Ok(())
 }
 
-/// Asks the leader, wherever it is, to change the members, and returns the members after the
-/// change.
+/// Makes a membership change, forwarding it to the leader if necessary. Returns the new member
+/// list.
 ///
 /// # Errors
-/// As [`change_here`]; or there is no leader in time. Without a leader this member checks the
-/// change itself, and refuses at once what would put the quorum at risk.
+/// The errors of [`change_here`], or no leader was found in time. While there is no leader, this
+/// member runs the quorum checks itself, so that an unsafe change fails immediately.
 pub async fn change(
     handle: &Handle,
     change: &Membership,
@@ -109,7 +111,7 @@ pub async fn change(
                 let outcome = change_here(handle, change, caller).await;
                 outcome.map(|()| handle.members().to_vec())
             }
-            Leader::At(urls) => change_there(handle, &urls, change, caller).await,
+            Leader::At(urls) => forward_to_leader(handle, &urls, change, caller).await,
         };
         if !matches!(outcome, Err(CallError::NotLeader | CallError::NotPrimary)) {
             return outcome;
@@ -117,27 +119,28 @@ pub async fn change(
     }
 }
 
-/// Asks the leader on another member for a change, and returns the members after the change.
-async fn change_there(
+/// Forwards a change to the leader at `urls`, and returns the new member list.
+async fn forward_to_leader(
     handle: &Handle,
     urls: &[String],
     change: &Membership,
     caller: &Caller,
 ) -> Result<Vec<Member>, CallError> {
-    let asked = handle.calls().change(urls, change, caller);
-    let members = match tokio::time::timeout(handle.request_timeout(), asked).await {
-        Ok(answer) => answer?,
+    let request = handle.calls().change(urls, change, caller);
+    let members = match tokio::time::timeout(handle.request_timeout(), request).await {
+        Ok(response) => response?,
         Err(_) => return Err(CallError::Timeout),
     };
     let own = handle.status().member_id;
     if !matches!(change, Membership::Remove(id) if *id == own) {
-        // The next call to this member must see the change. It is made, even if the wait fails.
+        // The next call to this member must see the change. The change has succeeded even if this
+        // wait fails.
         let _ = handle.barrier().await;
     }
     Ok(members)
 }
 
-/// Checks that a change does not put the quorum at risk, by what this member knows.
+/// Checks, against this member's view of the cluster, that a change does not endanger the quorum.
 fn check(handle: &Handle, change: &Membership) -> Result<(), CallError> {
     match change {
         Membership::Add(member) => check_addition(handle, member.is_learner),
@@ -146,11 +149,11 @@ fn check(handle: &Handle, change: &Membership) -> Result<(), CallError> {
     }
 }
 
-/// Changes the members, if this member leads.
+/// Makes a membership change if this member is the leader, without forwarding it.
 ///
 /// # Errors
-/// The checks' errors, in etcd's order. [`CallError::NotLeader`] if this member does not lead; then
-/// nothing has happened.
+/// The errors of the checks, in the same order as in etcd. [`CallError::NotLeader`] if this member
+/// is not the leader, in which case nothing has changed.
 pub async fn change_here(
     handle: &Handle,
     change: &Membership,
@@ -158,13 +161,13 @@ pub async fn change_here(
 ) -> Result<(), CallError> {
     check(handle, change)?;
     match change {
-        Membership::Add(added) if knows(handle, added.id) => {
+        Membership::Add(added) if is_member(handle, added.id) => {
             return Err(CallError::Rejected(Rejected::MemberExists));
         }
-        Membership::Remove(id) if !knows(handle, *id) => {
+        Membership::Remove(id) if !is_member(handle, *id) => {
             // The member may have been added just before this one became the leader.
             handle.barrier().await?;
-            if !knows(handle, *id) {
+            if !is_member(handle, *id) {
                 return Err(CallError::Rejected(Rejected::MemberNotFound));
             }
         }
@@ -178,7 +181,7 @@ pub async fn change_here(
     handle.propose_for(caller, Command::Membership(change.clone())).await.map(drop)
 }
 
-/// As in etcd, only the leader counts promotions, at whichever member the client has called.
+/// As in etcd, only the leader counts promotions, regardless of which member the client called.
 fn count_promotion(handle: &Handle, outcome: &Result<(), CallError>) {
     match outcome {
         Ok(()) => handle.meters().promotions.add(1),
@@ -188,47 +191,46 @@ fn count_promotion(handle: &Handle, outcome: &Result<(), CallError>) {
     }
 }
 
-/// Counts a promotion that the caller has no permission for. As in etcd, the member that the client
-/// has called counts it.
+/// Counts a promotion that failed authorization. As in etcd, the member that the client called
+/// counts it.
 #[doc(hidden)] // Public for `revd_server`.
-pub fn count_denied_promotion(handle: &Handle, why: Refused) {
-    handle.promotion_failures().count(&CallError::Rejected(Rejected::Auth(why)));
+pub fn count_denied_promotion(handle: &Handle, reason: Refused) {
+    handle.promotion_failures().count(&CallError::Rejected(Rejected::Auth(reason)));
 }
 
-/// Promotes a learner, as soon as it has caught up.
+/// Promotes a learner, waiting up to [`CATCH_UP_TIMEOUT`] for it to catch up.
 async fn promote(handle: &Handle, id: u64, caller: &Caller) -> Result<(), CallError> {
-    let until = Instant::now() + CATCH_UP;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
         let outcome = match check_promotion(handle, id).await {
             Ok(()) => {
                 let change = Command::Membership(Membership::Promote(id));
                 handle.propose_for(caller, change).await.map(drop)
             }
-            refused => refused,
+            rejected => rejected,
         };
-        if outcome != Err(CallError::NotCaughtUp) || Instant::now() >= until {
+        if outcome != Err(CallError::NotCaughtUp) || Instant::now() >= deadline {
             return outcome;
         }
-        // The learner may have announced itself with an entry that is not applied here yet.
+        // The entry that publishes the learner's name may not be applied here yet.
         if handle.barrier().await.is_err() || !has_started(handle, id) {
             return outcome;
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
     }
 }
 
-/// Whether a member has ever announced itself. It does that when it has caught up for the first
-/// time.
+/// Returns whether a member has published its name, which it does once it has first caught up.
 fn has_started(handle: &Handle, id: u64) -> bool {
     handle.members().iter().any(|member| member.id == id && !member.name.is_empty())
 }
 
-fn knows(handle: &Handle, id: u64) -> bool {
+fn is_member(handle: &Handle, id: u64) -> bool {
     handle.members().iter().any(|member| member.id == id)
 }
 
-/// Refuses to promote a member that is no learner, that has not caught up, or whose vote would put
-/// the quorum at risk.
+/// Rejects a promotion if the member is not a learner, has not caught up, or would endanger the
+/// quorum as a voter.
 async fn check_promotion(handle: &Handle, id: u64) -> Result<(), CallError> {
     let members = handle.members();
     let Some(member) = members.iter().find(|member| member.id == id) else {
@@ -239,7 +241,7 @@ async fn check_promotion(handle: &Handle, id: u64) -> Result<(), CallError> {
         return Err(CallError::Rejected(Rejected::NotLearner));
     }
     // The learner has caught up, so it has started.
-    let (voters, started) = voters_but(handle, id);
+    let (voters, started) = count_voters_except(handle, id);
     if handle.options().strict_reconfig_check && started + 1 < quorum(voters + 1) {
         return Err(CallError::NotEnoughStarted);
     }

@@ -1,8 +1,9 @@
 //! Keeps a client's memory reservation alive while the member holds the client's request.
 //!
-//! A proposal can outlive its call: the client may cancel the call while the command is in the
-//! inbox, waits for a leader, or is in the log but not yet applied. The server runs the call within
-//! [`MemoryGuard::scope`], and each proposal that the call makes keeps a clone of the guard.
+//! A proposal can outlive its call: the client may cancel the call while the command is queued, is
+//! waiting for a leader, or is in the log but not yet applied. The server runs the call within
+//! [`MemoryGuard::scope`], and each proposal that the call makes holds a clone of the guard. The
+//! memory stays reserved until the last clone is dropped.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,22 +24,22 @@ impl MemoryGuard {
         Self { _reservation: reservation }
     }
 
-    /// A guard for `reservation` and for whatever the running call has reserved already.
+    /// Guards `reservation` together with whatever the current call has already reserved.
     pub fn with_current(reservation: impl Send + Sync + 'static) -> Self {
         Self::new(Arc::new((Self::current(), reservation)))
     }
 
-    /// Runs a future whose proposals keep this guard.
+    /// Runs a future whose proposals hold this guard.
     pub fn scope<F: Future>(self, call: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(self, call)
     }
 
-    /// As [`MemoryGuard::scope`], for a single poll.
+    /// Like [`MemoryGuard::scope`], for a single poll.
     pub fn sync_scope<T>(self, poll: impl FnOnce() -> T) -> T {
         CURRENT.sync_scope(self, poll)
     }
 
-    /// The guard of the call that is being polled, if it has one.
+    /// Returns the guard of the call that is being polled, if it has one.
     #[must_use]
     pub fn current() -> Option<Self> {
         CURRENT.try_with(Clone::clone).ok()

@@ -1,14 +1,14 @@
-//! The names of members by id, for log output. Not a stable API.
+//! A process-wide table of member names by ID, for log output. Not a stable API.
 //!
-//! Most code that logs a line about a peer knows only its id. The log output of the binary looks up
-//! the names here and adds them. Like that output, the table belongs to the process.
+//! Most code that logs about a peer has only its ID. The binary's log formatter looks up the name
+//! here and adds it to the line.
 
 use std::collections::BTreeMap;
 
 use parking_lot::RwLock;
 use revd_replica::Member;
 
-/// Ids are never reused, so the table needs a bound.
+/// Member IDs are never reused, so the table needs a limit.
 const NAMES_MAX: usize = 4096;
 
 static NAMES: RwLock<BTreeMap<u64, String>> = RwLock::new(BTreeMap::new());
@@ -22,8 +22,8 @@ pub fn record(id: u64, name: &str) {
     names.insert(id, name.to_owned());
 }
 
-/// Records a member of the member list. Until it has published its name, the name from the initial
-/// cluster stays, or else its first peer URL takes the place.
+/// Records an entry of the member list. Until the member has published its name, the table keeps
+/// its name from the initial cluster configuration, or falls back to its first peer URL.
 pub(crate) fn record_member(member: &Member) {
     if !member.name.is_empty() {
         record(member.id, &member.name);
@@ -32,21 +32,21 @@ pub(crate) fn record_member(member: &Member) {
     }
 }
 
-/// The name of a member, if it is known.
+/// Returns the name of a member, if it is known.
 #[must_use]
 pub fn of(id: u64) -> Option<String> {
     NAMES.read().get(&id).cloned()
 }
 
-/// The id and the name of a member within a text, as in `8e9e05c52164694d (m1)`.
+/// Formats a member's ID and name for a message, as in `8e9e05c52164694d (m1)`.
 pub(crate) fn label(id: u64) -> String {
     of(id).map_or_else(|| format!("{id:x}"), |name| format!("{id:x} ({name})"))
 }
 
-/// The names of members as a list field. An unknown member appears with its id.
+/// Formats member names as a list-valued log field. The ID stands in for an unknown name.
 #[must_use]
 pub fn list(ids: &[u64]) -> Vec<u8> {
-    crate::fields::list(ids.iter().map(|id| of(*id).unwrap_or_else(|| format!("{id:x}"))))
+    revd_net::fields::list(ids.iter().map(|id| of(*id).unwrap_or_else(|| format!("{id:x}"))))
 }
 
 #[cfg(test)]
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_published_name_beats_the_initial_cluster_which_beats_the_url() {
+    fn the_published_name_overrides_the_initial_name_which_overrides_the_url() {
         let peer_urls = vec!["http://a:1".to_owned()];
         let unstarted = Member { id: 0xfeed, peer_urls, ..Member::default() };
         assert_eq!(label(0xfeed), "feed");

@@ -1,69 +1,73 @@
-//! The settings of a member.
+//! The configuration of a member.
 
 use std::time::Duration;
 
-use crate::auto_compaction::AutoCompaction;
-use crate::tls::Dialler;
+use revd_net::tls::Dialler;
 
-/// The quota if none is set: etcd's default of 2 GiB.
+use crate::auto_compaction::AutoCompaction;
+
+/// The default storage quota in bytes: 2 GiB, as in etcd.
 pub const DEFAULT_QUOTA: u64 = 2 * 1024 * 1024 * 1024;
 
-/// The settings of a member. [`Options::default`] has etcd's defaults, and no addresses: a member
-/// that is alone needs none. Later releases add fields, so end with `..Options::default()`.
+/// The configuration of a member.
+///
+/// [`Options::default`] has etcd's defaults and no URLs, which a single-member cluster does not
+/// need. Later releases may add fields, so end a struct literal with `..Options::default()`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
     /// The name of this member.
     pub name: String,
-    /// The version that the member announces. The founder of a cluster makes it the cluster's
-    /// version.
+    /// The server version that the member reports. The first version that is published in a new
+    /// cluster becomes the cluster version.
     pub version: String,
-    /// Where other members reach this one.
+    /// The URLs that this member advertises to its peers.
     pub peer_urls: Vec<String>,
-    /// Where clients reach this member; may be empty.
+    /// The URLs that this member advertises to clients. May be empty.
     pub client_urls: Vec<String>,
-    /// Time between two heartbeats of a leader, in milliseconds; above zero.
+    /// The leader's heartbeat interval in milliseconds. Must be positive.
     pub heartbeat_interval: u32,
-    /// How long a follower waits for a leader before it starts an election, in milliseconds; at
-    /// least five heartbeats.
+    /// How long a follower waits for the leader before it starts an election, in milliseconds. Must
+    /// be at least five heartbeat intervals.
     pub election_timeout: u32,
-    /// Largest encoded proposal, in bytes.
+    /// The maximum size of an encoded proposal, in bytes.
     pub max_request_bytes: u32,
-    /// The storage quota in bytes: 0 means the default, a negative number no quota. See
-    /// [`Options::quota`].
+    /// The storage quota in bytes. 0 selects the default, and a negative value disables the quota.
+    /// See [`Options::quota`].
     pub quota_backend_bytes: i64,
-    /// How many applied entries stay in the log for members that lag behind.
+    /// How many applied entries the Raft log retains for lagging followers.
     pub catch_up_entries: u32,
-    /// A warning is logged when applying entries takes longer.
+    /// A warning is logged when applying a batch of entries takes longer than this.
     pub warning_apply: Duration,
-    /// Which history the member compacts by itself.
+    /// The automatic compaction policy.
     pub auto_compaction: AutoCompaction,
-    /// Whether the leader replicates the remaining time of its leases.
+    /// Whether the leader replicates the remaining TTL of leases.
     pub lease_checkpoint: bool,
-    /// Whether changes of members that put the quorum at risk are refused.
+    /// Whether to reject membership changes that would endanger the quorum.
     pub strict_reconfig_check: bool,
-    /// Most learners that the cluster may have at one time.
+    /// The maximum number of learners in the cluster.
     pub max_learners: u32,
-    /// Whether a leader promotes learners by itself once they have caught up.
+    /// Whether the leader automatically promotes learners that have caught up.
     pub promote_learners: bool,
-    /// Whether a leader hands leadership over if its disk is slower than the other members' disks.
+    /// Whether the leader transfers leadership when its disk is slower than those of its peers.
     pub hand_over_if_slow: bool,
-    /// Whether this member goes on as the only one of its cluster, with the data that it has.
+    /// Whether to remove all other members at startup and continue as a single-member cluster with
+    /// this member's data.
     pub force_new_cluster: bool,
-    /// How many applied entries lead to a checkpoint of the tree at the latest; above zero.
+    /// The maximum number of applied entries between two checkpoints. Must be positive.
     pub checkpoint_entries: u32,
-    /// Whether a member asks the others before it begins an election.
+    /// Whether to run Raft's pre-vote phase before starting an election.
     pub pre_vote: bool,
-    /// The time between two comparisons of this member's state with the other members' states; zero
-    /// means that it is never compared.
+    /// The interval of the [consistency check](crate::consistency). Zero disables it.
     pub comparison_interval: Duration,
-    /// Most revisions that a compaction handles in one step, rounded up to whole pages of the
-    /// history; 0 leaves it to the member.
+    /// The maximum number of revisions per compaction step, rounded up to whole history pages. 0
+    /// selects the default.
     pub compaction_batch: u32,
-    /// The pause between two steps of a compaction, at most a day; zero leaves it to the member.
+    /// The delay between two compaction steps, capped at 24 hours. With zero, the delay adapts to
+    /// the duration of each step.
     pub compaction_pause: Duration,
-    /// Whether the disk is one that syncs nothing. Then nothing is prepared to make syncs faster.
+    /// Set this if the disk skips syncs. It disables WAL preallocation, which only speeds up syncs.
     pub without_sync: bool,
-    /// Dials the other members.
+    /// Opens connections to peers, with or without TLS.
     pub dialler: Dialler,
 }
 
@@ -99,7 +103,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Bytes of storage at which growth is refused; `None` if there is no quota.
+    /// Returns the effective storage quota in bytes, or `None` if it is disabled.
     #[must_use]
     pub fn quota(&self) -> Option<u64> {
         match self.quota_backend_bytes {
@@ -108,7 +112,7 @@ impl Options {
         }
     }
 
-    /// How long a write or a linearizable read may take: 5 s plus two election timeouts.
+    /// Returns the timeout for writes and linearizable reads: 5 s plus two election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
         Duration::from_millis(5_000 + 2 * u64::from(self.election_timeout))

@@ -1,11 +1,11 @@
-//! When a failure that is normal for a short while, such as an unreachable peer, becomes a warning.
+//! Rate-limited warnings about a lasting failure, such as an unreachable peer.
 
 use std::time::{Duration, Instant};
 
-/// How long a member may take to start, or to restart, before the others warn.
+/// How long a member may take to start or restart before its peers log a warning.
 pub(crate) const START_GRACE: Duration = Duration::from_secs(15);
 
-/// A failure that has lasted since some moment.
+/// An ongoing failure: when it started, and when it was last logged.
 #[derive(Debug)]
 pub(crate) struct Outage {
     since: Instant,
@@ -17,8 +17,13 @@ impl Outage {
         Self { since, warned_at: None }
     }
 
-    /// Whether to warn now: first after `grace`, and from then on once per `interval`.
-    pub(crate) fn warns(&mut self, now: Instant, grace: Duration, interval: Duration) -> bool {
+    /// Returns whether a warning is due: first after `grace`, and then once per `interval`.
+    pub(crate) fn should_warn(
+        &mut self,
+        now: Instant,
+        grace: Duration,
+        interval: Duration,
+    ) -> bool {
         let is_due = now >= self.warned_at.map_or(self.since + grace, |at| at + interval);
         if is_due {
             self.warned_at = Some(now);
@@ -30,9 +35,9 @@ impl Outage {
         self.warned_at.is_some()
     }
 
-    /// How long the failure has lasted, in whole seconds, as a log field.
+    /// Formats the duration of the failure, in whole seconds, as a log field.
     pub(crate) fn duration(&self, now: Instant) -> String {
-        crate::fields::took(Duration::from_secs(now.duration_since(self.since).as_secs()))
+        revd_net::fields::took(Duration::from_secs(now.duration_since(self.since).as_secs()))
     }
 }
 
@@ -44,8 +49,9 @@ mod tests {
     fn warnings_begin_after_the_grace_period_and_repeat() {
         let (start, seconds) = (Instant::now(), Duration::from_secs);
         let mut outage = Outage::new(start);
-        let warns = |at: &u64| outage.warns(start + seconds(*at), seconds(5), seconds(10));
-        assert_eq!((0..30).filter(warns).collect::<Vec<_>>(), [5, 15, 25]);
+        let should_warn =
+            |at: &u64| outage.should_warn(start + seconds(*at), seconds(5), seconds(10));
+        assert_eq!((0..30).filter(should_warn).collect::<Vec<_>>(), [5, 15, 25]);
         assert_eq!(outage.duration(start + Duration::from_millis(61_500)), "1m1s");
     }
 }

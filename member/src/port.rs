@@ -1,6 +1,7 @@
-//! The peer port: answers the requests of other members. The server around the member owns the
-//! listener. Requests also come on connections that this member has lent to others
-//! (`peer/lending.rs`).
+//! The HTTP handler for the peer port, which serves Raft streams and peer RPCs.
+//!
+//! The application owns the listener and passes each request to [`Port::handle_request`]. The same
+//! handler serves the requests that arrive on reverse connections.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -8,11 +9,11 @@ use std::sync::Arc;
 use http::Request;
 use hyper::body::Incoming;
 
-use crate::driver::Handle;
-use crate::peer::{self, Acquaintance, Arrivals};
-use crate::questions::{self, reply::Reply};
+use crate::handle::Handle;
+use crate::peer::{self, Arrivals, ClusterView, RequestHandler};
+use crate::peer_rpc::{self, reply::Reply};
 
-/// Answers the requests on the peer port of a member. Cheap to clone.
+/// Handles the requests on a member's peer port. Cheap to clone.
 #[derive(Clone)]
 pub struct Port {
     handle: Handle,
@@ -20,28 +21,26 @@ pub struct Port {
 }
 
 impl Port {
-    /// The peer port of a member, for a server that passes connections to hyper as they are.
+    /// Creates the handler for a member.
+    ///
+    /// Serve it with hyper's HTTP/1.1 server, with upgrades enabled. Reverse connections from peers
+    /// are usable only if hyper's I/O type is exactly `TokioIo<revd_net::connection::Connection>`.
     #[must_use]
     pub fn new(handle: Handle) -> Self {
         let listener = handle.clone();
         let arrivals = Arrivals::new(
             Arc::new(move |event| listener.peer_event(event)),
-            handle.presence().clone(),
-            handle.reception().clone(),
+            handle.connected_peers().clone(),
+            handle.snapshot_receiver().clone(),
             handle.peer_traffic().clone(),
         );
-        let arrivals = arrivals.borrowing(handle.ways().clone());
+        let arrivals = arrivals.with_routes(handle.routes().clone());
         Self { handle, arrivals }
     }
 
-    /// The member.
-    pub(crate) fn handle(&self) -> &Handle {
-        &self.handle
-    }
-
-    /// Answers a request of another member. If the request opens a stream, the stream runs in a
-    /// task of its own, at most until `stopping` resolves.
-    pub async fn answer(
+    /// Handles a request from a peer. If the request opens a stream, the stream runs in its own
+    /// task until the peer closes it or `stopping` resolves.
+    pub async fn handle_request(
         &self,
         request: Request<Incoming>,
         stopping: impl Future<Output = ()> + Send + 'static,
@@ -49,8 +48,16 @@ impl Port {
         if request.uri().path() == peer::PATH {
             self.accept(request, stopping)
         } else {
-            questions::answer(&self.handle, request).await
+            peer_rpc::answer(&self.handle, request).await
         }
+    }
+
+    /// Wraps the port in a handler for requests on reverse connections.
+    pub(crate) fn into_handler(self) -> RequestHandler {
+        Arc::new(move |request, stopping| {
+            let port = self.clone();
+            Box::pin(async move { port.handle_request(request, stopping).await })
+        })
     }
 
     fn accept(
@@ -60,13 +67,13 @@ impl Port {
     ) -> Reply {
         let (status, members) = (self.handle.status(), self.handle.members());
         let ids: Vec<u64> = members.iter().map(|member| member.id).collect();
-        let known = Acquaintance {
+        let cluster = ClusterView {
             cluster: status.cluster_id,
             member: status.member_id,
             members: &ids,
             generation: self.handle.generation(),
             removed: &self.handle.removed(),
         };
-        peer::accept(&self.arrivals, known, stopping, request).map(|_: ()| Default::default())
+        peer::accept(&self.arrivals, cluster, stopping, request).map(|_: ()| Default::default())
     }
 }

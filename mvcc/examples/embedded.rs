@@ -1,5 +1,5 @@
-//! A store inside another program: writes, a transaction, reads of the past, a watch, and the
-//! upkeep that a program with a log would run on threads of its own.
+//! Embeds a store in an application: writes, a transaction, historical reads, a watch, and the
+//! maintenance that a larger application would run on background threads.
 //!
 //! `cargo run -p revd-mvcc --example embedded`
 
@@ -12,8 +12,8 @@ use revd_mvcc::{
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
-    let (disk, path) = (Arc::new(revd_disk::Real::new()), folder.path().join("tree"));
+    let temp = tempfile::tempdir()?;
+    let (disk, path) = (Arc::new(revd_disk::Real::new()), temp.path().join("tree"));
     let mut store = Store::create(disk.clone(), &path, Options::new(*b"embedded example"), b"")?;
 
     // Handles for other threads: one to read, one to watch.
@@ -49,9 +49,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
 
-    // Upkeep: compact everything older than the newest revision, remove it in bounded steps, and
-    // make the result durable. A program with threads runs the jobs of `sweep` and `checkpoint` on
-    // them instead.
+    // Maintenance: compact everything older than the newest revision, remove it in bounded steps,
+    // and make the result durable. A multithreaded application would run the jobs from `sweep` and
+    // `checkpoint` on background threads instead.
     store.compact(done.revision.0)??;
     store.publish();
     let start = Instant::now();

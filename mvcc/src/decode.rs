@@ -1,7 +1,7 @@
-//! Reading back what `encode` writes, without copying keys and values.
+//! Zero-copy protobuf decoding of the `KeyValue` and `Event` messages that `encode` writes.
 //!
-//! Encoded records are in public fields, so any bytes may come here. Nothing panics: what does not
-//! decode is `None`.
+//! Encoded records are exposed in public fields, so the input may be arbitrary. Invalid input
+//! yields `None`, never a panic.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ enum Field {
     Message(Bytes),
 }
 
-/// Removes the first element of `repeated KeyValue kvs = 2`. `None` at the end.
+/// Consumes the first element of `repeated KeyValue kvs = 2`. `None` at the end.
 pub(crate) fn take_record(kvs: &mut Bytes) -> Option<KeyValue> {
     match take_field(kvs)? {
         (2, Field::Message(message)) => key_value(message),
@@ -53,7 +53,7 @@ fn key_value(mut message: Bytes) -> Option<KeyValue> {
     Some(kv)
 }
 
-/// Removes the first field of a message: its number, and its value.
+/// Consumes the first field of a message, and returns its number and value.
 fn take_field(message: &mut Bytes) -> Option<(u8, Field)> {
     let (&tag, mut rest) = message.split_first()?;
     let number = take_varint(&mut rest)?;
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn records_and_events_come_back() {
+    fn records_and_events_round_trip() {
         let mut bytes = Vec::new();
         [kv(0), kv(-1)].iter().for_each(|kv| encode_range_element(kv.as_ref(), &mut bytes));
         let mut bytes = Bytes::from(bytes);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_bytes_end_the_records_without_a_panic() {
+    fn corrupt_bytes_do_not_panic() {
         let mut bytes = Vec::new();
         encode_range_element(kv(-1).as_ref(), &mut bytes);
         for len in 0..bytes.len() {

@@ -1,8 +1,8 @@
-//! The protobuf encoding of `mvccpb.KeyValue` and `mvccpb.Event`, written by hand.
+//! Hand-written protobuf encoding of `mvccpb.KeyValue` and `mvccpb.Event`.
 //!
-//! A record is copied once, from its page into the response. `HashKV` covers exactly these bytes,
-//! so the encoding is canonical: fields in ascending order, and defaults omitted. Nothing here can
-//! fail. The `*_len` functions tell beforehand how many bytes are needed.
+//! A record is copied once, from its B-tree page into the response. `HashKV` covers exactly these
+//! bytes, so the encoding is canonical: fields in ascending order, and defaults omitted. Encoding
+//! cannot fail. The `*_len` functions compute the size in advance.
 
 use crate::key_value::KeyValueRef;
 
@@ -16,7 +16,7 @@ const fn tag(field: u8, wire_type: u8) -> u8 {
     field << 3 | wire_type
 }
 
-/// Appends a number with seven bits in each byte, the lowest first.
+/// Appends a protobuf varint.
 pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -27,11 +27,11 @@ pub(crate) fn put_varint(mut value: u64, out: &mut Vec<u8>) {
 
 /// How many bytes [`put_varint`] writes for `value`.
 pub(crate) const fn varint_len(value: u64) -> usize {
-    // Seven bits fit into a byte. Zero takes one byte, like one.
+    // Each byte holds 7 bits. Zero takes one byte.
     (70 - (value | 1).leading_zeros() as usize) / 7
 }
 
-/// Removes a number from the front of `bytes`. `None` if it is incomplete or too long for 64 bits.
+/// Consumes a varint from the front of `bytes`. `None` if it is truncated or exceeds 64 bits.
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
@@ -78,7 +78,7 @@ pub fn key_value_len(kv: KeyValueRef<'_>) -> usize {
     key_value_len_of(kv, kv.key.len(), kv.value.len())
 }
 
-/// The same for a key and a value of which only the lengths are known.
+/// Like [`key_value_len`], given only the lengths of the key and the value.
 pub(crate) fn key_value_len_of(kv: KeyValueRef<'_>, key: usize, value: usize) -> usize {
     bytes_len(key)
         + int_len(kv.create_revision)
@@ -102,8 +102,8 @@ fn encode_before_value(kv: KeyValueRef<'_>, out: &mut Vec<u8>) {
     put_int(4, kv.version, out);
 }
 
-/// Continues the checksum `crc` over the message that [`encode_key_value`] would write, but does
-/// not copy the value. Overwrites `scratch`.
+/// Extends the checksum `crc` with the message that [`encode_key_value`] would write, without
+/// copying the value. Overwrites `scratch`.
 pub(crate) fn crc_of_key_value(crc: u32, kv: KeyValueRef<'_>, scratch: &mut Vec<u8>) -> u32 {
     scratch.clear();
     encode_before_value(kv, scratch);
@@ -130,7 +130,8 @@ pub fn encode_range_element(kv: KeyValueRef<'_>, out: &mut Vec<u8>) {
     encode_element(RANGE_KVS_FIELD, kv, out);
 }
 
-/// Appends `kv` as a field with a number below 16. That takes [`range_element_len`] bytes.
+/// Appends `kv` as protobuf field `field`, which must be below 16. Writes [`range_element_len`]
+/// bytes.
 pub(crate) fn encode_element(field: u8, kv: KeyValueRef<'_>, out: &mut Vec<u8>) {
     let len = key_value_len(kv);
     out.reserve(1 + varint_len(len as u64) + len);
@@ -142,7 +143,7 @@ pub(crate) fn encode_element(field: u8, kv: KeyValueRef<'_>, out: &mut Vec<u8>) 
 /// How many bytes [`encode_event`] writes.
 #[must_use]
 pub fn event_len(is_put: bool, kv: KeyValueRef<'_>, previous: Option<KeyValueRef<'_>>) -> usize {
-    // A record has a tag and a length here, too.
+    // As in a range, each record has a tag and a length prefix.
     let records = range_element_len(kv) + previous.map_or(0, range_element_len);
     int_len(i64::from(!is_put)) + records
 }
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn varints_are_read_back_and_damaged_ones_refused() {
+    fn varints_round_trip_and_corrupt_ones_are_rejected() {
         for value in [0, 1, 127, 128, 16_383, 16_384, u64::from(u32::MAX), u64::MAX] {
             let mut out = Vec::new();
             put_varint(value, &mut out);

@@ -1,10 +1,11 @@
-//! All errors, by what the caller can do about them.
+//! Error types, grouped by what the caller can do about them.
 //!
-//! * [`Invalid`]: the request contradicts itself. The check needs no store.
-//! * [`Rejected`]: the store's state does not allow the request. Every replica gives the same
-//!   answer, and nothing was changed.
-//! * [`Fatal`]: storage has failed or is damaged, and the store must not be written any more. The
-//!   exception is [`Fatal::is_refusal`]: then nothing was changed.
+//! * [`Invalid`]: the request is malformed, which can be checked without a store.
+//! * [`Rejected`]: the store's state does not allow the request. Every replica returns the same
+//!   result, and nothing was changed.
+//! * [`Fatal`]: storage has failed or is corrupt, and the store must not be written again. The
+//!   exceptions are the errors for which [`Fatal::is_refusal`] is true: they change nothing, and
+//!   the store remains usable.
 
 use std::path::PathBuf;
 
@@ -13,7 +14,7 @@ use thiserror::Error;
 
 use crate::record::RECORD_BYTES_MAX;
 
-/// Why a request is invalid for every store.
+/// Why a request is invalid regardless of the store's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Invalid {
@@ -32,14 +33,16 @@ pub enum Invalid {
     /// A transaction puts a key twice, or puts a key and deletes it.
     #[error("duplicate key given in txn request")]
     DuplicateKey,
-    /// An operation of a transaction has no content.
-    #[error("operation of a transaction without content")]
+    /// A transaction contains an empty operation.
+    #[error("transaction contains an empty operation")]
     EmptyOperation,
-    /// The number of a sort order or sort target is unknown.
+    /// The sort order or sort target is unknown.
     #[error("invalid sort option")]
     SortOption,
     /// A put has more than [`RECORD_BYTES_MAX`](crate::RECORD_BYTES_MAX) bytes.
-    #[error("a value, or a long key with its value, has more than {RECORD_BYTES_MAX} bytes")]
+    #[error(
+        "value is too large: the limit is {RECORD_BYTES_MAX} bytes, including a key over 8 KiB"
+    )]
     TooLarge,
 }
 
@@ -59,7 +62,7 @@ impl Invalid {
     }
 }
 
-/// Why the store refuses a request. Every replica gives the same answer, and nothing was changed.
+/// Why the store rejects a request. Every replica returns the same result, and nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum Rejected {
@@ -69,10 +72,10 @@ pub enum Rejected {
     /// The lease does not exist.
     #[error("requested lease not found")]
     LeaseNotFound,
-    /// The lease to grant exists already.
+    /// The lease to grant already exists.
     #[error("lease already exists")]
     LeaseExists,
-    /// The time to live of a lease is longer than [`crate::LEASE_TTL_MAX`] seconds.
+    /// The lease TTL exceeds [`crate::LEASE_TTL_MAX`] seconds.
     #[error("too large lease TTL")]
     LeaseTtlTooLarge,
     /// The revision is below the compaction floor.
@@ -81,16 +84,18 @@ pub enum Rejected {
     /// The revision does not exist yet.
     #[error("required revision is a future revision")]
     FutureRevision,
-    /// The request is invalid for every store. Its `check` finds this beforehand.
+    /// The request is invalid regardless of the store's state. Its `check` method detects this in
+    /// advance.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// Changes of another store do not follow on this one's revision, or contradict themselves.
-    #[error("the changes of the other store do not follow on this store's revision")]
+    /// Changes replayed from another store do not come after this store's revision, or are
+    /// inconsistent.
+    #[error("replayed changes are invalid or do not come after this store's revision")]
     OutOfPlace,
 }
 
 impl Rejected {
-    /// A number from 1 to 127 for use in files. It never changes.
+    /// A stable code from 1 to 127, suitable for storing on disk.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
@@ -106,36 +111,37 @@ impl Rejected {
     }
 }
 
-/// Storage has failed, so memory and disk may not agree any more.
+/// A storage error. Unless [`Fatal::is_refusal`] is true, memory and disk may no longer agree.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Fatal {
-    /// The disk has no room for the write. Nothing was changed, and the store goes on. The same
-    /// call succeeds when there is room.
+    /// The disk has no space for the write. Nothing was changed, and the store remains usable.
+    /// Retry when there is space.
     #[error("the disk is full: {needed_bytes} free bytes are needed, {free_bytes} are left")]
     Full {
-        /// Free bytes that are certain to be available, in sufficiently long pieces.
+        /// Bytes that are guaranteed to be available, in sufficiently large extents.
         free_bytes: u64,
-        /// Free bytes that the write needs, including those that must be held back.
+        /// Bytes that the write needs, including the reserve that it must leave free.
         needed_bytes: u64,
     },
-    /// A put, a row or a note is too long to be stored. [`Put::check`](crate::Put::check) refuses
-    /// such a put. Nothing was changed, and the store goes on.
+    /// A put, a table row or checkpoint metadata is too large to store.
+    /// [`Put::check`](crate::Put::check) rejects such a put. Nothing was changed, and the store
+    /// remains usable.
     #[error("cannot store {bytes} bytes as {what}: the limit is {limit}")]
     TooLarge {
         /// What was to be stored.
         what: &'static str,
         /// Its length in bytes.
         bytes: usize,
-        /// The greatest allowed length.
+        /// The maximum length.
         limit: usize,
     },
-    /// The last checkpoint is still being written, or its result was not handed back yet. Nothing
-    /// was changed, and the store goes on. Try again later.
-    #[error("the last checkpoint is not finished: hand its result back before the next")]
+    /// The previous checkpoint is still being written, or its result has not been passed to the
+    /// store yet. Nothing was changed, and the store remains usable. Retry later.
+    #[error("previous checkpoint is still in progress: pass its result to the store first")]
     CheckpointPending,
-    /// The events of a watcher need more memory than its caller allows; see
-    /// [`WatchStream::poll_within`](crate::WatchStream::poll_within). The store goes on.
+    /// A watch response needs more memory than the caller allows; see
+    /// [`WatchStream::poll_within`](crate::WatchStream::poll_within). The store remains usable.
     #[error(
         "the events of revision {revision} need {bytes} bytes of memory or more, which is not \
          available; read the keys again and watch from a later revision, or without prev_kv"
@@ -146,30 +152,30 @@ pub enum Fatal {
         /// The memory that was denied.
         bytes: usize,
     },
-    /// An operation of the tree failed.
-    #[error("the history tree failed: {0}")]
+    /// A B-tree operation failed.
+    #[error("the store's B-tree failed: {0}")]
     Tree(#[from] revd_btree::Error),
     /// A record that is in the index is missing from the tree.
-    #[error("record ({main}, {sub}) of key {key:?} is missing from the history tree")]
+    #[error("the record of key {key:?} at revision {main}.{sub} is missing from the B-tree")]
     MissingRecord {
         /// The key of the missing record.
         key: Bytes,
         /// The revision of the record.
         main: u64,
-        /// The number of the record within its revision.
+        /// The sub-revision of the record.
         sub: u64,
     },
-    /// The head or the value of a record cannot be read.
-    #[error("record ({main}, {sub}) of the history tree is malformed: {reason}")]
+    /// A record's head or value cannot be decoded.
+    #[error("the stored record at revision {main}.{sub} is malformed: {reason}")]
     BadRecord {
         /// The revision of the record.
         main: u64,
-        /// The number of the record within its revision.
+        /// The sub-revision of the record.
         sub: u64,
         /// Why the record cannot be read.
         reason: &'static str,
     },
-    /// A row of a table cannot be read.
+    /// A table row cannot be decoded.
     #[error("a row of the store's tables is malformed: {reason}")]
     BadRow {
         /// The row, and why it cannot be read.
@@ -179,18 +185,19 @@ pub enum Fatal {
     #[error("the store was closed")]
     Closed,
     /// An earlier failure has left the store in an unknown state.
-    #[error("the store failed before and takes no more writes")]
+    #[error("the store accepts no more writes after an earlier failure: reopen it")]
     Poisoned,
 }
 
 impl Fatal {
-    /// True if the disk is full. Then nothing was changed, and the store goes on.
+    /// Whether the disk is full. If so, nothing was changed and the store remains usable.
     #[must_use]
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Full { .. })
     }
 
-    /// True if nothing was changed. Then the store goes on.
+    /// Whether the operation was rejected before it changed anything, so that the store remains
+    /// usable.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         matches!(
@@ -202,8 +209,7 @@ impl Fatal {
         )
     }
 
-    /// True if the disk returns other bytes than were written. It does not help to read or write
-    /// again: the store must be replaced.
+    /// Whether the data on disk is corrupt. Retrying does not help: the store must be replaced.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {
@@ -218,8 +224,8 @@ impl Fatal {
         }
     }
 
-    /// Converts an error that the tree returned before anything was changed, or that left its
-    /// checkpoint to the next one.
+    /// Converts a tree error that occurred before anything was changed, or that deferred a
+    /// checkpoint's work to the next checkpoint.
     #[must_use]
     pub fn before_change(error: revd_btree::Error) -> Self {
         match error {
@@ -234,14 +240,14 @@ impl Fatal {
         }
     }
 
-    /// The error for a row in the owner's tables 8 to 15 that cannot be read, with the reason.
+    /// Creates the error for a corrupt row in the owner's tables (8 to 15).
     #[must_use]
     pub fn damaged(reason: String) -> Self {
         Self::BadRow { reason }
     }
 }
 
-/// Why a read has no answer.
+/// Why a read failed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ReadError {
@@ -251,7 +257,7 @@ pub enum ReadError {
     /// Storage has failed.
     #[error(transparent)]
     Fatal(#[from] Fatal),
-    /// The caller no longer wants the answer ([`View::until`](crate::View::until)).
+    /// The caller cancelled the read ([`View::until`](crate::View::until)).
     #[error("the read was abandoned")]
     Abandoned,
 }
@@ -267,10 +273,13 @@ impl From<revd_btree::Error> for ReadError {
 #[non_exhaustive]
 pub enum OpenError {
     /// The tree cannot be opened.
-    #[error("the history tree cannot be opened: {0}")]
+    #[error("cannot open the store's B-tree file: {0}")]
     Tree(#[from] revd_btree::OpenError),
-    /// The file is intact, but an unknown version has written it.
-    #[error("{} has format {found}, this program knows {known}: start a newer one", file.display())]
+    /// The file is intact, but has an unsupported format version.
+    #[error(
+        "{} has format {found}, but this release supports {known}: use a newer release",
+        file.display()
+    )]
     Version {
         /// The file.
         file: PathBuf,

@@ -1,4 +1,5 @@
-//! Changes: those that a publish gives to the watch hub, and what a watcher gets of them.
+//! Event types for changes to keys. The store sends one form to the *hub*, which distributes events
+//! to watch streams. Watchers receive the other form.
 
 use crate::key_value::KeyValue;
 
@@ -7,14 +8,14 @@ use crate::key_value::KeyValue;
 pub struct Change {
     /// True for a put, false for a deletion.
     pub is_put: bool,
-    /// The number of this change within its revision, from 0.
+    /// The sub-revision: the index of this change within its revision, from 0.
     pub sub: u64,
     /// The new version. In a deletion, only key and `mod_revision` are set. If a put creates the
     /// key, `create_revision` equals `mod_revision`.
     pub kv: KeyValue,
 }
 
-/// One change of one key, as a watcher gets it. See
+/// A change to one key, as a watcher receives it. See
 /// [`WatchResponse::changes`](crate::WatchResponse::changes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
@@ -23,12 +24,11 @@ pub struct Event {
     /// The new version. In a deletion, only key and `mod_revision` are set. If a put creates the
     /// key, `create_revision` equals `mod_revision`.
     pub kv: KeyValue,
-    /// The version before, if the watcher has asked for it, and there was one that is not
-    /// compacted.
+    /// The previous version, if the watcher requested it, and it exists and is not compacted.
     pub prev_kv: Option<KeyValue>,
 }
 
-/// All changes of one publish. They may have several revisions.
+/// All changes of one publish, which may span several revisions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Batch {
     /// The changes, in ascending order of (`mod_revision`, `sub`).

@@ -1,9 +1,10 @@
-//! The promises to readers, watchers and exports, tested in many orders of the threads.
+//! Concurrency tests of the guarantees to readers, watchers and snapshot exports, under many thread
+//! interleavings.
 //!
-//! Shuttle runs the threads of a small store as coroutines. At each lock and each wake-up it
-//! chooses which thread goes on. If a thread sleeps and nobody wakes it, the test fails with a
-//! deadlock. The orders follow from a seed: `SEED=n` chooses other orders, and `SCHEDULES=n` more
-//! of them. A failure prints its schedule.
+//! The `shuttle` crate runs the threads of a small store as coroutines, and chooses the next one at
+//! each lock and wakeup. A lost wakeup fails the test as a deadlock. Schedules derive from a seed:
+//! `SEED=n` chooses different schedules, and `SCHEDULES=n` sets how many are run. A failure prints
+//! its schedule.
 
 use std::future::poll_fn;
 use std::path::Path;
@@ -23,7 +24,7 @@ use crate::{
 };
 
 const SCHEDULES: u64 = 2_000;
-/// How often the priorities of the threads change in one schedule.
+/// The number of priority changes per PCT schedule.
 const CHANGES: usize = 3;
 /// The size of a value. Four values fill a leaf, and only full leaves are swept.
 const WIDTH: usize = 4_000;
@@ -34,7 +35,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
 
-/// Runs `threads` in many orders.
+/// Runs `threads` under many schedules.
 fn explore(threads: impl Fn() + Send + Sync + 'static) {
     let schedules = number("SCHEDULES").unwrap_or(SCHEDULES / revd_sim::sample(4)) as usize;
     let seed = number("SEED").unwrap_or(1);
@@ -44,8 +45,8 @@ fn explore(threads: impl Fn() + Send + Sync + 'static) {
     let threads = Arc::new(threads);
     let (even, uneven) = (Arc::clone(&threads), threads);
     let random = RandomScheduler::new_from_seed(seed, schedules / 2);
-    // Here the thread with the highest priority goes on as long as it can. So others wait for long,
-    // which hardly happens in random orders.
+    // PCT runs the highest-priority thread until it blocks. This starves other threads, which
+    // random schedules rarely do.
     let by_rank = PctScheduler::new_from_seed(seed, CHANGES, schedules / 2);
     exploring(|| {
         Runner::new(random, config.clone()).run(move || even());
@@ -96,13 +97,13 @@ fn all(revision: i64) -> Range {
     Range { key: zero.clone(), range_end: zero, revision, ..Range::default() }
 }
 
-/// The values in an answer.
+/// The values in a range response.
 fn values(encoded: &[u8]) -> Vec<Bytes> {
     let response = revd_api::etcdserverpb::RangeResponse::decode(encoded).unwrap();
     response.kvs.into_iter().map(|kv| kv.unwrap().value).collect()
 }
 
-/// Reads twice at the newest revision. Meanwhile the writer goes on, and compacts that revision.
+/// Reads twice at the newest revision, while the writer continues and compacts that revision.
 fn read(view: &View) {
     let mut last = 0;
     for _ in 0..3 {
@@ -156,8 +157,8 @@ fn revisions(response: &WatchResponse) -> Vec<i64> {
     response.events.iter().map(revision).collect()
 }
 
-/// Watches "a", which every revision writes, up to the revision `last`. The queue has room for one
-/// response, so the watcher falls behind and catches up many times.
+/// Watches "a", which every revision writes, up to revision `last`. The queue holds one response,
+/// so the watcher falls behind and catches up many times.
 fn watch(stream: &WatchStream, start_revision: i64, last: i64) {
     stream.create(Watch { key: "a".into(), start_revision, ..Watch::default() });
     let created = next(stream);
@@ -203,7 +204,7 @@ fn a_watcher_gets_each_revision_once_and_is_woken() {
 }
 
 #[test]
-fn watchers_of_one_stream_come_and_go_while_it_is_read() {
+fn watchers_are_created_and_cancelled_while_their_stream_is_polled() {
     explore(|| {
         let mut store = store();
         let stream = Arc::new(store.hub().stream(narrow()));

@@ -1,9 +1,9 @@
-//! The keys that a (`key`, `range_end`) pair means: one key, a half-open interval, or all from a
-//! key on.
+//! The key range denoted by etcd's (`key`, `range_end`) pair: one key, a half-open interval, or all
+//! keys from `key` on.
 
 use bytes::Bytes;
 
-/// The only `range_end` that means "no upper end" (rule 2.4).
+/// The only `range_end` that means "no upper bound".
 const FROM_KEY: &[u8] = b"\0";
 
 /// The keys of a request, in unsigned bytewise order.
@@ -14,7 +14,7 @@ const FROM_KEY: &[u8] = b"\0";
 /// | a single zero byte | all from `key` on |
 /// | anything else | `[key, range_end)`, which is empty if `key >= range_end` |
 ///
-/// A single key converts into its interval, so the constructors of requests take both:
+/// A single key converts into an interval, so request constructors accept either:
 ///
 /// ```
 /// use revd_mvcc::{Interval, Range};
@@ -29,18 +29,18 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// This key alone.
+    /// Only this key.
     #[must_use]
     pub fn one(key: impl Into<Bytes>) -> Self {
         Self { start: key.into(), end: Bytes::new() }
     }
 
-    /// All keys that begin with `prefix`; all keys if it is empty.
+    /// All keys that start with `prefix`; all keys if it is empty.
     #[must_use]
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let start = prefix.into();
-        // The first key after them is the prefix with its last byte raised by one. A byte that
-        // cannot be raised is dropped, and the one before it is raised.
+        // The end is the prefix with its last byte incremented. Trailing 0xff bytes cannot be
+        // incremented, and are dropped first.
         let Some(last) = start.iter().rposition(|byte| *byte < u8::MAX) else {
             return Self::from_on(start);
         };
@@ -53,16 +53,16 @@ impl Interval {
     #[must_use]
     pub fn from_on(key: impl Into<Bytes>) -> Self {
         let key = key.into();
-        // No key is empty, and requests refuse one that is.
+        // Keys are never empty, and requests reject an empty key.
         let start = if key.is_empty() { Bytes::from_static(FROM_KEY) } else { key };
         Self { start, end: Bytes::from_static(FROM_KEY) }
     }
 
-    /// The keys from `first` to the last one before `end`.
+    /// The keys in `[first, end)`.
     #[must_use]
     pub fn between(first: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
         let (Self { start, .. }, end) = (Self::from_on(first), end.into());
-        // There is no key before these two ends, which mean something else in a request.
+        // No key sorts before these two ends, and both have a special meaning in a request.
         if end.is_empty() || end == FROM_KEY {
             return Self { start: Bytes::from_static(b"\x01"), end: Bytes::from_static(b"\x01") };
         }
@@ -80,7 +80,7 @@ impl Interval {
         (self.start, self.end)
     }
 
-    /// The keys that the `key` and `range_end` of a request mean.
+    /// The keys denoted by a request's `key` and `range_end`.
     #[must_use]
     pub fn new(key: &Bytes, range_end: &Bytes) -> Self {
         Self { start: key.clone(), end: range_end.clone() }
@@ -98,14 +98,14 @@ impl Interval {
         !self.end.is_empty() && self.end != FROM_KEY && self.start >= self.end
     }
 
-    /// The lower end, which is included.
+    /// The inclusive lower bound.
     #[must_use]
     pub fn start(&self) -> &Bytes {
         &self.start
     }
 
-    /// The upper end, which is excluded; `None` if there is none. A single key has none either, so
-    /// ask [`Interval::is_single`] first.
+    /// The exclusive upper bound; `None` if there is none. A single key has none either, so check
+    /// [`Interval::is_single`] first.
     #[must_use]
     pub fn end(&self) -> Option<&Bytes> {
         (!self.end.is_empty() && self.end != FROM_KEY).then_some(&self.end)
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn no_key_lies_before_the_least_ends() {
+    fn an_empty_or_zero_end_gives_an_empty_interval() {
         for end in ["", "\0"] {
             let none = Interval::between("a", end);
             assert!(none.is_empty() && !none.is_single() && !none.contains(b"a"), "{end:?}");

@@ -1,11 +1,10 @@
-//! A version of a key as clients see it, owned or borrowed.
+//! Revisions, lease ids, and key-value pairs as clients see them, owned or borrowed.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// A revision of the whole store. All changes of one request share this number, which is called
-/// `main`.
+/// A revision of the whole store (etcd's *main* revision). All changes of one request share it.
 ///
 /// An empty store is at revision 1; the first change is revision 2.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -23,7 +22,7 @@ impl From<i64> for Revision {
     }
 }
 
-/// The id of a lease: any 64-bit number except zero, also a negative one.
+/// The id of a lease: any non-zero 64-bit number, including negative ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
@@ -58,7 +57,7 @@ pub struct KeyValue {
 }
 
 impl KeyValue {
-    /// Borrows the same version.
+    /// Borrows this key-value pair.
     #[must_use]
     pub fn as_ref(&self) -> KeyValueRef<'_> {
         KeyValueRef {
@@ -72,7 +71,7 @@ impl KeyValue {
     }
 }
 
-/// A version of a key whose bytes are on a page or in a request.
+/// A version of a key, borrowed from a page or a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyValueRef<'a> {
     /// The key.

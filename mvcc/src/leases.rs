@@ -1,20 +1,23 @@
-//! The leases, and the keys that are attached to them.
+//! The in-memory lease table, and the keys attached to each lease.
 //!
-//! Here a lease is an id, a time to live and a set of keys. The owner of the store decides when it
-//! expires. The leases are stored in table 1 of the tree. Attachments are not stored, because the
-//! newest record of each key names its lease.
+//! Here a lease is an id, a TTL and a set of keys. The application that embeds the store decides
+//! when a lease expires. Leases are stored in table 1 of the on-disk B-tree. The list of keys
+//! attached to a lease is not stored on disk, because the newest record of each key names its
+//! lease.
 //!
-//! Both collections are [`Map`]s, so a reader's copy is a pointer. `granted` has the ids of the
-//! leases as keys, encoded so that they sort like signed numbers. `attached` has keys of sixteen
-//! bytes: the short number of the lease, and the place of the newest record of an attached key. So
-//! the keys of one lease are one range. The attached key itself is only in its record. A copy here
-//! would take as much memory as the key in the index, and is hardly ever needed. The price: a put
-//! to a key that keeps its lease has to move the attachment.
+//! The two in-memory collections, `granted` (the leases) and `attached` (their keys), are [`Map`]s,
+//! so copying one for a reader copies only a pointer. `granted` is keyed by lease id, encoded to
+//! sort as a signed number. `attached` has 16-byte keys: a 32-bit number that stands for the lease,
+//! then the position (revision and sub-revision) of the attached key's newest record. The keys of
+//! one lease therefore form one range. The attached key itself is stored only in its record: a copy
+//! here would take as much memory as the key in the index, and is rarely needed. The cost is that a
+//! put which keeps its lease must still replace the key's entry in `attached`, because the position
+//! of the key's newest record changes.
 
-use crate::index::{Map, Place, Plain};
+use crate::index::{Map, Plain, RecordPos};
 use crate::key_value::LeaseId;
 
-/// The longest time to live, in seconds.
+/// The maximum lease TTL, in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 
 /// A lease.
@@ -23,7 +26,7 @@ pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
 pub struct Lease {
     /// The granted time to live, in seconds.
     pub ttl: i64,
-    /// The time that was left at the last checkpoint of the lease, in seconds; 0 if there was none.
+    /// The remaining TTL at the last lease checkpoint, in seconds; 0 if there was none.
     pub remaining: i64,
 }
 
@@ -34,7 +37,7 @@ impl Lease {
         Self { ttl, remaining: 0 }
     }
 
-    /// The bytes of a lease: `ttl:i64 remaining:i64`, little-endian.
+    /// Encodes a lease as `ttl:i64 remaining:i64`, little-endian.
     pub(crate) fn encode(self) -> [u8; 16] {
         let mut row = [0; 16];
         row[..8].copy_from_slice(&self.ttl.to_le_bytes());
@@ -52,7 +55,7 @@ impl Lease {
 #[derive(Clone, Copy, Debug)]
 struct Granted {
     lease: Lease,
-    /// The number of the lease in `Numbers`. Index entries hold it instead of the 64-bit id.
+    /// The short number from `LeaseNumbers`. Index entries hold it instead of the 64-bit id.
     number: u32,
 }
 
@@ -65,14 +68,15 @@ pub(crate) struct LeaseTable {
     attached: Map<Vec<()>>,
 }
 
-/// Short numbers for leases, from 1. An index entry has only four bytes for a lease, not eight.
+/// Assigns 32-bit short numbers to leases, starting at 1, because an index entry has only 4 bytes
+/// for its lease.
 #[derive(Debug, Default)]
-pub(crate) struct Numbers {
+pub(crate) struct LeaseNumbers {
     names: Vec<LeaseId>,
     free: Vec<u32>,
 }
 
-impl Numbers {
+impl LeaseNumbers {
     /// The lease with this number; `None` for number 0.
     pub(crate) fn name(&self, number: u32) -> Option<LeaseId> {
         number.checked_sub(1).map(|at| self.names[at as usize])
@@ -84,7 +88,7 @@ impl Numbers {
             return number;
         }
         self.names.push(id);
-        u32::try_from(self.names.len()).expect("four thousand million leases do not fit in memory")
+        u32::try_from(self.names.len()).expect("fewer than 2^32 leases fit in memory")
     }
 }
 
@@ -93,15 +97,15 @@ fn sortable(id: LeaseId) -> [u8; 8] {
 }
 
 fn unsortable(key: &[u8]) -> LeaseId {
-    let bytes = key.try_into().expect("keys of leases have eight bytes");
+    let bytes = key.try_into().expect("an encoded lease id is 8 bytes long");
     LeaseId((u64::from_be_bytes(bytes) ^ 1 << 63) as i64)
 }
 
 /// The key of an attachment. The number comes first, so the keys of one lease are one range.
-fn attachment(number: u32, place: Place) -> [u8; 16] {
+fn attachment(number: u32, pos: RecordPos) -> [u8; 16] {
     let mut attachment = [0; 16];
     attachment[..4].copy_from_slice(&number.to_be_bytes());
-    attachment[4..].copy_from_slice(&place.sortable());
+    attachment[4..].copy_from_slice(&pos.sortable());
     attachment
 }
 
@@ -124,9 +128,8 @@ impl LeaseTable {
         self.granted.weight().live
     }
 
-    /// The places of the newest records of all keys that are attached to a lease, in ascending
-    /// order.
-    pub(crate) fn attached_to(&self, id: LeaseId) -> impl Iterator<Item = Place> {
+    /// The positions of the newest records of all keys attached to a lease, in ascending order.
+    pub(crate) fn attached_to(&self, id: LeaseId) -> impl Iterator<Item = RecordPos> {
         self.attached_from(id, (0, 0))
     }
 
@@ -135,18 +138,24 @@ impl LeaseTable {
         &self,
         id: LeaseId,
         (main, sub): (u64, u64),
-    ) -> impl Iterator<Item = Place> {
+    ) -> impl Iterator<Item = RecordPos> {
         let number = self.number(id);
-        let from = Place::new(main.min(Place::MAIN_END - 1), sub.min(Place::SUB_END - 1), false);
+        let from = RecordPos::new(
+            main.min(RecordPos::MAIN_END - 1),
+            sub.min(RecordPos::SUB_END - 1),
+            false,
+        );
         let attached = self.attached.range(&attachment(number, from), None);
         let number = number.to_be_bytes();
         attached.map_while(move |(attachment, _)| {
-            let place = attachment.strip_prefix(&number)?;
-            Some(Place::from_sortable(place.try_into().expect("attachments have sixteen bytes")))
+            let pos = attachment.strip_prefix(&number)?;
+            Some(RecordPos::from_sortable(
+                pos.try_into().expect("a key of the `attached` map is 16 bytes long"),
+            ))
         })
     }
 
-    pub(crate) fn grant(&mut self, numbers: &mut Numbers, id: LeaseId, lease: Lease) {
+    pub(crate) fn grant(&mut self, numbers: &mut LeaseNumbers, id: LeaseId, lease: Lease) {
         let number = numbers.assign(id);
         let is_new = self.granted.insert(&sortable(id), Granted { lease, number });
         assert!(is_new, "lease {id} granted twice");
@@ -162,26 +171,26 @@ impl LeaseTable {
     }
 
     /// Removes a lease that has no keys any more.
-    pub(crate) fn remove(&mut self, numbers: &mut Numbers, id: LeaseId) {
+    pub(crate) fn remove(&mut self, numbers: &mut LeaseNumbers, id: LeaseId) {
         let number = self.number(id);
         if self.granted.remove(&sortable(id)) {
             numbers.free.push(number);
         }
     }
 
-    /// Attaches a key to the lease with this number. `place` is that of the key's newest record.
-    pub(crate) fn attach(&mut self, number: u32, place: Place) {
-        self.attached.insert(&attachment(number, place), ());
+    /// Attaches a key to the lease with this number. `pos` is the key's newest record.
+    pub(crate) fn attach(&mut self, number: u32, pos: RecordPos) {
+        self.attached.insert(&attachment(number, pos), ());
     }
 
-    /// Removes an attachment. `place` is that of the record that was the key's newest.
-    pub(crate) fn detach(&mut self, number: u32, place: Place) {
-        self.attached.remove(&attachment(number, place));
+    /// Removes an attachment. `pos` is the record that was the key's newest.
+    pub(crate) fn detach(&mut self, number: u32, pos: RecordPos) {
+        self.attached.remove(&attachment(number, pos));
     }
 
-    pub(crate) fn assert_sound(&self) {
-        self.granted.assert_sound();
-        self.attached.assert_sound();
+    pub(crate) fn assert_invariants(&self) {
+        self.granted.assert_invariants();
+        self.attached.assert_invariants();
     }
 }
 
@@ -189,13 +198,13 @@ impl LeaseTable {
 mod tests {
     use super::*;
 
-    fn put(main: u64, sub: u32) -> Place {
-        Place::new(main, sub.into(), false)
+    fn put(main: u64, sub: u32) -> RecordPos {
+        RecordPos::new(main, sub.into(), false)
     }
 
     #[test]
     fn leases_sort_like_signed_numbers_and_have_separate_keys() {
-        let (mut leases, mut numbers) = (LeaseTable::default(), Numbers::default());
+        let (mut leases, mut numbers) = (LeaseTable::default(), LeaseNumbers::default());
         for id in [5, -3, i64::MAX, i64::MIN, 0x100] {
             leases.grant(&mut numbers, LeaseId(id), Lease::new(id));
             let number = leases.number(LeaseId(id));
@@ -216,7 +225,7 @@ mod tests {
         leases.grant(&mut numbers, LeaseId(9), Lease::new(1));
         assert_eq!(leases.number(LeaseId(9)), number, "numbers are used again");
         assert_eq!(numbers.name(0), None);
-        leases.assert_sound();
+        leases.assert_invariants();
     }
 
     #[test]

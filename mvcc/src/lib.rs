@@ -1,14 +1,19 @@
-//! A multi-version, watchable key space: revisions, transactions, watch, leases, compaction.
+//! An embeddable MVCC key-value store with etcd's semantics: revisions, transactions, watches,
+//! leases and compaction.
 //!
-//! The crate keeps every version of every key, under the revision that wrote it. The versions are
-//! in one file of [`revd_btree`], and an index of all keys is in memory. The crate does not know
-//! consensus, sockets, clocks or protobuf libraries, and has no threads. The same requests have the
-//! same effect on every replica.
+//! The crate keeps every version of every key, under the revision that wrote it. The versions
+//! (*records*) are in one [`revd_btree`] file, and an index of all keys is in memory. The crate has
+//! no consensus, sockets, clocks, threads or protobuf dependency. It is deterministic: the same
+//! requests have the same effect on every replica.
 //!
-//! A [`Store`] is the only writer. [`Store::publish`] shows its writes to readers, and
-//! [`Store::checkpoint`] makes them durable. Until then, the owner of the store must have them in a
-//! log. A [`View`] reads the published state on any thread and never waits for the writer. A
-//! [`Hub`] makes streams of watches, which get every change from a revision on, once and in order.
+//! A [`Store`] is the only writer. [`Store::publish`] makes its writes visible to readers, and
+//! [`Store::checkpoint`] makes them durable. Until a write is in a checkpoint, the application that
+//! uses the store (its *owner*) must keep the write in a write-ahead log. Each checkpoint stores a
+//! *note*: opaque metadata from the owner, such as its log position. A [`View`] reads the published
+//! state on any thread and never waits for the writer. A [`Hub`] creates watch streams, which
+//! deliver every change from a given revision on, once and in order. [`Store::compact`] raises the
+//! *compaction floor*, the oldest readable revision (etcd's compact revision), and background jobs
+//! called *sweeps* then remove the compacted records.
 //!
 //! ```
 //! # use std::{path::Path, sync::Arc};
@@ -39,13 +44,14 @@
 //! # }
 //! ```
 //!
-//! There are two kinds of errors, one within the other. [`Rejected`]: the store's answer, and
-//! nothing was changed. One of these answers is [`Invalid`]: the request contradicts itself, which
-//! the `check` of each request type finds without a store. [`Fatal`]: the end of this store, unless
-//! [`Fatal::is_refusal`] is true. Then nothing was changed, for example because the disk is full.
+//! Writes return two nested results. The inner error, [`Rejected`], is the store's response to the
+//! request, and nothing was changed. One such response is [`Invalid`]: the request is malformed,
+//! which each request type's `check` method detects without a store. The outer error, [`Fatal`],
+//! makes the store unusable unless [`Fatal::is_refusal`] is true. In that case nothing was changed,
+//! for example because the disk is full.
 
-// Requests and answers.
-mod answer;
+// Requests and responses.
+mod compat;
 mod error;
 mod interval;
 mod key_value;
@@ -53,6 +59,7 @@ mod options;
 mod overlap;
 mod planted;
 mod request;
+mod response;
 
 // Keys and their versions.
 mod decode;
@@ -73,7 +80,9 @@ mod watch;
 #[cfg(test)]
 mod interleavings;
 
-pub use answer::{Deleted, OpDone, PutDone, Ranged, TxnDone};
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports a former name")]
+pub use compat::Rest;
 pub use encode::{encode_event, encode_key_value, encode_range_element, event_len, key_value_len};
 pub use error::{Fatal, Invalid, OpenError, ReadError, Rejected};
 pub use events::{Change, Event};
@@ -85,6 +94,7 @@ pub use options::Options;
 pub use planted::{Bug, with_bug};
 pub use record::RECORD_BYTES_MAX;
 pub use request::{Compare, DeleteRange, Op, Operand, Put, Range, SortOrder, SortTarget, Txn};
+pub use response::{Deleted, OpDone, PutDone, Ranged, TxnDone};
 pub use revd_btree::{Growth, Key, ScrubAt, Scrubbed, Table};
 pub use scrub::ScrubJob;
 pub use snapshot::{
@@ -95,12 +105,12 @@ pub use store::{
     Checkpoint, LeaseRepeated, OWNER_TABLES, Opened, Repeat, Retired, Stats, Store, SweepDone,
     SweepJob, Written,
 };
-pub use view::{DeferredReads, Hashed, ReadCost, Rest, View};
+pub use view::{DeferredReads, Hashed, ReadCost, RemainingRecords, View};
 pub use watch::{
     Hub, HubStats, NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchOptionsError, WatchResponse,
     WatchStream,
 };
-/// What the interface needs of other crates.
+/// Dependencies whose types appear in the API.
 pub use {bytes::Bytes, revd_btree as btree, revd_disk as disk};
 
 /// Compiles the examples of the README.

@@ -1,7 +1,7 @@
-//! The locks of this crate, which are those of parking_lot.
+//! The crate's locks: those of parking_lot, instrumented in unit tests.
 //!
-//! In unit tests, a lock is also a point at which another thread may go on. So
-//! [`crate::interleavings`] can try orders that hardly ever happen otherwise.
+//! In unit tests each lock is also a scheduling point, so that [`crate::interleavings`] can explore
+//! interleavings that rarely occur otherwise.
 
 #[cfg(test)]
 pub(crate) use explored::{Mutex, RwLock, exploring};
@@ -16,25 +16,25 @@ mod explored {
     use parking_lot::{MutexGuard, RwLockReadGuard, RwLockWriteGuard};
 
     thread_local! {
-        /// Shuttle runs all threads of an exploration on one thread of the system, as coroutines.
+        /// Shuttle runs all threads of an exploration as coroutines on one OS thread.
         static IS_EXPLORING: Cell<bool> = const { Cell::new(false) };
     }
 
-    /// Runs an exploration. Meanwhile another thread may go on at each lock of this thread.
+    /// Runs an exploration, during which every lock taken on this thread is a scheduling point.
     pub(crate) fn exploring(explore: impl FnOnce()) {
         IS_EXPLORING.set(true);
         explore();
         IS_EXPLORING.set(false);
     }
 
-    /// Lets another thread go on, perhaps. This is not `yield_now`, because that also counts as a
-    /// wake-up and would hide a thread that nobody wakes.
+    /// A scheduling point. This is not `yield_now`, because that also counts as a wakeup and would
+    /// hide lost wakeups.
     fn switch() {
         shuttle::thread::sleep(Duration::ZERO);
     }
 
-    /// Takes a lock. Other threads may go on before the attempt, while one of them has the lock,
-    /// and after it was taken. `None` outside explorations.
+    /// Takes a lock, with scheduling points before the attempt, while the lock is contended, and
+    /// after acquiring it. `None` outside explorations.
     fn acquire<G>(try_lock: impl Fn() -> Option<G>) -> Option<G> {
         if !IS_EXPLORING.get() {
             return None;

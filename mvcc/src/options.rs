@@ -4,24 +4,24 @@
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// The identity of the store. A file of another store is refused at open.
+    /// The identity of the store. Opening a file with a different identity fails.
     pub owner: [u8; 16],
     /// Address space to reserve for the tree, which limits the size of its file. Unused address
     /// space costs nothing. Default: 64 GiB.
     pub map_bytes: u64,
-    /// The least room that is held back for deletions, sweeps and checkpoints on a full disk.
+    /// The minimum disk space reserved for deletions, sweeps and checkpoints on a full disk.
     /// Default: 64 MiB, as in the tree.
     pub reserve_bytes: u64,
-    /// The most bytes that one sweep job reads. This limits its time. Default: 1 MiB, which takes a
-    /// disk a few milliseconds.
+    /// The maximum bytes that one sweep job reads, which bounds its duration. Default: 1 MiB, a few
+    /// milliseconds of disk time.
     pub sweep_bytes: usize,
-    /// The most revisions that one sweep job handles, though never less than two leaves of the
-    /// tree. Default: no limit but that of `sweep_bytes`.
+    /// The maximum number of revisions per sweep job, though a job always covers at least two
+    /// leaves of the tree. Default: unlimited, so only `sweep_bytes` applies.
     pub sweep_revisions: u64,
-    /// The most index entries that the writer visits for one sweep job. Writes wait for that long.
-    /// Default: 1000, which takes well under a millisecond.
+    /// The maximum number of index entries that the writer visits per sweep job. Writes wait
+    /// meanwhile. Default: 1000, which takes well under 1 ms.
     pub sweep_keys: usize,
-    /// After how many bytes an import makes its progress durable. Until then they are in memory.
+    /// The number of bytes that an import buffers in memory before making its progress durable.
     /// Default: 16 MiB.
     pub import_bytes: usize,
 }

@@ -1,9 +1,9 @@
-//! Checks whether a transaction puts a key twice, or both puts and deletes a key.
+//! The duplicate-key check for transactions: no key may be put twice, or both put and deleted.
 //!
-//! The procedure is exactly etcd's, including two gaps (rules 4.17 to 4.20). The result depends on
-//! the order of nested transactions. And a deletion whose `range_end` is a single zero byte is
-//! taken literally, as an empty interval, so it never clashes. Deletions are merged into disjoint
-//! intervals, so even a hostile transaction takes only n log n time.
+//! The algorithm is exactly etcd's, including two quirks. The result depends on the order of nested
+//! transactions. And a deletion whose `range_end` is a single zero byte is taken literally, as an
+//! empty interval, so it never conflicts. Deletions are merged into disjoint intervals, so even a
+//! hostile transaction takes only O(n log n) time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -16,8 +16,8 @@ pub(crate) fn check(ops: &[Op]) -> Result<(), Invalid> {
     if ops.iter().any(|op| matches!(op, Op::Txn(_))) {
         return footprint(ops).map(drop);
     }
-    // Nearly all transactions are flat. The same rules are simple then, and this is many times as
-    // quick, which counts because both the door and the store check.
+    // Fast path: nearly all transactions are flat, and this is many times faster for them. That
+    // matters because both the API layer and the store run the check.
     let (mut puts, mut deletes) = (Vec::new(), Intervals::default());
     for op in ops {
         match op {
@@ -67,8 +67,8 @@ impl<'a> Footprint<'a> {
         self.puts.contains(key) || self.deletes.contain(key)
     }
 
-    /// Adds both branches of a nested transaction. Only one of them will run, so they do not clash
-    /// with each other. Their deletions count only for later operations of the list.
+    /// Adds both branches of a nested transaction. Only one of them will run, so they do not
+    /// conflict with each other. Their deletions count only against later operations in the list.
     fn join_nested(&mut self, success: Self, failure: Self) -> Result<(), Invalid> {
         let clash = success.puts.iter().chain(&failure.puts).any(|key| self.clashes(key));
         if clash {
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
     use crate::{Interval, Put, Range};
 
-    /// The short way for flat lists must find what the whole procedure finds.
+    /// The fast path for flat lists must agree with the general algorithm.
     #[test]
     fn flat_lists_follow_the_rules_of_nested_ones() {
         let known: [Op; 7] = [
@@ -175,13 +175,13 @@ mod tests {
             DeleteRange::new(Interval::between("b", "a")).into(),
             Range::new("a").into(),
         ];
-        let mut refused = 0;
+        let mut rejected = 0;
         for number in 0..known.len().pow(4) {
-            let digit = |place| known[number / known.len().pow(place) % known.len()].clone();
+            let digit = |position| known[number / known.len().pow(position) % known.len()].clone();
             let ops: Vec<Op> = (0..4).map(digit).collect();
             assert_eq!(check(&ops), footprint(&ops).map(drop), "{ops:?}");
-            refused += usize::from(check(&ops).is_err());
+            rejected += usize::from(check(&ops).is_err());
         }
-        assert!(refused > 1000, "{refused}");
+        assert!(rejected > 1000, "{rejected}");
     }
 }

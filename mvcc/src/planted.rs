@@ -1,26 +1,27 @@
-//! Bugs that a simulation has to find. Each is planted where a programmer could make it.
+//! Deliberately injected ("planted") bugs: realistic mistakes that a test can switch on, to check
+//! that the simulations detect them.
 //!
-//! Only the unit tests of this crate and builds with the feature `planted-bugs` contain them.
-//! Otherwise [`planted`] is the constant `false`. To plant another bug, add a variant to [`Bug`],
-//! and `planted(Bug::…)` where the bug takes effect.
+//! They exist only in this crate's unit tests and in builds with the feature `planted-bugs`.
+//! Otherwise [`planted`] is the constant `false`. To add a bug, add a variant to [`Bug`], and check
+//! `planted(Bug::…)` where the bug takes effect.
 
 /// A bug for [`with_bug`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(
     not(any(test, feature = "planted-bugs")),
-    allow(dead_code, unreachable_pub, reason = "the feature makes it public")
+    allow(dead_code, unreachable_pub, reason = "public only with the `planted-bugs` feature")
 )]
 #[non_exhaustive]
 pub enum Bug {
-    /// A watch that still lacks the last revision of the history counts as live.
+    /// A watcher that still lacks the newest revision is marked as synced.
     SkipRevisionAtCatchUp,
     /// A stream with a full queue drops events, instead of reading them from the history later.
     DropWhenQueueIsFull,
-    /// A progress message is sent although some watches are behind.
+    /// A progress notification is sent although some watchers are unsynced.
     ProgressWhileBehind,
     /// A task that waits for events is not woken when there are some.
     ForgetToWake,
-    /// Reads below the compaction floor are answered with the remaining records.
+    /// Reads below the compaction floor return the remaining records.
     ReadBelowFloor,
     /// A compaction raises the floor before its row is written.
     FloorBeforeWrite,
@@ -37,14 +38,14 @@ thread_local! {
 #[cfg(any(test, feature = "planted-bugs"))]
 pub fn with_bug<T>(bug: Bug, simulation: impl FnOnce() -> T) -> T {
     /// Removes the bug again, even if the simulation panics.
-    struct Out;
-    impl Drop for Out {
+    struct RemoveOnDrop;
+    impl Drop for RemoveOnDrop {
         fn drop(&mut self) {
             PLANTED.set(None);
         }
     }
     PLANTED.set(Some(bug));
-    let _out = Out;
+    let _guard = RemoveOnDrop;
     simulation()
 }
 

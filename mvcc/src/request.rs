@@ -1,11 +1,12 @@
-//! Requests, and the checks that need no store.
+//! Request types, and the validation that needs no store.
 //!
-//! Requests are plain structures with [`Bytes`], without protobuf. Unknown numbers from clients
-//! (sort options, compare targets) are kept. The checks come in a fixed order, so such a number
-//! cannot be refused at once, and some unknown numbers are never refused (rule 4.6).
+//! Requests are plain structs with [`Bytes`] fields, independent of protobuf. Unknown enum values
+//! from clients (sort options, compare targets) are preserved: etcd runs its checks in a fixed
+//! order, so rejecting such a value while converting from protobuf could report the wrong error. In
+//! a comparison, etcd never rejects an unknown value.
 //!
-//! The constructors set what nearly every request needs. For the rest, end a literal with one:
-//! `Range { limit: 10, ..Range::new("fruit") }`.
+//! The constructors set the fields that nearly every request needs. Use struct update syntax for
+//! the rest: `Range { limit: 10, ..Range::new("fruit") }`.
 
 use bytes::Bytes;
 
@@ -14,7 +15,7 @@ use crate::interval::Interval;
 use crate::key_value::{LeaseId, Revision};
 use crate::record::check_len;
 
-/// The order of the records in an answer.
+/// The sort order of a range response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
     /// No order requested: ascending by key. With another sort target: ascending by that target.
@@ -24,7 +25,7 @@ pub enum SortOrder {
     Ascend,
     /// Descending.
     Descend,
-    /// An unknown number; [`Range::check`] refuses it.
+    /// An unknown value; [`Range::check`] rejects it.
     Unknown(i32),
 }
 
@@ -39,7 +40,7 @@ impl From<i32> for SortOrder {
     }
 }
 
-/// The field by which an answer is sorted.
+/// The field by which a range response is sorted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
     /// The key.
@@ -53,7 +54,7 @@ pub enum SortTarget {
     Mod,
     /// The value.
     Value,
-    /// An unknown number; [`Range::check`] refuses it.
+    /// An unknown value; [`Range::check`] rejects it.
     Unknown(i32),
 }
 
@@ -77,7 +78,7 @@ pub struct Range {
     pub key: Bytes,
     /// See [`Interval`].
     pub range_end: Bytes,
-    /// The most records to return; 0 or less means all.
+    /// The maximum number of records to return; 0 or less means all.
     pub limit: i64,
     /// The revision to read at; 0 or less means the newest.
     pub revision: i64,
@@ -115,7 +116,7 @@ impl Range {
         Interval::new(&self.key, &self.range_end)
     }
 
-    /// Checks everything that needs no store: first the key, then order and target.
+    /// Validates the request without a store: first the key, then sort order and target.
     ///
     /// # Errors
     /// [`Invalid::EmptyKey`] or [`Invalid::SortOption`].
@@ -129,7 +130,7 @@ impl Range {
         Ok(())
     }
 
-    /// True if the answer may leave out records because of their revisions.
+    /// Whether any revision filter is set.
     #[must_use]
     pub fn has_filters(&self) -> bool {
         self.min_mod_revision != 0
@@ -163,7 +164,7 @@ impl Put {
         Self { key: key.into(), value: value.into(), ..Self::default() }
     }
 
-    /// Checks everything that needs no store.
+    /// Validates the request without a store.
     ///
     /// # Errors
     /// [`Invalid::EmptyKey`], [`Invalid::ValueProvided`], [`Invalid::LeaseProvided`] or
@@ -173,7 +174,7 @@ impl Put {
         check_len(&self.key, &self.value).map(drop).map_err(|_| Invalid::TooLarge)
     }
 
-    /// The same without the size, which the store checks when it reserves room.
+    /// Like [`Put::check`], without the size check, which the store does when it reserves space.
     pub(crate) fn check_form(&self) -> Result<(), Invalid> {
         check_key(&self.key)?;
         if self.ignore_value && !self.value.is_empty() {
@@ -211,7 +212,7 @@ impl DeleteRange {
         Interval::new(&self.key, &self.range_end)
     }
 
-    /// Checks everything that needs no store.
+    /// Validates the request without a store.
     ///
     /// # Errors
     /// [`Invalid::EmptyKey`].
@@ -252,7 +253,7 @@ pub enum Op {
     DeleteRange(DeleteRange),
     /// A nested transaction.
     Txn(Txn),
-    /// An operation without content; [`Txn::check`] refuses it.
+    /// An empty operation; [`Txn::check`] rejects it.
     Empty,
 }
 
@@ -270,8 +271,8 @@ operations!(Range, Put, DeleteRange, Txn);
 
 /// A condition on one key, or on every key of a range, in the state before the transaction.
 ///
-/// The constructors compare for equality, unless a relation follows. They take a key or an
-/// [`Interval`].
+/// The constructors accept a key or an [`Interval`], and compare for equality. Chain a method such
+/// as [`Compare::less`] to change the operator.
 ///
 /// ```
 /// use revd_mvcc::Compare;
@@ -291,7 +292,7 @@ pub struct Compare {
     pub key: Bytes,
     /// See [`Interval`].
     pub range_end: Bytes,
-    /// The value to compare with. If it does not fit the target, it counts as 0 or empty.
+    /// The value to compare with. If its type does not match the target, it counts as 0 or empty.
     pub operand: Operand,
 }
 
@@ -338,19 +339,19 @@ impl Compare {
         Self::version(keys, 0)
     }
 
-    /// Holds instead if what is found is greater than what was given.
+    /// Changes the operator: holds if the stored value is greater than the operand.
     #[must_use]
     pub fn greater(self) -> Self {
         Self { result: 1, ..self }
     }
 
-    /// Holds instead if what is found is less than what was given.
+    /// Changes the operator: holds if the stored value is less than the operand.
     #[must_use]
     pub fn less(self) -> Self {
         Self { result: 2, ..self }
     }
 
-    /// Holds instead if what is found differs from what was given.
+    /// Changes the operator: holds if the stored value differs from the operand.
     #[must_use]
     pub fn not_equal(self) -> Self {
         Self { result: 3, ..self }
@@ -387,7 +388,7 @@ pub enum Operand {
 }
 
 impl Txn {
-    /// A transaction that does nothing yet.
+    /// Creates an empty transaction.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -414,11 +415,11 @@ impl Txn {
         self
     }
 
-    /// Checks everything that needs no store, in this order (rule 4.21): counts, keys of the
-    /// conditions, operations of `success`, of `failure`, overlaps in `success`, in `failure`.
+    /// Validates the request without a store, in etcd's order: counts, keys of the conditions,
+    /// operations in `success`, then in `failure`, duplicate keys in `success`, then in `failure`.
     ///
-    /// `max_ops` limits the conditions and the operations of each branch. A nested transaction gets
-    /// the rest that its parent leaves, so the depth is limited, too.
+    /// `max_ops` limits the number of conditions and of operations in each branch. A nested
+    /// transaction gets only what its parent leaves, so the depth is limited too.
     ///
     /// # Errors
     /// The first [`Invalid`] in that order.
@@ -426,8 +427,8 @@ impl Txn {
         self.check_all(max_ops, Put::check)
     }
 
-    /// The same without limits: the caller has its own for the operations, and the store checks
-    /// sizes when it reserves room.
+    /// Like [`Txn::check`], without limits: the caller enforces the operation count, and the store
+    /// checks sizes when it reserves space.
     pub(crate) fn check_form(&self) -> Result<(), Invalid> {
         self.check_all(usize::MAX, Put::check_form)
     }
@@ -456,15 +457,15 @@ impl Txn {
         Ok(())
     }
 
-    /// True if every operation of both branches is a range. Any nested transaction makes this
-    /// false, even an empty one (rule 4.22).
+    /// Whether every operation in both branches is a range. As in etcd, any nested transaction
+    /// makes this false, even an empty one.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.ops().all(|op| matches!(op, Op::Range(_)))
     }
 
-    /// True if a read-only transaction accepts the local state of a replica: every range in it
-    /// does. This also holds if there is no range (rules 4.23, 4.24).
+    /// Whether a read-only transaction may be served from a replica's local state: every range in
+    /// it is serializable. Also true if there is no range.
     #[must_use]
     pub fn is_serializable(&self) -> bool {
         self.ops().all(|op| matches!(op, Op::Range(range) if range.serializable))

@@ -1,12 +1,12 @@
-//! Reads the whole store again in the background, to find damage on the disk.
+//! Scrubbing: rereads the whole store in the background to detect corruption on disk.
 
 use revd_btree::{ScrubAt, Scrubbed};
 
 use crate::error::Fatal;
 use crate::view::View;
 
-/// A bounded step of a scrub, which any thread may run. It reads a part of the store from the disk
-/// again and checks the checksums, also those of long values.
+/// One bounded step of a scrub, which any thread may run. It rereads part of the store from disk
+/// and verifies the checksums, including those of large values.
 #[derive(Debug)]
 #[must_use = "nothing is read until the job is run"]
 pub struct ScrubJob {
@@ -16,16 +16,16 @@ pub struct ScrubJob {
 }
 
 impl ScrubJob {
-    /// The step that begins at `at` and reads about `max_bytes`.
+    /// Creates the step that starts at `at` and reads about `max_bytes`.
     pub fn new(view: View, at: ScrubAt, max_bytes: u64) -> Self {
         Self { view, at, max_bytes }
     }
 
-    /// Reads, and returns where the next step begins.
+    /// Runs the step, and returns where the next one starts.
     ///
     /// # Errors
-    /// [`Fatal`]: the store must not be used any more. If [`Fatal::is_damage`] is true, it contains
-    /// a [`revd_btree::Error::Corrupt`] with file, offset and structure.
+    /// [`Fatal`]: the store must no longer be used. If [`Fatal::is_damage`] is true, it contains a
+    /// [`revd_btree::Error::Corrupt`] with file, offset and structure.
     pub fn run(self) -> Result<Scrubbed, Fatal> {
         Ok(self.view.pin().scrub(self.at, self.max_bytes)?)
     }

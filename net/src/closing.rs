@@ -1,5 +1,9 @@
-//! The end of a connection: noticing that the client has closed its side, and closing without
-//! losing the last response.
+//! Helps a server to close a connection without losing the last response.
+//!
+//! [`SharedStream::eof`] detects that the client has closed its sending side.
+//! [`SharedStream::linger`] closes the server's sending side, and then discards input for a limited
+//! time. Closing a socket with unread input would reset the connection, and the client could lose
+//! the response.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -11,10 +15,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
-/// How much of a request a server discards after it has sent the response.
+/// The maximum number of request bytes that a server discards after sending its response.
 pub const DRAIN_BYTES_MAX: u32 = 16 << 20;
 
-/// How long it waits for those bytes.
+/// How long a server keeps discarding request bytes before it closes the connection.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A stream that its owner can still observe and close after passing a clone to a protocol
@@ -63,12 +67,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> SharedStream<S> {
         .await;
     }
 
-    /// Closes the sending side, and discards input until the client closes its side, within
+    /// Closes the sending side, and discards input until the client closes its side, up to
     /// [`DRAIN_BYTES_MAX`] and [`DRAIN_TIMEOUT`]. Closing a socket with unread input resets the
     /// connection, and the client may then lose the response.
     pub async fn linger(mut self) {
         let drain = async {
-            // This fails if the side is closed already.
+            // This fails if the sending side is already closed.
             let _ = self.shutdown().await;
             tokio::io::copy(&mut self.take(DRAIN_BYTES_MAX.into()), &mut tokio::io::sink()).await
         };

@@ -1,4 +1,5 @@
-//! TCP connections to a host with several addresses, after RFC 8305 ("Happy Eyeballs").
+//! Dials a host that has several addresses with staggered TCP attempts (RFC 8305, "Happy
+//! Eyeballs").
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -10,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::dns;
 
-/// How long an attempt runs before the next one starts next to it.
+/// How long an attempt runs before the next one starts concurrently.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// All attempts start within this time, because peers are dialled with a timeout of 1 s.
@@ -69,7 +70,7 @@ async fn connect_to(address: SocketAddr, source: Option<IpAddr>) -> io::Result<T
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if let Some(source) = source.filter(|source| source.is_ipv4() == address.is_ipv4()) {
         socket.bind(SocketAddr::new(source, 0)).map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot connect from {source}: {error}"))
+            io::Error::new(error.kind(), format!("cannot bind to source address {source}: {error}"))
         })?;
     }
     socket.connect(address).await

@@ -1,7 +1,6 @@
-//! A connection to a client or to another member, accepted or dialled, with TLS or without. Nobody
-//! who uses one sees the difference.
+//! [`Connection`]: one byte stream type for accepted and dialled connections, with or without TLS.
 //!
-//! [`tls`](crate::tls) makes those with TLS.
+//! The [`tls`](crate::tls) module creates those with TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,31 +17,30 @@ use crate::tls::Dialler;
 
 pub use crate::socket::Direct;
 
-/// A stream of bytes in both directions. What is written may wait in the connection until it is
-/// flushed.
+/// A bidirectional byte stream. Writes may be buffered until the stream is flushed.
 pub struct Connection {
     stream: Stream,
-    /// Bytes that come again, before all others.
+    /// Bytes that were pushed back, and that the next read returns first.
     unread: Bytes,
 }
 
 enum Stream {
     Plain(Socket),
-    Secure(Box<Secure>),
+    Secure(Box<TlsConnection>),
 }
 
-struct Secure {
+struct TlsConnection {
     stream: TlsStream<Socket>,
-    /// Of the certificate that the other side has shown when it connected.
+    /// The common name of the client certificate.
     certificate_name: Option<String>,
 }
 
-/// What a listener has accepted. It belongs to no runtime yet.
+/// A socket that a listener has accepted, and that is not registered with a runtime yet.
 #[derive(Debug)]
 pub enum Accepted {
-    /// A connection over TCP.
+    /// A TCP connection.
     Tcp(std::net::TcpStream),
-    /// A connection within this machine.
+    /// A Unix socket connection.
     Unix(std::os::unix::net::UnixStream),
 }
 
@@ -72,23 +70,23 @@ impl Connection {
     /// Connects to a URL without TLS.
     ///
     /// # Errors
-    /// The text is no such URL, or nobody answers at the address.
+    /// The URL is invalid or requires TLS, or the connection fails.
     pub async fn dial(url: &str) -> io::Result<Self> {
         Dialler::default().dial(url).await
     }
 
-    /// Takes over a connection without TLS that a listener has accepted. It then belongs to the
-    /// current runtime.
+    /// Wraps an accepted socket without TLS, and registers it with the current runtime. The socket
+    /// must be in non-blocking mode.
     ///
     /// # Errors
-    /// The other side has closed the connection already.
+    /// The socket cannot be set up, typically because the client has already closed it.
     pub fn accepted(stream: impl Into<Accepted>) -> io::Result<Self> {
         Socket::accepted(stream.into()).map(Self::from)
     }
 
-    /// A connection after its handshake.
+    /// Wraps a TLS stream after its handshake.
     pub(crate) fn secure(stream: TlsStream<Socket>, certificate_name: Option<String>) -> Self {
-        let stream = Stream::Secure(Box::new(Secure { stream, certificate_name }));
+        let stream = Stream::Secure(Box::new(TlsConnection { stream, certificate_name }));
         Self { stream, unread: Bytes::new() }
     }
 
@@ -98,9 +96,8 @@ impl Connection {
         matches!(self.stream, Stream::Secure(_))
     }
 
-    /// The common name in the certificate that the other side has shown when it connected, if it
-    /// had to show one. The certificate was verified. The name is empty if the certificate has
-    /// none.
+    /// The common name of the verified client certificate, which is empty if the certificate has
+    /// none. `None` for an outgoing connection, or if no client certificate was required.
     #[must_use]
     pub fn certificate_name(&self) -> Option<&str> {
         match &self.stream {
@@ -109,12 +106,23 @@ impl Connection {
         }
     }
 
-    /// Gives back what was read from the connection. It comes again.
+    /// When the certificate that the other side presented expires, in seconds of Unix time. `None`
+    /// without TLS, or if it presented none.
+    #[must_use]
+    pub fn certificate_expiry(&self) -> Option<i64> {
+        let Stream::Secure(secure) = &self.stream else { return None };
+        crate::tls::expiry_of(secure.stream.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    /// Pushes bytes back, so that the next read returns them first.
     ///
     /// # Panics
-    /// Something was given back before, and not read again.
+    /// Bytes that were pushed back earlier have not been read yet.
     pub fn unread(&mut self, bytes: Bytes) {
-        assert!(self.unread.is_empty(), "what was given back before comes first");
+        assert!(
+            self.unread.is_empty(),
+            "`unread` was called again before the bytes of the previous call were read"
+        );
         self.unread = bytes;
     }
 
@@ -125,33 +133,34 @@ impl Connection {
         }
     }
 
-    /// The address of the other side.
+    /// The remote address.
     ///
     /// # Errors
-    /// The other side has closed the connection, or it has no address, as at a Unix socket.
+    /// The connection is closed, or it is a Unix socket, which has no such address.
     pub fn peer_address(&self) -> io::Result<SocketAddr> {
         self.socket().peer_address()
     }
 
-    /// Breaks the connection when the other side has not confirmed bytes for this long. Otherwise
-    /// the system sends them again after ever longer pauses, for many minutes, and a network that
-    /// is back again is not used until the next attempt.
+    /// Sets `TCP_USER_TIMEOUT`: the connection fails when sent data stays unacknowledged for this
+    /// long. Otherwise the kernel retransmits with growing delays for many minutes, and does not
+    /// notice that the network has recovered until its next retransmission.
     ///
     /// # Errors
-    /// The system refuses the limit.
+    /// The kernel rejects the socket option.
     pub fn set_delivery_limit(&self, limit: Duration) -> io::Result<()> {
         self.socket().set_delivery_limit(limit)
     }
 
-    /// Whether the other side has closed the connection, which may still have bytes to read.
+    /// Waits until the socket is readable, and returns whether the remote side has closed it. There
+    /// may still be bytes to read.
     pub async fn is_closed(&self) -> bool {
         self.socket().is_closed().await
     }
 
-    /// Reads as much as can be read now.
+    /// Reads the available bytes without waiting.
     ///
     /// # Errors
-    /// The connection's errors; `WouldBlock` if there is nothing to read now.
+    /// An I/O error, or `WouldBlock` if no bytes are available.
     pub fn try_read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let (mut cx, mut buffer) = (Context::from_waker(Waker::noop()), ReadBuf::new(bytes));
         match Pin::new(self).poll_read(&mut cx, &mut buffer) {
@@ -160,19 +169,19 @@ impl Connection {
         }
     }
 
-    /// A way for another thread to write at once. There is none with TLS: whoever writes also
-    /// encrypts, and that takes time.
+    /// A handle with which another thread can write to the socket directly. `None` with TLS,
+    /// because that thread would have to spend time on encryption.
     #[must_use]
     pub fn direct(&self) -> Option<Direct> {
         match &self.stream {
-            // Without a file descriptor to spare, all goes through the connection itself.
+            // If no file descriptor is available, all writes use the connection itself.
             Stream::Plain(socket) => socket.direct().ok(),
             Stream::Secure(_) => None,
         }
     }
 }
 
-/// Does the same with a stream of either kind.
+/// Evaluates an expression for either kind of stream.
 macro_rules! either {
     ($connection:expr, $stream:ident => $result:expr) => {
         match $connection {

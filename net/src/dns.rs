@@ -1,8 +1,8 @@
-//! Host name lookups through the system resolver, and retries while a process starts.
+//! DNS lookups through the system resolver, and retries with backoff during startup.
 //!
 //! `getaddrinfo` blocks and cannot be cancelled, and it may take longer than a caller's dial
 //! timeout. Concurrent callers therefore share one lookup, and a slow result is kept briefly for
-//! the next attempt. Nothing else is cached, so a changed record is seen by the next dial.
+//! the next attempt. Nothing else is cached, so the next dial sees a changed record.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -13,6 +13,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use crate::backoff::Backoff;
 
 /// How long a starting process waits for DNS by default. It outlasts the 30 s for which cluster
 /// DNS commonly caches a negative response.
@@ -26,7 +28,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(3);
 const SLOW_LOOKUP: Duration = Duration::from_millis(500);
 const SLOW_RESULT_TTL: Duration = Duration::from_secs(3);
 
-/// The maximum number of host names that are looked up at a time. Each takes a thread.
+/// The maximum number of concurrent lookups. Each uses a thread.
 const LOOKUPS_MAX: usize = 512;
 
 /// A host name has no address, or the resolver has failed.
@@ -56,7 +58,7 @@ impl From<ResolveError> for io::Error {
 
 type Addresses = Result<Vec<SocketAddr>, ResolveError>;
 
-/// The lookups in flight and the slow results that are still kept, by host name.
+/// The lookups in flight and the cached slow results, by host name.
 static LOOKUPS: Mutex<BTreeMap<String, watch::Receiver<Option<Addresses>>>> =
     Mutex::new(BTreeMap::new());
 
@@ -129,22 +131,21 @@ fn join_or_start(
 pub struct Retry {
     started: Instant,
     wait: Duration,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Retry {
     /// Allows retries for `wait` from now on; none if it is zero.
     #[must_use]
     pub fn new(wait: Duration) -> Self {
-        Self { started: Instant::now(), wait, backoff: BACKOFF_MIN }
+        Self { started: Instant::now(), wait, backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX) }
     }
 
     /// Logs a failed attempt and returns the delay before the next one, or `None` if the time is
     /// up.
     pub fn delay_after(&mut self, error: &dyn Display) -> Option<Duration> {
         let left = self.wait.checked_sub(self.started.elapsed()).filter(|left| !left.is_zero())?;
-        let delay = self.backoff.min(left);
-        self.backoff = BACKOFF_MAX.min(2 * self.backoff);
+        let delay = self.backoff.next_delay().min(left);
         tracing::warn!(
             error = %error,
             "retry-interval" = ?delay,

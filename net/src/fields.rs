@@ -1,6 +1,7 @@
-//! Values of log fields that have a special form in etcd's log.
+//! Formats log field values as etcd does: lists, durations, timestamps and error chains.
 //!
-//! The log writes a field that is a byte slice as JSON that is already encoded.
+//! Lists are returned as bytes of encoded JSON, because revd's `tracing` layer writes a byte slice
+//! field to the log line as JSON, without encoding it again.
 
 pub mod redact;
 
@@ -9,9 +10,10 @@ use std::error::Error;
 use std::fmt::Display;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use jiff::civil::date;
 use serde_json::Value;
 
-/// A list of texts as a JSON array, to be passed as a byte slice.
+/// Encodes items as a JSON array of strings. Log the result as a byte slice.
 pub fn list<T: Display>(items: impl IntoIterator<Item = T>) -> Vec<u8> {
     let items = items.into_iter().map(|item| Value::from(item.to_string()));
     Value::Array(items.collect()).to_string().into_bytes()
@@ -28,8 +30,8 @@ pub fn truncated(text: &str, bytes_max: usize) -> Cow<'_, str> {
     Cow::Owned(format!("{}...({} bytes)", &text[..end], text.len()))
 }
 
-/// An error with all its causes, each after a colon. A cause that the text names already is not
-/// repeated.
+/// Formats an error and its source chain, separated by colons. A cause that the text already
+/// contains is not repeated.
 pub fn causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
@@ -43,7 +45,7 @@ pub fn causes(error: &dyn Error) -> String {
     text
 }
 
-/// A duration as Go writes it: `1.5ms`, `7s`, `2h0m0s`.
+/// Formats a duration as Go does: `1.5ms`, `7s`, `2h0m0s`.
 #[must_use]
 pub fn took(time: Duration) -> String {
     let nanoseconds = time.as_nanos();
@@ -72,34 +74,25 @@ fn scaled(value: u128, unit: u128) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// A time as `2026-11-20T20:53:16.221443Z`. Always in UTC, because a process with threads cannot
-/// read its time zone safely.
+/// Formats a time in UTC, as in `2026-11-20T20:53:16.221443Z`. A time before 1970 is formatted as
+/// the Unix epoch, and a year after 9999 gets more digits.
 #[must_use]
 pub fn timestamp(time: SystemTime) -> String {
+    // jiff ends with the year 9999, but the Gregorian calendar repeats every 400 years.
+    const CYCLE_SECONDS: u64 = 146_097 * 86_400;
     let since = time.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    let (seconds, days) = (since.as_secs() % 86_400, since.as_secs() / 86_400);
-    let (year, month, day) = civil(days);
+    let (cycles, seconds) = (since.as_secs() / CYCLE_SECONDS, since.as_secs() % CYCLE_SECONDS);
+    let utc = date(1970, 1, 1).at(0, 0, 0, 0).saturating_add(Duration::from_secs(seconds));
     format!(
-        "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:06}Z",
-        seconds / 3600,
-        seconds / 60 % 60,
-        seconds % 60,
+        "{}-{:02}-{:02}T{:02}:{:02}:{:02}.{:06}Z",
+        400 * cycles + u64::from(utc.year().unsigned_abs()),
+        utc.month(),
+        utc.day(),
+        utc.hour(),
+        utc.minute(),
+        utc.second(),
         since.subsec_micros()
     )
-}
-
-/// The date of a day that is counted from 1970-01-01. Here a year begins in March, so that the leap
-/// day is its last day. Eras of 400 years all have the same number of days.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]
@@ -120,7 +113,17 @@ mod tests {
     }
 
     #[test]
-    fn an_error_tells_its_causes_once() {
+    fn extreme_times_do_not_panic() {
+        assert_eq!(timestamp(UNIX_EPOCH - Duration::from_secs(1)), at(0, 0));
+        assert_eq!(at(12_622_780_799, 0), "2369-12-31T23:59:59.000000Z");
+        assert_eq!(at(12_622_780_800, 0), "2370-01-01T00:00:00.000000Z");
+        assert_eq!(at(253_402_300_799, 0), "9999-12-31T23:59:59.000000Z");
+        assert_eq!(at(253_402_300_800, 0), "10000-01-01T00:00:00.000000Z");
+        assert_eq!(at(9_223_372_036_854_775_807, 0), "292277026596-12-04T15:30:07.000000Z");
+    }
+
+    #[test]
+    fn each_cause_of_an_error_is_printed_once() {
         #[derive(Debug, thiserror::Error)]
         enum Failure {
             #[error("the disk is full")]

@@ -1,15 +1,17 @@
-//! Connections: those that a server accepts and those that it dials, with TLS or without.
+//! Incoming and outgoing connections over TCP or Unix sockets, with optional TLS or mutual TLS.
 //!
-//! - [`connection`]: a stream of bytes, over TCP or within this machine;
-//! - [`closing`]: half-close and lingering close;
+//! - [`connection`]: the byte stream;
+//! - [`closing`]: closing a connection without losing the last response;
+//! - [`backoff`]: exponential backoff between retries;
 //! - [`dns`]: host name lookups, and retries at startup;
-//! - [`tls`]: the options, files and checks of one side, from which all its connections are made;
-//! - [`url`]: the URLs that name listeners and servers;
-//! - `srv`: addresses from SRV records, behind the feature `srv`;
-//! - [`fields`]: values with a special form in etcd's log.
+//! - [`tls`]: TLS settings, handshakes, certificate verification and certificate reload;
+//! - [`url`]: the URLs of listeners and servers;
+//! - `srv`: DNS SRV lookups, with the feature `srv`;
+//! - [`fields`]: log field values in etcd's formats.
 //!
-//! Nothing here knows what the bytes mean.
+//! This crate implements no application protocol.
 
+pub mod backoff;
 pub mod closing;
 mod connect;
 pub mod connection;
@@ -20,3 +22,8 @@ mod socket;
 pub mod srv;
 pub mod tls;
 pub mod url;
+
+/// Compiles the examples of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,4 +1,4 @@
-//! A connection as the system has it: over TCP, or within this machine.
+//! Plain TCP and Unix sockets as one type, with their socket options.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,19 +15,17 @@ use crate::connect::connect;
 use crate::connection::Accepted;
 use crate::url::Url;
 
-/// After this long without traffic, the kernel probes the other side, to find machines that have
-/// vanished.
-const KEEPALIVE: Duration = Duration::from_secs(30);
+/// The idle time before, and the interval between, TCP keepalive probes, which detect dead hosts.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A stream of bytes in both directions. Small messages are sent at once, not collected into a full
-/// packet.
+/// A connected socket. TCP sockets have `TCP_NODELAY` set, so small messages are sent immediately.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
 
-/// Does the same with a socket of either kind.
+/// Evaluates an expression for either kind of socket.
 macro_rules! either {
     ($stream:expr, $socket:ident => $result:expr) => {
         match $stream {
@@ -39,17 +37,19 @@ macro_rules! either {
 
 impl Socket {
     /// Connects to the host and port of a URL, or to its Unix socket. `source` is the local IP
-    /// address, unless the kernel is to choose it.
+    /// address; with `None`, the kernel chooses it.
     pub(crate) async fn dial(url: &Url, source: Option<IpAddr>) -> io::Result<Self> {
         if let Some(path) = url.socket() {
-            return Ok(Self::Unix(UnixStream::connect(path).await?));
+            return UnixStream::connect(path).await.map(Self::Unix).map_err(|error| {
+                io::Error::new(error.kind(), format!("cannot connect to socket {path}: {error}"))
+            });
         }
         let stream = connect(url.host(), url.port(), source).await?;
         stream.set_nodelay(true)?;
         Ok(Self::Tcp(stream))
     }
 
-    /// Takes over what a listener has accepted. It then belongs to the current runtime.
+    /// Registers an accepted socket with the current runtime, and sets its options.
     pub(crate) fn accepted(accepted: Accepted) -> io::Result<Self> {
         let stream = match accepted {
             Accepted::Tcp(stream) => TcpStream::from_std(stream)?,
@@ -57,12 +57,12 @@ impl Socket {
         };
         stream.set_nodelay(true)?;
         sockopt::set_socket_keepalive(&stream, true)?;
-        sockopt::set_tcp_keepidle(&stream, KEEPALIVE)?;
-        sockopt::set_tcp_keepintvl(&stream, KEEPALIVE)?;
+        sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
         Ok(Self::Tcp(stream))
     }
 
-    /// Breaks the connection when the other side has not confirmed bytes for this long.
+    /// Sets `TCP_USER_TIMEOUT`. Does nothing for a Unix socket.
     pub(crate) fn set_delivery_limit(&self, limit: Duration) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => {
@@ -73,7 +73,7 @@ impl Socket {
         }
     }
 
-    /// The address of the other side. A Unix socket has none.
+    /// The remote address. A Unix socket has none.
     pub(crate) fn peer_address(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(stream) => stream.peer_addr(),
@@ -81,37 +81,37 @@ impl Socket {
         }
     }
 
-    /// Waits for bytes and shows them without taking them: the next read gets them again. Returns
-    /// how many there are, 0 at the end of the stream.
+    /// Waits for bytes, and copies them without consuming them. Returns their number, which is 0 at
+    /// the end of the stream.
     pub(crate) async fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
         either!(self, socket => {
-            let look = || Ok(rustix::net::recv(socket, &mut *bytes, RecvFlags::PEEK)?.1);
-            socket.async_io(Interest::READABLE, look).await
+            let peek = || Ok(rustix::net::recv(socket, &mut *bytes, RecvFlags::PEEK)?.1);
+            socket.async_io(Interest::READABLE, peek).await
         })
     }
 
-    /// Whether the other side has closed the connection, which may still have bytes to read.
+    /// Waits until the socket is readable, and returns whether the remote side has closed it.
     pub(crate) async fn is_closed(&self) -> bool {
         let ready = either!(self, socket => socket.ready(Interest::READABLE).await);
         ready.map_or(true, |ready| ready.is_read_closed())
     }
 
-    /// A second way to write to the socket.
+    /// Duplicates the file descriptor, for writes from another thread.
     pub(crate) fn direct(&self) -> io::Result<Direct> {
         either!(self, socket => socket.as_fd().try_clone_to_owned().map(Direct))
     }
 }
 
-/// Writes to the socket of a connection from another thread than the connection's own. Both must
-/// not write at the same time.
+/// A handle for writing to a connection's socket from another thread. The handle and the connection
+/// must not write concurrently.
 #[derive(Debug)]
 pub struct Direct(OwnedFd);
 
 impl Direct {
-    /// Writes as much as can be written now.
+    /// Writes as much as possible without waiting.
     ///
     /// # Errors
-    /// The socket's errors; `WouldBlock` if it takes nothing now.
+    /// An I/O error, or `WouldBlock` if the send buffer is full.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         Ok(rustix::net::send(&self.0, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)?)
     }
@@ -154,5 +154,20 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         either!(&mut *self, socket => Pin::new(socket).poll_shutdown(cx))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_error_for_a_missing_unix_socket_names_its_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("absent").display().to_string();
+        let url = Url::parse(&format!("unix://{path}")).unwrap();
+        let error = Socket::dial(&url, None).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::NotFound);
+        assert!(error.to_string().contains(&format!("{path}: No such file")), "{error}");
     }
 }

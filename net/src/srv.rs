@@ -1,9 +1,9 @@
-//! Hosts and ports from SRV records in the DNS, and the reverse names of an address.
+//! DNS lookups of SRV records for discovery, and of PTR records for certificate checks.
 //!
-//! The name servers are the system's, unless another one is named, on any port. A domain without a
-//! final dot is also looked up below the domains that `resolv.conf` lists, before or after the
-//! domain itself, as its option `ndots` says. So a short name such as `etcd-headless` finds the
-//! service of that name in Kubernetes.
+//! The system's name servers are used, unless the caller gives the address and port of another one.
+//! A domain without a trailing dot is also looked up under the search domains of `resolv.conf`, and
+//! that file's `ndots` option decides whether the domain itself is tried first or last. A short
+//! name such as `etcd-headless` therefore finds the Kubernetes service of that name.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +18,7 @@ use hickory_resolver::{Hosts, TokioResolver};
 
 use crate::fields::causes;
 
-/// Why there is no answer, in a few words.
+/// A failed DNS lookup, with a short reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct LookupError {
@@ -27,8 +27,8 @@ pub struct LookupError {
 }
 
 impl LookupError {
-    /// Whether a name server has stated that there are no such records. Otherwise there may be
-    /// some.
+    /// Whether a name server stated that there are no such records. After other errors, records may
+    /// exist.
     #[must_use]
     pub const fn is_not_found(&self) -> bool {
         self.is_not_found
@@ -36,7 +36,7 @@ impl LookupError {
 }
 
 impl From<NetError> for LookupError {
-    /// The resolver's own text repeats the whole question.
+    /// Uses short texts, because the resolver's own repeat the whole query.
     fn from(error: NetError) -> Self {
         let is_not_found = error.is_nx_domain() || error.is_no_records_found();
         let reason = match error {
@@ -48,15 +48,15 @@ impl From<NetError> for LookupError {
     }
 }
 
-/// The name of the records for a service of a domain. The suffix tells several clusters of one
-/// domain apart; it may be empty.
+/// The SRV record name for a service in a domain. The optional suffix distinguishes several
+/// clusters in one domain.
 #[must_use]
 pub fn record(service: &str, suffix: &str, domain: &str) -> String {
     let dash = if suffix.is_empty() { "" } else { "-" };
     format!("_{service}{dash}{suffix}._tcp.{domain}")
 }
 
-/// Asks name servers.
+/// A DNS resolver for SRV records.
 pub struct Resolver(TokioResolver);
 
 impl std::fmt::Debug for Resolver {
@@ -66,10 +66,10 @@ impl std::fmt::Debug for Resolver {
 }
 
 impl Resolver {
-    /// Asks this name server, or those of the system.
+    /// Creates a resolver that queries this name server, or else the system's.
     ///
     /// # Errors
-    /// The system's list of name servers cannot be read.
+    /// The system's resolver configuration is needed and cannot be read.
     pub fn new(name_server: Option<SocketAddr>) -> Result<Self, LookupError> {
         let (config, options) = match read_system_conf() {
             Err(_) if name_server.is_some() => {
@@ -85,20 +85,20 @@ impl Resolver {
             }
             servers = vec![server];
         }
-        // The machine's own domain only counts if there is no list, as for etcd in Go's resolver.
+        // As in Go's resolver, the local domain is used only if there is no search list.
         let domain = domain.filter(|_| search.is_empty());
         let config = ResolverConfig::from_parts(domain, search, servers);
         let builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
         Ok(Self(builder.with_options(options).build()?))
     }
 
-    /// The hosts and ports of the records called `name`, without duplicates. They are sorted and in
-    /// lower case, whatever the answer's order, because all who ask must find the same.
+    /// The hosts and ports of the SRV records for `name`. They are lowercased, sorted and
+    /// deduplicated, because every member must get the same list.
     ///
     /// # Errors
-    /// There are no such records, or no name server answers.
+    /// There are no such records, or no name server responds.
     pub async fn targets(&self, name: &str) -> Result<Vec<(String, u16)>, LookupError> {
-        let answer = self.0.lookup(name, RecordType::SRV).await?;
+        let response = self.0.lookup(name, RecordType::SRV).await?;
         let target = |data: &RData| match data {
             RData::SRV(record) => {
                 let host = record.target.to_ascii().to_lowercase();
@@ -106,7 +106,7 @@ impl Resolver {
             }
             _ => None,
         };
-        let targets = answer.answers().iter().filter_map(|record| target(&record.data));
+        let targets = response.answers().iter().filter_map(|record| target(&record.data));
         Ok(targets.collect::<BTreeSet<_>>().into_iter().collect())
     }
 }

@@ -1,14 +1,14 @@
-//! URLs of listeners and members.
+//! Parses listen and advertise URLs as etcd does.
 //!
-//! This is no general URL crate, because the ids of members are hashes of these texts. A crate that
-//! drops a default port or adds a slash would compute other ids than etcd.
+//! A general URL crate is unsuitable, because member IDs are hashes of the URL text. Dropping a
+//! default port or adding a slash would produce different IDs than etcd's.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use crate::dns::{self, ResolveError};
 
-/// How the traffic of a URL is carried.
+/// The transport that a URL selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
     /// TCP.
@@ -22,7 +22,7 @@ pub enum Scheme {
 }
 
 impl Scheme {
-    /// The scheme as it stands in a URL.
+    /// The scheme as it is written in a URL.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -40,45 +40,46 @@ impl fmt::Display for Scheme {
     }
 }
 
-/// One URL: the scheme, the host and the port of a TCP address, or the path of a Unix socket.
+/// A URL: a scheme with either a TCP host and port, or the path of a Unix socket.
 ///
-/// The path of a socket is everything after `unix://`, as in etcd: `unix://127.0.0.1:8002` is a
-/// file of that name in the working directory, and `unix:///run/revd.sock` begins at the root.
+/// As in etcd, the socket path is everything after `unix://`: `unix://127.0.0.1:8002` is a file of
+/// that name in the working directory, and `unix:///run/revd.sock` is an absolute path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
     scheme: Scheme,
-    /// An IPv6 address stands here without brackets. Empty for a Unix socket.
+    /// Without brackets for an IPv6 address. Empty for a Unix socket.
     host: String,
     port: u16,
     text: String,
 }
 
-/// Why a text is no usable URL.
+/// An invalid URL.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UrlError {
     /// The scheme is missing or unknown.
     #[error("URL scheme must be http, https, unix, or unixs: {0}")]
     Scheme(String),
-    /// The port is missing, or is no number.
+    /// The port is missing, or is not a number.
     #[error("URL address does not have the form \"host:port\": {0}")]
     HostPort(String),
     /// There is a path, a query or a fragment after the address.
     #[error("URL must not contain a path: {0}")]
     Path(String),
-    /// The host name has a character that does not belong there.
+    /// The host name has an invalid character.
     #[error("invalid character in host name: {0}")]
     Host(String),
-    /// The URL of a Unix socket names no file.
-    #[error("URL must name the file of a socket, as in unix:///run/revd.sock: {0}")]
+    /// The URL of a Unix socket has no path.
+    #[error("URL must have a socket path, as in unix:///run/revd.sock: {0}")]
     Socket(String),
 }
 
 impl Url {
-    /// Reads one URL.
+    /// Parses one URL.
     ///
     /// # Errors
-    /// Everything that etcd refuses in its lists of URLs, and also user names and queries.
+    /// [`UrlError`] for everything that etcd rejects in its URL flags, and for user names and
+    /// queries.
     pub fn parse(text: &str) -> Result<Url, UrlError> {
         let text = text.trim();
         let (scheme, rest) =
@@ -120,7 +121,7 @@ impl Url {
         Url { scheme, host: host.to_string(), port, text }
     }
 
-    /// The URL with another address in place of its own. Unchanged for a Unix socket.
+    /// This URL with a different host and port. Unchanged for a Unix socket.
     #[must_use]
     pub fn at(&self, host: IpAddr, port: u16) -> Url {
         match self.scheme {
@@ -163,8 +164,8 @@ impl Url {
         Some(path.strip_prefix("//").unwrap_or(path))
     }
 
-    /// Whether two URLs to listen on need the same socket: they differ in their schemes at most.
-    /// Each port 0 becomes another port.
+    /// Whether two listen URLs need the same socket, because they differ at most in their scheme.
+    /// URLs with port 0 never do, because each gets its own port.
     #[must_use]
     pub fn shares_place(&self, other: &Url) -> bool {
         match (self.socket(), other.socket()) {
@@ -239,7 +240,7 @@ impl fmt::Display for Url {
     }
 }
 
-/// Splits `host:port`, in which an IPv6 address stands in brackets.
+/// Splits `host:port`, where an IPv6 address is in brackets.
 fn split_address(address: &str, whole: &str) -> Result<(String, u16), UrlError> {
     let malformed = || UrlError::HostPort(whole.to_owned());
     let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
@@ -262,10 +263,10 @@ fn split_address(address: &str, whole: &str) -> Result<(String, u16), UrlError> 
 pub struct Urls(Vec<Url>);
 
 impl Urls {
-    /// Reads a comma-separated list. An empty text is an empty list.
+    /// Parses a comma-separated list. An empty string is an empty list.
     ///
     /// # Errors
-    /// An item is no URL.
+    /// An item is not a valid URL.
     pub fn parse(text: &str) -> Result<Urls, UrlError> {
         if text.is_empty() {
             return Ok(Urls::default());
@@ -373,20 +374,20 @@ mod tests {
     }
 
     #[test]
-    fn malformed_urls_are_refused() {
-        let refusal = |text: &str| Url::parse(text).unwrap_err().to_string();
+    fn malformed_urls_are_rejected() {
+        let rejection = |text: &str| Url::parse(text).unwrap_err().to_string();
         for text in ["foo", "", "ftp://a:1", "://a:1"] {
-            assert!(refusal(text).starts_with("URL scheme must be"), "{text}");
+            assert!(rejection(text).starts_with("URL scheme must be"), "{text}");
         }
         for text in
             ["http://a", "http:a:1", "http://a:", "http://a:x", "http://a:65536", "http://::1:1"]
         {
-            assert!(refusal(text).contains("\"host:port\""), "{text}");
+            assert!(rejection(text).contains("\"host:port\""), "{text}");
         }
         for text in ["http://a:1/", "http://a:1/b", "http://a:1?b"] {
-            assert!(refusal(text).starts_with("URL must not contain a path"), "{text}");
+            assert!(rejection(text).starts_with("URL must not contain a path"), "{text}");
         }
-        assert!(refusal("http://user@a:1").starts_with("invalid character"));
+        assert!(rejection("http://user@a:1").starts_with("invalid character"));
     }
 
     #[test]

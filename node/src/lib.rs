@@ -1,26 +1,28 @@
-//! The process around a server: flags, environment variables, configuration file, log.
+//! The library behind the `revd` binary: subcommands, configuration and log output.
 //!
-//! The server itself is `revd_server`, which other programs embed without this crate.
+//! To embed a server in another application, use `revd_server`; it does not need this crate.
 //!
-//! - [`config`]: turns flags and environment variables into one checked [`config::Config`];
-//! - [`asking`]: the commands that ask a running cluster;
-//! - [`log`]: writes lines of JSON in the form that operators of etcd know;
-//! - [`readiness`]: tells the init system that the member is up;
-//! - [`proxies`]: the command lines of the proxies, which are `revd_proxy`;
-//! - [`restore`]: the command that begins a new cluster with a snapshot.
-//!
-//! The other modules are older names for parts of `revd_server` and `revd_member`.
+//! - [`commands`]: the command tree, and the code that runs the server and each subcommand.
+//! - [`config`]: turns flags, environment variables or a configuration file into a validated
+//!   [`config::Config`].
+//! - [`log`]: log output in etcd's JSON and console formats.
+//! - [`readiness`]: notifies systemd that the process is ready.
 
-pub mod asking;
+pub mod commands;
+mod compat;
 pub mod config;
-mod first_release;
 pub mod log;
-pub mod proxies;
 pub mod readiness;
-pub mod restore;
 
-pub use first_release::{http, peer, rpc};
 #[doc(no_inline)]
+pub use revd_server::ETCD_VERSION;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use commands::{proxies, restore};
+#[doc(hidden)]
+pub use compat::{asking, http, peer, rpc};
+#[doc(hidden)]
 pub use revd_server::member::{comparing, driver};
-#[doc(no_inline)]
-pub use revd_server::{ETCD_VERSION, bootstrap, limits, server};
+#[doc(hidden)]
+pub use revd_server::{bootstrap, limits, server};

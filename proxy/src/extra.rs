@@ -1,5 +1,5 @@
-//! Options in addition to those of [`gateway::Options`](crate::gateway::Options) and
-//! [`grpc::Options`](crate::grpc::Options).
+//! Proxy options that are passed to `start_with` in addition to
+//! [`gateway::Options`](crate::gateway::Options) and [`grpc::Options`](crate::grpc::Options).
 
 use std::time::Duration;
 
@@ -10,21 +10,21 @@ use http_body_util::Full;
 
 use crate::grpc::Keepalive;
 
-/// Responds to a request below `/debug/pprof`.
+/// Handles a request for a path under `/debug/pprof`.
 pub type ProfileHandler = fn(Method, Uri) -> BoxFuture<'static, Response<Full<Bytes>>>;
 
-/// Further options for `start_with`. The gateway uses only `dns_wait`.
+/// Additional options for `start_with`. The gateway uses only `dns_wait`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ExtraOptions {
-    /// How long the start waits for SRV records and for the name in a listen address.
+    /// How long startup waits for SRV records to appear and for a listen address to resolve.
     pub dns_wait: Duration,
     /// How often the endpoints are replaced by the client URLs of the cluster's voting members.
     pub auto_sync_interval: Option<Duration>,
-    /// The largest request of a unary or server-streaming call that is forwarded, uncompressed.
-    /// Limits above 64 MiB are left to the servers.
+    /// The size limit for the uncompressed request of a unary or server-streaming call. A limit
+    /// above 64 MiB is not enforced by the proxy.
     pub send_bytes_max: Option<usize>,
-    /// The largest message that is accepted from a server.
+    /// The size limit for a message received from a server.
     pub receive_bytes_max: Option<usize>,
     /// Whether a serializable read never returns an older revision than an earlier response did.
     pub serializable_ordering: bool,

@@ -1,14 +1,16 @@
-//! Forwards connections of TCP to the servers of a cluster, which live, in turn.
+//! The TCP gateway: a layer 4 proxy that forwards connections round robin to the reachable servers
+//! of a cluster.
 //!
-//! The bytes are not looked at, so clients and servers agree on TLS, users and all else by
-//! themselves. The gateway can check the certificate of a server, with a handshake of its own
-//! before each connection; otherwise nothing is checked, and the log says so.
+//! The gateway does not inspect the traffic, so TLS and authentication are end to end between
+//! client and server. If a CA file is configured, the gateway makes a TLS handshake of its own with
+//! the server before it forwards each connection, to verify the server's certificate. Without a CA
+//! file, it verifies nothing and logs a warning at startup.
 //!
-//! | what | bound | at the bound |
+//! | resource | limit | at the limit |
 //! | --- | --- | --- |
-//! | connections | two file descriptors each, 150 are kept | accepting pauses |
-//! | bytes under way | [`BUFFER`] for each direction of a connection | the sender waits |
-//! | time until a server answers | [`ANSWER`] | the next one is tried |
+//! | connections | (file descriptor limit - 150) / 2 | no more are accepted until one closes |
+//! | bytes in flight | [`BUFFER`] per connection and direction | backpressure on the sender |
+//! | time to connect to a server | [`CONNECT_TIMEOUT`] | the next server is tried |
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,33 +21,37 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use revd_net::connection::Connection;
-use revd_net::tls::{Dialler, Protocol, Settings, Side, TlsError, Towards};
+use revd_net::tls::{Dialler, Protocol, Settings, TlsContext, TlsError, TlsRole};
 use revd_net::url::Url;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::ExtraOptions;
+use crate::endpoints::{self, EndpointError, Endpoints};
 use crate::listener::{self, ListenError};
-use crate::places::{self, PlaceError, Places};
 
 /// How long a server may take to accept a connection.
-pub const ANSWER: Duration = Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How many bytes of one direction are under way at a time.
+/// The former name of [`CONNECT_TIMEOUT`].
+#[deprecated(note = "renamed to `CONNECT_TIMEOUT`")]
+#[doc(hidden)]
+pub const ANSWER: Duration = CONNECT_TIMEOUT;
+
+/// The size in bytes of the copy buffer for each direction of a connection.
 pub const BUFFER: usize = 16 << 10;
 
-/// What a gateway does.
+/// The configuration of a [`Gateway`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Where clients come, `host:port`.
+    /// The address to listen on for clients, as `host:port`.
     pub listen_addr: String,
-    /// Where the servers are.
-    pub places: Places,
-    /// A file with the authorities of the servers' certificates. Without it, no certificate is
-    /// checked.
+    /// The servers to forward to.
+    pub places: Endpoints,
+    /// The CA bundle for verifying server certificates. If empty, they are not verified.
     pub trusted_ca_file: String,
-    /// How long a server that has failed comes after all others.
+    /// How long after a failed connection attempt a server is tried only as a last resort.
     pub retry_delay: Duration,
 }
 
@@ -54,7 +60,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             listen_addr: "127.0.0.1:23790".to_owned(),
-            places: Places { endpoints: vec!["127.0.0.1:2379".to_owned()], discovery: None },
+            places: Endpoints { endpoints: vec!["127.0.0.1:2379".to_owned()], discovery: None },
             trusted_ca_file: String::new(),
             retry_delay: Duration::from_secs(60),
         }
@@ -65,18 +71,18 @@ impl Default for Options {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The address is in use, or belongs to another machine.
+    /// The listen address is invalid, in use, or not local.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// No servers are known.
+    /// The server endpoints are missing or invalid.
     #[error(transparent)]
-    Places(#[from] PlaceError),
-    /// The authorities cannot be read.
+    Places(#[from] EndpointError),
+    /// The CA bundle cannot be loaded.
     #[error(transparent)]
     Tls(#[from] TlsError),
 }
 
-/// A gateway that runs. It ends, with all its connections, when this is dropped.
+/// A running gateway. Dropping it stops the gateway and closes all its connections.
 #[derive(Debug)]
 pub struct Gateway {
     address: SocketAddr,
@@ -98,7 +104,7 @@ impl Gateway {
         Self::start_with(options, ExtraOptions::default()).await
     }
 
-    /// As [`Gateway::start`], with further options.
+    /// Like [`Gateway::start`], with additional options.
     ///
     /// # Errors
     /// [`StartError`].
@@ -116,12 +122,12 @@ impl Gateway {
     }
 
     async fn listen(options: Options, dns_wait: Duration) -> Result<Self, StartError> {
-        let servers = options.places.find("http", dns_wait).await?;
-        let checks = checks(&options)?;
+        let servers = options.places.resolve("http", dns_wait).await?;
+        let verifier = verifier(&options)?;
         let (listener, address) =
             listener::listen(&options.listen_addr, "--listen-addr", dns_wait).await?;
         for own in &listener.addresses {
-            places::refuse_itself(*own, &servers).await?;
+            endpoints::reject_own_address(*own, &servers).await?;
         }
         let names: Vec<&str> = servers.iter().map(Url::as_str).collect();
         tracing::info!(
@@ -129,19 +135,20 @@ impl Gateway {
             endpoints = names.join(","),
             "ready to proxy client requests"
         );
-        let servers = servers.into_iter().map(|url| Server { url, failed: Mutex::new(None) });
+        let servers = servers.into_iter().map(|url| Server { url, failed_at: Mutex::new(None) });
         let forwarder = Arc::new(Forwarder {
             servers: servers.collect(),
-            turn: AtomicUsize::new(0),
+            next_server: AtomicUsize::new(0),
             retry_delay: options.retry_delay,
-            checks,
+            verifier,
         });
         let task = tokio::spawn(async move {
-            // An operator should hear now, and not from the first client, that nobody answers.
-            let look = async { drop(forwarder.connect().await) };
+            // Connect once at startup, so that unreachable servers are logged before the first
+            // client arrives.
+            let probe = async { drop(forwarder.connect().await) };
             let forward = |client| Arc::clone(&forwarder).forward(client);
-            let serve = listener::serve(listener, listener::most_clients(2), forward);
-            tokio::join!(look, serve);
+            let serve = listener::serve(listener, listener::connections_max(2), forward);
+            tokio::join!(probe, serve);
         });
         Ok(Self { address, task: task.abort_handle() })
     }
@@ -153,100 +160,103 @@ impl Gateway {
     }
 }
 
-/// What checks the certificates of servers, if that is asked for.
-fn checks(options: &Options) -> Result<Option<Dialler>, TlsError> {
+/// Returns a dialler that verifies server certificates, or `None` if no CA bundle is configured.
+fn verifier(options: &Options) -> Result<Option<Dialler>, TlsError> {
     if options.trusted_ca_file.is_empty() {
         tracing::warn!(
-            "the gateway checks no server's certificate: clients have to, or set --trusted-ca-file"
+            "the gateway does not verify server certificates; set --trusted-ca-file to enable that"
         );
         return Ok(None);
     }
-    // The records of a domain are as good as the name server's word. The certificates of its
-    // servers have the name of the domain, as in etcd.
+    // SRV records are not authenticated. As in etcd, the certificate of a discovered server must
+    // therefore be valid for the discovery domain.
     let server_name = options.places.discovery.as_ref().map(|found| found.domain.clone());
     let settings = Settings {
         trusted_ca_file: options.trusted_ca_file.clone(),
         server_name: server_name.unwrap_or_default().trim_end_matches('.').to_owned(),
         ..Settings::default()
     };
-    Ok(Some(Side::open(Towards::Clients, settings, &Protocol::default())?.dialler()))
+    Ok(Some(TlsContext::open(TlsRole::Clients, settings, &Protocol::default())?.dialler()))
 }
 
 struct Server {
     url: Url,
-    /// When it has last failed, unless it has answered since.
-    failed: Mutex<Option<Instant>>,
+    /// When the latest connection attempt failed; `None` if it succeeded.
+    failed_at: Mutex<Option<Instant>>,
 }
 
 struct Forwarder {
     servers: Vec<Server>,
-    /// Which server is next, counted on for ever.
-    turn: AtomicUsize,
+    /// The round-robin counter, taken modulo the number of servers.
+    next_server: AtomicUsize,
     retry_delay: Duration,
-    checks: Option<Dialler>,
+    verifier: Option<Dialler>,
 }
 
 impl Forwarder {
-    /// The servers in the order in which they are tried: those that live in turn, then the others.
+    /// Returns the servers in the order to try them: round robin, with recently failed ones last.
     fn order(&self) -> Vec<&Server> {
-        let first = self.turn.fetch_add(1, Ordering::Relaxed) % self.servers.len();
-        let (behind, ahead) = self.servers.split_at(first);
+        let first = self.next_server.fetch_add(1, Ordering::Relaxed) % self.servers.len();
+        let (before, after) = self.servers.split_at(first);
         let (mut order, mut failed) = (Vec::new(), Vec::new());
-        for server in ahead.iter().chain(behind) {
-            let since = *server.failed.lock();
-            let is_out = since.is_some_and(|since| since.elapsed() < self.retry_delay);
-            if is_out { &mut failed } else { &mut order }.push(server);
+        for server in after.iter().chain(before) {
+            let since = *server.failed_at.lock();
+            let is_backing_off = since.is_some_and(|since| since.elapsed() < self.retry_delay);
+            if is_backing_off { &mut failed } else { &mut order }.push(server);
         }
         order.append(&mut failed);
         order
     }
 
-    /// A connection to the first server that answers. `None` if there is none, which is logged.
+    /// Connects to the first reachable server. Logs a warning and returns `None` if there is none.
     async fn connect(&self) -> Option<Connection> {
         let mut failed = Vec::new();
         for server in self.order() {
-            let reached = timeout(ANSWER, self.reach(&server.url)).await;
-            let late = |_| Err(io::Error::other(format!("no answer within {ANSWER:?}")));
-            match reached.unwrap_or_else(late) {
+            let dialled = timeout(CONNECT_TIMEOUT, self.dial(&server.url)).await;
+            let timed_out =
+                |_| Err(io::Error::other(format!("timed out after {CONNECT_TIMEOUT:?}")));
+            match dialled.unwrap_or_else(timed_out) {
                 Ok(connection) => {
-                    *server.failed.lock() = None;
+                    *server.failed_at.lock() = None;
                     return Some(connection);
                 }
                 Err(error) => {
                     failed.push(format!("{}: {error}", server.url));
-                    *server.failed.lock() = Some(Instant::now());
+                    *server.failed_at.lock() = Some(Instant::now());
                 }
             }
         }
         tracing::warn!(
             error = failed.join("; "),
-            "no endpoint answers, so clients are turned away: check --endpoints and the servers"
+            "no endpoint is reachable, so client connections are closed; check --endpoints and \
+             the servers"
         );
         None
     }
 
-    async fn reach(&self, url: &Url) -> io::Result<Connection> {
-        let (address, is_file) = match url.socket() {
+    async fn dial(&self, url: &Url) -> io::Result<Connection> {
+        let (address, is_unix_socket) = match url.socket() {
             Some(path) => (path.to_owned(), true),
             None => (url.as_str().split_once("://").map_or("", |parts| parts.1).to_owned(), false),
         };
-        if let Some(checks) = &self.checks {
-            let scheme = if is_file { "unixs" } else { "https" };
-            // What clients of etcd offer, so that every port takes part.
-            checks.dial_offering(&format!("{scheme}://{address}"), &["h2", "http/1.1"]).await?;
+        if let Some(verifier) = &self.verifier {
+            let scheme = if is_unix_socket { "unixs" } else { "https" };
+            // Offer the same ALPN protocols as etcd clients, so that any client port accepts the
+            // handshake.
+            verifier.dial_offering(&format!("{scheme}://{address}"), &["h2", "http/1.1"]).await?;
         }
-        let scheme = if is_file { "unix" } else { "http" };
+        let scheme = if is_unix_socket { "unix" } else { "http" };
         Connection::dial(&format!("{scheme}://{address}")).await
     }
 
-    /// Carries the bytes of a client to a server and back, until both have no more to say.
+    /// Copies bytes between a client and a server until both directions are closed.
     async fn forward(self: Arc<Self>, client: TcpStream) {
         let client = client.into_std().and_then(Connection::accepted);
         let (Ok(mut client), Some(mut server)) = (client, self.connect().await) else { return };
         let copied =
             tokio::io::copy_bidirectional_with_sizes(&mut client, &mut server, BUFFER, BUFFER);
         if let Err(error) = copied.await {
-            tracing::debug!(error = %error, "a forwarded connection has ended with an error");
+            tracing::debug!(error = %error, "a forwarded connection failed");
         }
     }
 }

@@ -1,22 +1,32 @@
-//! Proxies before a cluster of revd or etcd.
+//! A TCP gateway and a gRPC proxy that run in front of a revd or etcd cluster.
 //!
-//! - [`gateway`]: forwards connections of TCP as they are;
-//! - [`grpc`]: answers etcd's gRPC API, and joins what many clients ask for into one question to
-//!   the servers.
+//! - [`gateway`] forwards TCP connections unchanged.
+//! - [`grpc`] serves the etcd gRPC API, and coalesces the watches and lease renewals of many
+//!   clients.
 //!
-//! Both know nothing of members, storage and consensus: they are clients of the cluster, and stand
-//! before etcd as well as before revd. They run in the caller's tokio runtime, and tell what they
-//! do as events of `tracing`.
+//! Both are ordinary clients of the cluster and contain no storage or consensus code. They run on
+//! the caller's tokio runtime and log through `tracing`.
 
+mod compat;
+mod endpoints;
 mod extra;
 pub mod gateway;
 pub mod grpc;
 mod listener;
-mod places;
 
+#[doc(hidden)]
+#[expect(deprecated, reason = "the old name stays importable")]
+pub use compat::Places;
+#[doc(hidden)]
+pub use endpoints::EndpointError as PlaceError;
+pub use endpoints::{Discovery, EndpointError, Endpoints};
 pub use extra::{ExtraOptions, ProfileHandler};
 pub use listener::ListenError;
-pub use places::{Discovery, PlaceError, Places};
 
 #[cfg(test)]
 mod tests;
+
+/// Compiles the examples of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,4 +1,4 @@
-//! A port, and how many connections it has at a time.
+//! TCP listeners, and an accept loop that limits the number of concurrent connections.
 
 use std::future::poll_fn;
 use std::io;
@@ -12,24 +12,24 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// So many file descriptors are kept for everything but clients.
-const RESERVED: u64 = 150;
+/// File descriptors reserved for everything other than client connections.
+const RESERVED_DESCRIPTORS: u64 = 150;
 
-/// How many connections may wait to be accepted. The kernel may cap this at its own bound.
+/// The length of the accept queue. The kernel may cap it.
 const BACKLOG: i32 = 4096;
 
-/// How long a port waits after an error of the system's, such as a lack of file descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a failed `accept`, for example when file descriptors are exhausted.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Why it is impossible to listen on an address.
+/// A failure to listen on an address.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {address}: {source}; choose another address with {flag}")]
 pub struct ListenError {
-    /// The address as it was given.
+    /// The address as configured.
     pub address: String,
-    /// The flag that names it.
+    /// The flag that sets the address.
     pub flag: &'static str,
-    /// The error of the system.
+    /// The underlying I/O error.
     #[source]
     pub source: io::Error,
 }
@@ -53,17 +53,17 @@ impl Listener {
     }
 }
 
-/// Starts listening on `host:port`, and waits for at most `dns_wait` for the host to resolve.
-/// Without a host, that is every address of this machine. Returns the first address, with the port
-/// that the system has chosen if it was 0.
+/// Listens on `host:port`, waiting up to `dns_wait` for the host to resolve. An empty host means
+/// all local addresses. Also returns the first bound address, which has the assigned port if port 0
+/// was requested.
 pub(crate) async fn listen(
     address: &str,
     flag: &'static str,
     dns_wait: Duration,
 ) -> Result<(Listener, SocketAddr), ListenError> {
-    let refused = |source| ListenError { address: address.to_owned(), flag, source };
+    let listen_error = |source| ListenError { address: address.to_owned(), flag, source };
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = parts.ok_or_else(|| refused(io::Error::other("it is not host:port")))?;
+    let (host, port) = parts.ok_or_else(|| listen_error(io::Error::other("expected host:port")))?;
     let sockets = match host.trim_start_matches('[').trim_end_matches(']') {
         "" => {
             let all: [SocketAddr; 2] =
@@ -72,17 +72,17 @@ pub(crate) async fn listen(
         }
         host => bind_all(host, port, Retry::new(dns_wait)).await,
     };
-    let mut listener = Listener { sockets: sockets.map_err(refused)?, addresses: Vec::new() };
+    let mut listener = Listener { sockets: sockets.map_err(listen_error)?, addresses: Vec::new() };
     for socket in &listener.sockets {
-        // Thousands of clients may come back in the same moment.
-        rustix::net::listen(socket, BACKLOG).map_err(|error| refused(error.into()))?;
-        listener.addresses.push(socket.local_addr().map_err(refused)?);
+        // Enlarge the backlog: thousands of clients may reconnect at once.
+        rustix::net::listen(socket, BACKLOG).map_err(|error| listen_error(error.into()))?;
+        listener.addresses.push(socket.local_addr().map_err(listen_error)?);
     }
     let first = listener.addresses[0];
     Ok((listener, first))
 }
 
-/// Binds those addresses of a host that belong to this machine, at least one.
+/// Binds every local address that `host` resolves to. Fails if one is in use or none can be bound.
 async fn bind_all(host: &str, mut port: u16, mut retry: Retry) -> io::Result<Vec<TcpListener>> {
     let addresses = loop {
         match dns::lookup(host, port).await {
@@ -105,39 +105,40 @@ async fn bind_all(host: &str, mut port: u16, mut retry: Retry) -> io::Result<Vec
     last_error.filter(|_| sockets.is_empty()).map_or(Ok(sockets), Err)
 }
 
-/// How many clients there may be at a time, each of which takes so many file descriptors.
-pub(crate) fn most_clients(descriptors: u64) -> usize {
+/// The connection limit that the file descriptor limit allows, at `descriptors` per connection.
+pub(crate) fn connections_max(descriptors: u64) -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    let most = limit.unwrap_or(u64::MAX).saturating_sub(RESERVED) / descriptors;
-    usize::try_from(most.max(1)).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
+    let count = limit.unwrap_or(u64::MAX).saturating_sub(RESERVED_DESCRIPTORS) / descriptors;
+    usize::try_from(count.max(1)).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS)
 }
 
-/// Serves each connection in a task of its own, at most `most` of them. Further clients wait until
-/// one has gone. All connections end with this future.
-pub(crate) async fn serve<F>(mut listener: Listener, most: usize, serve: impl Fn(TcpStream) -> F)
+/// Serves each connection in its own task, at most `limit` at a time. Further clients wait in the
+/// accept queue. Dropping the future closes all connections.
+pub(crate) async fn serve<F>(mut listener: Listener, limit: usize, serve: impl Fn(TcpStream) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(most));
-    let mut served = JoinSet::new();
+    let permits = Arc::new(Semaphore::new(limit));
+    let mut tasks = JoinSet::new();
     loop {
-        let place = Arc::clone(&places).acquire_owned().await.expect("it is never closed");
+        let permit =
+            Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
         let stream = loop {
             tokio::select! {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, _)) => break stream,
                     Err(error) => {
                         tracing::warn!(error = %error, "cannot accept a connection");
-                        tokio::time::sleep(PAUSE).await;
+                        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 },
-                Some(_) = served.join_next() => {}
+                Some(_) = tasks.join_next() => {}
             }
         };
-        let answered = serve(stream);
-        served.spawn(async move {
-            answered.await;
-            drop(place);
+        let connection = serve(stream);
+        tasks.spawn(async move {
+            connection.await;
+            drop(permit);
         });
     }
 }
@@ -149,26 +150,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn clients_beyond_the_bound_wait_until_one_has_gone() {
+    async fn connections_above_the_limit_wait_until_one_closes() {
         let (listener, address) =
             listen("127.0.0.1:0", "--listen-addr", Duration::ZERO).await.unwrap();
         let echo = |mut stream: TcpStream| async move {
-            let (mut near, mut far) = stream.split();
-            let _ = tokio::io::copy(&mut near, &mut far).await;
+            let (mut reader, mut writer) = stream.split();
+            let _ = tokio::io::copy(&mut reader, &mut writer).await;
         };
         let serving = tokio::spawn(serve(listener, 1, echo));
-        let mut answer = [0];
+        let mut reply = [0];
         let mut first = TcpStream::connect(address).await.unwrap();
         first.write_all(b"1").await.unwrap();
-        first.read_exact(&mut answer).await.unwrap();
+        first.read_exact(&mut reply).await.unwrap();
 
         let mut second = TcpStream::connect(address).await.unwrap();
         second.write_all(b"2").await.unwrap();
-        let early = tokio::time::timeout(Duration::from_millis(20), second.read_exact(&mut answer));
-        assert!(early.await.is_err(), "there is one place");
+        let early = tokio::time::timeout(Duration::from_millis(20), second.read_exact(&mut reply));
+        assert!(early.await.is_err(), "the limit is one connection");
         drop(first);
-        second.read_exact(&mut answer).await.unwrap();
-        assert_eq!(&answer, b"2");
+        second.read_exact(&mut reply).await.unwrap();
+        assert_eq!(&reply, b"2");
         serving.abort();
     }
 

@@ -1,5 +1,5 @@
-//! A cluster with a single voter, and everything that its driver has to do: elect, write, read,
-//! lose power between a write and its sync, and start again from the disk.
+//! A complete application around a single-voter Raft cluster. The member elects itself, writes,
+//! reads, loses power between a disk write and its sync, and restarts from disk.
 //!
 //! `cargo run -p revd-raft --example one_voter`
 
@@ -28,7 +28,7 @@ fn start(disk: &Disk, seed: u64) -> Result<Raft, StartError> {
     Raft::new(config, restart, seed)
 }
 
-/// Does the work that is due, until there is none left.
+/// Processes outputs until there are none left.
 fn drive(raft: &mut Raft, disk: &mut Disk, counter: &mut Counter) -> Result<(), Refused> {
     loop {
         let output = raft.take();
@@ -79,7 +79,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     raft.step(Input::Read(ReadId(1)))?;
     drive(&mut raft, &mut disk, &mut counter)?;
 
-    println!("power cut before the fourth write is synced: nobody was told that it was done");
+    println!("power cut before the fourth write is synced: it was never acknowledged");
     raft.propose("four".into())?;
     drop(raft.take().persist);
 

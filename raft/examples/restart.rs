@@ -1,5 +1,5 @@
-//! One text on three members: replicated, read, and found again after a restart. Disks and messages
-//! are bytes, as between machines. `cargo run -p revd-raft --example restart`
+//! Replicates a string across three members, reads it, and recovers it after a restart. Logs and
+//! messages are encoded as bytes. `cargo run -p revd-raft --example restart`
 
 use revd_raft::*;
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -21,7 +21,7 @@ fn start(id: u64, vote: [u8; 16], log: Vec<Vec<u8>>) -> Result<Member> {
     Ok(Member { raft: Raft::new(config, restart, id)?, vote, log, text: Vec::new() })
 }
 
-/// Gives an input to a member, lets all work for some turns, and returns the reads to answer.
+/// Steps one member, runs all members for a few rounds, and returns the reads that are ready.
 fn step(members: &mut [Member], id: usize, input: Input) -> Result<Vec<ReadReady>> {
     let mut reads = Vec::new();
     members[id - 1].raft.step(input)?;

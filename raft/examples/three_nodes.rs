@@ -1,12 +1,11 @@
 //! Three members: an election, replication, a crash, and a recovery that replaces an entry.
-//!
-//! `cargo run -p revd-raft --example three_nodes`
+//! Run it with `cargo run -p revd-raft --example three_nodes`.
 
 use revd_raft::*;
 
 type Disk = (HardState, Vec<Entry>);
 
-/// A member and its disk. `raft` is none while the member is down.
+/// A member and its disk. `raft` is `None` while the member is down.
 struct Node {
     id: NodeId,
     raft: Option<Raft>,
@@ -23,8 +22,9 @@ impl Node {
         Ok(())
     }
 
-    /// Does the due work, adds messages to `wires`, and returns whether there was any work.
-    fn drive(&mut self, wires: &mut Vec<Message>) -> Result<bool, Refused> {
+    /// Processes one output, adds its messages to `network`, and returns whether there was any
+    /// work.
+    fn drive(&mut self, network: &mut Vec<Message>) -> Result<bool, Refused> {
         let Some(raft) = &mut self.raft else { return Ok(false) };
         let output = raft.take();
         let busy = !output.is_empty();
@@ -34,7 +34,7 @@ impl Node {
         if let Some(persist) = output.persist {
             self.disk.0 = persist.hard_state.unwrap_or(self.disk.0);
             if let Some(from) = persist.truncate_from {
-                println!("  {}: cut off the log from {from}", self.id);
+                println!("  {}: truncate the log from {from}", self.id);
                 self.disk.1.retain(|entry| entry.index < from);
             }
             self.disk.1.extend(persist.entries);
@@ -44,21 +44,21 @@ impl Node {
             println!("  {}: apply {:?} at {}", self.id, entry.data, entry.position());
             raft.step(Input::Applied(entry.index))?;
         }
-        wires.extend(output.messages);
+        network.extend(output.messages);
         Ok(busy)
     }
 }
 
 /// Delivers all messages and does all work, for `ticks` ticks.
 fn run(nodes: &mut [Node], ticks: u32) -> Result<(), Refused> {
-    let mut wires = Vec::new();
+    let mut network = Vec::new();
     for _ in 0..=ticks {
         let mut busy = true;
         while std::mem::take(&mut busy) {
             for node in nodes.iter_mut() {
-                busy |= node.drive(&mut wires)?;
+                busy |= node.drive(&mut network)?;
             }
-            for message in wires.drain(..) {
+            for message in network.drain(..) {
                 let Some(to) = nodes.iter_mut().find(|node| node.id == message.to) else {
                     continue;
                 };
@@ -72,11 +72,11 @@ fn run(nodes: &mut [Node], ticks: u32) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Proposes a word to the leader, and returns the leader's place in `nodes`.
+/// Proposes a word to the leader, and returns the leader's index in `nodes`.
 fn propose(nodes: &mut [Node], word: &'static str) -> Result<usize, Refused> {
-    let takes = |raft: &mut Raft| raft.propose(word.into()).is_ok();
-    let leads = nodes.iter_mut().position(|node| node.raft.as_mut().is_some_and(takes));
-    leads.ok_or(Refused::NoLeader)
+    let accepts = |raft: &mut Raft| raft.propose(word.into()).is_ok();
+    let leader = nodes.iter_mut().position(|node| node.raft.as_mut().is_some_and(accepts));
+    leader.ok_or(Refused::NoLeader)
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

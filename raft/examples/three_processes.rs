@@ -1,6 +1,6 @@
-//! Three processes that keep one list of lines. Type at any of them, and all show the line. End
-//! one, and the others go on; start it again, and it catches up. A member is known by its port on
-//! 127.0.0.1, and its logs are in the folder `raft-PORT`. Start each with its own port first:
+//! Three processes that replicate a list of lines: type into any one, and all print the line. Stop
+//! one and the others continue; restart it and it catches up. A member's id is its port on
+//! 127.0.0.1, and its logs are in the directory `raft-PORT`. Pass each process its own port first:
 //!
 //! `cargo run -p revd-raft --example three_processes -- 7001 7002 7003`
 
@@ -14,12 +14,12 @@ use revd_raft::*;
 fn main() -> Result<(), Box<dyn Error>> {
     let members = std::env::args().skip(1).map(|port| port.parse().map(NodeId));
     let members = members.collect::<Result<Vec<_>, _>>()?;
-    let own = *members.first().ok_or("name the ports of all members, this one's first")?;
+    let own = *members.first().ok_or("pass the ports of all members, this one's first")?;
     let open = |name| {
         let mut options = revd_wal::Options::default();
         options.segment_bytes = 1 << 20;
-        let folder = format!("raft-{own}/{name}");
-        revd_wal::Wal::open(Arc::new(revd_disk::Real::new()), folder.as_ref(), options)
+        let dir = format!("raft-{own}/{name}");
+        revd_wal::Wal::open(Arc::new(revd_disk::Real::new()), dir.as_ref(), options)
     };
     let ((votes, _), (log, _)) = (open("votes")?, open("log")?);
     let last = votes.replay(1)?.last().transpose()?;
@@ -34,7 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let mut raft = Raft::new(config, restart, RandomState::new().hash_one(own))?;
 
-    // Threads put all that happens into one queue, and this one does the work that is due.
+    // Other threads put all inputs into one queue. This thread processes them.
     let (inputs, inbox) = sync_channel(1024);
     let (ticks, typed, mut streams) = (inputs.clone(), inputs.clone(), BTreeMap::new());
     thread::spawn(move || {
@@ -54,7 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     });
     for input in inbox {
-        raft.step(input).unwrap_or_else(|refused| eprintln!("{refused}"));
+        raft.step(input).unwrap_or_else(|error| eprintln!("{error}"));
         while let Some(output) = Some(raft.take()).filter(|output| !output.is_empty()) {
             for message in output.messages {
                 if send(&message, &mut streams).is_err() {
@@ -78,7 +78,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Reads messages, each behind its length, until the connection ends or one is above 100 MiB.
+/// Reads length-prefixed messages until the connection closes or a message exceeds 100 MiB.
 fn receive(stream: TcpStream, inputs: &SyncSender<Input>) -> Result<(), Box<dyn Error>> {
     loop {
         let (mut length, mut bytes) = ([0; 4], Vec::new());
@@ -88,7 +88,7 @@ fn receive(stream: TcpStream, inputs: &SyncSender<Input>) -> Result<(), Box<dyn 
     }
 }
 
-/// Sends a message. If that fails, it is lost, and the next one takes a new connection.
+/// Sends a message. On failure the message is lost, and the next one opens a new connection.
 fn send(message: &Message, streams: &mut BTreeMap<NodeId, TcpStream>) -> std::io::Result<()> {
     let connect = || TcpStream::connect(format!("127.0.0.1:{}", message.to));
     let mut stream = streams.remove(&message.to).map_or_else(connect, Ok)?;

@@ -1,54 +1,59 @@
-//! The settings of one member.
+//! Per-member settings: timeouts, protocol options and limits.
 
 use crate::error::ConfigError;
 use crate::number::NodeId;
 
-/// The settings of one member. All limits in bytes count an entry by its
+/// The settings of one member. Byte limits measure each entry with
 /// [`Entry::bytes`](crate::Entry::bytes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
     /// This member's id, not 0.
     pub id: NodeId,
-    /// Ticks without a message from a leader until this member campaigns. Each wait is drawn at
-    /// random from `election_ticks..2 * election_ticks`. 100 ticks of 10 ms are etcd's 1 s.
+    /// The election timeout: ticks without a message from the leader before this member campaigns.
+    /// The actual timeout is randomized within `election_ticks..2 * election_ticks`. With 10 ms
+    /// ticks, the default of 100 matches etcd's 1 s.
     pub election_ticks: u32,
-    /// Ticks between two heartbeats of a leader. 10 ticks of 10 ms are etcd's 100 ms.
+    /// The heartbeat interval in ticks. With 10 ms ticks, the default of 10 matches etcd's 100 ms.
     pub heartbeat_ticks: u32,
-    /// Before this member raises its term, it asks the others whether it could win an election
-    /// (section 9.6 of the dissertation). So a member that was cut off does not depose a healthy
-    /// leader.
+    /// Enables pre-vote (dissertation section 9.6): before incrementing its term, a member checks
+    /// that it could win an election. This keeps a partitioned member from deposing a healthy
+    /// leader when it rejoins.
     pub pre_vote: bool,
-    /// A leader that has not heard from a quorum for `election_ticks` steps down. A member that has
-    /// heard from a leader within that time grants no vote (section 6.2 of the dissertation).
+    /// Enables check-quorum: a leader that has not heard from a quorum for `election_ticks` steps
+    /// down (dissertation section 6.2), and a member that has heard from a leader within that time
+    /// does not grant its vote.
     pub check_quorum: bool,
-    /// A leader refuses a change of voters if too few of the new voters answer it at present
+    /// Makes the leader reject a change of voters unless a quorum of the new voters is responsive
     /// ([`Refused::NoQuorumLeft`](crate::Refused::NoQuorumLeft)). After such a change nothing could
-    /// be committed, not even its reversal. A single voter may always add others.
+    /// be committed, not even its reversal. A single voter may always add voters.
     pub check_changes: bool,
-    /// Bytes of entries in one append message; one entry always fits. The default is etcd's 1 MiB.
+    /// Maximum bytes of entries in one append; a single entry may exceed it. The default is etcd's
+    /// 1 MiB.
     pub max_append_bytes: usize,
-    /// Append messages to one member that are not answered yet. The default is etcd's 512.
+    /// Maximum number of unacknowledged appends per follower. The default is etcd's 512.
     pub max_inflight_appends: usize,
-    /// Bytes in the unanswered append messages to one member; one message always fits.
+    /// Maximum bytes in unacknowledged appends per follower; a single message may exceed it.
     pub max_inflight_bytes: usize,
-    /// Bytes of proposals that are not committed yet. Beyond this limit proposals are refused with
-    /// [`Refused::Full`](crate::Refused::Full). When none waits, one proposal of any size is
+    /// Maximum bytes of uncommitted proposals. Further proposals are rejected with
+    /// [`Refused::Full`](crate::Refused::Full). If there are none, one proposal of any size is
     /// accepted.
     ///
-    /// A leader with a slow disk does not delay the others, who commit without it. But it refuses
-    /// proposals, too, while more than eight times this limit waits for its disk.
+    /// Followers can commit without the leader's disk, so a slow leader disk does not delay them.
+    /// The leader also rejects proposals while its own unwritten entries exceed 8 times this limit.
     pub max_uncommitted_bytes: usize,
-    /// Bytes of committed entries that are handed out and not yet reported as applied; one entry
-    /// always fits. Entries that are fetched ahead for this purpose may take as much again.
+    /// Maximum bytes of committed entries that were returned to the driver and not yet reported as
+    /// applied; a single entry may exceed it. Entries prefetched for applying may use the same
+    /// amount again.
     pub max_committed_bytes: usize,
-    /// Bytes of durable entries at the end of the log that stay in memory; older entries are
-    /// fetched. Entries that are not durable, or that this leader has not committed, stay in memory
-    /// regardless. So do all new entries until the next [`Raft::take`](crate::Raft::take); they
-    /// take at most twice `max_uncommitted_bytes`. A single voter has nobody to send entries to,
-    /// and keeps none in memory after it has handed them out.
+    /// Maximum bytes of durable entries cached at the end of the log; older entries are fetched
+    /// from the driver. Entries that are not durable, or that this leader has not committed, stay
+    /// in memory regardless. So do all new entries until the next
+    /// [`Raft::take`](crate::Raft::take); they use at most twice `max_uncommitted_bytes`. A
+    /// single-member cluster has no followers, so it drops entries once it has returned them for
+    /// applying.
     pub tail_bytes: usize,
-    /// Reads that wait for their read index.
+    /// Maximum number of reads waiting for their read index.
     pub max_reads: usize,
 }
 
@@ -73,10 +78,10 @@ impl Config {
         }
     }
 
-    /// Checks whether a member can run with these settings.
+    /// Checks that the settings are valid.
     ///
     /// # Errors
-    /// Names the first setting that cannot work.
+    /// Returns the first invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if self.id == NodeId(0) {
             return Err(ConfigError::NoId);

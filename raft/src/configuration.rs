@@ -1,5 +1,5 @@
-//! The members of the cluster: voters and learners. While a change of several members is under way,
-//! there are two sets of voters (joint consensus, section 6 of the paper).
+//! Cluster membership: voters and learners. During joint consensus there are two sets of voters
+//! (section 6 of the Raft paper).
 
 mod change;
 mod format;
@@ -9,15 +9,16 @@ pub use change::{Change, ChangeStep};
 use crate::error::ChangeError;
 use crate::number::NodeId;
 
-/// The members of the cluster after a certain entry of the log.
+/// The cluster membership as of some log entry.
 ///
 /// Invariants, which every constructor ensures:
 /// - each list is in strictly ascending order;
 /// - a learner is in neither set of voters;
-/// - only a joint configuration (`outgoing` is not empty) has demoted members or leaves by itself;
+/// - only a joint configuration (`outgoing` is not empty) has demoted members or is left
+///   automatically;
 /// - a demoted member is in `outgoing`, but neither in `voters` nor in `learners`.
 ///
-/// The configuration is empty at a member that is about to join and knows no other member yet.
+/// A joining member that knows no other member yet has an empty configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Configuration {
     voters: Vec<NodeId>,
@@ -27,15 +28,15 @@ pub struct Configuration {
     /// Members that vote in `outgoing`, and become learners when the cluster leaves the joint
     /// configuration.
     demoted: Vec<NodeId>,
-    /// The leader leaves the joint configuration as soon as it has applied it.
+    /// The leader leaves the joint configuration as soon as it has applied it (etcd's `AutoLeave`).
     leaves_by_itself: bool,
 }
 
 impl Configuration {
-    /// A configuration that is not joint. The order of the ids does not matter.
+    /// Creates a non-joint configuration. The order of the ids does not matter.
     ///
     /// # Errors
-    /// When an id occurs twice, in one list or across both.
+    /// If an id occurs twice, in one list or across both, or if there are learners but no voters.
     pub fn new(
         voters: impl IntoIterator<Item = NodeId>,
         learners: impl IntoIterator<Item = NodeId>,
@@ -49,7 +50,7 @@ impl Configuration {
         Ok(configuration)
     }
 
-    /// The configuration of a cluster with one member.
+    /// Creates the configuration of a single-member cluster.
     #[must_use]
     pub fn lone(voter: NodeId) -> Configuration {
         Configuration { voters: vec![voter], ..Configuration::default() }
@@ -80,14 +81,14 @@ impl Configuration {
         &self.demoted
     }
 
-    /// Whether a change of several members is under way. Decisions then need a majority of `voters`
+    /// Whether this is a joint configuration, in which decisions need both a majority of `voters`
     /// and a majority of `outgoing`.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether the leader leaves the joint configuration without being asked.
+    /// Whether the leader leaves the joint configuration automatically (etcd's `AutoLeave`).
     #[must_use]
     pub fn leaves_by_itself(&self) -> bool {
         self.leaves_by_itself
@@ -99,7 +100,7 @@ impl Configuration {
         has(&self.voters, node) || has(&self.outgoing, node)
     }
 
-    /// Whether `node` is a learner. A demoted member still is a voter.
+    /// Whether `node` is a learner. A demoted member is still a voter.
     #[must_use]
     pub fn is_learner(&self, node: NodeId) -> bool {
         has(&self.learners, node)
@@ -126,7 +127,7 @@ impl Configuration {
         members
     }
 
-    /// Checks the invariants. Every configuration from outside must pass here.
+    /// Checks the invariants. Every configuration built from external input must pass this check.
     fn check(&self) -> Result<(), ChangeError> {
         for list in [&self.voters, &self.outgoing, &self.learners, &self.demoted] {
             if let Some(pair) = list.windows(2).find(|pair| pair[0] >= pair[1]) {

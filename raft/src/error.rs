@@ -1,24 +1,24 @@
-//! The errors, by operation.
+//! Error types, one per operation.
 
 use thiserror::Error;
 
 use crate::number::{FetchNumber, Index, NodeId, PersistNumber, Position, Term};
 
-/// Settings that cannot work.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// Ids of members start at 1.
-    #[error("member id is 0")]
+    /// Member ids start at 1.
+    #[error("member id must not be 0")]
     NoId,
     /// A setting that must not be zero is zero.
-    #[error("{setting} is 0")]
+    #[error("{setting} must not be 0")]
     Zero {
         /// The name of the field.
         setting: &'static str,
     },
-    /// An election timeout must be longer than several heartbeats. Otherwise a healthy leader is
-    /// deposed.
+    /// The election timeout must be at least twice the heartbeat interval. Otherwise a healthy
+    /// leader would be deposed.
     #[error("election_ticks {election} is less than twice heartbeat_ticks {heartbeat}")]
     ElectionTooShort {
         /// `election_ticks` as given.
@@ -28,31 +28,31 @@ pub enum ConfigError {
     },
 }
 
-/// Why a member cannot start from the state on its disk.
+/// Why a member cannot start from its persisted state.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The settings cannot work.
-    #[error("settings of the member cannot work")]
+    /// A setting is invalid.
+    #[error("invalid raft settings: {0}")]
     Config(#[from] ConfigError),
     /// The log has a gap or an overlap.
-    #[error("log goes on at {found}, expected index {expected}")]
+    #[error("log is not contiguous: found entry {found}, expected index {expected}")]
     OutOfOrder {
-        /// The next index of the log.
+        /// The expected index.
         expected: Index,
-        /// The position that came instead.
+        /// The position that was pushed instead.
         found: Position,
     },
-    /// The terms of a log never decrease.
-    #[error("log entry {found} follows one of term {previous}")]
+    /// An entry has a lower term than its predecessor.
+    #[error("log entry {found} has a lower term than its predecessor (term {previous})")]
     TermFell {
-        /// The term of the entry before.
+        /// The term of the preceding entry.
         previous: Term,
         /// The entry with the lower term.
         found: Position,
     },
-    /// A term must be durable before the entries of that term.
-    #[error("log reaches {found}, but the durable term is {term}")]
+    /// The log has a later term than the hard state, which must be persisted first.
+    #[error("log entry {found} has a higher term than the persisted term {term}")]
     AheadOfTerm {
         /// The end of the log, or the applied position.
         found: Position,
@@ -60,19 +60,22 @@ pub enum StartError {
         term: Term,
     },
     /// The log ends before the applied position, or contradicts it.
-    #[error("log disagrees with the applied position {applied}, it has {found:?} there")]
+    #[error(
+        "log does not match the applied entry {applied}: the log's term at that index is \
+         {found:?}"
+    )]
     BehindApplied {
         /// The position that the state machine has applied.
         applied: Position,
         /// The log's term at that index, if the log has that entry.
         found: Option<Term>,
     },
-    /// An index or term that is too high to be real.
-    #[error("number {0} is out of range")]
+    /// An index or term is implausibly large.
+    #[error("index or term {0} is out of range")]
     OutOfRange(u64),
 }
 
-/// Why an input was refused. The member has not changed.
+/// Why an input was rejected. The member's state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Refused {
@@ -82,48 +85,47 @@ pub enum Refused {
         /// The leader, if one is known.
         leader: Option<NodeId>,
     },
-    /// No leader is known. Try again when [`Output::role`](crate::Output::role) names one.
+    /// No leader is known. Retry when [`Output::role`](crate::Output::role) reports one.
     #[error("no leader is known")]
     NoLeader,
-    /// The leader is handing leadership over. Proposals are refused until that has succeeded or
-    /// failed.
+    /// A leadership transfer is in progress. Proposals are rejected until it succeeds or fails.
     #[error("leadership is being transferred to {to}")]
     Transferring {
-        /// The member that takes over.
+        /// The transferee.
         to: NodeId,
     },
-    /// Too many bytes of proposals are not committed yet, or not on this leader's disk.
+    /// Backpressure: too many bytes of proposals are uncommitted, or not yet on the leader's disk.
     #[error(
         "{uncommitted} bytes wait to be committed or written, {bytes} more exceed the limit of \
          {limit}"
     )]
     Full {
-        /// Bytes that wait to be committed; or for the disk, if these are the reason.
+        /// Uncommitted bytes, or unwritten bytes if the disk limit was exceeded.
         uncommitted: usize,
-        /// Bytes that the refused proposal counts for.
+        /// The size of the rejected proposal.
         bytes: usize,
         /// The limit: [`Config::max_uncommitted_bytes`](crate::Config::max_uncommitted_bytes), or
         /// eight times that for the disk.
         limit: usize,
     },
-    /// Too many reads wait for their read index.
+    /// Too many reads are waiting for their read index.
     #[error("{waiting} reads wait for their index, which is the limit")]
     TooManyReads {
-        /// Reads that wait.
+        /// The number of pending reads.
         waiting: usize,
     },
-    /// Only one change of configuration can be under way at a time.
+    /// Only one configuration change can be in progress at a time.
     #[error("the change of configuration at or before index {index} is not applied yet")]
     ConfigurationPending {
         /// Everything up to this index must be applied first.
         index: Index,
     },
-    /// The change does not fit the configuration.
-    #[error("change does not fit the configuration")]
+    /// The change is invalid for the current configuration.
+    #[error("change does not fit the configuration: {0}")]
     Change(#[from] ChangeError),
-    /// A change of configuration needs data for the log, because an entry without data is a
-    /// leader's own order to leave a joint configuration.
-    #[error("change of configuration has no data for the log")]
+    /// A configuration change must have data, because empty data is reserved for the leader's own
+    /// leave-joint entries.
+    #[error("configuration change has an empty payload")]
     ChangeWithoutData,
     /// A learner must have caught up with the log before it is promoted.
     #[error("learner {node} holds the log up to {matched}, the leader up to {last}")]
@@ -135,13 +137,13 @@ pub enum Refused {
         /// The leader's last entry.
         last: Index,
     },
-    /// Too few of the voters after the change answer this leader; see
+    /// After the change, too few voters would be responsive to form a quorum; see
     /// [`Config::check_changes`](crate::Config::check_changes).
     #[error("{answering} of {voters} voters would answer, which is no quorum")]
     NoQuorumLeft {
-        /// How many of the voters after the change answer.
+        /// The number of responsive voters after the change.
         answering: usize,
-        /// How many voters there are after the change, without the outgoing ones of a joint
+        /// The number of voters after the change, excluding the outgoing voters of a joint
         /// configuration.
         voters: usize,
     },
@@ -157,18 +159,18 @@ pub enum Refused {
         /// The last entry that this member is known to have acknowledged.
         acknowledged: Index,
     },
-    /// The log of this member was damaged. The member takes no part in elections until it has got
-    /// back everything that it may have acknowledged.
-    #[error("this member's log is not recovered yet")]
+    /// This member's log was corrupted. The member takes no part in elections until it has
+    /// recovered every entry that it may have acknowledged.
+    #[error("this member is still recovering its log")]
     Recovering,
-    /// Only a voter can campaign or take over leadership.
+    /// Only a voter can campaign or be the target of a leadership transfer.
     #[error("member {node} is not a voter")]
     NotVoter {
         /// The member that is not a voter.
         node: NodeId,
     },
     /// A message that is addressed to another member, or that comes from this member itself.
-    #[error("message from {from} to {to} reached another member")]
+    #[error("message from {from} to {to} was delivered to the wrong member")]
     Misdirected {
         /// The sender of the message.
         from: NodeId,
@@ -184,32 +186,32 @@ pub enum Refused {
         what: &'static str,
     },
     /// The driver reported a persist that is not outstanding.
-    #[error("persist {found} is reported, outstanding is {outstanding:?}")]
+    #[error("disk write {found} was reported durable, but the pending write is {outstanding:?}")]
     NotPersisting {
         /// The outstanding persist.
         outstanding: Option<PersistNumber>,
         /// The reported persist.
         found: PersistNumber,
     },
-    /// The driver answered a fetch that the core has never asked for.
-    #[error("fetch {found} is answered, but was never asked for")]
+    /// The driver responded to a fetch that the core never requested.
+    #[error("received entries for log fetch {found}, which was never requested")]
     NotFetching {
-        /// The answered fetch.
+        /// The fetch number in the response.
         found: FetchNumber,
     },
-    /// The driver answered a fetch with the wrong entries.
-    #[error("fetch {number} brought {found:?} where index {expected} belongs")]
+    /// The driver responded to a fetch with the wrong entries.
+    #[error("log fetch {number} returned entry {found:?}, expected index {expected}")]
     WrongEntries {
         /// The fetch.
         number: FetchNumber,
         /// The expected index.
         expected: Index,
-        /// The entry that came instead; none if there were too few.
+        /// The entry returned instead, or `None` if the response was empty.
         found: Option<Position>,
     },
-    /// The driver reported a wrong index as applied: one that was not handed out, one after a
-    /// change of configuration that is not answered yet, or one before the last report.
-    #[error("index {found} is reported applied, which must be within {from} and {to}")]
+    /// The driver reported an invalid applied index: one that has not been returned for applying,
+    /// one at or after a pending configuration change, or one below the previous report.
+    #[error("reported applied index {found} is outside the valid range {from} to {to}")]
     NotHandedOut {
         /// The reported index.
         found: Index,
@@ -218,40 +220,46 @@ pub enum Refused {
         /// The highest valid index.
         to: Index,
     },
-    /// The driver answered a change of configuration that was not handed out last.
-    #[error("change of configuration at {found} is answered, waiting is {waiting:?}")]
+    /// The driver reported the result of a configuration change that is not pending.
+    #[error(
+        "a result was reported for configuration change {found}, but the pending change is \
+         {waiting:?}"
+    )]
     NotChanging {
-        /// The change that waits for an answer.
+        /// The index of the pending change, if any.
         waiting: Option<Index>,
-        /// The answered change.
+        /// The reported index.
         found: Index,
     },
     /// The driver released entries from the log that are not applied yet.
-    #[error("log is released up to {found}, but applied only up to {applied}")]
+    #[error("cannot compact the log up to {found}: it is applied only up to {applied}")]
     ReleasedTooMuch {
         /// The last released entry.
         found: Index,
         /// The last applied entry.
         applied: Index,
     },
-    /// The driver reported a snapshot that it was not asked to install.
-    #[error("snapshot at {found} is reported, outstanding is {outstanding:?}")]
+    /// The driver reported the installation of a snapshot that the core did not request.
+    #[error(
+        "an installation result was reported for the snapshot at {found}, but the pending \
+         snapshot is {outstanding:?}"
+    )]
     NotInstalling {
         /// The snapshot to be installed.
         outstanding: Option<Position>,
         /// The reported snapshot.
         found: Position,
     },
-    /// No higher term is possible, so this member cannot campaign. A damaged or hostile peer must
-    /// have raised the term.
-    #[error("term {term} is the last")]
+    /// The term has reached its maximum, so this member cannot campaign. Only a corrupt or hostile
+    /// peer can raise it that far.
+    #[error("cannot campaign: term {term} is the maximum")]
     TermsExhausted {
         /// The current term.
         term: Term,
     },
 }
 
-/// Why a change does not fit a configuration.
+/// Why a change is invalid for a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ChangeError {
@@ -268,7 +276,7 @@ pub enum ChangeError {
         node: NodeId,
     },
     /// A demoted member must be a voter of the outgoing set, and of no other.
-    #[error("member {node} is not a voter on its way out")]
+    #[error("member {node} is being demoted, so it must be a voter in the old configuration only")]
     NotDemoted {
         /// The member.
         node: NodeId,
@@ -284,57 +292,57 @@ pub enum ChangeError {
     NotJoint,
 }
 
-/// Why bytes are not a configuration.
+/// Why a configuration cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The bytes end too early.
-    #[error("configuration needs {needed} more bytes, {left} are left")]
+    /// The input is truncated.
+    #[error("configuration is truncated: {needed} more bytes needed, {left} left")]
     Short {
         /// Bytes needed next.
         needed: usize,
         /// Bytes left.
         left: usize,
     },
-    /// More bytes follow the configuration.
-    #[error("configuration is followed by {bytes} bytes")]
+    /// The input has trailing bytes.
+    #[error("configuration has {bytes} trailing bytes")]
     Trailing {
-        /// How many bytes follow.
+        /// The number of trailing bytes.
         bytes: usize,
     },
-    /// Another version has written the bytes.
-    #[error("configuration is of version {found}, expected {expected}")]
+    /// The format version is not supported.
+    #[error("configuration has format version {found}, expected {expected}")]
     Version {
         /// The version that this crate reads and writes.
         expected: u8,
-        /// The version of the bytes.
+        /// The version found in the input.
         found: u8,
     },
-    /// The bytes have a flag that this version does not know.
+    /// The input has an unknown flag.
     #[error("configuration has unknown flags {found:#04x}")]
     Flags {
-        /// All flags of the bytes.
+        /// All flags in the input.
         found: u8,
     },
     /// The lists contradict each other.
-    #[error("configuration contradicts itself")]
+    #[error("configuration is inconsistent: {0}")]
     Invalid(#[from] ChangeError),
 }
 
-/// Why bytes are not a message, an entry, a change or a hard state.
+/// Why a message, entry, change or hard state cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FormatError {
-    /// The bytes end before or within this field.
-    #[error("cannot decode the bytes: they end early, in the field {0:?}")]
+    /// The input ends before or within this field.
+    #[error("cannot decode raft data: input is truncated in field {0:?}")]
     Short(&'static str),
     /// This field has a value that this version does not know.
     #[error(
-        "cannot decode the bytes: the field {0:?} is invalid. They are damaged, or a newer release \
-         has written them"
+        "cannot decode raft data: field {0:?} is invalid; the data is corrupt or was written by a \
+         newer release"
     )]
     Invalid(&'static str),
-    /// More bytes follow the value.
-    #[error("cannot decode the bytes: {0} more follow the end")]
+    /// The input has this many trailing bytes.
+    #[error("cannot decode raft data: {0} trailing bytes")]
     Trailing(usize),
 }

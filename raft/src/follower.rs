@@ -1,4 +1,5 @@
-//! The rules of a follower: it appends what the leader sends (section 5.3).
+//! The follower side of log replication (section 5.3 of the Raft paper): handling appends and
+//! heartbeats, acknowledging entries, and forwarding proposals to the leader.
 
 use bytes::Bytes;
 
@@ -12,26 +13,26 @@ use crate::planted::Bug;
 use crate::raft::Raft;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Following {
-    /// Up to this index the log is known to be equal to the leader's, durable or not.
+pub(crate) struct FollowerState {
+    /// The log is known to match the leader's up to this index, durable or not.
     pub(crate) accepted: Index,
     /// The last index that this member has acknowledged to the current leader.
     acknowledged: Index,
-    /// The leader waits for an answer, even if nothing has changed.
-    answer_due: bool,
-    /// The member has voted, but has not sent the answer yet.
-    pub(crate) vote_answer_due: bool,
-    /// Proposals to forward to the leader, and the bytes that they count for.
+    /// The leader expects a response, even if nothing has changed.
+    response_due: bool,
+    /// The member has granted its vote, but has not sent the response yet.
+    pub(crate) vote_response_due: bool,
+    /// Proposals to forward to the leader, and their total size.
     proposals: Vec<Proposal>,
     proposals_bytes: usize,
 }
 
-impl Following {
-    /// A new leader: nothing is known yet about its log.
+impl FollowerState {
+    /// Resets the state for a new leader, whose log is still unknown.
     pub(crate) fn begin(&mut self) {
         self.accepted = Index(0);
         self.acknowledged = Index(0);
-        self.answer_due = false;
+        self.response_due = false;
     }
 
     /// Drops the proposals that were meant for an earlier leader. Returns how many there were.
@@ -40,31 +41,32 @@ impl Following {
         self.proposals.drain(..).len() as u64
     }
 
-    /// Acknowledges everything anew, because earlier acknowledgements did not count.
+    /// Acknowledges everything again, because the earlier acknowledgements did not count towards a
+    /// quorum.
     pub(crate) fn acknowledge_again(&mut self) {
         self.acknowledged = Index(0);
-        self.answer_due = true;
+        self.response_due = true;
     }
 
-    /// Makes sure that the leader gets an answer, even if nothing has changed.
-    pub(crate) fn answer_later(&mut self) {
-        self.answer_due = true;
+    /// Ensures that the leader gets a response, even if nothing has changed.
+    pub(crate) fn schedule_response(&mut self) {
+        self.response_due = true;
     }
 }
 
 impl Raft {
-    /// A message that only the leader of the current term sends. A candidate has lost the election,
-    /// and the election clock starts anew.
-    pub(crate) fn hear_from_leader(&mut self, from: NodeId) {
+    /// Records a message that only the current term's leader can send: resets the election timer,
+    /// and turns a candidate into a follower.
+    pub(crate) fn record_leader_contact(&mut self, from: NodeId) {
         if self.role == Role::Follower && self.leader == Some(from) {
             self.elapsed = 0;
         } else {
-            self.follow(self.hard_state.term, Some(from));
+            self.become_follower(self.hard_state.term, Some(from));
         }
     }
 
-    /// Takes entries of the leader's log, which follow on `previous`.
-    pub(crate) fn append_received(
+    /// Handles AppendEntries. `previous` is the position that precedes `entries`.
+    pub(crate) fn handle_append(
         &mut self,
         from: NodeId,
         previous: Position,
@@ -72,7 +74,7 @@ impl Raft {
         commit: Index,
     ) -> Result<(), Refused> {
         let applicable = self.applicable(entries);
-        let lacks_founders = applicable == 0 && !entries.is_empty();
+        let lacks_initial_config = applicable == 0 && !entries.is_empty();
         entries.truncate(applicable);
         let last = Index(previous.index.0 + entries.len() as u64);
         // The log of every later leader contains all committed entries (section 5.4.3).
@@ -83,68 +85,71 @@ impl Raft {
             || term == Some(previous.term)
             || (self.planted(Bug::AcceptWithoutPrevious)
                 && previous.index <= self.log.last().index);
-        let place = match agrees {
+        let offset = match agrees {
             _ if contradicts => Err(()),
             true => self.first_new(entries),
             false => Ok(0),
         };
-        let Ok(place) = place else {
-            return Err(Refused::Malformed { from, what: "entries differ from committed ones" });
+        let Ok(offset) = offset else {
+            return Err(Refused::Malformed {
+                from,
+                what: "its entries conflict with committed entries",
+            });
         };
-        self.hear_from_leader(from);
+        self.record_leader_contact(from);
         if self.install.is_some() {
-            // The snapshot will replace the log, and with it everything that is appended now.
+            // The pending snapshot will replace the log, including anything appended now.
             return Ok(());
         }
         if !agrees {
-            self.refuse_append(from, previous);
+            self.reject_append(from, previous);
             return Ok(());
         }
-        if lacks_founders {
+        if lacks_initial_config {
             let nothing = Position::default();
             self.send(from, Body::AppendRefused { previous: nothing.index, hint: nothing });
             return Ok(());
         }
         let empty = entries.is_empty();
-        if place < entries.len() {
-            let first = entries[place].index;
+        if offset < entries.len() {
+            let first = entries[offset].index;
             if first <= self.log.last().index {
                 self.log.truncate(first);
                 if !self.planted(Bug::CountTruncatedPersist) {
                     self.persistence.truncated(first);
                 }
             }
-            entries.drain(..place);
+            entries.drain(..offset);
             for entry in entries.drain(..) {
                 self.log.push(entry);
             }
         }
-        self.following.accepted = self.following.accepted.max(last).max(self.commit);
-        let told = self.commit_to(commit.min(last));
-        // An append that only tells a new commit index needs no answer.
-        let quiet = empty && told && last <= self.following.acknowledged;
-        self.following.answer_due |= !quiet;
+        self.follower_state.accepted = self.follower_state.accepted.max(last).max(self.commit);
+        let advanced = self.commit_to(commit.min(last));
+        // An append that only advances the commit index needs no response.
+        let quiet = empty && advanced && last <= self.follower_state.acknowledged;
+        self.follower_state.response_due |= !quiet;
         self.recover_if_complete();
         Ok(())
     }
 
-    /// How many of `entries` this member can apply.
+    /// Returns how many of `entries` this member can safely accept.
     ///
-    /// A member with an empty configuration must not apply a change that adds one voter: it would
-    /// then be a majority of its own. The exception is the founding of the cluster. That can only
-    /// be the first entry of the log, since every later entry needs a leader.
+    /// A member with an empty configuration must not apply a change that adds one voter, because
+    /// that voter would form a majority by itself. The exception is the change that bootstraps the
+    /// cluster. That can only be the first log entry, since every later entry needs a leader.
     fn applicable(&self, entries: &[Entry]) -> usize {
         let is_change = |entry: &Entry| entry.kind == EntryKind::Configuration;
-        let founds = |entry: &Entry| is_change(entry) && entry.index == Index(1);
-        let knows_somebody = !self.configuration.voters().is_empty()
+        let is_bootstrap = |entry: &Entry| is_change(entry) && entry.index == Index(1);
+        let has_config = !self.configuration.voters().is_empty()
             || self.log.configurations().front() == Some(&Index(1))
-            || entries.first().is_some_and(founds);
-        let first = if knows_somebody { None } else { entries.iter().position(is_change) };
+            || entries.first().is_some_and(is_bootstrap);
+        let first = if has_config { None } else { entries.iter().position(is_change) };
         first.unwrap_or(entries.len())
     }
 
-    /// The place in `entries` of the first entry that this log lacks or has with another term. An
-    /// error if an entry contradicts a committed one.
+    /// Returns the offset in `entries` of the first entry that this log lacks or has with a
+    /// different term. Fails if that entry conflicts with a committed one.
     fn first_new(&self, entries: &[Entry]) -> Result<usize, ()> {
         let last = self.log.last().index;
         let Some(first) = entries.first().map(|entry| entry.index) else { return Ok(0) };
@@ -155,20 +160,20 @@ impl Raft {
             _ if entry.index > last => true,
             Some(_) if self.planted(Bug::KeepConflictingSuffix) => false,
             Some(term) => term != entry.term,
-            // The entry has left the log, so it was applied.
+            // The entry has been compacted, so it was applied.
             None => false,
         };
-        let place = entries.iter().position(differs).unwrap_or(entries.len());
-        match entries.get(place) {
+        let offset = entries.iter().position(differs).unwrap_or(entries.len());
+        match entries.get(offset) {
             Some(entry) if entry.index <= self.commit => Err(()),
-            _ => Ok(place),
+            _ => Ok(offset),
         }
     }
 
-    /// Refuses an append, and tells the leader where the logs may still agree: at an entry whose
-    /// term is not later than the refused one. So a leader that knows its own terms there needs one
-    /// append for each conflicting term, not one for each entry.
-    fn refuse_append(&mut self, from: NodeId, previous: Position) {
+    /// Rejects an append, with a hint of where the logs may still match: the last entry whose term
+    /// is not later than that of `previous`. A leader that knows its own terms there then needs one
+    /// append per conflicting term, not one per entry.
+    fn reject_append(&mut self, from: NodeId, previous: Position) {
         let committed = || self.log.position(self.commit);
         let hint = self
             .log
@@ -179,16 +184,16 @@ impl Raft {
         self.send(from, Body::AppendRefused { previous: previous.index, hint });
     }
 
-    /// The leader is alive, and has committed the log up to `commit`, as far as this member is
-    /// known to hold it.
-    pub(crate) fn heartbeat_received(
+    /// Handles a heartbeat. `commit` is the leader's commit index, capped at what this member has
+    /// acknowledged.
+    pub(crate) fn handle_heartbeat(
         &mut self,
         from: NodeId,
         commit: Index,
         round: u64,
     ) -> Result<(), Refused> {
-        self.hear_from_leader(from);
-        self.nonces.stir(round);
+        self.record_leader_contact(from);
+        self.nonces.mix(round);
         let last = self.log.last().index;
         if commit > last {
             return Err(Refused::Forgotten { last, acknowledged: commit });
@@ -199,19 +204,18 @@ impl Raft {
         // A member that is recovering must not confirm a round.
         let round = if self.recovery.is_some() { 0 } else { round };
         self.send(from, Body::HeartbeatAnswer { round });
-        self.ask_for_recovery(from);
+        self.request_recovery_index(from);
         Ok(())
     }
 
-    /// The log is committed up to `index`. Returns whether that is new.
+    /// Advances the commit index to `index`. Returns whether it changed.
     pub(crate) fn commit_to(&mut self, index: Index) -> bool {
-        let news = index > self.commit;
+        let advanced = index > self.commit;
         self.commit = self.commit.max(index);
-        news
+        advanced
     }
 
-    /// Acknowledges the durable part of the log, if it has grown or if the leader waits for an
-    /// answer.
+    /// Acknowledges the durable part of the log, if it has grown or the leader expects a response.
     pub(crate) fn acknowledge(&mut self) {
         let Some(leader) = self.leader else { return };
         let persisted = if self.planted(Bug::AcknowledgeUnpersisted) {
@@ -220,18 +224,18 @@ impl Raft {
             self.log.persisted()
         };
         self.recover_if_complete();
-        let following = &mut self.following;
-        let matched = following.accepted.min(persisted);
-        let whole = following.answer_due && matched == following.accepted;
-        if matched > following.acknowledged || whole {
-            following.acknowledged = matched;
-            following.answer_due &= !whole;
+        let follower_state = &mut self.follower_state;
+        let matched = follower_state.accepted.min(persisted);
+        let respond_now = follower_state.response_due && matched == follower_state.accepted;
+        if matched > follower_state.acknowledged || respond_now {
+            follower_state.acknowledged = matched;
+            follower_state.response_due &= !respond_now;
             let counts = self.recovery.is_none();
             self.send(leader, Body::Appended { matched, counts });
         }
     }
 
-    /// [`Input::Propose`](crate::Input::Propose).
+    /// Handles [`Input::Propose`](crate::Input::Propose).
     pub(crate) fn propose_or_forward(&mut self, data: Bytes) -> Result<(), Refused> {
         if self.role == Role::Leader {
             return self.propose(data).map(drop);
@@ -240,7 +244,7 @@ impl Raft {
         self.forward(bytes, Proposal::Normal(data))
     }
 
-    /// [`Input::ProposeConfiguration`](crate::Input::ProposeConfiguration).
+    /// Handles [`Input::ProposeConfiguration`](crate::Input::ProposeConfiguration).
     pub(crate) fn propose_configuration_or_forward(
         &mut self,
         change: Change,
@@ -256,29 +260,30 @@ impl Raft {
         self.forward(bytes, Proposal::Configuration { change, data })
     }
 
-    /// Keeps a proposal until the next [`Raft::take`] sends it to the leader.
+    /// Queues a proposal until the next [`Raft::take`] sends it to the leader.
     fn forward(&mut self, bytes: usize, proposal: Proposal) -> Result<(), Refused> {
-        let (waiting, limit) = (self.following.proposals_bytes, self.config.max_uncommitted_bytes);
-        let refused = if self.leader.is_none() {
+        let (waiting, limit) =
+            (self.follower_state.proposals_bytes, self.config.max_uncommitted_bytes);
+        let error = if self.leader.is_none() {
             Refused::NoLeader
         } else if waiting > 0 && bytes > limit.saturating_sub(waiting) {
             Refused::Full { uncommitted: waiting, bytes, limit }
         } else {
-            self.following.proposals_bytes += bytes;
-            self.following.proposals.push(proposal);
+            self.follower_state.proposals_bytes += bytes;
+            self.follower_state.proposals.push(proposal);
             return Ok(());
         };
         self.stats.proposals_refused += 1;
-        Err(refused)
+        Err(error)
     }
 
-    /// Sends the waiting proposals to the leader. Without a leader they are dropped.
+    /// Sends the queued proposals to the leader, or drops them if there is none.
     pub(crate) fn forward_proposals(&mut self) {
-        if self.following.proposals.is_empty() {
+        if self.follower_state.proposals.is_empty() {
             return;
         }
-        let proposals = std::mem::take(&mut self.following.proposals);
-        self.following.proposals_bytes = 0;
+        let proposals = std::mem::take(&mut self.follower_state.proposals);
+        self.follower_state.proposals_bytes = 0;
         match self.leader {
             Some(_) if self.planted(Bug::ForwardNothing) => {}
             Some(leader) if self.role != Role::Leader => {
@@ -288,9 +293,9 @@ impl Raft {
         }
     }
 
-    /// Whether a committed change of configuration is not applied yet. Until it is, this member
-    /// does not know whose votes count.
-    pub(crate) fn change_is_due(&self) -> bool {
+    /// Whether a committed configuration change is not applied yet. Until it is, this member does
+    /// not know whose votes count.
+    pub(crate) fn has_unapplied_change(&self) -> bool {
         self.log.configurations().front().is_some_and(|&index| index <= self.commit)
     }
 }

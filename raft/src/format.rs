@@ -1,7 +1,8 @@
-//! Messages, entries, changes and hard states in bytes: `FORMAT.md` as code.
+//! The binary encoding of messages, entries, configuration changes and hard states, as specified in
+//! `FORMAT.md`.
 //!
-//! Each type says once which fields it has and in which order. Both directions follow from that, so
-//! they cannot disagree.
+//! Each type lists its fields once. Both the encoder and the decoder are generated from that list,
+//! so they cannot disagree.
 
 use bytes::Bytes;
 
@@ -13,8 +14,8 @@ use crate::number::{Index, NodeId, Position, ReadId, Term};
 use crate::output::{HardState, ReadReady};
 
 impl Message {
-    /// The message in bytes, for [`Message::decode`]. `FORMAT.md` describes them. They do not tell
-    /// where they end, so a stream needs a length before each message.
+    /// Encodes the message for [`Message::decode`], as specified in `FORMAT.md`. The encoding has
+    /// no length prefix, so a stream transport must add one.
     ///
     /// # Panics
     /// As [`Message::encode_into`].
@@ -25,17 +26,18 @@ impl Message {
         out
     }
 
-    /// Appends the bytes of the message to `out`, whose memory can be used again and again.
+    /// Appends the encoded message to `out`, so that the caller can reuse the buffer.
     ///
     /// # Panics
-    /// If a payload or a list is longer than 32 bits can tell, or if the entries of an append do
-    /// not follow each other. No [`Output`](crate::Output) has such a message unless an entry of
-    /// 4 GiB was proposed.
+    /// If the length of a payload or list does not fit in 32 bits, or if the entries of an append
+    /// are not consecutive. An [`Output`](crate::Output) contains such a message only if a 4 GiB
+    /// entry was proposed.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         if let Body::Append { previous, entries, .. } = &self.body {
             let indexes = (previous.index.0..).skip(1);
-            let follow = entries.iter().zip(indexes).all(|(entry, index)| entry.index.0 == index);
-            assert!(follow, "the entries of an append follow each other");
+            let consecutive =
+                entries.iter().zip(indexes).all(|(entry, index)| entry.index.0 == index);
+            assert!(consecutive, "the entries of an append must be consecutive");
         }
         out.push(self.body.number());
         self.from.put(out);
@@ -44,11 +46,11 @@ impl Message {
         self.body.put_fields(out);
     }
 
-    /// The message from the bytes of [`Message::encode`]. Its payloads share their memory.
+    /// Decodes the output of [`Message::encode`]. Payloads share the memory of `bytes`.
     ///
     /// # Errors
-    /// When the bytes are not exactly one message. Memory is taken only for what has been read, so
-    /// damaged lengths do no harm.
+    /// If `bytes` is not exactly one message. Memory is allocated only for data that is present, so
+    /// a corrupt length is harmless.
     pub fn decode(mut bytes: Bytes) -> Result<Message, FormatError> {
         let [number] = array(&mut bytes, "kind")?;
         let from = Field::take(&mut bytes, "sender")?;
@@ -62,7 +64,7 @@ impl Message {
                 entry.index = Index(index);
             }
         }
-        whole(&bytes, Message { from, to, term, body })
+        expect_end(&bytes, Message { from, to, term, body })
     }
 }
 
@@ -70,27 +72,27 @@ impl Entry {
     /// The length of [`Entry::header`].
     pub const HEADER_BYTES: usize = 9;
 
-    /// What comes before the data in the bytes of an entry. A log that takes a record in two parts
-    /// need not copy the data.
+    /// The bytes that precede the data in an encoded entry. A log that accepts a record in two
+    /// parts can use this to avoid copying the data.
     #[must_use]
     pub fn header(&self) -> [u8; Entry::HEADER_BYTES] {
         let [a, b, c, d, e, f, g, h] = self.term.0.to_le_bytes();
         [a, b, c, d, e, f, g, h, self.kind.number()]
     }
 
-    /// The entry as a record for the log, for [`Entry::decode`]: its header and its data.
-    /// `FORMAT.md` describes them. The index is not part of them, because it is the record's place
-    /// in the log.
+    /// Encodes the entry as a log record for [`Entry::decode`]: header, then data, as specified in
+    /// `FORMAT.md`. The index is omitted, because the record's position in the log implies it.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         [&self.header()[..], &self.data].concat()
     }
 
-    /// The entry at `index` from the bytes of [`Entry::encode`]. Its data shares their memory.
+    /// Decodes the output of [`Entry::encode`] as the entry at `index`. Its data shares the memory
+    /// of `record`.
     ///
     /// # Errors
-    /// When the bytes have no valid header. All that follows it is data, so only the log can notice
-    /// when some of it is missing.
+    /// If the header is invalid. Everything after the header is data, so only the log can detect
+    /// truncated data.
     pub fn decode(index: Index, mut record: Bytes) -> Result<Entry, FormatError> {
         let term = Field::take(&mut record, "term")?;
         let kind = Field::take(&mut record, "kind of an entry")?;
@@ -99,8 +101,8 @@ impl Entry {
 }
 
 impl Change {
-    /// The change in bytes, for [`Change::decode`]. They can be the data with which it is proposed,
-    /// or a part of that data.
+    /// Encodes the change for [`Change::decode`]. The result can serve as all or part of the data
+    /// with which the change is proposed.
     ///
     /// # Panics
     /// If a joint change has more than 2^32 steps.
@@ -111,20 +113,20 @@ impl Change {
         out
     }
 
-    /// The change from the bytes of [`Change::encode`].
+    /// Decodes the output of [`Change::encode`].
     ///
     /// # Errors
-    /// When the bytes are not exactly one change.
+    /// If `bytes` is not exactly one change.
     pub fn decode(bytes: &[u8]) -> Result<Change, FormatError> {
         let mut bytes = Bytes::copy_from_slice(bytes);
         let change = Field::take(&mut bytes, "change")?;
-        whole(&bytes, change)
+        expect_end(&bytes, change)
     }
 }
 
 impl HardState {
-    /// Term and vote in bytes, for [`HardState::decode`]. They have no checksum. The driver must
-    /// replace the old ones in one step, and notice when they are damaged.
+    /// Encodes term and vote for [`HardState::decode`]. There is no checksum: the driver must
+    /// replace the stored value atomically and detect corruption.
     #[must_use]
     pub fn encode(&self) -> [u8; 16] {
         let vote = self.vote.unwrap_or_default();
@@ -132,32 +134,32 @@ impl HardState {
         both.to_le_bytes()
     }
 
-    /// Term and vote from the bytes of [`HardState::encode`].
+    /// Decodes the output of [`HardState::encode`].
     ///
     /// # Errors
-    /// When there are more or fewer than 16 bytes.
+    /// If `bytes` is not exactly 16 bytes long.
     pub fn decode(bytes: &[u8]) -> Result<HardState, FormatError> {
         let mut bytes = Bytes::copy_from_slice(bytes);
         let term = Field::take(&mut bytes, "term")?;
         let vote = Field::take(&mut bytes, "vote")?;
-        whole(&bytes, HardState { term, vote: Some(vote).filter(|vote| *vote != NodeId(0)) })
+        expect_end(&bytes, HardState { term, vote: Some(vote).filter(|vote| *vote != NodeId(0)) })
     }
 }
 
-/// A value with a place in the bytes. `name` tells an error which one it was.
+/// An encodable field. `name` identifies it in errors.
 trait Field: Sized {
     fn put(&self, out: &mut Vec<u8>);
     fn take(bytes: &mut Bytes, name: &'static str) -> Result<Self, FormatError>;
 }
 
-/// A value of several kinds, each with a number and fields of its own.
-trait Kinds: Sized {
+/// An enum that is encoded as a one-byte tag followed by the variant's fields.
+trait Tagged: Sized {
     fn number(&self) -> u8;
     fn put_fields(&self, out: &mut Vec<u8>);
     fn take_fields(number: u8, bytes: &mut Bytes, name: &'static str) -> Result<Self, FormatError>;
 }
 
-impl<T: Kinds> Field for T {
+impl<T: Tagged> Field for T {
     fn put(&self, out: &mut Vec<u8>) {
         out.push(self.number());
         self.put_fields(out);
@@ -169,10 +171,10 @@ impl<T: Kinds> Field for T {
     }
 }
 
-/// Writes [`Kinds`] from a table: number, kind, and the fields in the order of their bytes.
-macro_rules! kinds {
+/// Implements [`Tagged`] from a table of tag, variant, and fields in encoding order.
+macro_rules! tagged {
     ($type:ident: $($number:literal $kind:ident $fields:tt)+) => {
-        impl Kinds for $type {
+        impl Tagged for $type {
             fn number(&self) -> u8 {
                 match self {
                     $($type::$kind { .. } => $number,)+
@@ -202,7 +204,7 @@ macro_rules! kinds {
     };
 }
 
-/// Puts or takes the fields of one kind, which are named as in a pattern.
+/// Encodes or decodes the fields of one variant, given in pattern syntax.
 macro_rules! fields {
     (put $out:ident { $($field:ident),* }) => {{ $($field.put($out);)* }};
     (put $out:ident ( $($field:ident),* )) => {{ $($field.put($out);)* }};
@@ -212,7 +214,7 @@ macro_rules! fields {
     (take $bytes:ident ( $($field:ident),* )) => { fields!(take $bytes { $($field),* }) };
 }
 
-kinds! { Body:
+tagged! { Body:
     1 PreVote { campaign, last, committed }
     2 PreVoteAnswer { campaign, granted, committed }
     3 Vote { last, committed, transfer }
@@ -229,31 +231,31 @@ kinds! { Body:
     14 Snapshot { position, configuration }
 }
 
-kinds! { Proposal:
+tagged! { Proposal:
     0 Normal(data)
     1 Configuration { change, data }
 }
 
-kinds! { Change:
+tagged! { Change:
     0 Keep {}
     1 Simple(step)
     2 Joint { leaves_by_itself, steps }
     3 Leave {}
 }
 
-kinds! { ChangeStep:
+tagged! { ChangeStep:
     0 AddVoter(node)
     1 AddLearner(node)
     2 Remove(node)
 }
 
-kinds! { EntryKind:
+tagged! { EntryKind:
     0 Normal {}
     1 Configuration {}
     2 Empty {}
 }
 
-/// An entry of an append. Its index follows from its place, and [`Message::decode`] fills it in.
+/// An entry within an append. Its index is implicit, and [`Message::decode`] fills it in.
 impl Field for Entry {
     fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.header());
@@ -289,7 +291,7 @@ impl Field for ReadReady {
     }
 }
 
-/// A configuration has bytes of its own, with a version. Here they are a payload.
+/// A configuration has its own versioned encoding, which is embedded as a payload.
 impl Field for Configuration {
     fn put(&self, out: &mut Vec<u8>) {
         Bytes::from(self.encode()).put(out);
@@ -306,7 +308,7 @@ impl<T: Field> Field for Vec<T> {
         self.iter().for_each(|item| item.put(out));
     }
 
-    /// The count may be damaged. So the list grows with the items that are really there.
+    /// The count may be corrupt, so the list grows as items are decoded and is not preallocated.
     fn take(bytes: &mut Bytes, name: &'static str) -> Result<Vec<T>, FormatError> {
         let count = u32::from_le_bytes(array(bytes, name)?);
         (0..count).map(|_| T::take(bytes, name)).collect()
@@ -369,7 +371,7 @@ macro_rules! numbers {
 numbers! { Term Index NodeId ReadId }
 
 fn put_length(length: usize, out: &mut Vec<u8>) {
-    let length = u32::try_from(length).expect("the callers promise less than 2^32, or panic");
+    let length = u32::try_from(length).expect("length must fit in 32 bits");
     out.extend_from_slice(&length.to_le_bytes());
 }
 
@@ -379,7 +381,7 @@ fn array<const N: usize>(bytes: &mut Bytes, name: &'static str) -> Result<[u8; N
     Ok(taken)
 }
 
-/// The value, if nothing is left of its bytes.
-fn whole<T>(left: &Bytes, value: T) -> Result<T, FormatError> {
+/// Returns `value`, or an error if there are trailing bytes.
+fn expect_end<T>(left: &Bytes, value: T) -> Result<T, FormatError> {
     if left.is_empty() { Ok(value) } else { Err(FormatError::Trailing(left.len())) }
 }

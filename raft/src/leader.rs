@@ -1,5 +1,5 @@
-//! The rules of a leader: what it appends, when an entry is committed, and when the leader steps
-//! down (sections 5.3, 5.4.2 and 6).
+//! The leader role: appending proposals, advancing the commit index, heartbeats and check-quorum
+//! (sections 5.3, 5.4.2 and 6 of the Raft paper).
 
 use bytes::Bytes;
 
@@ -9,165 +9,174 @@ use crate::message::{Body, Proposal};
 use crate::number::{Index, NodeId, Position};
 use crate::output::Role;
 use crate::planted::Bug;
-use crate::progress::Peer;
-use crate::raft::{NOTHING, Raft, committed_for_certain};
+use crate::progress::Progress;
+use crate::raft::{EMPTY_PAYLOAD, Raft, proven_commit};
 use crate::transfer::Transfer;
 
-/// How many times [`Config::max_uncommitted_bytes`](crate::Config::max_uncommitted_bytes) may wait
-/// for a leader's own disk while the others commit without it. With the default settings this is
-/// 512 MiB: ten seconds at 50 MB/s, in which a driver can hand leadership over.
-const UNWRITTEN: usize = 8;
+/// The limit on the leader's unwritten entries, as a multiple of
+/// [`Config::max_uncommitted_bytes`](crate::Config::max_uncommitted_bytes). They accumulate while
+/// followers commit without the leader's disk. The default is 512 MiB, or 10 s at 50 MB/s, which
+/// gives the driver time to transfer leadership.
+const UNWRITTEN_LIMIT_FACTOR: usize = 8;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Lead {
+pub(crate) struct LeaderState {
     /// The other members, in ascending order of ids.
-    pub(crate) peers: Vec<Peer>,
+    pub(crate) peers: Vec<Progress>,
     /// The index of the first entry in this leader's term.
-    pub(crate) term_begins: Index,
+    pub(crate) term_start_index: Index,
     /// Bytes of this leader's proposals that are not committed yet.
     pub(crate) uncommitted_bytes: usize,
     pub(crate) transfer: Option<Transfer>,
-    /// Proposals of followers that wait for the end of the transfer, and the bytes that they count
-    /// for.
+    /// Forwarded proposals that are held during a leadership transfer, and their total size.
     held: Vec<Proposal>,
     held_bytes: usize,
-    /// The number of the latest round of heartbeats.
+    /// The number of the latest heartbeat round.
     pub(crate) round: u64,
-    /// A round that a quorum has not answered yet, and when it began, in ticks of `now`.
-    pub(crate) asked: Option<(u64, u64)>,
-    /// When the last such round began that a quorum has answered.
-    pub(crate) confirmed: u64,
+    /// A round that no quorum has acknowledged yet, and the tick (`now`) at which it started.
+    pub(crate) pending_round: Option<(u64, u64)>,
+    /// The start tick of the last `pending_round` that a quorum acknowledged.
+    pub(crate) confirmed_at: u64,
     /// Ticks since this leader was elected.
     pub(crate) now: u64,
     /// Ticks since the last regular heartbeat.
     heartbeat_elapsed: u32,
-    /// The commit index at the last check of the quorum. A member without these entries lags.
-    pub(crate) settled: Index,
+    /// The commit index at the last quorum check. A follower that has not reached it is lagging.
+    pub(crate) caught_up_index: Index,
 }
 
-impl Lead {
-    pub(crate) fn peer(&self, id: NodeId) -> Option<&Peer> {
+impl LeaderState {
+    pub(crate) fn peer(&self, id: NodeId) -> Option<&Progress> {
         self.peers.binary_search_by_key(&id, |peer| peer.id).ok().map(|at| &self.peers[at])
     }
 
-    pub(crate) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Peer> {
+    pub(crate) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
         self.peers.binary_search_by_key(&id, |peer| peer.id).ok().map(|at| &mut self.peers[at])
     }
 }
 
 impl Raft {
-    /// A quorum has voted for this candidate. The first entry of the new leader commits the entries
-    /// of earlier leaders (section 5.4.2), and tells the other members who leads.
+    /// Becomes leader after winning an election, and appends the no-op entry that commits the
+    /// entries of earlier terms (section 5.4.2) and announces the new leader.
     pub(crate) fn become_leader(&mut self) {
         self.role = Role::Leader;
         self.leader = Some(self.config.id);
         self.stats.elections_won += 1;
         self.elapsed = 0;
-        // A removed member is not told that its removal is committed, even if it has the seal.
-        self.commit = committed_for_certain(&self.log, self.commit);
+        // A removed member may hold the seal without having been told that its removal is
+        // committed.
+        self.commit = proven_commit(&self.log, self.commit);
         let next = self.log.last().index.next();
-        self.lead = Lead { term_begins: next, settled: next, ..Lead::default() };
+        self.leader_state =
+            LeaderState { term_start_index: next, caught_up_index: next, ..LeaderState::default() };
         let members = self.configuration.members();
         let others = members.into_iter().filter(|&id| id != self.config.id);
-        self.lead.peers.extend(others.map(|id| Peer::new(id, next)));
-        self.log.append(self.hard_state.term, EntryKind::Empty, NOTHING);
+        self.leader_state.peers.extend(others.map(|id| Progress::new(id, next)));
+        self.log.append(self.hard_state.term, EntryKind::Empty, EMPTY_PAYLOAD);
     }
 
-    /// This member no longer leads. Reads and proposals that wait for it fail.
+    /// Clears the leader state. Pending reads fail, and held proposals are dropped.
     pub(crate) fn stop_leading(&mut self) {
-        self.lead = Lead::default();
+        self.leader_state = LeaderState::default();
         self.reads.stop_leading(self.config.id);
     }
 
-    /// One tick of a leader's clocks.
+    /// Advances the leader's timers by one tick.
     pub(crate) fn tick_as_leader(&mut self) {
         self.tick_transfer();
-        if !self.is_quorum_alone() {
-            // A single voter waits only for its own disk, and nobody else could answer.
-            self.reads.give_up(self.config.id, self.config.election_ticks);
+        if !self.is_sole_voter() {
+            // A single voter only waits for its own disk, so its reads never time out.
+            self.reads.expire(self.config.id, self.config.election_ticks);
         }
-        self.lead.now += 1;
-        self.lead.heartbeat_elapsed += 1;
+        self.leader_state.now += 1;
+        self.leader_state.heartbeat_elapsed += 1;
         self.elapsed += 1;
         if self.elapsed >= self.config.election_ticks {
             self.elapsed = 0;
             self.check_quorum();
         }
-        let due = self.lead.heartbeat_elapsed >= self.config.heartbeat_ticks;
+        let due = self.leader_state.heartbeat_elapsed >= self.config.heartbeat_ticks;
         if due && self.role == Role::Leader {
-            self.lead.heartbeat_elapsed = 0;
+            self.leader_state.heartbeat_elapsed = 0;
             self.begin_round();
-            for peer in &mut self.lead.peers {
-                peer.nudge_due = peer.matched == peer.matched_before;
+            for peer in &mut self.leader_state.peers {
+                peer.stall_check_due = peer.matched == peer.matched_before;
                 peer.matched_before = peer.matched;
             }
         }
     }
 
-    /// A leader steps down when it has not heard from a quorum for an election timeout. Another
-    /// leader may have been elected, and clients should look for it (section 6.2 of the
-    /// dissertation).
+    /// Steps down if no quorum was heard from for an election timeout. Another leader may have been
+    /// elected, and clients should look for it (dissertation section 6.2).
     fn check_quorum(&mut self) {
-        self.lead.settled = self.commit;
+        self.leader_state.caught_up_index = self.commit;
         let me = self.config.id;
-        let heard = |id| id == me || self.lead.peer(id).is_some_and(|peer| peer.active);
-        let quorum = self.electorate().is_quorum(heard);
-        for peer in &mut self.lead.peers {
+        let heard = |id| id == me || self.leader_state.peer(id).is_some_and(|peer| peer.active);
+        let quorum = self.joint_config().is_quorum(heard);
+        for peer in &mut self.leader_state.peers {
             peer.active = false;
         }
         if quorum || !self.config.check_quorum {
             return;
         }
         if self.planted(Bug::StayWithoutQuorum) {
-            self.answer_reads(u64::MAX);
+            self.complete_reads(u64::MAX);
             return;
         }
-        self.follow(self.hard_state.term, None);
+        self.become_follower(self.hard_state.term, None);
     }
 
-    /// Starts a round of heartbeats to all other members.
+    /// Starts a heartbeat round to all other members.
     pub(crate) fn begin_round(&mut self) {
-        self.lead.round += 1;
-        self.lead.asked.get_or_insert((self.lead.round, self.lead.now));
-        let (round, commit) = (self.lead.round, self.commit);
-        for at in 0..self.lead.peers.len() {
-            let peer = &self.lead.peers[at];
+        self.leader_state.round += 1;
+        self.leader_state
+            .pending_round
+            .get_or_insert((self.leader_state.round, self.leader_state.now));
+        let (round, commit) = (self.leader_state.round, self.commit);
+        for at in 0..self.leader_state.peers.len() {
+            let peer = &self.leader_state.peers[at];
             // Beyond `matched`, the receiver's log may have other entries at the same indexes.
             let capped =
                 if self.planted(Bug::HeartbeatCommitUncapped) { commit } else { peer.matched };
             let to = peer.id;
-            let commit = commit.min(self.told_commit(to)).min(capped);
+            let commit = commit.min(self.advertised_commit(to)).min(capped);
             self.send(to, Body::Heartbeat { commit, round });
         }
     }
 
-    pub(crate) fn heartbeat_answered(&mut self, from: NodeId, round: u64) -> Result<(), Refused> {
-        let latest = self.lead.round;
+    pub(crate) fn handle_heartbeat_response(
+        &mut self,
+        from: NodeId,
+        round: u64,
+    ) -> Result<(), Refused> {
+        let latest = self.leader_state.round;
         if round > latest {
-            return Err(Refused::Malformed { from, what: "the heartbeat was never sent" });
+            return Err(Refused::Malformed { from, what: "it acknowledges an unsent heartbeat" });
         }
         let counted = if self.planted(Bug::CountEarlierRound) { latest } else { round };
-        if let Some(peer) = self.lead.peer_mut(from) {
+        if let Some(peer) = self.leader_state.peer_mut(from) {
             peer.round = peer.round.max(counted);
         }
-        self.nudge(from);
+        self.resume_if_stalled(from);
         self.confirm_rounds();
         Ok(())
     }
 
-    /// Whether this member leads and a quorum has said so lately: it has answered heartbeats that
-    /// began at most half an election timeout ago. A leader that is cut off notices it by this long
-    /// before it steps down. Where each answer takes longer, this is never so. Reads do not need
-    /// this; they ask the quorum each time.
+    /// Whether this member is the leader and a quorum has acknowledged a heartbeat round that
+    /// started at most half an election timeout ago. This detects a partition well before the
+    /// leader steps down. It is always false if round trips take longer than that. Reads do not
+    /// rely on it; each read is confirmed by a quorum.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
-        let is_recent =
-            || self.lead.now - self.lead.confirmed <= u64::from(self.config.election_ticks / 2);
-        self.role == Role::Leader && (is_recent() || self.is_quorum_alone())
+        let is_recent = || {
+            self.leader_state.now - self.leader_state.confirmed_at
+                <= u64::from(self.config.election_ticks / 2)
+        };
+        self.role == Role::Leader && (is_recent() || self.is_sole_voter())
     }
 
-    /// A follower's log is durable and equal to this leader's up to `matched`.
-    pub(crate) fn appended(
+    /// Handles an acknowledgement: the follower's log is durable and matches up to `matched`.
+    pub(crate) fn handle_append_response(
         &mut self,
         from: NodeId,
         matched: Index,
@@ -175,9 +184,12 @@ impl Raft {
     ) -> Result<(), Refused> {
         let (last, first) = (self.log.last().index, self.log.first());
         if matched > last {
-            return Err(Refused::Malformed { from, what: "it acknowledges more than the log has" });
+            return Err(Refused::Malformed {
+                from,
+                what: "it acknowledges entries past the log's end",
+            });
         }
-        let Some(peer) = self.lead.peer_mut(from) else { return Ok(()) };
+        let Some(peer) = self.leader_state.peer_mut(from) else { return Ok(()) };
         peer.counts = counts;
         if peer.acknowledged(matched, first) || matched == last {
             self.advance_commit();
@@ -186,50 +198,51 @@ impl Raft {
         Ok(())
     }
 
-    /// Commits all entries up to the last one that is durable on a quorum, if that is of this
-    /// leader's term (section 5.4.2).
+    /// Advances the commit index to the last entry that is durable on a quorum, if that entry is
+    /// from the current term (section 5.4.2).
     pub(crate) fn advance_commit(&mut self) {
         let own = if self.planted(Bug::CountUnpersisted) {
             self.log.last().index
         } else {
             self.log.persisted()
         };
-        let (me, lead) = (self.config.id, &self.lead);
+        let (me, leader_state) = (self.config.id, &self.leader_state);
         let held = |id| {
             if id == me {
                 return own;
             }
-            lead.peer(id).filter(|peer| peer.counts).map_or(Index(0), |peer| peer.matched)
+            leader_state.peer(id).filter(|peer| peer.counts).map_or(Index(0), |peer| peer.matched)
         };
-        let agreed = self.electorate().reached(held);
-        let own_term = agreed >= lead.term_begins || self.planted(Bug::CommitOlderTerm);
+        let agreed = self.joint_config().reached(held);
+        let own_term =
+            agreed >= leader_state.term_start_index || self.planted(Bug::CommitOlderTerm);
         if agreed > self.commit && own_term {
             self.count_committed(agreed);
             self.commit = agreed;
         }
     }
 
-    /// Subtracts the entries up to `to`, which are committed now, from the waiting bytes.
+    /// Subtracts the newly committed entries up to `to` from `uncommitted_bytes`.
     fn count_committed(&mut self, to: Index) {
-        // The leader's first entry does not count. All later entries are in memory until they are
-        // committed.
-        let from = self.commit.next().max(self.lead.term_begins.next());
+        // The leader's no-op entry was never counted. All later entries stay in memory until they
+        // are committed.
+        let from = self.commit.next().max(self.leader_state.term_start_index.next());
         let count = usize::try_from(to.next().0.saturating_sub(from.0)).unwrap_or(usize::MAX);
         if count == 0 {
             return;
         }
         let entries = self.log.in_memory(from).expect("uncommitted proposals are in memory");
         let bytes: usize = entries.take(count).map(Entry::bytes).sum();
-        self.lead.uncommitted_bytes -= bytes;
+        self.leader_state.uncommitted_bytes -= bytes;
     }
 
     /// Appends a normal entry to the leader's log and returns its position. The next
-    /// [`Output`](crate::Output) persists the entry and sends it to the other members, together
-    /// with all entries that were proposed meanwhile.
+    /// [`Output`](crate::Output) persists and replicates it, batched with all other entries
+    /// proposed since the previous output.
     ///
     /// # Errors
-    /// When this member is not the leader, when it is handing leadership over, or when too many
-    /// bytes wait to be committed.
+    /// If this member is not the leader, a leadership transfer is in progress, or too many bytes
+    /// are uncommitted.
     pub fn propose(&mut self, data: Bytes) -> Result<Position, Refused> {
         self.append(EntryKind::Normal, data)
     }
@@ -237,16 +250,16 @@ impl Raft {
     /// Appends an entry to the leader's log.
     pub(crate) fn append(&mut self, kind: EntryKind, data: Bytes) -> Result<Position, Refused> {
         let bytes = Entry::OVERHEAD + data.len();
-        if let Err(refused) = self.check_leader().and_then(|()| self.check_room(bytes)) {
+        if let Err(error) = self.check_leader().and_then(|()| self.check_capacity(bytes)) {
             self.stats.proposals_refused += 1;
-            return Err(refused);
+            return Err(error);
         }
-        self.lead.uncommitted_bytes += bytes;
+        self.leader_state.uncommitted_bytes += bytes;
         self.stats.proposed += 1;
         Ok(self.log.append(self.hard_state.term, kind, data))
     }
 
-    /// Checks that this member leads and accepts proposals.
+    /// Checks that this member is the leader and accepts proposals.
     pub(crate) fn check_leader(&self) -> Result<(), Refused> {
         if self.role != Role::Leader {
             return Err(Refused::NotLeader { leader: self.leader });
@@ -254,31 +267,34 @@ impl Raft {
         if !self.configuration.is_voter(self.config.id) {
             return Err(Refused::NotLeader { leader: None });
         }
-        match self.lead.transfer {
+        match self.leader_state.transfer {
             Some(transfer) => Err(Refused::Transferring { to: transfer.to }),
             None => Ok(()),
         }
     }
 
-    fn check_room(&self, bytes: usize) -> Result<(), Refused> {
-        let (uncommitted, limit) = (self.lead.uncommitted_bytes, self.config.max_uncommitted_bytes);
+    fn check_capacity(&self, bytes: usize) -> Result<(), Refused> {
+        let (uncommitted, limit) =
+            (self.leader_state.uncommitted_bytes, self.config.max_uncommitted_bytes);
         if uncommitted > 0 && bytes > limit.saturating_sub(uncommitted) {
             return Err(Refused::Full { uncommitted, bytes, limit });
         }
         // The other members can commit without this member's disk.
-        let (unwritten, limit) = (self.log.unwritten_bytes(), limit.saturating_mul(UNWRITTEN));
+        let (unwritten, limit) =
+            (self.log.unwritten_bytes(), limit.saturating_mul(UNWRITTEN_LIMIT_FACTOR));
         if unwritten > limit {
             return Err(Refused::Full { uncommitted: unwritten, bytes, limit });
         }
         Ok(())
     }
 
-    /// Takes proposals that a follower has forwarded. Refused ones are lost, as the contract
-    /// allows. A transfer that fails should lose nothing, so they wait for its end. If it succeeds,
-    /// they are lost, but then the new term tells the follower so.
-    pub(crate) fn propose_for(&mut self, proposals: &mut Vec<Proposal>) {
+    /// Appends proposals forwarded by a follower. Rejected ones are dropped silently, as the
+    /// contract allows. During a leadership transfer they are held, so that a failed transfer loses
+    /// nothing. If the transfer succeeds they are dropped, and the follower infers that from the
+    /// new term.
+    pub(crate) fn handle_forwarded_proposals(&mut self, proposals: &mut Vec<Proposal>) {
         for proposal in proposals.drain(..) {
-            if self.lead.transfer.is_some() {
+            if self.leader_state.transfer.is_some() {
                 self.hold(proposal);
                 continue;
             }
@@ -293,21 +309,22 @@ impl Raft {
 
     fn hold(&mut self, proposal: Proposal) {
         let (Proposal::Normal(data) | Proposal::Configuration { data, .. }) = &proposal;
-        let bytes = self.lead.held_bytes + Entry::OVERHEAD + data.len();
+        let bytes = self.leader_state.held_bytes + Entry::OVERHEAD + data.len();
         if bytes <= self.config.max_uncommitted_bytes {
-            self.lead.held_bytes = bytes;
-            self.lead.held.push(proposal);
+            self.leader_state.held_bytes = bytes;
+            self.leader_state.held.push(proposal);
         } else {
             self.stats.proposals_refused += 1;
         }
     }
 
-    /// Takes the proposals that have waited for a transfer, if this member still leads after it.
+    /// Appends the proposals held during a leadership transfer, if this member is still the leader
+    /// afterwards.
     pub(crate) fn propose_held(&mut self) {
-        if self.lead.transfer.is_none() && !self.lead.held.is_empty() {
-            self.lead.held_bytes = 0;
-            let mut held = std::mem::take(&mut self.lead.held);
-            self.propose_for(&mut held);
+        if self.leader_state.transfer.is_none() && !self.leader_state.held.is_empty() {
+            self.leader_state.held_bytes = 0;
+            let mut held = std::mem::take(&mut self.leader_state.held);
+            self.handle_forwarded_proposals(&mut held);
         }
     }
 }

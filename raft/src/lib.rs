@@ -1,40 +1,39 @@
-//! Raft consensus as a pure state machine: no clock, no socket, no file, no thread, no async.
+//! Raft consensus as a sans-I/O state machine: no clock, socket, file, thread or async runtime.
 //!
-//! A [`Raft`] takes one [`Input`] at a time and returns an [`Output`]: data to make durable,
-//! messages to send, entries to apply. The program that uses this crate, the *driver*, does that
-//! work and reports the results as further inputs. The same seed and the same inputs always give
-//! the same outputs.
+//! A [`Raft`] accepts one [`Input`] at a time and returns an [`Output`]: data to persist, messages
+//! to send, entries to apply. The code that uses this crate, the *driver*, performs that work and
+//! reports the results as further inputs. The same seed and inputs always give the same outputs,
+//! which makes deterministic simulation possible.
 //!
-//! # The design
+//! # Design
 //!
-//! [`Raft`] is one member of a cluster. The module `raft` dispatches the inputs, and `take`
-//! collects the outputs. Between them are the rules of the protocol, one file for each subject.
-//! Plain section numbers refer to the Raft paper (its extended version), the others to Diego
-//! Ongaro's dissertation:
+//! [`Raft`], also called the *core*, is one member of a cluster. The module `raft` dispatches
+//! inputs, and `take` collects outputs. The protocol itself has one module per subject. Plain
+//! section numbers refer to the extended Raft paper, the others to Diego Ongaro's dissertation:
 //!
-//! | file | subject | source |
+//! | module | subject | source |
 //! | --- | --- | --- |
-//! | `election` | pre-vote, votes, the lease on a vote | section 5.2; dissertation 9.6, 6.2 |
-//! | `follower` | appending the leader's entries, acknowledging, forwarding proposals | 5.3 |
-//! | `leader` | appending, committing, check-quorum, rounds of heartbeats | 5.3, 5.4.2 |
-//! | `replicate` | batches, pipelines, entries that are no longer in memory | 5.3; dissertation 10.2 |
-//! | `persistence` | what must be durable before a message leaves | dissertation 10.2.1 |
-//! | `membership` | simple and joint changes of the configuration | section 6 |
-//! | `reads` | read index, in batches | section 8; dissertation 6.4 |
-//! | `snapshot` | sending and installing a snapshot | section 7 |
-//! | `transfer` | handing leadership over | dissertation 3.10 |
-//! | `recovery` | a member whose log was damaged | beyond the paper |
+//! | `election` | pre-vote, voting, leader lease | section 5.2; dissertation 9.6, 6.2 |
+//! | `follower` | appending, acknowledging, forwarding proposals | 5.3 |
+//! | `leader` | proposing, committing, check-quorum, heartbeats | 5.3, 5.4.2 |
+//! | `replicate` | batching, pipelining, fetching old entries | 5.3; dissertation 10.2 |
+//! | `persistence` | what must be durable before a message is sent | dissertation 10.2.1 |
+//! | `membership` | single-member changes and joint consensus | section 6 |
+//! | `reads` | batched read index | section 8; dissertation 6.4 |
+//! | `snapshot` | sending and installing snapshots | section 7 |
+//! | `transfer` | leadership transfer | dissertation 3.10 |
+//! | `recovery` | rejoining after log corruption | not in the paper |
 //!
-//! The rules use parts that do not depend on each other. `log` has the newest entries in memory,
-//! and knows only the terms of the older ones (`terms`). `handout` gives each committed entry to
-//! the driver exactly once. `progress` is what a leader knows about one member. `quorum` calculates
+//! These modules share a few independent data structures. `log` keeps the newest entries in memory,
+//! and only the terms of older ones (`terms`). `apply_queue` returns each committed entry to the
+//! driver exactly once. `progress` tracks one follower for the leader. `quorum` computes
 //! majorities. A single voter follows the same rules as any other cluster.
 //!
-//! This crate differs from the paper in two points. A change of configuration takes effect when it
-//! is *applied*, not when it is in the log, because the state machine may reject it; `membership`
-//! explains why quorums still overlap. And persistence is asynchronous: a leader sends entries
-//! while it writes them to its own disk. So an entry may be committed, and even applied, before it
-//! is on the leader's disk.
+//! This crate differs from the paper in two ways. First, a configuration change takes effect when
+//! it is *applied*, not when it is appended, because the state machine may reject it; `membership`
+//! explains why quorums still overlap. Second, persistence is asynchronous: a leader replicates
+//! entries while writing them to its own disk. An entry may therefore be committed, and even
+//! applied, before it is on the leader's disk.
 //!
 //! # The driver's loop
 //!
@@ -50,7 +49,7 @@
 //! let restart = Restart::new(&config, hard_state, Position::default(), members);
 //! let mut raft = Raft::new(config, restart, 42)?;
 //!
-//! raft.step(Input::Campaign)?; // Alone: no need to wait for the election clock.
+//! raft.step(Input::Campaign)?; // A single voter need not wait for the election timeout.
 //! for turn in 0..5 {
 //!     if raft.status().role == Role::Leader {
 //!         raft.propose(format!("put {turn}").into())?;
@@ -73,22 +72,23 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Any number of inputs may go in before the next [`Raft::take`], which returns all their results
-//! at once. This groups writes: all proposals that arrive during one persist share the next one.
+//! The driver may step any number of inputs before the next [`Raft::take`], which returns all their
+//! results at once. This gives group commit: all proposals that arrive during one persist share the
+//! next one.
 //!
-//! # What goes in, what comes out
+//! # Outputs and the inputs that complete them
 //!
-//! | comes out | the driver | goes in |
+//! | output | the driver | input |
 //! | --- | --- | --- |
-//! | [`Output::persist`] | makes its parts durable, in their order | [`Input::Persisted`] |
+//! | [`Output::persist`] | makes its parts durable, in order | [`Input::Persisted`] |
 //! | [`Output::committed`] | applies the entries, in order | [`Input::Applied`] |
-//! | … the last may be a change of configuration | applies or rejects it | [applied], [rejected] |
+//! | … the last may be a configuration change | applies or rejects it | [applied], [rejected] |
 //! | [`Output::fetches`] | reads old entries from the log | [`Input::Fetched`] |
 //! | [`Output::reads`] | serves each read once its index is applied | |
-//! | [`Output::reads_failed`] | asks again, or tells the client | |
+//! | [`Output::reads_failed`] | retries, or fails the client's request | |
 //! | [`Output::messages`] | sends them | [`Input::Message`] at the receiver |
-//! | [`Output::snapshots`] | sends its state to a member | [`Input::SnapshotReport`] |
-//! | [`Output::install`] | replaces its state and log by a snapshot | [installed], [failed] |
+//! | [`Output::snapshots`] | sends a snapshot to a member | [`Input::SnapshotReport`] |
+//! | [`Output::install`] | replaces its state and log with a snapshot | [installed], [failed] |
 //! | [`Output::role`] | learns of a new term, role or leader | |
 //!
 //! [applied]: Input::ConfigurationApplied
@@ -96,57 +96,59 @@
 //! [installed]: Input::Installed
 //! [failed]: Input::InstallFailed
 //!
-//! Other inputs come from the driver's side: [`Input::Tick`] at a steady pace, [`Raft::propose`]
-//! and [`Input::Read`] for clients, [`Input::Checkpointed`] when entries leave the log,
-//! [`Input::Transfer`] to hand leadership over, [`Input::LeaderLost`] and [`Input::Unreachable`]
-//! when a connection fails.
+//! The driver initiates the other inputs: [`Input::Tick`] at a fixed interval, [`Raft::propose`]
+//! and [`Input::Read`] for clients, [`Input::Checkpointed`] when it compacts the log,
+//! [`Input::Transfer`] for a leadership transfer, and [`Input::LeaderLost`] and
+//! [`Input::Unreachable`] when a connection fails.
 //!
-//! Messages, and what belongs on a disk, have stable bytes: [`Message::encode`],
-//! [`Entry::encode`], [`HardState::encode`], [`Change::encode`] and [`Configuration::encode`], each
-//! with its `decode`. `FORMAT.md` describes them.
+//! Messages and persistent state have stable encodings, specified in `FORMAT.md`:
+//! [`Message::encode`], [`Entry::encode`], [`HardState::encode`], [`Change::encode`] and
+//! [`Configuration::encode`], each with a matching `decode`.
 //!
-//! # What must be durable before what
+//! # Durability contract
 //!
 //! 1. The driver makes the parts of a [`Persist`] durable in order: first the hard state, then the
-//!    changes of the log. When all of it is durable, it reports [`Input::Persisted`]. At most one
-//!    persist is outstanding at a time. If a persist fails, the driver must stop the member: after
-//!    a failed sync the disk may have forgotten what the member promised.
-//! 2. All other parts of an output may be carried out at once, even during a persist. The core
-//!    itself holds back whatever must not leave the member before it is durable: its votes, its
-//!    acknowledgements, and its own share in a majority.
+//!    log changes. When all of it is durable, it reports [`Input::Persisted`]. At most one persist
+//!    is outstanding at a time. If a persist fails, the driver must stop the member: after a failed
+//!    sync the disk may have lost data that the member has acknowledged.
+//! 2. All other parts of an output may be processed at once, even during a persist. The core itself
+//!    holds back everything that depends on durability: its votes, its acknowledgements, and
+//!    counting itself towards a majority.
 //! 3. A checkpoint of the state machine must not get ahead of the durable log, which ends at
-//!    [`Status::persisted`]. (The disk may hold further entries that are about to be cut off.)
-//!    Entries may leave the log only when a checkpoint contains them. Then the next start finds
-//!    what [`Raft::new`] requires: a log that reaches the applied position and agrees with it, and
-//!    a term that is at least as high as the log's.
-//! 4. The commit index is not stored. A restarted member learns it again: from the leader, from the
-//!    answers to its own campaign, and at the latest from the first entry of a new term. In one
-//!    case the log itself proves that an entry was committed: when it is a change of configuration,
-//!    and another change follows it. Such an entry counts as committed from the start.
+//!    [`Status::persisted`]. (The disk may hold further entries that are about to be truncated.)
+//!    Entries may be compacted only when a checkpoint covers them. The next start then finds what
+//!    [`Raft::new`] requires: a log that reaches the applied position and agrees with it, and a
+//!    term at least as high as the log's.
+//! 4. The commit index is not stored. A restarted member relearns it from the leader, from the
+//!    responses to its own campaign, or at the latest from the first entry of a new term. In one
+//!    case the log itself proves that an entry was committed: a configuration change that is
+//!    followed by another one, because a leader appends a change only after the previous one is
+//!    committed. The earlier change is treated as committed at startup.
 //!
-//! # What is bounded
+//! # Limits and backpressure
 //!
-//! Each of these has a limit:
-//! - proposals that are not committed yet ([`Config::max_uncommitted_bytes`]; further ones are
-//!   refused with [`Refused::Full`]);
-//! - proposals that wait for the leader's own disk, committed or not (eight times that limit);
+//! Each of these is bounded:
+//! - uncommitted proposals ([`Config::max_uncommitted_bytes`]; further ones are rejected with
+//!   [`Refused::Full`]);
+//! - proposals not yet on the leader's own disk, committed or not (8 times that limit);
 //! - committed entries that are not applied yet ([`Config::max_committed_bytes`]);
-//! - waiting reads ([`Config::max_reads`]);
+//! - pending reads ([`Config::max_reads`]);
 //! - durable entries in memory ([`Config::tail_bytes`]);
-//! - what is under way to each member ([`Config::max_inflight_appends`],
+//! - data in flight to each follower ([`Config::max_inflight_appends`],
 //!   [`Config::max_inflight_bytes`], and one snapshot).
 //!
-//! No call waits for a disk. Entries that are no longer in memory are fetched by the driver, while
-//! the member goes on.
+//! No call blocks on a disk. The driver fetches entries that are no longer in memory while the
+//! member keeps running.
 //!
-//! # What is refused
+//! # Invalid input
 //!
-//! Data from a peer or a disk never makes [`Raft::step`] panic. If the input is [`Refused`], the
-//! member has not changed, with one exception: it may have learned the term of a refused message,
-//! and that the sender is alive. Asserts guard only the core's own invariants, which [`Raft`]
-//! lists.
+//! Data from a peer or a disk never makes [`Raft::step`] panic. If it returns [`Refused`], the
+//! member's state is unchanged, with one exception: it may have learned the term of a rejected
+//! message, and that the sender is alive. Assertions guard only the core's own invariants, which
+//! [`Raft`] lists.
 
 // The interface for the driver.
+mod compat;
 mod config;
 mod entry;
 mod number;
@@ -161,7 +163,7 @@ mod format;
 mod restart;
 mod status;
 
-// The implementation: the member, its rules, and the parts that the rules use.
+// The implementation: the member, the protocol, and supporting data structures.
 mod raft;
 mod take;
 
@@ -174,23 +176,25 @@ mod replicate;
 mod snapshot;
 mod transfer;
 
-mod chance;
-mod handout;
+mod apply_queue;
 mod log;
 mod nonce;
 mod persistence;
+mod pool;
 mod progress;
 mod quorum;
 mod reads;
-mod spare;
+mod rng;
 mod terms;
 
 #[cfg_attr(not(feature = "planted-bugs"), allow(dead_code, reason = "only that feature uses it"))]
 mod planted;
 
-/// The type of payloads, and of bytes to decode. A `Vec<u8>` and a `&'static str` turn into it.
+/// The type of payloads and of decoder input. `Vec<u8>` and `&'static str` convert into it.
 pub use bytes::Bytes;
 
+#[doc(hidden)]
+pub use compat::Feed;
 pub use config::Config;
 pub use configuration::{Change, ChangeStep, Configuration};
 pub use entry::{Entry, EntryKind};
@@ -205,7 +209,7 @@ pub use output::{
 pub use planted::{Bug, without_asserts};
 pub use raft::Raft;
 pub use restart::Restart;
-pub use status::{Feed, PeerStatus, Stats, Status};
+pub use status::{PeerStatus, ProgressState, Stats, Status};
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

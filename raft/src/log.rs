@@ -1,4 +1,5 @@
-//! The log in the core: the newest entries are in memory, and of the older ones only the terms.
+//! The part of the Raft log that is kept in memory: the newest entries in full, and only the terms
+//! of older entries.
 //!
 //! ```text
 //!            first         tail              sent        last
@@ -8,8 +9,12 @@
 //!                               persisted written  handed out
 //! ```
 //!
-//! All entries that are not durable are in memory. Of the durable ones, the newest are, within a
-//! limit in bytes.
+//! Entries before `first` were compacted (*released*). Entries from `first` to `tail` are only on
+//! disk, and the application fetches them on request. Entries after `sent` have not been handed to
+//! the application for writing yet.
+//!
+//! Every entry that is not durable is in memory. The newest durable entries are cached too, up to a
+//! byte limit.
 
 use std::collections::VecDeque;
 
@@ -32,20 +37,20 @@ pub(crate) struct Log {
     /// The position of the last entry.
     last: Position,
     terms: Terms,
-    /// Entries up to this index have been handed out to be persisted.
+    /// Entries up to this index have been returned to the driver in a persist.
     sent: Index,
     /// Entries up to this index are durable.
     persisted: Index,
-    /// Entries from this index on were handed out to be persisted, and then cut off. The disk still
-    /// has to cut them off.
+    /// Entries from this index on were truncated after being returned in a persist. The next
+    /// persist must truncate them on disk.
     cut: Option<Index>,
-    /// Indexes of the changes of configuration that are not applied yet, in ascending order.
+    /// Indexes of the unapplied configuration changes, in ascending order.
     configurations: VecDeque<Index>,
 }
 
 impl Log {
     /// An empty log that continues after `position`.
-    pub(crate) fn behind(position: Position) -> Log {
+    pub(crate) fn after(position: Position) -> Log {
         Log {
             first: position.index.next(),
             tail: VecDeque::new(),
@@ -62,7 +67,7 @@ impl Log {
     /// A durable log whose first known entry is `entry`.
     fn beginning_with(entry: Entry) -> Log {
         let position = entry.position();
-        let mut log = Log::behind(Position::new(position.index.previous(), position.term));
+        let mut log = Log::after(Position::new(position.index.previous(), position.term));
         log.terms = Terms::from(position);
         log.push_durable(entry);
         log
@@ -88,13 +93,15 @@ impl Log {
         self.tail_bytes
     }
 
-    /// Bytes of the entries in memory if none of them is durable. Otherwise 0: then those that are
-    /// not durable fit into the limit of [`Log::evict`], or will after its next call.
+    /// Returns the size of the entries in memory if none of them is durable. Otherwise returns 0:
+    /// the unwritten entries then fit within the limit of [`Log::evict`], or will after its next
+    /// call.
     pub(crate) fn unwritten_bytes(&self) -> usize {
         if self.persisted < self.tail_first() { self.tail_bytes } else { 0 }
     }
 
-    /// The term of the entry at `index`, unless the log ends before it or has forgotten its term.
+    /// The term of the entry at `index`. `None` if it is past the end or its term is no longer
+    /// known.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index == Index(0) && self.first <= Index(1) {
             // All logs are equal before their first entry.
@@ -103,47 +110,46 @@ impl Log {
         if index > self.last.index { None } else { self.terms.at(index) }
     }
 
-    /// The position at `index`, unless the log ends before it or has forgotten its term.
+    /// The position at `index`. `None` if it is past the end or its term is no longer known.
     pub(crate) fn position(&self, index: Index) -> Option<Position> {
         self.term(index).map(|term| Position::new(index, term))
     }
 
-    /// The last position of this log that may also be in a log that holds `other`. Neither its
-    /// index nor its term is higher than that of `other`. None if this log has forgotten the terms
-    /// there.
+    /// Returns the last position in this log that a log containing `other` may share: neither its
+    /// index nor its term exceeds that of `other`. `None` if the terms there are no longer known.
     pub(crate) fn may_agree(&self, other: Position) -> Option<Position> {
         self.terms.last_at_most(Position::new(other.index.min(self.last.index), other.term))
     }
 
-    /// The last index whose term this log has forgotten; 0 if it knows all.
-    pub(crate) fn forgotten(&self) -> Index {
-        self.terms.forgotten()
+    /// The last index whose term is no longer known; 0 if all are known.
+    pub(crate) fn last_unknown_term_index(&self) -> Index {
+        self.terms.last_unknown_term_index()
     }
 
-    /// Indexes of the changes of configuration that are not applied yet, in ascending order.
+    /// Indexes of the unapplied configuration changes, in ascending order.
     pub(crate) fn configurations(&self) -> &VecDeque<Index> {
         &self.configurations
     }
 
-    /// The entries from `from` on, or none if the entry at `from` is no longer in memory.
+    /// The entries from `from` on, or `None` if the entry at `from` is no longer in memory.
     pub(crate) fn in_memory(&self, from: Index) -> Option<impl Iterator<Item = &Entry>> {
         let skip = usize::try_from(from.0.checked_sub(self.tail_first().0)?).ok()?;
         (skip <= self.tail.len()).then(|| self.tail.range(skip..))
     }
 
-    /// Index of the first entry in memory; of the next entry if none is.
+    /// The index of the first entry in memory, or of the next entry if memory is empty.
     pub(crate) fn tail_first(&self) -> Index {
         Index(self.last.index.0 + 1 - self.tail.len() as u64)
     }
 
-    /// Appends an entry of a leader in `term`, and returns its position.
+    /// Appends a new entry as the leader of `term`, and returns its position.
     pub(crate) fn append(&mut self, term: Term, kind: EntryKind, data: Bytes) -> Position {
         let position = Position::new(self.last.index.next(), term);
         self.push(Entry { term, index: position.index, kind, data });
         position
     }
 
-    /// Appends the entry that follows on the last one.
+    /// Appends `entry`, which must directly follow the last one.
     pub(crate) fn push(&mut self, entry: Entry) {
         let position = entry.position();
         if self.last.term != position.term {
@@ -157,8 +163,8 @@ impl Log {
         self.tail.push_back(entry);
     }
 
-    /// Cuts off the entries from `from` on, which conflict with the leader's log (section 5.3).
-    /// They are not committed.
+    /// Removes the entries from `from` on, which are uncommitted and conflict with the leader's log
+    /// (section 5.3).
     pub(crate) fn truncate(&mut self, from: Index) {
         while self.tail.back().is_some_and(|entry| entry.index >= from) {
             self.tail_bytes -= self.tail.pop_back().map_or(0, |entry| entry.bytes());
@@ -182,7 +188,7 @@ impl Log {
         self.persisted = self.last.index;
     }
 
-    /// Adds an entry that was read from the durable log at the start.
+    /// Adds an entry read from the durable log at startup.
     pub(crate) fn restore(
         &mut self,
         entry: Entry,
@@ -212,20 +218,20 @@ impl Log {
         Ok(())
     }
 
-    /// The durable log begins at `first`, before the restored entries.
+    /// Records that the durable log starts at `first`, before the restored entries.
     pub(crate) fn begins_at(&mut self, first: Index) {
         self.first = self.first.min(first);
     }
 
-    /// Returns the index from which the durable log must be cut off, if any, and the entries to
-    /// append after that. `list` provides a vector with room for that many entries.
+    /// Returns the index from which the durable log must be truncated, if any, and the entries to
+    /// append afterwards. `list` provides a vector with the given capacity.
     pub(crate) fn take_unsent(
         &mut self,
         list: impl FnOnce(usize) -> Vec<Entry>,
     ) -> (Option<Index>, Vec<Entry>) {
         let count = usize::try_from(self.last.index.0 - self.sent.0).unwrap_or(usize::MAX);
         let mut entries = list(count);
-        let unsent = self.in_memory(self.sent.next()).expect("what is not durable is in memory");
+        let unsent = self.in_memory(self.sent.next()).expect("unwritten entries are in memory");
         entries.extend(unsent.cloned());
         self.sent = self.last.index;
         (self.cut.take(), entries)
@@ -236,11 +242,12 @@ impl Log {
         self.sent < self.last.index || self.cut.is_some()
     }
 
-    /// The entries up to `index`, which had been handed out to be persisted, are durable.
+    /// Marks the entries up to `index` as durable. They must have been returned in a persist.
     pub(crate) fn persisted_to(&mut self, index: Index) {
         invariant!(
             self.persisted <= index && index <= self.sent,
-            "durable up to {}, reported {index}, handed out {}",
+            "index {index} was reported durable, but must be between {} (already durable) and {} \
+             (last entry given to the disk)",
             self.persisted,
             self.sent
         );
@@ -259,14 +266,14 @@ impl Log {
         }
     }
 
-    /// The changes of configuration up to `applied` have been applied.
+    /// Stops tracking the configuration changes up to `applied`.
     pub(crate) fn forget_configurations(&mut self, applied: Index) {
         while self.configurations.front().is_some_and(|&index| index <= applied) {
             self.configurations.pop_front();
         }
     }
 
-    /// The durable log no longer has the entries up to `index`.
+    /// Records that the durable log has been compacted up to `index`.
     pub(crate) fn release(&mut self, index: Index) {
         if index < self.first {
             return;

@@ -1,9 +1,10 @@
-//! The messages between members.
+//! The Raft messages that members exchange.
 //!
-//! The driver sends the messages, in the bytes of [`Message::encode`] or in others. The network may
-//! lose, repeat, delay and reorder messages, but a message must arrive unchanged or not at all.
-//! Only a repeated [`Body::Propose`] has an effect of its own: its entries are in the log twice.
-//! [`Body`] is not `#[non_exhaustive]` on purpose: whoever encodes it must learn of a new variant.
+//! The application sends them, using [`Message::encode`] or its own encoding. The network may drop,
+//! duplicate, delay and reorder messages, but must not modify them. All messages are idempotent
+//! except [`Body::Propose`], whose entries are appended again if it is duplicated. [`Body`] is
+//! deliberately not `#[non_exhaustive]`, so that a custom encoder fails to compile when a variant
+//! is added.
 
 use bytes::Bytes;
 
@@ -28,47 +29,47 @@ pub struct Message {
 /// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// Would you vote for me in the term `campaign`? The answer binds nobody.
+    /// A pre-vote request: would the receiver vote for the sender in term `campaign`? The response
+    /// is not binding.
     PreVote {
         /// The term in which the sender would campaign: the one after its current term.
         campaign: Term,
         /// The end of the sender's log.
         last: Position,
-        /// How far the sender knows the log to be committed. If the receiver has the same position
-        /// in its log, its log is committed up to there, too. This may be how the receiver learns
-        /// that it is a voter, and it may be the only member that can win an election.
+        /// The sender's commit position. If the receiver's log contains it, the receiver advances
+        /// its own commit index. This may be how the receiver learns that it is a voter, and it may
+        /// be the only member that can win an election.
         committed: Position,
     },
-    /// The answer to [`Body::PreVote`].
+    /// The response to [`Body::PreVote`].
     PreVoteAnswer {
-        /// The term that the question was about.
+        /// The `campaign` of the request.
         campaign: Term,
         /// Whether the voter would grant its vote.
         granted: bool,
-        /// How far the voter knows the log to be committed.
+        /// The voter's commit position.
         committed: Position,
     },
-    /// Vote for me in the message's term.
+    /// RequestVote, for the message's term.
     Vote {
         /// The end of the sender's log.
         last: Position,
-        /// How far the sender knows the log to be committed, as in [`Body::PreVote`].
+        /// The sender's commit position, as in [`Body::PreVote`].
         committed: Position,
-        /// The leader has asked the sender to campaign. So a receiver does not refuse its vote for
-        /// the sake of that leader.
+        /// The campaign is part of a leadership transfer, so the receiver votes even if it has
+        /// recently heard from the leader.
         transfer: bool,
     },
-    /// The answer to [`Body::Vote`], in the same term.
+    /// The response to [`Body::Vote`], in the same term.
     VoteAnswer {
         /// Whether the voter grants its vote.
         granted: bool,
-        /// How far the voter knows the log to be committed. If the candidate has the same position
-        /// in its log, its log is committed up to there, too. This may be how the candidate learns
-        /// who the voters are.
+        /// The voter's commit position. If the candidate's log contains it, the candidate advances
+        /// its own commit index. This may be how the candidate learns who the voters are.
         committed: Position,
     },
-    /// Entries of the leader's log. An append without entries tells the commit index, and checks
-    /// whether earlier entries have arrived.
+    /// AppendEntries. An empty append carries the commit index, and checks whether earlier entries
+    /// have arrived.
     Append {
         /// The position before `entries`. The receiver accepts the entries only if its log has it.
         previous: Position,
@@ -77,60 +78,60 @@ pub enum Body {
         /// The leader's commit index.
         commit: Index,
     },
-    /// The answer to an accepted [`Body::Append`] or [`Body::Snapshot`].
+    /// The response to an accepted [`Body::Append`] or [`Body::Snapshot`].
     Appended {
-        /// Up to this index the receiver's log is durable and equal to the leader's.
+        /// The follower's log is durable and matches the leader's up to this index.
         matched: Index,
-        /// Whether the leader may count the receiver in a majority. A member that is recovering a
-        /// damaged log says no, and its answers only keep the entries flowing. See
+        /// Whether the leader may count the follower towards a quorum. False while the follower is
+        /// recovering from log corruption; its responses then serve only for flow control. See
         /// [`Restart::recovering`](crate::Restart::recovering).
         counts: bool,
     },
-    /// The answer to a [`Body::Append`] whose `previous` is not in the receiver's log.
+    /// The rejection of a [`Body::Append`] whose `previous` is not in the follower's log.
     AppendRefused {
         /// The index of that `previous`.
         previous: Index,
-        /// The last position of the receiver's log that may still match the leader's log. Neither
-        /// its index nor its term is higher than that of the refused `previous`.
+        /// The last position in the follower's log that may still match the leader's. Neither its
+        /// index nor its term exceeds that of the rejected `previous`.
         hint: Position,
     },
-    /// The sender leads the term of this message.
+    /// A heartbeat from the leader of the message's term.
     Heartbeat {
         /// The leader's commit index, or the last entry that the receiver is known to have,
         /// whichever is lower.
         commit: Index,
-        /// The number of this round of heartbeats; it rises within a term. A read counts only
-        /// answers to rounds that began after the read arrived.
+        /// The number of this heartbeat round; it increases within a term. Only rounds that started
+        /// after a read arrived can confirm that read.
         round: u64,
     },
-    /// The answer to [`Body::Heartbeat`].
+    /// The response to [`Body::Heartbeat`].
     HeartbeatAnswer {
-        /// The round that is answered. 0 counts for no read. It comes from a member that is
-        /// recovering, and from any member that answers a leader of an earlier term.
+        /// The acknowledged round, or 0, which confirms no read. A recovering member sends 0, and
+        /// so does any member responding to the leader of an earlier term.
         round: u64,
     },
-    /// Reads that a follower forwards to the leader.
+    /// Read index requests that a follower forwards to the leader.
     Read {
-        /// The follower's names for the reads. It has never used them before.
+        /// One nonce per read, chosen by the follower and never reused.
         ids: Vec<ReadId>,
     },
-    /// The answer to [`Body::Read`].
+    /// The response to [`Body::Read`].
     ReadAnswer {
-        /// Each read with its name and its read index.
+        /// The nonce and read index of each read.
         reads: Vec<ReadReady>,
     },
-    /// Proposals that a follower forwards to the leader, in order. They may get lost without
-    /// notice. If this message arrives twice, the leader appends them twice. So either the
-    /// transport must not repeat it, or the state machine must be able to apply a proposal twice.
+    /// Proposals that a follower forwards to the leader, in order. They may be dropped silently. If
+    /// this message arrives twice, the leader appends them twice. So either the transport must not
+    /// duplicate it, or applying a proposal must be idempotent.
     Propose {
         /// At least one proposal.
         proposals: Vec<Proposal>,
     },
-    /// The sender leads, and asks the receiver to campaign at once, to take over leadership.
+    /// Leadership transfer: the leader tells the receiver to campaign at once.
     TimeoutNow,
-    /// The receiver's driver has received a whole snapshot of the state at `position`. The leader's
-    /// driver sends this message with the last piece of the snapshot, as
-    /// [`SnapshotRequest`](crate::SnapshotRequest) asks. The core itself never sends it.
+    /// The receiver's driver has received a complete snapshot of the state at `position`. The
+    /// leader's driver sends this message with the last chunk of the snapshot; see
+    /// [`SnapshotRequest`](crate::SnapshotRequest). The core itself never sends it.
     Snapshot {
         /// The last entry whose effects the snapshot contains.
         position: Position,
@@ -139,12 +140,12 @@ pub enum Body {
     },
 }
 
-/// The content of a future entry.
+/// A proposed entry that has not been appended yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposal {
     /// A normal entry.
     Normal(Bytes),
-    /// A change of configuration.
+    /// A configuration change.
     Configuration {
         /// The change, for the leader to check. The log does not keep it.
         change: Change,

@@ -1,37 +1,37 @@
-//! Names for the questions that a member sends to other members. No name is used twice.
+//! Nonces that identify read index requests between members.
 //!
-//! The receiver of a question may answer late, when the sender has restarted. If names were counted
-//! from 1 after each start, the sender could take the answer to an old question for the answer to a
-//! new one. So the core chooses the names that travel between members, and drivers may number their
-//! reads as they like.
+//! A response may arrive after the requester has restarted. If requests were numbered from 1 after
+//! each start, the requester could mistake the response to an old request for the response to a new
+//! one. So this crate chooses the ids that are sent between members, and applications may number
+//! their reads as they like.
 //!
-//! The core has no clock and no counter on disk, so the seed makes the difference between two
-//! starts. For a driver that always uses the same seed, two more things go into the names: the
-//! state with which the member starts, and the number of every heartbeat that it receives, since a
-//! leader never repeats these.
+//! This crate has no clock and no persistent counter, so the random seed is what distinguishes two
+//! starts of a member. An application might pass the same seed at every start. So the nonces also
+//! depend on the term, vote and log position that the member starts with, and on the round number
+//! of every heartbeat received, which a leader never repeats.
 
-use crate::chance::Chance;
 use crate::number::ReadId;
 use crate::restart::Restart;
+use crate::rng::Rng;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Nonces(Chance);
+pub(crate) struct Nonces(Rng);
 
 impl Nonces {
     pub(crate) fn new(seed: u64, restart: &Restart) -> Nonces {
-        let mut nonces = Nonces(Chance::new(seed));
+        let mut nonces = Nonces(Rng::new(seed));
         let (last, applied) = (restart.log.last(), restart.applied);
         let vote = restart.hard_state.vote.map_or(0, |node| node.0);
         let recovering = u64::from(restart.recovering.is_some());
         let term = restart.hard_state.term.0;
         let found = [term, vote, last.term.0, last.index.0, applied.index.0, recovering];
-        found.into_iter().for_each(|number| nonces.stir(number));
+        found.into_iter().for_each(|number| nonces.mix(number));
         nonces
     }
 
-    /// Mixes in a number that is probably different after another start.
-    pub(crate) fn stir(&mut self, number: u64) {
-        self.0 = Chance::new(self.0.next() ^ number);
+    /// Mixes in a number that is likely to differ between starts.
+    pub(crate) fn mix(&mut self, number: u64) {
+        self.0 = Rng::new(self.0.next() ^ number);
     }
 
     pub(crate) fn next(&mut self) -> ReadId {
@@ -46,22 +46,27 @@ mod tests {
     use super::*;
     use crate::{Config, Configuration, HardState, NodeId, Position, Term};
 
-    fn life(seed: u64, term: u64, heard: &[u64]) -> Nonces {
+    fn nonces_after_start(seed: u64, term: u64, heard: &[u64]) -> Nonces {
         let hard_state = HardState { term: Term(term), vote: None };
         let members = Configuration::lone(NodeId(1));
         let config = Config::new(NodeId(1));
         let restart = Restart::new(&config, hard_state, Position::default(), members);
         let mut nonces = Nonces::new(seed, &restart);
-        heard.iter().for_each(|&round| nonces.stir(round));
+        heard.iter().for_each(|&round| nonces.mix(round));
         nonces
     }
 
     #[test]
-    fn starts_that_differ_in_anything_share_no_name() {
-        let lives = [life(1, 1, &[]), life(2, 1, &[]), life(1, 2, &[]), life(1, 1, &[7])];
-        let mut names = BTreeSet::new();
-        for mut life in lives {
-            (0..1_000).for_each(|_| assert!(names.insert(life.next()), "a name comes twice"));
+    fn different_starts_share_no_nonce() {
+        let starts = [
+            nonces_after_start(1, 1, &[]),
+            nonces_after_start(2, 1, &[]),
+            nonces_after_start(1, 2, &[]),
+            nonces_after_start(1, 1, &[7]),
+        ];
+        let mut seen = BTreeSet::new();
+        for mut nonces in starts {
+            (0..1_000).for_each(|_| assert!(seen.insert(nonces.next()), "duplicate nonce"));
         }
     }
 }

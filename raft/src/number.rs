@@ -1,4 +1,4 @@
-//! The numbers of the protocol. Each has its own type, so that no two can be confused.
+//! Newtypes for terms, indexes and ids, so that they cannot be confused with each other.
 
 use std::fmt;
 
@@ -17,30 +17,30 @@ macro_rules! number {
 }
 
 number! {
-    /// A period of one leader: at most one leader is elected in each term. Votes are cast in terms
-    /// from 1 on; term 0 comes before all others.
+    /// A Raft term. At most one leader is elected per term. Elections start at term 1; term 0
+    /// precedes all others.
     Term
 }
 number! {
-    /// The place of an entry in the log, from 1. Index 0 comes before the first entry.
+    /// A log index, starting at 1. Index 0 precedes the first entry.
     Index
 }
 number! {
-    /// The id of a member. It is never given to another member.
+    /// The id of a member. It is never reused for another member.
     NodeId
 }
 number! {
-    /// The driver's name for a read that waits for its read index. While a read is unanswered, its
-    /// id must not be used again. The ids may start anew after each restart, because between
-    /// members a read has another name. One id may stand for any number of client reads.
+    /// The driver's id for a read index request. It must not be reused while the request is
+    /// pending. Ids may be reused after a restart, because members identify reads to each other by
+    /// a separate nonce. One id may stand for any number of client reads.
     ReadId
 }
 number! {
-    /// The number of a [`Persist`](crate::Persist), one higher than that of the persist before.
+    /// The sequence number of a [`Persist`](crate::Persist).
     PersistNumber
 }
 number! {
-    /// The number of a [`Fetch`](crate::Fetch), one higher than that of the fetch before.
+    /// The sequence number of a [`Fetch`](crate::Fetch).
     FetchNumber
 }
 
@@ -55,7 +55,7 @@ impl Index {
         Index(self.0.saturating_add(1))
     }
 
-    /// The index before this one; the one before 0 is 0.
+    /// The index before this one, saturating at 0.
     #[must_use]
     pub const fn previous(self) -> Index {
         Index(self.0.saturating_sub(1))
@@ -70,13 +70,13 @@ impl Term {
     }
 }
 
-/// The index of an entry, and the term of the leader that made it. If two logs share a position,
-/// they are equal up to it (Log Matching Property, section 5.3 of the paper).
+/// The index and term of an entry. If two logs share a position, they are identical up to it (Log
+/// Matching Property, section 5.3 of the paper).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Position {
     /// The index of the entry.
     pub index: Index,
-    /// The term of the leader that made the entry.
+    /// The term of the leader that created the entry.
     pub term: Term,
 }
 

@@ -1,30 +1,31 @@
-//! The outputs of the core.
+//! Outputs of the Raft state machine: the work that the application (the *driver*) must perform.
 
 use crate::configuration::Configuration;
 use crate::entry::Entry;
 use crate::message::Message;
 use crate::number::{FetchNumber, Index, NodeId, PersistNumber, Position, ReadId, Term};
 
-/// All work that is due since the last [`Raft::take`](crate::Raft::take). The driver may do the
-/// parts at the same time and in any order, unless a field says otherwise.
-#[must_use = "the core asks for each piece of work only once"]
+/// All work produced since the last [`Raft::take`](crate::Raft::take), comparable to etcd's
+/// `Ready`. The driver may process the parts concurrently and in any order, unless a field says
+/// otherwise.
+#[must_use = "this work is returned only once, and is lost if the output is dropped"]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Output {
     /// Data to make durable. At most one persist is outstanding: the next one comes after
-    /// [`Input::Persisted`](crate::Input::Persisted) has answered this one.
+    /// [`Input::Persisted`](crate::Input::Persisted) has completed this one.
     pub persist: Option<Persist>,
-    /// Messages to send at once. The core has held back each of them until everything that it
-    /// states was durable. Messages to the same member should keep their order, but nothing breaks
-    /// if they do not.
+    /// Messages to send at once. The core has already held back each one until the state that it
+    /// depends on was durable. Messages to the same member should stay in order, but reordering is
+    /// safe.
     pub messages: Vec<Message>,
     /// Entries to apply, in order, without waiting for `persist`. After a
-    /// [`Configuration`](crate::EntryKind::Configuration) entry no further entry comes until the
-    /// driver has answered it.
+    /// [`Configuration`](crate::EntryKind::Configuration) entry, no further entry is returned until
+    /// the driver has reported it as applied or rejected.
     pub committed: Vec<Entry>,
     /// Reads that may be served once their index is applied.
     pub reads: Vec<ReadReady>,
-    /// Reads that no leader has answered; the driver may ask again.
+    /// Reads that no leader confirmed; the driver may retry them.
     pub reads_failed: Vec<ReadId>,
     /// Entries to read from the durable log. At most one fetch is outstanding for this member
     /// itself, and one for each member to which it sends old entries.
@@ -50,8 +51,8 @@ pub struct Persist {
     pub entries: Vec<Entry>,
 }
 
-/// What a member must remember besides its log. The commit index is not part of it: a restarted
-/// member begins with the applied index, and learns the rest again.
+/// The state that a member must persist in addition to its log. It excludes the commit index: a
+/// restarted member starts from the applied index and relearns the rest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The latest term that this member has seen.
@@ -63,29 +64,30 @@ pub struct HardState {
 /// A read that may be served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadReady {
-    /// The driver's name for the read.
+    /// The driver's id for the read.
     pub id: ReadId,
     /// The state machine must have applied this index before the read is served.
     pub index: Index,
 }
 
-/// Entries to read from the durable log. [`Input::Fetched`](crate::Input::Fetched) answers.
+/// A request to read entries from the durable log. The driver responds with
+/// [`Input::Fetched`](crate::Input::Fetched).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// The number for the answer.
+    /// The number to put in the response.
     pub number: FetchNumber,
     /// The first entry.
     pub first: Index,
-    /// The last entry, unless `max_bytes` ends the answer earlier.
+    /// The last entry, unless `max_bytes` is reached first.
     pub last: Index,
-    /// The answer must not have more bytes than this; one entry always fits.
+    /// The maximum size of the response; a single entry may exceed it.
     pub max_bytes: usize,
 }
 
-/// A request to send a snapshot to a member, because the log no longer has the entries that it
-/// needs. The driver sends the state at the currently applied position, which is at `after` or
-/// later. With the last piece it sends [`Body::Snapshot`](crate::Body::Snapshot) in a message of
-/// this `term`. Meanwhile it keeps the log after that position. It reports the outcome as
+/// A request to send a snapshot to a member, because the entries that it needs have been compacted.
+/// The driver sends the state at the currently applied position, which is at or after `after`. With
+/// the last chunk it sends [`Body::Snapshot`](crate::Body::Snapshot) in a message with this `term`.
+/// Meanwhile it retains the log after that position. It reports the outcome as
 /// [`Input::SnapshotReport`](crate::Input::SnapshotReport).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotRequest {
@@ -93,14 +95,14 @@ pub struct SnapshotRequest {
     pub to: NodeId,
     /// The term for the message [`Body::Snapshot`](crate::Body::Snapshot).
     pub term: Term,
-    /// The lowest index at which a snapshot is of use.
+    /// The lowest index at which a snapshot is useful.
     pub after: Index,
 }
 
-/// A received snapshot, to replace the state machine and the log. The driver answers with
+/// A received snapshot, to replace the state machine and the log. The driver responds with
 /// [`Input::Installed`](crate::Input::Installed) or
-/// [`Input::InstallFailed`](crate::Input::InstallFailed). Until then the core hands out no entries
-/// to apply, and persists at most a hard state.
+/// [`Input::InstallFailed`](crate::Input::InstallFailed). Until then the core returns no entries to
+/// apply, and persists at most a hard state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Install {
     /// The member that sent the snapshot.
@@ -117,9 +119,9 @@ pub enum Role {
     /// Appends the entries of a leader, or waits for a leader. Learners are followers.
     #[default]
     Follower,
-    /// Asks the other voters whether it could win an election.
+    /// Runs a pre-vote to find out whether it could win an election.
     PreCandidate,
-    /// Asks the other voters for their votes.
+    /// Requests votes from the other voters.
     Candidate,
     /// Appends proposals to its log and replicates the log to the others.
     Leader,

@@ -1,17 +1,18 @@
-//! What must be durable before a member may state it.
+//! Asynchronous persistence: issues *persists* (requests to the application to make the term, the
+//! vote and new entries durable), and delays the actions that depend on them.
 //!
-//! One persist is under way at a time, while everything else goes on. Three statements must wait
-//! for the disk, and this module holds them back:
+//! At most one persist is in flight, and the member keeps running meanwhile. Three things must wait
+//! for the disk:
 //!
-//! | statement | must be durable first |
+//! | action | must be durable first |
 //! | --- | --- |
-//! | a vote, or a request for votes | term and vote: a member that forgot them could vote twice |
-//! | an acknowledgement | the term, and the acknowledged entries |
-//! | a leader's own share in a majority | the entries |
+//! | granting or requesting a vote | term and vote: a member that forgot them could vote twice |
+//! | acknowledging entries | the term, and the acknowledged entries |
+//! | a leader counting itself in a majority | the entries |
 //!
-//! No other message is a promise. Even the answer to a heartbeat may leave before the term is
-//! durable. It states that no later leader has this member's vote yet, and a vote leaves the member
-//! only after *its* term is durable.
+//! No other message depends on durable state. Even a heartbeat response may be sent before the term
+//! is durable. The response only confirms that this member has not voted in a later term. A crash
+//! cannot make that false, because a vote is sent only after its term is durable.
 
 use crate::error::Refused;
 use crate::number::{Index, PersistNumber};
@@ -22,19 +23,20 @@ use crate::raft::Raft;
 #[derive(Clone, Debug)]
 pub(crate) struct Persistence {
     outstanding: Option<Outstanding>,
-    /// The term and vote that were last handed out to be persisted.
+    /// The term and vote most recently returned in a persist.
     sent: HardState,
     /// The term and vote on disk.
     durable: HardState,
     last: PersistNumber,
 }
 
-/// What is durable when the persist with this number has been reported.
+/// What becomes durable when the persist with this number completes.
 #[derive(Clone, Copy, Debug)]
 struct Outstanding {
     number: PersistNumber,
     hard_state: HardState,
-    /// The last entry of this persist that is still in the log; none if the persist has no entries.
+    /// The last entry of this persist that is still in the log; `None` if the persist has no
+    /// entries.
     last: Option<Index>,
 }
 
@@ -48,18 +50,18 @@ impl Persistence {
         self.durable
     }
 
-    /// The term and vote that were last handed out to be persisted.
+    /// The term and vote most recently returned in a persist.
     pub(crate) fn sent(&self) -> HardState {
         self.sent
     }
 
-    /// Whether no persist is under way.
+    /// Whether no persist is in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.outstanding.is_none()
     }
 
-    /// Entries from `from` on were cut off the log. When they become durable, this says nothing
-    /// about the entries that replace them.
+    /// Records that the log was truncated from `from`, so that completing the outstanding persist
+    /// does not mark the replacement entries as durable.
     pub(crate) fn truncated(&mut self, from: Index) {
         if let Some(Outstanding { last: Some(last), .. }) = &mut self.outstanding {
             *last = (*last).min(from.previous());
@@ -82,8 +84,8 @@ impl Raft {
             return None;
         }
         let (truncate_from, entries) = if entries_due {
-            let spare = &mut self.spare;
-            self.log.take_unsent(|count| spare.list(count))
+            let pool = &mut self.pool;
+            self.log.take_unsent(|count| pool.get(count))
         } else {
             (None, Vec::new())
         };
@@ -113,7 +115,7 @@ impl Raft {
         }
         match self.role {
             Role::Leader => self.advance_commit(),
-            Role::Candidate => self.ask_for_votes(),
+            Role::Candidate => self.request_votes(),
             Role::Follower | Role::PreCandidate => {}
         }
         Ok(())
@@ -125,18 +127,18 @@ impl Raft {
     }
 
     /// Sends the votes and acknowledgements that had to wait for the disk.
-    pub(crate) fn say_what_is_durable(&mut self) {
-        if self.following.vote_answer_due && self.vote_is_durable() {
-            self.following.vote_answer_due = false;
+    pub(crate) fn send_durable_responses(&mut self) {
+        if self.follower_state.vote_response_due && self.vote_is_durable() {
+            self.follower_state.vote_response_due = false;
             if let Some(candidate) = self.hard_state.vote {
-                self.answer_vote(candidate, true);
+                self.send_vote_response(candidate, true);
             }
         }
         if self.role == Role::Follower && self.persistence.durable.term == self.hard_state.term {
             self.acknowledge();
         }
         if self.role == Role::Candidate && self.planted(Bug::VoteBeforeDurable) {
-            self.ask_for_votes();
+            self.request_votes();
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Bugs that a simulation has to find. Each is planted where a programmer could make it.
+//! Deliberately injected ("planted") bugs: realistic protocol mistakes that a test can switch on,
+//! to check that the simulation detects them.
 //!
-//! A build without the feature `planted-bugs` contains none of them, because [`Raft::planted`] is
-//! then the constant `false`. To plant another bug, add a variant to [`Bug`], and `if
-//! self.planted(Bug::…)` where the bug takes effect.
+//! Without the feature `planted-bugs`, [`Raft::planted`] is the constant `false` and the bugs are
+//! compiled out. To add a bug, add a variant to [`Bug`], and write `if self.planted(Bug::…)`
+//! where the bug takes effect.
 
 use crate::raft::Raft;
 
@@ -10,7 +11,7 @@ use crate::raft::Raft;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(
     not(feature = "planted-bugs"),
-    allow(dead_code, unreachable_pub, reason = "the feature makes it public")
+    allow(dead_code, unreachable_pub, reason = "public only with the `planted-bugs` feature")
 )]
 #[non_exhaustive]
 pub enum Bug {
@@ -22,29 +23,29 @@ pub enum Bug {
     VoteBeforeDurable,
     /// Never makes a term durable unless the member has voted in it.
     ForgetTerm,
-    /// Commits entries of earlier terms by counting their copies (figure 8 of the paper).
+    /// Commits entries of earlier terms by counting replicas (figure 8 of the paper).
     CommitOlderTerm,
     /// Counts the leader's own entries before they are durable.
     CountUnpersisted,
     /// Acknowledges entries before they are durable.
     AcknowledgeUnpersisted,
-    /// Counts entries as durable although they were cut off during the persist.
+    /// Counts entries as durable although they were truncated during the persist.
     CountTruncatedPersist,
     /// Accepts entries without checking the entry before them.
     AcceptWithoutPrevious,
     /// Keeps entries that differ from the leader's.
     KeepConflictingSuffix,
-    /// Hands out entries that are not committed.
+    /// Returns uncommitted entries for applying.
     ApplyBeyondCommit,
     /// Sends the commit index in heartbeats, even beyond the entries that the receiver holds.
     HeartbeatCommitUncapped,
-    /// Answers a read without a round of heartbeats.
+    /// Confirms a read without a heartbeat round.
     ReadWithoutRound,
-    /// Counts the answer to an older heartbeat for the latest round.
+    /// Counts the response to an older heartbeat towards the latest round.
     CountEarlierRound,
-    /// Answers reads before an entry of the leader's own term is committed.
+    /// Confirms reads before an entry of the leader's own term is committed.
     ReadBeforeOwnEntry,
-    /// Stays leader without a quorum, and answers the waiting reads.
+    /// Stays leader without a quorum, and confirms the pending reads.
     StayWithoutQuorum,
     /// Counts only the incoming voters of a joint configuration.
     SkipJoint,
@@ -52,20 +53,20 @@ pub enum Bug {
     LearnerVotes,
     /// Promotes a learner, however far it lags.
     PromoteLagging,
-    /// Proposes a change of configuration before the earlier one is applied.
+    /// Proposes a configuration change before the previous one is applied.
     ChangeWhilePending,
-    /// Uses the driver's numbers of reads between members, although they start anew after a
+    /// Sends the driver's read ids to the leader instead of nonces, although they repeat after a
     /// restart.
     RepeatReadNames,
     /// Drops proposals instead of forwarding them to the leader.
     ForwardNothing,
-    /// Takes the last change of voters as sealed after a restart.
+    /// Assumes after a restart that the last change of voters is sealed.
     ForgetSeal,
-    /// Accepts a change of voters although too few of the new voters answer.
+    /// Accepts a change of voters although too few of the new voters are responsive.
     LoseQuorum,
     /// Installs a snapshot although the member has already applied its entries.
     InstallBehind,
-    /// Lets a member with a damaged log vote and acknowledge at once.
+    /// Lets a member with a corrupt log vote and acknowledge at once.
     CountRecovering,
 }
 
@@ -74,18 +75,18 @@ thread_local! {
     static ASSERTING: std::cell::Cell<bool> = const { std::cell::Cell::new(true) };
 }
 
-/// Runs `simulation` on this thread without the core's own asserts, so that the simulation itself
-/// must find a planted bug.
+/// Runs `simulation` on this thread with the core's assertions disabled, so that the simulation
+/// itself must find a planted bug.
 #[cfg(feature = "planted-bugs")]
 pub fn without_asserts<T>(simulation: impl FnOnce() -> T) -> T {
-    /// Switches the asserts on again, even if the simulation panics.
-    struct Back(bool);
-    impl Drop for Back {
+    /// Re-enables the assertions, even if the simulation panics.
+    struct RestoreOnDrop(bool);
+    impl Drop for RestoreOnDrop {
         fn drop(&mut self) {
             ASSERTING.set(self.0);
         }
     }
-    let _back = Back(ASSERTING.replace(false));
+    let _restore = RestoreOnDrop(ASSERTING.replace(false));
     simulation()
 }
 
@@ -101,7 +102,7 @@ pub(crate) const fn asserting() -> bool {
     true
 }
 
-/// An assert of the core, which [`without_asserts`] can switch off.
+/// An assertion that [`without_asserts`] can disable.
 macro_rules! invariant {
     ($($claim:tt)*) => {
         if $crate::planted::asserting() {
@@ -117,7 +118,7 @@ impl Raft {
     pub fn plant(&mut self, bug: Bug) {
         self.bug = Some(bug);
         self.sealed |= bug == Bug::ForgetSeal;
-        self.count_by(self.configuration.clone());
+        self.switch_to_configuration(self.configuration.clone());
     }
 
     /// Whether this member has the bug.
@@ -128,7 +129,7 @@ impl Raft {
 
     /// Whether this member has the bug.
     #[cfg(not(feature = "planted-bugs"))]
-    #[allow(clippy::unused_self, reason = "as with the feature")]
+    #[allow(clippy::unused_self, reason = "keeps the signature it has with `planted-bugs`")]
     pub(crate) const fn planted(&self, _: Bug) -> bool {
         false
     }

@@ -1,16 +1,16 @@
-//! What a leader knows about another member, and how it sends entries to that member (section 5.3
-//! of the paper; section 10.2.1 of the dissertation has the same three states).
+//! The leader's replication progress and flow control for one follower (section 5.3 of the paper,
+//! dissertation section 10.2.1). The three states are those of etcd's `tracker.Progress`.
 //!
 //! ```text
-//!                  refused, unreachable
+//!                 rejected, unreachable
 //!        ┌────────────────────────────────────┐
 //!        ▼              accepted              │
 //!   ┌─ Probe ───────────────────────────▶ Replicate
-//!   │    ▲  one append a heartbeat            │  appends ahead of their answers,
+//!   │    ▲  one append per heartbeat          │  pipelined appends,
 //!   │    │                                    │  bounded in messages and bytes
 //!   │    │ delivered, failed                  │
 //!   └▶ Snapshot ◀─────────────────────────────┘
-//!        its next entries have left the log
+//!        the next entries were compacted
 //! ```
 
 use std::collections::VecDeque;
@@ -18,70 +18,74 @@ use std::collections::VecDeque;
 use crate::config::Config;
 use crate::number::{Index, NodeId, Position};
 use crate::output::Fetch;
-use crate::status::{Feed, PeerStatus};
+use crate::status::{PeerStatus, ProgressState};
 
 #[derive(Clone, Debug)]
-pub(crate) struct Peer {
+pub(crate) struct Progress {
     pub(crate) id: NodeId,
-    /// Up to this index the member's log is durable and equal to the leader's.
+    /// The follower's log is durable and matches the leader's up to this index.
     pub(crate) matched: Index,
     /// The next entry to send.
     pub(crate) next: Index,
-    pub(crate) feed: Feed,
-    /// A probe is under way. Nothing is sent until the member answers it, or the next heartbeat.
+    pub(crate) state: ProgressState,
+    /// A probe is in flight. Nothing is sent until the follower responds to it or to the next
+    /// heartbeat.
     pub(crate) paused: bool,
-    /// The leader has heard from the member since the last check of the quorum.
+    /// The leader has heard from the follower since the last quorum check.
     pub(crate) active: bool,
-    /// When the leader last heard from the member, by [`Lead::now`](crate::leader::Lead::now). None
-    /// if it never has, or not since the member was reported unreachable.
+    /// When the leader last heard from the follower, in ticks of
+    /// [`LeaderState::now`](crate::leader::LeaderState::now). `None` if it never has, or not since
+    /// the follower was reported unreachable.
     pub(crate) heard: Option<u64>,
-    /// Whether acknowledgements of the member count in a majority. Not while it is recovering.
+    /// Whether the follower's acknowledgements count towards a quorum. False while it is
+    /// recovering.
     pub(crate) counts: bool,
-    /// The latest round of heartbeats that the member has answered.
+    /// The latest heartbeat round that the follower has acknowledged.
     pub(crate) round: u64,
-    /// The member was removed. It gets entries until the removal is sealed.
-    pub(crate) leaves: bool,
-    /// The highest commit index that the member may be told.
+    /// The member was removed. It receives entries until the removal is sealed.
+    pub(crate) removed: bool,
+    /// The highest commit index that may be sent to the follower.
     pub(crate) commit: Index,
-    /// The commit index that the member was last told.
+    /// The commit index last sent to the follower.
     pub(crate) commit_sent: Index,
-    /// A heartbeat is under way, and its answer may trigger one append.
-    pub(crate) nudge_due: bool,
-    /// The value of `matched` at the last heartbeat but one.
+    /// `matched` did not advance between the last two heartbeats, so the next heartbeat response
+    /// may trigger one append.
+    pub(crate) stall_check_due: bool,
+    /// The value of `matched` at the previous heartbeat.
     pub(crate) matched_before: Index,
-    /// A position that a fetch has brought, where the leader's log has forgotten the terms.
+    /// A position learned from a fetch, for an index whose term the leader's log no longer knows.
     pub(crate) known: Option<Position>,
-    /// The fetch of old entries for this member.
+    /// The outstanding fetch of old entries for this follower.
     pub(crate) fetching: Option<Fetch>,
-    /// The member is installing a snapshot up to this index. Acknowledgements of less still refer
+    /// The follower is installing a snapshot up to this index. Lower acknowledgements still refer
     /// to its old log.
     installing: Index,
-    /// How many entries the next [`Peer::step_back`] leaves out.
+    /// How many entries the next [`Progress::step_back`] skips.
     stride: u64,
     /// The last entry of the current probe, and the bytes of its entries.
     probed: (Index, usize),
-    /// The unanswered appends: last index and bytes of each.
+    /// The in-flight appends: the last index and size of each.
     window: VecDeque<(Index, usize)>,
     window_bytes: usize,
 }
 
-impl Peer {
-    /// A member of which nothing is known. The first probe asks for the entry before `next`.
-    pub(crate) fn new(id: NodeId, next: Index) -> Peer {
-        Peer {
+impl Progress {
+    /// Creates the progress of an unknown follower. The first probe checks the entry before `next`.
+    pub(crate) fn new(id: NodeId, next: Index) -> Progress {
+        Progress {
             id,
             matched: Index(0),
             next,
-            feed: Feed::Probe,
+            state: ProgressState::Probe,
             paused: false,
             active: false,
             heard: None,
             counts: true,
             round: 0,
-            leaves: false,
+            removed: false,
             commit: Index(0),
             commit_sent: Index(0),
-            nudge_due: false,
+            stall_check_due: false,
             matched_before: Index(0),
             known: None,
             fetching: None,
@@ -103,15 +107,15 @@ impl Peer {
             id: self.id,
             matched: self.matched,
             next: self.next,
-            feed: self.feed,
-            // Each check of the quorum clears `active` until the member's next answer.
+            feed: self.state,
+            // Each quorum check clears `active` until the follower's next response.
             active: self.active || self.was_heard(now, election_ticks),
         }
     }
 
-    /// Starts to look for the place where the two logs agree, with the entry before `next`.
-    pub(crate) fn probe_from(&mut self, next: Index) {
-        self.feed = Feed::Probe;
+    /// Enters the probe state, to search for the last matching entry starting just before `next`.
+    pub(crate) fn become_probe(&mut self, next: Index) {
+        self.state = ProgressState::Probe;
         self.paused = false;
         self.next = next.max(self.matched.next());
         self.installing = Index(0);
@@ -119,38 +123,39 @@ impl Peer {
         self.clear_window();
     }
 
-    /// The next index to try where the leader has forgotten its terms, and so cannot tell where the
-    /// logs may agree: `highest`, or less after each refusal in a row. The steps double, so that a
-    /// long conflict costs few of them. What they go too far is no more than the conflict itself.
-    /// They stop at `first`, because an earlier entry could be sent only with a snapshot.
+    /// Returns the next index to probe when the leader no longer knows its terms, and so cannot
+    /// compute where the logs may match: `highest`, minus a stride that doubles with each
+    /// consecutive rejection. A long conflict thus takes few probes, and the overshoot is at most
+    /// the length of the conflict. The search stops at `first`, because earlier entries need a
+    /// snapshot.
     pub(crate) fn step_back(&mut self, highest: Index, first: Index) -> Index {
         let index = Index(highest.0.saturating_sub(self.stride)).max(first).min(highest);
-        // 0, 1, 3, 7 and so on, never too high for the type.
+        // 0, 1, 3, 7 and so on; saturates at `u64::MAX`.
         self.stride = (self.stride << 1) | 1;
         index
     }
 
-    /// The member has received a snapshot up to `index`. The first probe after the next heartbeat
-    /// will tell whether the member could install it.
-    pub(crate) fn has_got_snapshot(&mut self, index: Index) {
-        self.probe_from(index.next());
+    /// Records that the follower has received a snapshot up to `index`. The first probe after the
+    /// next heartbeat shows whether it was installed.
+    pub(crate) fn snapshot_delivered(&mut self, index: Index) {
+        self.become_probe(index.next());
         self.installing = index;
     }
 
-    /// The leader has sent a probe with entries up to `last`.
+    /// Records a probe with entries up to `last`.
     pub(crate) fn probed(&mut self, last: Index, bytes: usize) {
         self.paused = true;
         self.probed = (last, bytes);
     }
 
-    /// The member needs a snapshot, and gets nothing else until then.
-    pub(crate) fn wait_for_snapshot(&mut self) {
-        self.feed = Feed::Snapshot;
+    /// Enters the snapshot state, in which the follower is sent no appends.
+    pub(crate) fn become_snapshot(&mut self) {
+        self.state = ProgressState::Snapshot;
         self.fetching = None;
         self.clear_window();
     }
 
-    /// The member holds everything up to `matched`. Returns whether that is more than before.
+    /// Records an acknowledgement up to `matched`. Returns whether the match index advanced.
     pub(crate) fn acknowledged(&mut self, matched: Index, log_first: Index) -> bool {
         let more = matched > self.matched;
         self.matched = self.matched.max(matched);
@@ -161,21 +166,20 @@ impl Peer {
             self.window_bytes -= bytes;
             self.window.pop_front();
         }
-        let fed = match self.feed {
-            Feed::Probe => self.matched >= self.installing,
-            // The member has received the missing entries in another way.
-            Feed::Snapshot => self.matched.next() >= log_first,
-            Feed::Replicate => {
+        let can_replicate = match self.state {
+            ProgressState::Probe => self.matched >= self.installing,
+            // The follower has obtained the missing entries some other way.
+            ProgressState::Snapshot => self.matched.next() >= log_first,
+            ProgressState::Replicate => {
                 self.next = self.next.max(self.matched.next());
                 false
             }
         };
-        if fed {
-            // The member has accepted the entries of the probe, too, whether they are durable or
-            // not.
+        if can_replicate {
+            // The follower has also accepted the probe's entries, whether or not they are durable.
             let (probed, bytes) = self.probed;
-            let accepted = self.feed == Feed::Probe && self.matched.next() >= self.next;
-            self.feed = Feed::Replicate;
+            let accepted = self.state == ProgressState::Probe && self.matched.next() >= self.next;
+            self.state = ProgressState::Replicate;
             self.stride = 0;
             self.paused = false;
             self.next = self.matched.next();
@@ -187,31 +191,31 @@ impl Peer {
         more
     }
 
-    /// Whether the refusal of an append after `previous` belongs to an append that is still under
-    /// way.
-    pub(crate) fn is_news(&self, previous: Index) -> bool {
+    /// Whether a rejection of the append after `previous` refers to an append that is still in
+    /// flight, rather than a stale one.
+    pub(crate) fn is_current_rejection(&self, previous: Index) -> bool {
         previous > self.matched
-            && match self.feed {
-                Feed::Probe => previous.next() == self.next,
-                Feed::Replicate => previous < self.next,
-                Feed::Snapshot => false,
+            && match self.state {
+                ProgressState::Probe => previous.next() == self.next,
+                ProgressState::Replicate => previous < self.next,
+                ProgressState::Snapshot => false,
             }
     }
 
-    /// How many bytes the next append may have; none if nothing may be sent now. If nothing is
-    /// under way, one entry of any size may be sent.
-    pub(crate) fn room(&self, config: &Config) -> Option<usize> {
+    /// The maximum size of the next append, or `None` if the in-flight window is full. If nothing
+    /// is in flight, one entry of any size may be sent.
+    pub(crate) fn capacity(&self, config: &Config) -> Option<usize> {
         let left = config.max_inflight_bytes.saturating_sub(self.window_bytes);
         let open = self.window.len() < config.max_inflight_appends && left > 0;
         (self.window.is_empty() || open).then(|| left.min(config.max_append_bytes))
     }
 
-    /// Whether no append is under way.
+    /// Whether no append is in flight.
     pub(crate) fn window_is_empty(&self) -> bool {
         self.window.is_empty()
     }
 
-    /// The leader has sent entries up to `last`, without waiting for earlier answers.
+    /// Records a pipelined append with entries up to `last`.
     pub(crate) fn sent(&mut self, last: Index, bytes: usize) {
         self.window.push_back((last, bytes));
         self.window_bytes += bytes;
@@ -228,10 +232,10 @@ impl Peer {
 mod tests {
     use super::*;
 
-    fn replicating(matched: u64) -> Peer {
-        let mut peer = Peer::new(NodeId(2), Index(matched + 1));
+    fn replicating(matched: u64) -> Progress {
+        let mut peer = Progress::new(NodeId(2), Index(matched + 1));
         peer.acknowledged(Index(matched), Index(1));
-        assert_eq!(peer.feed, Feed::Replicate);
+        assert_eq!(peer.state, ProgressState::Replicate);
         peer
     }
 
@@ -242,55 +246,55 @@ mod tests {
         config.max_inflight_bytes = 1_000;
         config.max_append_bytes = 600;
         let mut peer = replicating(3);
-        assert_eq!(peer.room(&config), Some(600));
+        assert_eq!(peer.capacity(&config), Some(600));
         peer.sent(Index(5), 600);
-        assert_eq!(peer.room(&config), Some(400));
+        assert_eq!(peer.capacity(&config), Some(400));
         peer.sent(Index(6), 100);
-        assert_eq!(peer.room(&config), None, "two messages");
+        assert_eq!(peer.capacity(&config), None, "two messages");
         peer.acknowledged(Index(4), Index(1));
-        assert_eq!(peer.room(&config), None, "a part of the first message is not acknowledged");
+        assert_eq!(peer.capacity(&config), None, "a part of the first message is not acknowledged");
         peer.acknowledged(Index(5), Index(1));
-        assert_eq!(peer.room(&config), Some(600));
+        assert_eq!(peer.capacity(&config), Some(600));
         peer.sent(Index(7), 5_000);
-        assert_eq!(peer.room(&config), None, "bytes");
+        assert_eq!(peer.capacity(&config), None, "bytes");
         peer.acknowledged(Index(7), Index(1));
-        assert_eq!((peer.room(&config), peer.next), (Some(600), Index(8)));
+        assert_eq!((peer.capacity(&config), peer.next), (Some(600), Index(8)));
     }
 
     #[test]
-    fn late_answers_are_told_from_news() {
+    fn stale_rejections_are_recognized() {
         let mut peer = replicating(3);
         peer.sent(Index(9), 1);
-        assert!(!peer.is_news(Index(3)), "known to match");
-        assert!(peer.is_news(Index(5)));
-        assert!(!peer.is_news(Index(10)), "never sent");
-        peer.probe_from(Index(6));
-        assert!(peer.is_news(Index(5)) && !peer.is_news(Index(4)));
-        peer.probe_from(Index(2));
+        assert!(!peer.is_current_rejection(Index(3)), "known to match");
+        assert!(peer.is_current_rejection(Index(5)));
+        assert!(!peer.is_current_rejection(Index(10)), "never sent");
+        peer.become_probe(Index(6));
+        assert!(peer.is_current_rejection(Index(5)) && !peer.is_current_rejection(Index(4)));
+        peer.become_probe(Index(2));
         assert_eq!(peer.next, Index(4), "never before an entry that matches");
-        peer.wait_for_snapshot();
-        assert!(!peer.is_news(Index(5)));
+        peer.become_snapshot();
+        assert!(!peer.is_current_rejection(Index(5)));
         peer.acknowledged(Index(6), Index(8));
-        assert_eq!(peer.feed, Feed::Snapshot, "the log no longer has the next entry");
+        assert_eq!(peer.state, ProgressState::Snapshot, "the log no longer has the next entry");
         peer.acknowledged(Index(7), Index(8));
-        assert_eq!((peer.feed, peer.next), (Feed::Replicate, Index(8)));
+        assert_eq!((peer.state, peer.next), (ProgressState::Replicate, Index(8)));
     }
 
     #[test]
     fn acknowledgements_from_before_a_snapshot_do_not_end_the_probe_after_it() {
         let mut peer = replicating(3);
-        peer.wait_for_snapshot();
-        peer.has_got_snapshot(Index(9));
+        peer.become_snapshot();
+        peer.snapshot_delivered(Index(9));
         peer.acknowledged(Index(4), Index(10));
-        assert_eq!((peer.feed, peer.next), (Feed::Probe, Index(10)));
+        assert_eq!((peer.state, peer.next), (ProgressState::Probe, Index(10)));
         peer.acknowledged(Index(9), Index(10));
-        assert_eq!((peer.feed, peer.next), (Feed::Replicate, Index(10)));
-        // If the snapshot could not be installed, the next refusal shows it.
-        peer.wait_for_snapshot();
-        peer.has_got_snapshot(Index(20));
-        assert!(peer.is_news(Index(20)));
-        peer.probe_from(Index(10));
+        assert_eq!((peer.state, peer.next), (ProgressState::Replicate, Index(10)));
+        // If the snapshot could not be installed, the next rejection shows it.
+        peer.become_snapshot();
+        peer.snapshot_delivered(Index(20));
+        assert!(peer.is_current_rejection(Index(20)));
+        peer.become_probe(Index(10));
         peer.acknowledged(Index(9), Index(10));
-        assert_eq!(peer.feed, Feed::Replicate);
+        assert_eq!(peer.state, ProgressState::Replicate);
     }
 }

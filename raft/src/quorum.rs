@@ -1,31 +1,30 @@
-//! Majorities, of one set of voters or of both sets of a joint configuration (sections 5 and 6 of
-//! the paper). These are pure functions: the callers provide the value of each voter.
+//! Quorum computations for simple and joint configurations (sections 5 and 6 of the paper). These
+//! are pure functions: the caller provides each voter's value.
 
 use crate::configuration::Configuration;
 use crate::number::NodeId;
 
-/// The voters that decide: a majority of `incoming`, and also one of `outgoing` unless that is
-/// empty.
+/// The voter sets. A quorum is a majority of `incoming` and, unless it is empty, of `outgoing`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Electorate<'a> {
+pub(crate) struct JointConfig<'a> {
     pub(crate) incoming: &'a [NodeId],
     pub(crate) outgoing: &'a [NodeId],
 }
 
 /// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum VoteResult {
     /// A quorum has granted its votes.
     Won,
-    /// So many voters have refused that no quorum is possible any more.
+    /// Enough voters have rejected the request that no quorum is possible.
     Lost,
-    /// Neither of the two yet.
-    Open,
+    /// Still undecided.
+    Pending,
 }
 
-impl<'a> Electorate<'a> {
-    pub(crate) fn of(configuration: &'a Configuration) -> Electorate<'a> {
-        Electorate { incoming: configuration.voters(), outgoing: configuration.outgoing() }
+impl<'a> JointConfig<'a> {
+    pub(crate) fn of(configuration: &'a Configuration) -> JointConfig<'a> {
+        JointConfig { incoming: configuration.voters(), outgoing: configuration.outgoing() }
     }
 
     /// The highest value that a quorum has reached, if `of` gives the value of each voter. The
@@ -44,14 +43,14 @@ impl<'a> Electorate<'a> {
         self.reached(holds)
     }
 
-    /// The outcome of an election. `vote` gives the answer of each voter, if it has answered.
-    pub(crate) fn outcome(self, vote: impl Fn(NodeId) -> Option<bool>) -> Outcome {
+    /// The result of an election. `vote` returns each voter's response, if any.
+    pub(crate) fn outcome(self, vote: impl Fn(NodeId) -> Option<bool>) -> VoteResult {
         if self.is_quorum(|id| vote(id) == Some(true)) {
-            Outcome::Won
+            VoteResult::Won
         } else if self.is_quorum(|id| vote(id) != Some(false)) {
-            Outcome::Open
+            VoteResult::Pending
         } else {
-            Outcome::Lost
+            VoteResult::Lost
         }
     }
 }
@@ -76,7 +75,7 @@ fn reached_by_majority<T: Ord + Copy + Default>(voters: &[NodeId], of: &impl Fn(
 mod tests {
     use super::*;
 
-    /// Every way to give each of the members `1..=members` one of the values `0..values`.
+    /// All assignments of the values `0..values` to the members `1..=members`.
     fn assignments(members: usize, values: u64) -> impl Iterator<Item = Vec<u64>> {
         let all = values.pow(u32::try_from(members).unwrap());
         (0..all).map(move |mut number| {
@@ -101,17 +100,17 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_value_of_a_quorum_equals_its_definition() {
+    fn quorum_value_matches_the_naive_definition() {
         const MEMBERS: usize = 4;
         for (incoming, outgoing) in (1..16).flat_map(|i| (0..16).map(move |o| (i, o))) {
             let (incoming, outgoing) = (set(MEMBERS, incoming), set(MEMBERS, outgoing));
-            let electorate = Electorate { incoming: &incoming, outgoing: &outgoing };
+            let joint_config = JointConfig { incoming: &incoming, outgoing: &outgoing };
             for values in assignments(MEMBERS, 4) {
                 let mut expected = naive(&incoming, &values);
                 if !outgoing.is_empty() {
                     expected = expected.min(naive(&outgoing, &values));
                 }
-                let found = electorate.reached(|id| values[id.0 as usize - 1]);
+                let found = joint_config.reached(|id| values[id.0 as usize - 1]);
                 assert_eq!(found, expected, "{incoming:?} {outgoing:?} {values:?}");
             }
         }
@@ -123,9 +122,9 @@ mod tests {
         let votes = [None, Some(false), Some(true)];
         for (incoming, outgoing) in (1..16).flat_map(|i| (0..16).map(move |o| (i, o))) {
             let (incoming, outgoing) = (set(MEMBERS, incoming), set(MEMBERS, outgoing));
-            let electorate = Electorate { incoming: &incoming, outgoing: &outgoing };
-            for answers in assignments(MEMBERS, 3) {
-                let vote = |id: NodeId| votes[answers[id.0 as usize - 1] as usize];
+            let joint_config = JointConfig { incoming: &incoming, outgoing: &outgoing };
+            for responses in assignments(MEMBERS, 3) {
+                let vote = |id: NodeId| votes[responses[id.0 as usize - 1] as usize];
                 let enough = |doubt: bool| {
                     [&incoming, &outgoing].into_iter().filter(|set| !set.is_empty()).all(|set| {
                         let yes = set.iter().filter(|&&id| vote(id).unwrap_or(doubt)).count();
@@ -133,23 +132,23 @@ mod tests {
                     })
                 };
                 let expected = match (enough(false), enough(true)) {
-                    (true, _) => Outcome::Won,
-                    (false, true) => Outcome::Open,
-                    (false, false) => Outcome::Lost,
+                    (true, _) => VoteResult::Won,
+                    (false, true) => VoteResult::Pending,
+                    (false, false) => VoteResult::Lost,
                 };
-                assert_eq!(electorate.outcome(vote), expected, "{incoming:?} {outgoing:?}");
+                assert_eq!(joint_config.outcome(vote), expected, "{incoming:?} {outgoing:?}");
             }
         }
     }
 
     #[test]
-    fn two_quorums_always_meet() {
+    fn any_two_quorums_overlap() {
         const MEMBERS: usize = 5;
         for (incoming, outgoing) in (1..32).flat_map(|i| (0..32).map(move |o| (i, o))) {
             let (incoming, outgoing) = (set(MEMBERS, incoming), set(MEMBERS, outgoing));
-            let electorate = Electorate { incoming: &incoming, outgoing: &outgoing };
+            let joint_config = JointConfig { incoming: &incoming, outgoing: &outgoing };
             let quorums: Vec<u64> = (0..32)
-                .filter(|bits| electorate.is_quorum(|id| bits >> (id.0 - 1) & 1 == 1))
+                .filter(|bits| joint_config.is_quorum(|id| bits >> (id.0 - 1) & 1 == 1))
                 .collect();
             assert!(quorums.iter().all(|a| quorums.iter().all(|b| a & b != 0)));
         }
@@ -157,8 +156,8 @@ mod tests {
 
     #[test]
     fn without_voters_there_is_no_quorum() {
-        let nobody = Electorate { incoming: &[], outgoing: &[] };
-        assert!(!nobody.is_quorum(|_| true));
-        assert_eq!(nobody.outcome(|_| Some(true)), Outcome::Lost);
+        let empty = JointConfig { incoming: &[], outgoing: &[] };
+        assert!(!empty.is_quorum(|_| true));
+        assert_eq!(empty.outcome(|_| Some(true)), VoteResult::Lost);
     }
 }

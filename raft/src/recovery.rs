@@ -1,23 +1,21 @@
-//! The recovery of a member whose log was damaged, and may lack entries that the member has
-//! acknowledged.
+//! Recovery of a member whose log was corrupted, and may lack entries that it has acknowledged.
 //!
-//! Other members may have committed an entry because this member acknowledged it. If the member
-//! lost the entry and still voted, it could help to elect a leader without that entry. So it takes
-//! no part in any decision until it holds everything that may have been committed with its help:
+//! An entry may have been committed because this member acknowledged it. If the member lost the
+//! entry and still voted, it could help to elect a leader without that entry. So it counts towards
+//! no quorum until it holds everything that may have been committed with its help:
 //!
-//! 1. The member begins a new term. This deposes every leader that hears of it, and no later leader
-//!    knows any of its earlier acknowledgements.
-//! 2. The member does not vote, campaign or confirm rounds, and its acknowledgements do not count.
-//!    So every leader from now on is elected by a quorum without this member, and commits with such
-//!    quorums. These overlap with every quorum of the past in some other member. So the leader has
-//!    everything that was committed with this member's help.
-//! 3. The member asks the leader for a read index. This is a commit index that a quorum without
-//!    this member has just confirmed.
-//! 4. When the member's log is durable and equal to the leader's up to that index, nothing is
-//!    missing any more, and the recovery ends. With [`Restart::recovering_until_told`], it ends
-//!    only when the driver calls [`Raft::recovered`]. Before that, the driver makes durable that
-//!    the member is whole. Otherwise the member could start to recover again after a crash,
-//!    although others already count on it.
+//! 1. The member starts a new term. This deposes every leader that sees the term, and no later
+//!    leader knows of the member's earlier acknowledgements.
+//! 2. The member does not vote, campaign or confirm heartbeat rounds, and its acknowledgements do
+//!    not count. Every later leader is therefore elected by a quorum without this member, and
+//!    commits with such quorums. These overlap with every past quorum in some other member, so the
+//!    leader has everything that was committed with this member's help.
+//! 3. The member requests a read index from the leader. This is a commit index that a quorum
+//!    without this member has just confirmed.
+//! 4. Recovery is complete when the member's log is durable and matches the leader's up to that
+//!    index. With [`Restart::recovering_until_told`], the member keeps recovering until the
+//!    application has durably recorded that recovery is complete, and calls [`Raft::recovered`].
+//!    Otherwise a crash could restart the recovery while other members already rely on this one.
 //!
 //! [`Restart::recovering_until_told`]: crate::Restart::recovering_until_told
 
@@ -29,24 +27,24 @@ use crate::raft::Raft;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Recovery {
-    /// The read that tells this member how much of the log it must hold.
+    /// The nonce of the read index request that determines how much of the log is needed.
     read: ReadId,
-    /// The index that the log must reach, durably. None until a leader has answered.
+    /// The index that the durable log must reach. `None` until a leader has responded.
     confirmed: Option<Index>,
-    /// The recovery ends only when the driver says so.
+    /// Recovery ends only when the driver calls [`Raft::recovered`].
     waits_for_driver: bool,
     /// The log has reached `confirmed`.
     is_complete: bool,
 }
 
 impl Recovery {
-    pub(crate) fn until_told() -> Recovery {
+    pub(crate) fn driver_confirmed() -> Recovery {
         Recovery { waits_for_driver: true, ..Recovery::default() }
     }
 }
 
 impl Raft {
-    /// Whether this member has got back everything, and only waits for the driver to call
+    /// Whether this member has recovered all entries, and is only waiting for the driver to call
     /// [`Raft::recovered`]. See [`Restart::recovering_until_told`].
     ///
     /// [`Restart::recovering_until_told`]: crate::Restart::recovering_until_told
@@ -55,14 +53,14 @@ impl Raft {
         self.recovery.is_some_and(|recovery| recovery.is_complete)
     }
 
-    /// Ends the recovery. The driver has made durable that the member is whole.
+    /// Ends the recovery. The driver must first persist the fact that the member has recovered.
     ///
     /// # Panics
-    /// If the member has not got back everything; see [`Raft::has_recovered`].
+    /// If [`Raft::has_recovered`] is false.
     pub fn recovered(&mut self) {
-        assert!(self.has_recovered(), "the member has not got back everything yet");
+        assert!(self.has_recovered(), "recovery is not complete yet");
         self.recovery = None;
-        self.following.acknowledge_again();
+        self.follower_state.acknowledge_again();
     }
 
     pub(crate) fn begin_recovery(&mut self, recovery: Recovery) {
@@ -73,27 +71,27 @@ impl Raft {
         self.recovery = Some(Recovery { read: self.nonces.next(), ..recovery });
     }
 
-    /// Asks the leader for the read index. This is repeated at each heartbeat, because messages may
-    /// get lost.
-    pub(crate) fn ask_for_recovery(&mut self, leader: NodeId) {
+    /// Requests the read index from the leader. Retried on each heartbeat, because messages may be
+    /// lost.
+    pub(crate) fn request_recovery_index(&mut self, leader: NodeId) {
         if let Some(Recovery { read, confirmed: None, .. }) = self.recovery {
             self.send(leader, Body::Read { ids: vec![read] });
         }
     }
 
-    /// Takes an answer to the read of the recovery. A leader of the new term or a later one has
-    /// confirmed, without this member, that it leads and has committed up to the read index.
-    pub(crate) fn recovery_confirmed(&mut self, answer: ReadReady) {
-        if let Some(recovery) = self.recovery.as_mut().filter(|asked| asked.read == answer.id) {
-            recovery.confirmed = Some(answer.index);
+    /// Handles the response to the recovery's read index request. The leader of the new term or a
+    /// later one has confirmed its leadership and commit index without this member.
+    pub(crate) fn recovery_confirmed(&mut self, response: ReadReady) {
+        if let Some(recovery) = self.recovery.as_mut().filter(|state| state.read == response.id) {
+            recovery.confirmed = Some(response.index);
             self.recover_if_complete();
         }
     }
 
-    /// Ends the recovery if nothing is missing any more.
+    /// Completes the recovery if the durable log has reached the confirmed index.
     pub(crate) fn recover_if_complete(&mut self) {
         let Some(recovery) = &mut self.recovery else { return };
-        let holds = self.log.persisted().min(self.following.accepted);
+        let holds = self.log.persisted().min(self.follower_state.accepted);
         let follows = self.role == Role::Follower && self.leader.is_some();
         recovery.is_complete |= follows && recovery.confirmed.is_some_and(|index| holds >= index);
         if recovery.is_complete && !recovery.waits_for_driver {

@@ -1,5 +1,5 @@
-//! How entries get to the other members: in batches, in a pipeline, and from the log on disk if
-//! they are no longer in memory.
+//! The leader side of log replication: batching, pipelining, and fetching entries that are no
+//! longer in memory.
 
 use crate::config::Config;
 use crate::entry::Entry;
@@ -9,13 +9,13 @@ use crate::log::Log;
 use crate::message::{Body, Message};
 use crate::number::{FetchNumber, Index, NodeId, Position, Term};
 use crate::output::{Fetch, Role, SnapshotRequest};
-use crate::progress::Peer;
+use crate::pool::VecPool;
+use crate::progress::Progress;
 use crate::raft::Raft;
-use crate::spare::Spare;
-use crate::status::{Feed, Stats};
+use crate::status::{ProgressState, Stats};
 
-/// The parts of the leader that are used to send entries to a member.
-struct Feeder<'a> {
+/// The leader's fields that replication needs, borrowed separately from the peer list.
+struct Replicator<'a> {
     config: &'a Config,
     term: Term,
     log: &'a Log,
@@ -23,30 +23,31 @@ struct Feeder<'a> {
     fetches: &'a mut Vec<Fetch>,
     last_fetch: &'a mut FetchNumber,
     snapshots: &'a mut Vec<SnapshotRequest>,
-    snapshots_under_way: &'a mut Vec<NodeId>,
-    spare: &'a mut Spare,
+    snapshots_in_flight: &'a mut Vec<NodeId>,
+    pool: &'a mut VecPool,
     stats: &'a mut Stats,
 }
 
 impl Raft {
-    /// Sends every member the entries that it lacks, as far as its window allows.
-    pub(crate) fn feed_peers(&mut self) {
-        // Whoever gets a change must hear that the one before is committed. This leader can say so
-        // only when it has applied that one (`told_commit`).
+    /// Sends each follower the entries that it lacks, as far as its in-flight window allows.
+    pub(crate) fn broadcast_append(&mut self) {
+        // A follower that receives a change must also learn that the previous one is committed. The
+        // leader can advertise that only after applying it (`advertised_commit`).
         if self.role != Role::Leader || self.log.configurations().len() > 1 {
             return;
         }
-        let (mut feeder, peers) = self.feeder();
+        let (mut replicator, peers) = self.replicator();
         for peer in peers {
-            feeder.feed(peer);
+            replicator.send_entries(peer);
         }
     }
 
-    fn feeder(&mut self) -> (Feeder<'_>, &mut Vec<Peer>) {
-        for at in 0..self.lead.peers.len() {
-            self.lead.peers[at].commit = self.told_commit(self.lead.peers[at].id);
+    fn replicator(&mut self) -> (Replicator<'_>, &mut Vec<Progress>) {
+        for at in 0..self.leader_state.peers.len() {
+            self.leader_state.peers[at].commit =
+                self.advertised_commit(self.leader_state.peers[at].id);
         }
-        let feeder = Feeder {
+        let replicator = Replicator {
             config: &self.config,
             term: self.hard_state.term,
             log: &self.log,
@@ -54,102 +55,111 @@ impl Raft {
             fetches: &mut self.fetches,
             last_fetch: &mut self.last_fetch,
             snapshots: &mut self.snapshots,
-            snapshots_under_way: &mut self.snapshots_under_way,
-            spare: &mut self.spare,
+            snapshots_in_flight: &mut self.snapshots_in_flight,
+            pool: &mut self.pool,
             stats: &mut self.stats,
         };
-        (feeder, &mut self.lead.peers)
+        (replicator, &mut self.leader_state.peers)
     }
 
-    /// A follower refuses an append because its log does not have `previous`, so the two logs
-    /// differ before it. The leader goes back to its last position that may agree with the
-    /// follower's `hint`.
+    /// Handles a rejected append: the follower's log lacks `previous`, so the logs diverge before
+    /// it. The leader backs up to its last position that may match the follower's `hint`.
     ///
-    /// Index 0 comes before the first entry, and every log agrees there. A follower refuses it if
-    /// it has an empty configuration and cannot apply the changes in the log. It needs a snapshot.
-    pub(crate) fn append_refused(&mut self, from: NodeId, previous: Index, hint: Position) {
+    /// Every log matches at index 0. A follower rejects that index only if it has an empty
+    /// configuration and cannot apply the changes in the log, so it needs a snapshot.
+    pub(crate) fn handle_append_rejection(
+        &mut self,
+        from: NodeId,
+        previous: Index,
+        hint: Position,
+    ) {
         if previous == Index(0) {
-            let (mut feeder, peers) = self.feeder();
-            let is_open = |peer: &&mut Peer| peer.id == from && peer.feed != Feed::Snapshot;
+            let (mut replicator, peers) = self.replicator();
+            let is_open =
+                |peer: &&mut Progress| peer.id == from && peer.state != ProgressState::Snapshot;
             if let Some(peer) = peers.iter_mut().find(is_open) {
-                feeder.ask_for_snapshot(peer);
+                replicator.request_snapshot(peer);
             }
             return;
         }
-        let Some(peer) = self.lead.peer_mut(from) else { return };
-        if !peer.is_news(previous) {
+        let Some(peer) = self.leader_state.peer_mut(from) else { return };
+        if !peer.is_current_rejection(previous) {
             self.stats.messages_ignored += 1;
             return;
         }
         let before = previous.previous();
         let agrees = match self.log.may_agree(hint) {
             Some(position) => position.index.min(before),
-            // All terms that the log still knows are too late.
+            // All terms that the log still knows are later than the hint's.
             None => {
-                let highest = hint.index.min(self.log.forgotten()).min(before);
+                let highest = hint.index.min(self.log.last_unknown_term_index()).min(before);
                 peer.step_back(highest, self.log.first())
             }
         };
-        peer.probe_from(agrees.next());
+        peer.become_probe(agrees.next());
     }
 
-    /// A member has answered a heartbeat, so it is reachable. If it has acknowledged nothing new
-    /// since the heartbeat before, the last appends may be lost. One more append finds out.
-    pub(crate) fn nudge(&mut self, from: NodeId) {
-        let (mut feeder, peers) = self.feeder();
+    /// Called on a heartbeat response, which shows that the follower is reachable. If its match
+    /// index has not advanced since the previous heartbeat, the last appends may have been lost, so
+    /// one more append is sent to find out.
+    pub(crate) fn resume_if_stalled(&mut self, from: NodeId) {
+        let (mut replicator, peers) = self.replicator();
         let Some(peer) = peers.iter_mut().find(|peer| peer.id == from) else { return };
-        if !std::mem::take(&mut peer.nudge_due) {
+        if !std::mem::take(&mut peer.stall_check_due) {
             return;
         }
-        match peer.feed {
-            Feed::Probe => peer.paused = false,
-            // A recovering member says only once that it counts again, and that may get lost. So it
-            // is asked each time.
-            Feed::Replicate if peer.window_is_empty() && peer.counts => {}
-            Feed::Replicate if feeder.position(peer, peer.next.previous()).is_some() => {
-                feeder.tell_commit(peer);
+        match peer.state {
+            ProgressState::Probe => peer.paused = false,
+            // A recovered member reports only once that it counts again, and that message may be
+            // lost. So a member that does not count gets an append every time.
+            ProgressState::Replicate if peer.window_is_empty() && peer.counts => {}
+            ProgressState::Replicate
+                if replicator.position(peer, peer.next.previous()).is_some() =>
+            {
+                replicator.send_commit(peer);
             }
-            // The log no longer has the last entry that was sent.
-            Feed::Replicate => peer.probe_from(Index(0)),
-            Feed::Snapshot => {}
+            // The last entry that was sent has been compacted.
+            ProgressState::Replicate => peer.become_probe(Index(0)),
+            ProgressState::Snapshot => {}
         }
     }
 
-    /// [`Input::Unreachable`](crate::Input::Unreachable).
+    /// Handles [`Input::Unreachable`](crate::Input::Unreachable).
     pub(crate) fn unreachable(&mut self, id: NodeId) {
-        let Some(peer) = self.lead.peer_mut(id) else { return };
+        let Some(peer) = self.leader_state.peer_mut(id) else { return };
         peer.heard = None;
-        if peer.feed == Feed::Replicate {
-            peer.probe_from(Index(0));
+        if peer.state == ProgressState::Replicate {
+            peer.become_probe(Index(0));
         }
     }
 
-    /// Takes the answer to a fetch for another member, if that member still needs it.
+    /// Handles a fetch response for a follower, if the follower still needs the entries.
     pub(crate) fn fetched_for_peer(&mut self, fetched: &Fetched) -> Result<(), Refused> {
-        let (mut feeder, peers) = self.feeder();
-        let asked = |peer: &Peer| peer.fetching.is_some_and(|fetch| fetch.number == fetched.number);
-        let Some(peer) = peers.iter_mut().find(|peer| asked(peer)) else { return Ok(()) };
+        let (mut replicator, peers) = self.replicator();
+        let is_waiting =
+            |peer: &Progress| peer.fetching.is_some_and(|fetch| fetch.number == fetched.number);
+        let Some(peer) = peers.iter_mut().find(|peer| is_waiting(peer)) else { return Ok(()) };
         if let Some(fetch) = &peer.fetching {
-            fetch.check(&fetched.entries, feeder.log)?;
+            fetch.check(&fetched.entries, replicator.log)?;
         }
         peer.fetching = None;
-        feeder.fetched(peer, &fetched.entries);
+        replicator.fetched(peer, &fetched.entries);
         Ok(())
     }
 }
 
-impl Feeder<'_> {
-    fn feed(&mut self, peer: &mut Peer) {
-        match peer.feed {
-            Feed::Probe if !peer.paused => self.probe(peer),
-            Feed::Replicate => self.stream(peer),
-            Feed::Probe | Feed::Snapshot => {}
+impl Replicator<'_> {
+    fn send_entries(&mut self, peer: &mut Progress) {
+        match peer.state {
+            ProgressState::Probe if !peer.paused => self.probe(peer),
+            ProgressState::Replicate => self.stream(peer),
+            ProgressState::Probe | ProgressState::Snapshot => {}
         }
     }
 
-    /// Sends one append. It includes the next entries if they are in memory, because they often
-    /// fit.
-    fn probe(&mut self, peer: &mut Peer) {
+    /// Sends one probe. It includes the next entries if they are in memory, because probes often
+    /// succeed.
+    fn probe(&mut self, peer: &mut Progress) {
         let Some(previous) = self.position(peer, peer.next.previous()) else {
             return self.fetch(peer);
         };
@@ -158,33 +168,33 @@ impl Feeder<'_> {
         self.append(peer, previous, entries);
     }
 
-    /// Sends as many appends as the window allows. If none is due, a new commit index goes out
-    /// alone.
-    fn stream(&mut self, peer: &mut Peer) {
+    /// Sends as many appends as the window allows. If none carried the latest commit index, an
+    /// empty append does.
+    fn stream(&mut self, peer: &mut Progress) {
         while peer.next <= self.log.last().index {
-            let Some(room) = peer.room(self.config) else { break };
+            let Some(capacity) = peer.capacity(self.config) else { break };
             let previous = self.position(peer, peer.next.previous());
             let Some(previous) = previous.filter(|_| peer.next >= self.log.tail_first()) else {
                 return self.fetch(peer);
             };
-            let (entries, bytes) = self.batch(peer.next, room);
+            let (entries, bytes) = self.batch(peer.next, capacity);
             let Some(last) = entries.last().map(|entry| entry.index) else { break };
             peer.sent(last, bytes);
             self.append(peer, previous, entries);
         }
         if peer.commit_sent < peer.commit {
-            self.tell_commit(peer);
+            self.send_commit(peer);
         }
     }
 
-    /// Sends an append without entries, after everything that was sent before.
-    fn tell_commit(&mut self, peer: &mut Peer) {
+    /// Sends an empty append with the commit index, positioned after everything sent so far.
+    fn send_commit(&mut self, peer: &mut Progress) {
         if let Some(previous) = self.position(peer, peer.next.previous()) {
             self.append(peer, previous, Vec::new());
         }
     }
 
-    fn append(&mut self, peer: &mut Peer, previous: Position, entries: Vec<Entry>) {
+    fn append(&mut self, peer: &mut Progress, previous: Position, entries: Vec<Entry>) {
         peer.commit_sent = peer.commit;
         self.outbox.push(Message {
             from: self.config.id,
@@ -194,8 +204,8 @@ impl Feeder<'_> {
         });
     }
 
-    /// The entries in memory from `first` on, and their bytes: within `limit`, but at least one
-    /// entry.
+    /// Returns the in-memory entries from `first` on and their total size: within `limit`, but at
+    /// least one entry.
     fn batch(&mut self, first: Index, limit: usize) -> (Vec<Entry>, usize) {
         let log = self.log;
         let Some(ahead) = log.in_memory(first) else { return (Vec::new(), 0) };
@@ -213,18 +223,18 @@ impl Feeder<'_> {
         if count == 0 {
             return (Vec::new(), 0);
         }
-        let mut entries = self.spare.list(count);
+        let mut entries = self.pool.get(count);
         entries.extend(log.in_memory(first).into_iter().flatten().take(count).cloned());
         (entries, bytes)
     }
 
-    fn position(&self, peer: &Peer, index: Index) -> Option<Position> {
+    fn position(&self, peer: &Progress, index: Index) -> Option<Position> {
         self.log.position(index).or(peer.known.filter(|known| known.index == index))
     }
 
-    /// Asks the driver for the next entries of a member, or for a snapshot if they have left the
-    /// log. If the term of the entry before them is unknown, too, that entry is fetched first.
-    fn fetch(&mut self, peer: &mut Peer) {
+    /// Requests a follower's next entries from the driver, or a snapshot if they have been
+    /// compacted. If the term of the preceding entry is unknown, the fetch starts with that entry.
+    fn fetch(&mut self, peer: &mut Progress) {
         if peer.fetching.is_some() {
             return;
         }
@@ -232,7 +242,7 @@ impl Feeder<'_> {
         let known = self.position(peer, before).is_some();
         let first = if known { peer.next } else { before };
         if first < self.log.first() {
-            return self.ask_for_snapshot(peer);
+            return self.request_snapshot(peer);
         }
         self.last_fetch.0 += 1;
         self.stats.fetches += 1;
@@ -246,11 +256,11 @@ impl Feeder<'_> {
         self.fetches.push(fetch);
     }
 
-    fn fetched(&mut self, peer: &mut Peer, entries: &[Entry]) {
+    fn fetched(&mut self, peer: &mut Progress, entries: &[Entry]) {
         let Some(first) = entries.first() else {
-            // The entry has left the log since the fetch.
-            if peer.feed != Feed::Snapshot {
-                self.ask_for_snapshot(peer);
+            // The entry was compacted after the fetch was issued.
+            if peer.state != ProgressState::Snapshot {
+                self.request_snapshot(peer);
             }
             return;
         };
@@ -259,11 +269,11 @@ impl Feeder<'_> {
             peer.known = Some(first.position());
             entries = &entries[1..];
         }
-        let sendable = peer.feed == Feed::Replicate
+        let sendable = peer.state == ProgressState::Replicate
             && entries.first().is_some_and(|entry| entry.index == peer.next);
         let previous = self.position(peer, peer.next.previous());
         if let (true, Some(previous), Some(last)) = (sendable, previous, entries.last()) {
-            let mut list = self.spare.list(entries.len());
+            let mut list = self.pool.get(entries.len());
             list.extend(entries.iter().cloned());
             let bytes = list.iter().map(Entry::bytes).sum();
             peer.known = Some(last.position());
@@ -272,16 +282,16 @@ impl Feeder<'_> {
         }
     }
 
-    /// Asks the driver to send a snapshot. This waits until the leader has heard from the member,
-    /// and until an earlier snapshot for the same member has ended.
-    fn ask_for_snapshot(&mut self, peer: &mut Peer) {
-        if !peer.active || peer.leaves || self.snapshots_under_way.contains(&peer.id) {
-            peer.probe_from(peer.next);
+    /// Requests that the driver send a snapshot. Postponed until the follower is active and any
+    /// earlier snapshot to it has finished.
+    fn request_snapshot(&mut self, peer: &mut Progress) {
+        if !peer.active || peer.removed || self.snapshots_in_flight.contains(&peer.id) {
+            peer.become_probe(peer.next);
             peer.paused = true;
             return;
         }
-        peer.wait_for_snapshot();
-        self.snapshots_under_way.push(peer.id);
+        peer.become_snapshot();
+        self.snapshots_in_flight.push(peer.id);
         self.snapshots.push(SnapshotRequest {
             to: peer.id,
             term: self.term,

@@ -1,4 +1,4 @@
-//! The state with which a member starts.
+//! The persisted state from which a member starts.
 
 use crate::config::Config;
 use crate::configuration::Configuration;
@@ -9,9 +9,9 @@ use crate::number::{Index, NUMBER_MAX, Position};
 use crate::output::HardState;
 use crate::recovery::Recovery;
 
-/// The state that a member finds on its disk when it starts. The driver adds the log entry by
-/// entry, and only the last ones stay in memory, within [`Config::tail_bytes`]. So the log may be
-/// longer than the memory.
+/// The state that a member loads from disk at startup. The driver pushes the log entry by entry,
+/// and only the newest entries stay in memory, up to [`Config::tail_bytes`]. The log may therefore
+/// be larger than memory.
 ///
 /// ```
 /// use revd_raft::*;
@@ -39,14 +39,15 @@ pub struct Restart {
 }
 
 impl Restart {
-    /// The durable term and vote, the position that the state machine has applied, and the
-    /// configuration at that position.
+    /// Starts from the durable term and vote, the position that the state machine has applied, and
+    /// the configuration at that position.
     ///
-    /// For a new member, term, vote and position have their defaults. But a cluster may also be
-    /// founded with a first configuration at any other position. A member that joins such a cluster
-    /// starts with the same configuration, or with an empty one at position 0. In the second case
-    /// it learns the members from the log, if the log's first entry is a change that leads to the
-    /// first configuration, or else from a snapshot, for which it asks the leader.
+    /// For a new member, term, vote and position have their default values. A cluster may also be
+    /// bootstrapped with an initial configuration at any other position. A member that joins such a
+    /// cluster starts with the same configuration, or with an empty one at position 0. In the
+    /// latter case it learns the membership from the log, if the first entry is the change that
+    /// creates the initial configuration, and otherwise from a snapshot that it requests from the
+    /// leader.
     #[must_use]
     pub fn new(
         config: &Config,
@@ -58,20 +59,19 @@ impl Restart {
             hard_state,
             applied,
             configuration,
-            log: Log::behind(applied),
+            log: Log::after(applied),
             recovering: None,
             pushed: false,
             tail_bytes: config.tail_bytes,
         }
     }
 
-    /// Adds the next entry of the durable log. The first one may be any entry up to the one after
-    /// the applied position. From there on push every entry, to the end of the log. If you push
-    /// entries before the applied position, a leader need not fetch them for other members.
+    /// Adds the next entry of the durable log. Start with any entry up to the one after the applied
+    /// position, and push every entry from there to the end of the log. Pushing entries before the
+    /// applied position saves a leader from fetching them for followers.
     ///
     /// # Errors
-    /// When the log has a gap, when its terms decrease, or when it contradicts the applied
-    /// position.
+    /// If the log has a gap, its terms decrease, or it contradicts the applied position.
     pub fn push(&mut self, entry: Entry) -> Result<(), StartError> {
         self.log.restore(entry, self.applied, !self.pushed)?;
         self.pushed = true;
@@ -79,29 +79,29 @@ impl Restart {
         Ok(())
     }
 
-    /// Tells that the durable log begins at `first`, before the pushed entries. A leader needs no
-    /// snapshot for members that lack only entries from there on.
+    /// Declares that the durable log starts at `first`, before the pushed entries. A leader can
+    /// then catch up followers from that index without a snapshot.
     pub fn log_begins_at(&mut self, first: Index) {
         self.log.begins_at(first);
     }
 
-    /// Tells that the log was damaged: it may lack entries that this member has acknowledged.
+    /// Declares that the log was corrupted, and may lack entries that this member has acknowledged.
     ///
-    /// The member then begins a new term, so that no leader counts on its earlier acknowledgements.
-    /// It neither votes nor acknowledges until it holds everything up to a commit index that a
-    /// quorum without it has confirmed since. [`Status::recovering`](crate::Status::recovering)
-    /// tells when that is done. Until then the driver must remember, over restarts too, that the
-    /// member is recovering.
+    /// The member then starts a new term, so that no leader relies on its earlier acknowledgements.
+    /// It does not vote, and its acknowledgements do not count, until it holds everything up to a
+    /// commit index that a quorum without it has since confirmed.
+    /// [`Status::recovering`](crate::Status::recovering) shows when that is done. Until then the
+    /// driver must remember across restarts that the member is recovering.
     pub fn recovering(&mut self) {
         self.recovering = Some(Recovery::default());
     }
 
-    /// As [`Restart::recovering`], but the driver ends the recovery. When
-    /// [`Raft::has_recovered`](crate::Raft::has_recovered) is true, the driver makes durable that
-    /// the member is whole, and then calls [`Raft::recovered`](crate::Raft::recovered). So no crash
-    /// can make the member recover once more after others have counted on it.
+    /// Like [`Restart::recovering`], but the driver ends the recovery. When
+    /// [`Raft::has_recovered`](crate::Raft::has_recovered) is true, the driver persists that fact
+    /// and then calls [`Raft::recovered`](crate::Raft::recovered). A crash then cannot restart the
+    /// recovery after other members have relied on this one.
     pub fn recovering_until_told(&mut self) {
-        self.recovering = Some(Recovery::until_told());
+        self.recovering = Some(Recovery::driver_confirmed());
     }
 
     /// Checks that the parts agree with each other.

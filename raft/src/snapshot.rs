@@ -1,5 +1,6 @@
-//! Snapshots (section 7), for members that need entries which have left the log. The core decides
-//! who needs a snapshot and which one to install. The drivers transfer the bytes.
+//! Snapshots (section 7 of the Raft paper), for followers that need compacted entries. This module
+//! decides which follower needs a snapshot and which snapshot to install. The application transfers
+//! the data.
 
 use crate::configuration::Configuration;
 use crate::error::Refused;
@@ -9,87 +10,90 @@ use crate::number::{Index, NodeId, Position};
 use crate::output::Install;
 use crate::planted::Bug;
 use crate::raft::{Raft, is_sealed};
-use crate::status::Feed;
+use crate::status::ProgressState;
 
 impl Raft {
-    /// [`Input::SnapshotReport`](crate::Input::SnapshotReport). After a failure, the leader tries
-    /// again when the member has answered a heartbeat.
+    /// Handles [`Input::SnapshotReport`](crate::Input::SnapshotReport). After a failure, the leader
+    /// retries once the follower has responded to a heartbeat.
     pub(crate) fn snapshot_reported(&mut self, to: NodeId, outcome: SnapshotOutcome) {
-        self.snapshots_under_way.retain(|&id| id != to);
-        let Some(peer) = self.lead.peer_mut(to).filter(|peer| peer.feed == Feed::Snapshot) else {
+        self.snapshots_in_flight.retain(|&id| id != to);
+        let Some(peer) =
+            self.leader_state.peer_mut(to).filter(|peer| peer.state == ProgressState::Snapshot)
+        else {
             return;
         };
         match outcome {
-            SnapshotOutcome::Delivered(position) => peer.has_got_snapshot(position.index),
-            SnapshotOutcome::Failed => peer.probe_from(peer.next),
+            SnapshotOutcome::Delivered(position) => peer.snapshot_delivered(position.index),
+            SnapshotOutcome::Failed => peer.become_probe(peer.next),
         }
         peer.paused = true;
     }
 
-    /// The driver has received a whole snapshot.
-    pub(crate) fn snapshot_received(
+    /// Handles a snapshot that the driver has received completely.
+    pub(crate) fn handle_snapshot(
         &mut self,
         from: NodeId,
         position: Position,
         configuration: Configuration,
     ) {
-        self.hear_from_leader(from);
-        if self.install_told {
+        self.record_leader_contact(from);
+        if self.install_requested {
             self.stats.messages_ignored += 1;
             return;
         }
         let held = self.log.term(position.index) == Some(position.term);
-        let behind = position.index <= self.commit && !self.planted(Bug::InstallBehind);
-        if behind || held {
+        let is_stale = position.index <= self.commit && !self.planted(Bug::InstallBehind);
+        if is_stale || held {
             // There is nothing to install, but the snapshot shows what is committed (section 7,
             // last paragraphs).
             self.commit_to(position.index);
-            self.following.accepted = self.following.accepted.max(self.commit);
-            self.following.answer_later();
+            self.follower_state.accepted = self.follower_state.accepted.max(self.commit);
+            self.follower_state.schedule_response();
             return;
         }
         self.install = Some(Install { from, position, configuration });
     }
 
-    /// The snapshot to be installed, once no work on the old state and log is under way.
+    /// Returns the snapshot to install, once no work on the old state and log is in flight.
     pub(crate) fn take_install(&mut self) -> Option<Install> {
         let idle = self.persistence.is_idle()
             && self.persistence.durable() == self.hard_state
-            && self.handout.is_idle();
-        if self.install_told || !idle {
+            && self.apply_queue.is_idle();
+        if self.install_requested || !idle {
             return None;
         }
-        self.install_told = self.install.is_some();
+        self.install_requested = self.install.is_some();
         self.install.clone()
     }
 
-    /// [`Input::Installed`](crate::Input::Installed).
+    /// Handles [`Input::Installed`](crate::Input::Installed).
     pub(crate) fn installed(&mut self, position: Position) -> Result<(), Refused> {
         let install = self.take_installing(position)?;
-        self.log = Log::behind(position);
+        self.log = Log::after(position);
         self.commit = position.index;
-        self.handout.reset(position.index);
+        self.apply_queue.reset(position.index);
         self.sealed = is_sealed(self.config.id, position.index, &install.configuration);
         self.changed = Index(1);
-        self.count_by(install.configuration);
-        self.following.accepted = position.index;
-        self.following.answer_later();
+        self.switch_to_configuration(install.configuration);
+        self.follower_state.accepted = position.index;
+        self.follower_state.schedule_response();
         self.campaign_if_due();
         Ok(())
     }
 
-    /// [`Input::InstallFailed`](crate::Input::InstallFailed). The leader learns of it from the next
-    /// refused append.
+    /// Handles [`Input::InstallFailed`](crate::Input::InstallFailed). The leader finds out when its
+    /// next append is rejected.
     pub(crate) fn install_failed(&mut self, position: Position) -> Result<(), Refused> {
         self.take_installing(position).map(drop)
     }
 
     fn take_installing(&mut self, found: Position) -> Result<Install, Refused> {
-        let told = self.install_told;
-        let install = self.install.take_if(|install| told && install.position == found);
-        let outstanding = self.install.as_ref().filter(|_| told).map(|install| install.position);
+        let requested = self.install_requested;
+        let install = self.install.take_if(|install| requested && install.position == found);
+        let outstanding =
+            self.install.as_ref().filter(|_| requested).map(|install| install.position);
         let install = install.ok_or(Refused::NotInstalling { outstanding, found })?;
-        self.install_told = false;
+        self.install_requested = false;
         Ok(install)
     }
 }

@@ -1,9 +1,9 @@
-//! What a member tells about itself, at any time.
+//! A member's status, replication progress and counters, for monitoring.
 
 use crate::number::{Index, NodeId, Position, Term};
 use crate::output::Role;
 
-/// The current state of a member. It costs nothing to ask for it.
+/// The current state of a member. Cheap to query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Status {
@@ -15,15 +15,15 @@ pub struct Status {
     pub role: Role,
     /// The leader of the term, if known.
     pub leader: Option<NodeId>,
-    /// The member that leadership is being handed over to.
+    /// The target of the leadership transfer in progress.
     pub transferring: Option<NodeId>,
-    /// The log was damaged. This member neither votes nor acknowledges until it has got back
-    /// everything that it may have acknowledged. See
+    /// The log was corrupted. This member counts towards no quorum until it has recovered every
+    /// entry that it may have acknowledged. See
     /// [`Restart::recovering`](crate::Restart::recovering).
     pub recovering: bool,
-    /// The last change of voters is known to be sealed. Voters that it removed are no longer
-    /// needed, and may be told of their removal. After a start this may be unknown, and false,
-    /// until the next change or seal.
+    /// The last change of voters is known to be *sealed*: a later change is committed, which proves
+    /// that it is committed too. Voters that it removed are no longer needed, and may be told of
+    /// their removal. After a restart this may be false until the next change or seal.
     pub sealed: bool,
     /// The first entry in the log; one past `last` if the log is empty.
     pub first: Index,
@@ -33,62 +33,62 @@ pub struct Status {
     pub persisted: Index,
     /// The last entry that is known to be committed.
     pub commit: Index,
-    /// The last entry that was handed out to be applied.
+    /// The last entry returned to the driver for applying.
     pub handed_out: Index,
     /// The last applied entry.
     pub applied: Index,
-    /// The snapshot that is being installed, or that waits until all work on the old state and log
-    /// has ended.
+    /// The snapshot that is being installed, or is waiting for work on the old state and log to
+    /// finish.
     pub installing: Option<Position>,
     /// Bytes of this leader's proposals that are not committed yet.
     pub uncommitted_bytes: usize,
     /// Bytes of the log's entries in memory.
     pub memory_bytes: usize,
-    /// Reads that wait for their read index.
+    /// The number of reads waiting for their read index.
     pub reads_waiting: usize,
 }
 
-/// What a leader knows about another member.
+/// The leader's replication progress for another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerStatus {
     /// The member's id.
     pub id: NodeId,
-    /// Up to this index the member's log is durable and equal to the leader's.
+    /// The member's log is durable and matches the leader's up to this index.
     pub matched: Index,
     /// The next entry to send to the member.
     pub next: Index,
-    /// How the leader sends entries to the member.
-    pub feed: Feed,
+    /// The replication state.
+    pub feed: ProgressState,
     /// Whether the leader has heard from the member within the last election timeout.
     pub active: bool,
 }
 
-/// How a leader sends entries to a member.
+/// The replication state of a follower, which determines how the leader sends it entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Feed {
-    /// One append for each heartbeat, until the leader knows where the two logs agree.
+pub enum ProgressState {
+    /// One append per heartbeat, until the leader knows where the two logs match.
     #[default]
     Probe,
-    /// Appends without waiting for the answers to earlier ones.
+    /// Pipelined appends, sent without waiting for earlier responses.
     Replicate,
-    /// None, while a snapshot is under way.
+    /// No appends, because a snapshot is in flight.
     Snapshot,
 }
 
-/// Counters since the start of a member.
+/// Counters since a member started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
     /// Entries that this member has appended as a leader.
     pub proposed: u64,
-    /// Proposals that this member has refused or dropped.
+    /// Proposals that this member has rejected or dropped.
     pub proposals_refused: u64,
-    /// Entries handed out to be applied.
+    /// Entries returned to the driver for applying.
     pub handed_out: u64,
-    /// Persists handed out.
+    /// Persists issued.
     pub persists: u64,
-    /// Fetches handed out.
+    /// Fetches issued.
     pub fetches: u64,
     /// Elections in which this member was a candidate.
     pub campaigns: u64,
@@ -96,7 +96,6 @@ pub struct Stats {
     pub elections_won: u64,
     /// Reads to which this member has given a read index, as a leader.
     pub reads: u64,
-    /// Messages that changed nothing: stale, from strangers, or of a kind that did not fit the
-    /// role.
+    /// Ignored messages: stale, from unknown members, or not applicable to the current role.
     pub messages_ignored: u64,
 }

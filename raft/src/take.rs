@@ -1,4 +1,4 @@
-//! How the core returns its outputs.
+//! [`Raft::take`]: collects the pending work into an [`Output`].
 
 use crate::number::{FetchNumber, Index};
 use crate::output::{Output, Role, RoleChange};
@@ -7,32 +7,33 @@ use crate::raft::Raft;
 use crate::status::Status;
 
 impl Raft {
-    /// All work that is due since the last call. If there is none, the call costs next to nothing.
+    /// Returns all work produced since the last call. Very cheap if there is none.
     pub fn take(&mut self) -> Output {
         let mut output = Output::default();
         self.take_into(&mut output);
         output
     }
 
-    /// As [`Raft::take`], but reuses the memory of `output`, whose work is done; its contents are
-    /// dropped. A driver allocates nothing if it reads the lists by reference or drains them.
+    /// Like [`Raft::take`], but reuses the memory of an `output` that has been processed, dropping
+    /// its contents. Nothing is allocated if the driver reads the lists by reference or drains
+    /// them.
     pub fn take_into(&mut self, output: &mut Output) {
         self.reclaim(output);
-        self.settle_configuration();
+        self.advance_configuration();
         if self.role == Role::Leader {
             self.propose_held();
             self.begin_reads();
-            self.feed_peers();
+            self.broadcast_append();
         } else {
-            self.hand_on_reads();
-            self.say_what_is_durable();
+            self.forward_reads();
+            self.send_durable_responses();
         }
         self.forward_proposals();
         output.persist = self.take_persist();
         output.install = self.take_install();
         self.take_committed(output);
         self.take_fetch();
-        // Mostly there is nothing to swap, and the swap of two empty lists is cheap.
+        // These lists are usually empty, and swapping empty lists is cheap.
         std::mem::swap(&mut output.messages, &mut self.outbox);
         std::mem::swap(&mut output.fetches, &mut self.fetches);
         std::mem::swap(&mut output.snapshots, &mut self.snapshots);
@@ -45,10 +46,10 @@ impl Raft {
     /// Empties `output` for its next use.
     fn reclaim(&mut self, output: &mut Output) {
         for message in output.messages.drain(..) {
-            self.spare.keep_message(message);
+            self.pool.recycle_message(message);
         }
         if let Some(persist) = output.persist.take() {
-            self.spare.keep(persist.entries);
+            self.pool.recycle(persist.entries);
         }
         output.committed.clear();
         output.reads.clear();
@@ -63,17 +64,17 @@ impl Raft {
         }
         let commit =
             if self.planted(Bug::ApplyBeyondCommit) { self.log.last().index } else { self.commit };
-        self.handout.take(&self.log, commit, &mut output.committed);
+        self.apply_queue.take(&self.log, commit, &mut output.committed);
         self.stats.handed_out += output.committed.len() as u64;
     }
 
-    /// Asks the driver for the next entries to apply, if they are no longer in memory.
+    /// Requests the next entries to apply from the driver, if they are no longer in memory.
     fn take_fetch(&mut self) {
         if self.install.is_some() {
             return;
         }
         let number = FetchNumber(self.last_fetch.0 + 1);
-        if let Some(fetch) = self.handout.fetch(&self.log, self.commit, number) {
+        if let Some(fetch) = self.apply_queue.fetch(&self.log, self.commit, number) {
             self.last_fetch = number;
             self.stats.fetches += 1;
             self.fetches.push(fetch);
@@ -82,8 +83,8 @@ impl Raft {
 
     fn take_role(&mut self) -> Option<RoleChange> {
         let now = RoleChange { term: self.hard_state.term, role: self.role, leader: self.leader };
-        let changed = now != self.told;
-        self.told = now;
+        let changed = now != self.reported_role;
+        self.reported_role = now;
         changed.then_some(now)
     }
 
@@ -94,8 +95,8 @@ impl Raft {
         let keep = if self.role == Role::Leader { self.commit.next() } else { Index(u64::MAX) };
         self.log.evict(self.config.tail_bytes, keep);
         if self.configuration.is_lone(self.config.id) {
-            // Entries need not stay in memory for other members.
-            self.log.evict(0, self.handout.handed().next().min(keep));
+            // There are no followers that could need these entries.
+            self.log.evict(0, self.apply_queue.handed().next().min(keep));
         }
     }
 
@@ -104,17 +105,20 @@ impl Raft {
         let Status { applied, handed_out, commit, persisted, last, .. } = self.status();
         invariant!(
             applied <= handed_out && handed_out <= commit && commit <= last.index,
-            "applied {applied}, handed out {handed_out}, commit {commit}, log ends at {last}"
+            "expected applied ({applied}) <= returned for applying ({handed_out}) <= committed \
+             ({commit}) <= last entry ({last})"
         );
-        invariant!(persisted <= last.index, "persisted {persisted} of a log that ends at {last}");
+        invariant!(persisted <= last.index, "persisted {persisted} is past the log end {last}");
         let (term, sent) = (self.hard_state.term, self.persistence.sent().term);
         invariant!(
             sent <= term && last.term <= term,
-            "term {term} with {sent} handed out and the log at {last}"
+            "term {term} is lower than the persisted term {sent} or that of the last entry {last}"
         );
-        let own = self.log.term(self.lead.term_begins);
+        let own = self.log.term(self.leader_state.term_start_index);
         invariant!(
-            self.role != Role::Leader || own == Some(term) || self.lead.term_begins < commit,
+            self.role != Role::Leader
+                || own == Some(term)
+                || self.leader_state.term_start_index < commit,
             "the leader of {term} has no entry of its own term"
         );
     }

@@ -1,57 +1,58 @@
-//! The term of each entry of the log, without the entries.
+//! A run-length encoded map from log index to term.
 //!
-//! Terms never decrease along a log, and there are only as many as there were elections. So the
-//! first index of each term is enough, however many entries are no longer in memory.
+//! Terms never decrease along a log, and change only with elections. Storing the first index of
+//! each term is therefore enough, however many entries are no longer in memory.
 
 use crate::number::{Index, Position, Term};
 use crate::planted::invariant;
 
-/// The first position of each term, for the known part at the end of the log.
+/// The first position of each term in the known suffix of the log.
 #[derive(Clone, Debug)]
 pub(crate) struct Terms {
-    /// The first position of each term; index and term rise strictly. The known part begins at the
-    /// first element. Never empty.
+    /// Strictly increasing in both index and term. The known suffix starts at the first element.
+    /// Never empty.
     runs: Vec<Position>,
 }
 
 impl Terms {
-    /// Knows only `position`, and what will be appended after it.
+    /// Creates a map whose known suffix starts at `position`.
     pub(crate) fn from(position: Position) -> Terms {
         Terms { runs: vec![position] }
     }
 
-    /// The term at `index`, which must not be after the end of the log. None before the known part.
+    /// The term at `index`, which must not be past the end of the log. `None` before the known
+    /// suffix.
     pub(crate) fn at(&self, index: Index) -> Option<Term> {
-        let behind = self.runs.partition_point(|run| run.index <= index);
-        behind.checked_sub(1).map(|place| self.runs[place].term)
+        let end = self.runs.partition_point(|run| run.index <= index);
+        end.checked_sub(1).map(|run| self.runs[run].term)
     }
 
-    /// The index before the known part; 0 if everything is known.
-    pub(crate) fn forgotten(&self) -> Index {
+    /// The index before the known suffix; 0 if all terms are known.
+    pub(crate) fn last_unknown_term_index(&self) -> Index {
         self.runs[0].index.previous()
     }
 
-    /// The next entry of the log is at `position`.
+    /// Records the next log entry.
     pub(crate) fn append(&mut self, position: Position) {
         let last = self.runs[self.runs.len() - 1];
-        invariant!(last.term <= position.term, "term fell from {last} to {position}");
+        invariant!(last.term <= position.term, "term decreased from {last} to {position}");
         if last.term != position.term {
             self.runs.push(position);
         }
     }
 
-    /// The log now ends before `index`, which is after the first known position.
+    /// Removes the entries from `index` on, which must be after the first known position.
     pub(crate) fn truncate(&mut self, index: Index) {
         let kept = self.runs.partition_point(|run| run.index < index);
         self.runs.truncate(kept.max(1));
     }
 
-    /// The last position whose index and term are not higher than those of `position`. None if it
-    /// is before the known part. The log must reach `position.index`.
+    /// The last position whose index and term do not exceed those of `position`. `None` if it is
+    /// before the known suffix. The log must reach `position.index`.
     pub(crate) fn last_at_most(&self, position: Position) -> Option<Position> {
         let mut index = position.index;
-        let behind = self.runs.partition_point(|run| run.index <= index);
-        for run in self.runs[..behind].iter().rev() {
+        let end = self.runs.partition_point(|run| run.index <= index);
+        for run in self.runs[..end].iter().rev() {
             if run.term <= position.term {
                 return Some(Position::new(index, run.term));
             }
@@ -63,8 +64,8 @@ impl Terms {
     /// Forgets everything before `index`.
     pub(crate) fn forget_before(&mut self, index: Index) {
         let Some(term) = self.at(index) else { return };
-        let behind = self.runs.partition_point(|run| run.index <= index);
-        self.runs.drain(..behind - 1);
+        let end = self.runs.partition_point(|run| run.index <= index);
+        self.runs.drain(..end - 1);
         self.runs[0] = Position::new(index, term);
     }
 }

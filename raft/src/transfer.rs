@@ -1,5 +1,5 @@
-//! Handing leadership over (section 3.10 of the dissertation). The leader accepts no more
-//! proposals, waits until its successor has the whole log, and asks it to campaign at once.
+//! Leadership transfer (dissertation section 3.10). The leader stops accepting proposals, waits
+//! until the transferee has the whole log, and sends it `TimeoutNow` so that it campaigns at once.
 
 use crate::error::Refused;
 use crate::message::Body;
@@ -9,16 +9,17 @@ use crate::raft::Raft;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Transfer {
-    /// The member that takes over.
+    /// The transferee.
     pub(crate) to: NodeId,
-    /// Ticks since the transfer began.
+    /// Ticks since the transfer started.
     elapsed: u32,
-    /// The successor has been asked to campaign.
-    pub(crate) told: bool,
+    /// `TimeoutNow` has been sent to the transferee.
+    pub(crate) timeout_now_sent: bool,
 }
 
 impl Raft {
-    /// [`Input::Transfer`](crate::Input::Transfer). A second call replaces the successor.
+    /// Handles [`Input::Transfer`](crate::Input::Transfer). A second call replaces the transferee,
+    /// and a transfer to the leader itself cancels.
     pub(crate) fn transfer(&mut self, to: NodeId) -> Result<(), Refused> {
         if self.role != Role::Leader {
             return Err(Refused::NotLeader { leader: self.leader });
@@ -27,37 +28,37 @@ impl Raft {
             return Err(Refused::NotVoter { node: to });
         }
         if to == self.config.id {
-            self.lead.transfer = None;
-        } else if self.lead.transfer.is_none_or(|transfer| transfer.to != to) {
-            self.lead.transfer = Some(Transfer { to, elapsed: 0, told: false });
+            self.leader_state.transfer = None;
+        } else if self.leader_state.transfer.is_none_or(|transfer| transfer.to != to) {
+            self.leader_state.transfer = Some(Transfer { to, elapsed: 0, timeout_now_sent: false });
             self.finish_transfer();
         }
         Ok(())
     }
 
-    /// Asks the successor to campaign, when it has the whole log and the last change of voters is
-    /// sealed. Without the seal the leader must stay: it may have removed itself, and then its
-    /// process ends when it no longer leads.
+    /// Sends `TimeoutNow` once the transferee has the whole log and the last change of voters is
+    /// sealed. Until the seal the leader must stay: it may have removed itself, in which case its
+    /// process exits when it steps down.
     pub(crate) fn finish_transfer(&mut self) {
         if !self.sealed {
             return;
         }
         let last = self.log.last().index;
-        let Some(transfer) = &mut self.lead.transfer else { return };
+        let Some(transfer) = &mut self.leader_state.transfer else { return };
         let to = transfer.to;
-        let holds = |peer: &&crate::progress::Peer| peer.id == to && peer.matched == last;
-        if !transfer.told && self.lead.peers.iter().find(holds).is_some() {
-            transfer.told = true;
+        let holds = |peer: &&crate::progress::Progress| peer.id == to && peer.matched == last;
+        if !transfer.timeout_now_sent && self.leader_state.peers.iter().find(holds).is_some() {
+            transfer.timeout_now_sent = true;
             self.send(to, Body::TimeoutNow);
         }
     }
 
-    /// A transfer that takes longer than an election timeout has failed.
+    /// Aborts a transfer that takes longer than an election timeout.
     pub(crate) fn tick_transfer(&mut self) {
-        if let Some(transfer) = &mut self.lead.transfer {
+        if let Some(transfer) = &mut self.leader_state.transfer {
             transfer.elapsed += 1;
             if transfer.elapsed >= self.config.election_ticks {
-                self.lead.transfer = None;
+                self.leader_state.transfer = None;
             }
         }
     }

@@ -1,7 +1,7 @@
-//! The example `three_processes`, as somebody uses it who has three terminals. `cargo test` builds
-//! it before it runs this test; with `--test three_processes` alone, add `--examples`.
+//! Runs the `three_processes` example as a user with three terminals would. `cargo test` builds the
+//! example first; if you pass `--test three_processes`, also pass `--examples`.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -11,11 +11,11 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-/// A process, and all lines that it has shown.
+/// A process, and the lines that it has printed.
 struct Member {
     child: Child,
     output: Receiver<String>,
-    shown: Vec<String>,
+    printed: Vec<String>,
 }
 
 impl Member {
@@ -29,20 +29,20 @@ impl Member {
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let (sender, output) = channel();
         thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Member { child, output, shown: Vec::new() }
+        Member { child, output, printed: Vec::new() }
     }
 
     fn type_line(&mut self, line: &str) {
         writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
     }
 
-    /// Whether the member has shown this line, or shows it before it is silent for a second.
-    fn shows(&mut self, line: &str) -> bool {
+    /// Whether the member has printed this line, or prints it before being silent for 1 s.
+    fn prints(&mut self, line: &str) -> bool {
         let is_there =
-            |shown: &String| shown.split_once(": ").is_some_and(|(_, text)| text == line);
-        while !self.shown.iter().any(is_there) {
+            |printed: &String| printed.split_once(": ").is_some_and(|(_, text)| text == line);
+        while !self.printed.iter().any(is_there) {
             let Ok(next) = self.output.recv_timeout(Duration::from_secs(1)) else { return false };
-            self.shown.push(next);
+            self.printed.push(next);
         }
         true
     }
@@ -55,27 +55,28 @@ impl Drop for Member {
     }
 }
 
-/// Three ports that nobody listens on, below those that the system gives to outgoing connections.
+/// Three free ports below the ephemeral range.
 fn free_ports() -> Vec<String> {
     let start = std::process::id() % 20_000;
     let ports = (0..20_000).map(|turn| format!("{}", 12_000 + (start + turn) % 20_000));
     ports.filter(|port| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok()).take(3).collect()
 }
 
-/// Types a line at one member until all show it: without a leader, lines are refused or lost.
-fn say(members: &mut [Member], at: usize, line: &str) {
-    let shown = (0..60).any(|_| {
+/// Types a line at one member, and waits until all print it. Retries, because lines are rejected or
+/// lost while there is no leader.
+fn replicate(members: &mut [Member], at: usize, line: &str) {
+    let printed = (0..60).any(|_| {
         members[at].type_line(line);
-        members[at].shows(line)
+        members[at].prints(line)
     });
-    assert!(shown, "{line:?} is not shown where it was typed");
+    assert!(printed, "{line:?} is not shown where it was typed");
     for member in members {
-        assert!((0..60).any(|_| member.shows(line)), "{line:?} is not shown everywhere");
+        assert!((0..60).any(|_| member.prints(line)), "{line:?} is not shown everywhere");
     }
 }
 
 #[test]
-fn lines_typed_anywhere_are_shown_everywhere_whichever_member_ends() {
+fn lines_are_replicated_whichever_member_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let mut ports = free_ports();
     let mut members = Vec::new();
@@ -84,19 +85,19 @@ fn lines_typed_anywhere_are_shown_everywhere_whichever_member_ends() {
         ports.rotate_left(1);
     }
     for (at, line) in ["apple", "pear", "plum"].into_iter().enumerate() {
-        say(&mut members, at, line);
+        replicate(&mut members, at, line);
     }
-    // One of the three leads. The first member ends, comes back as the last, and so on.
+    // Kill and restart each member in turn. One of them is the leader.
     for line in ["fig", "lime", "kiwi"] {
         drop(members.remove(0));
-        say(&mut members, 1, line);
+        replicate(&mut members, 1, line);
         members.push(Member::start(dir.path(), &ports));
         ports.rotate_left(1);
-        assert!((0..60).any(|_| members[2].shows(line)), "the member does not catch up");
+        assert!((0..60).any(|_| members[2].prints(line)), "the member does not catch up");
     }
-    let shortest = members.iter().map(|member| member.shown.len()).min().unwrap();
+    let shortest = members.iter().map(|member| member.printed.len()).min().unwrap();
     assert!(shortest >= 6, "each has shown all lines since its start");
     for member in &members {
-        assert_eq!(member.shown[..shortest], members[0].shown[..shortest], "in one order");
+        assert_eq!(member.printed[..shortest], members[0].printed[..shortest], "in one order");
     }
 }

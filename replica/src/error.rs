@@ -1,116 +1,117 @@
-//! Errors after which a member cannot go on: its files cannot be opened, or it must stop.
+//! Errors that prevent a member from starting ([`OpenError`]) or force it to stop ([`Fatal`]).
 
 use std::path::PathBuf;
 
-use crate::comparison::Difference;
-use crate::entry::EntryError;
-use crate::note::NoteError;
-use crate::refill::Lost;
+use crate::command::entry::EntryError;
+use crate::maintenance::corruption_check::Difference;
+use crate::recovery::from_peers::Lost;
+use crate::state::checkpoint_meta::CheckpointMetaError;
 
 /// Why a member's files could not be opened. The attempt changed nothing, except that it may have
 /// cleaned up after an interrupted write.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The file system failed.
+    /// A file system operation failed.
     #[error(transparent)]
     Disk(#[from] revd_disk::Error),
-    /// The log could not be opened.
-    #[error("cannot open the log: {0}")]
+    /// The WAL could not be opened.
+    #[error("cannot open the WAL: {0}")]
     Log(#[from] revd_wal::OpenError),
-    /// The log was opened, but could not be read or changed.
-    #[error("cannot use the log: {0}")]
+    /// The WAL was opened, but could not be read or written.
+    #[error("cannot read or write the WAL: {0}")]
     LogUse(#[from] revd_wal::Error),
-    /// The remains of an unfinished snapshot could not be removed.
-    #[error("cannot remove an unfinished snapshot: {0}")]
+    /// A partially received snapshot could not be removed.
+    #[error("cannot remove a partially received snapshot: {0}")]
     Leftover(#[from] crate::snapshot::ReceiveError),
     /// The key space could not be opened.
     #[error("cannot open the key space: {0}")]
     KeySpace(#[from] revd_mvcc::OpenError),
     /// The key space was opened, but could not be read.
-    #[error("cannot use the key space: {0}")]
+    #[error("cannot read or write the key space: {0}")]
     KeySpaceUse(#[from] revd_mvcc::Fatal),
-    /// A tree could not be made of records from elsewhere.
-    #[error("cannot make the key space: {0}")]
+    /// Importing records into a new tree failed.
+    #[error("cannot import the key space: {0}")]
     Fill(#[from] revd_mvcc::ImportError),
-    /// The note in the tree's checkpoint cannot be read.
+    /// The tree's checkpoint metadata cannot be decoded.
     #[error(transparent)]
-    Note(#[from] NoteError),
-    /// An entry of the log cannot be read.
+    Note(#[from] CheckpointMetaError),
+    /// A log entry cannot be decoded.
     #[error(transparent)]
     Entry(#[from] EntryError),
-    /// Consensus rejects the settings, or the state found on disk.
-    #[error("consensus cannot start: {0}")]
+    /// Raft rejects the settings, or the state found on disk.
+    #[error("cannot start Raft: {0}")]
     Consensus(#[from] revd_raft::StartError),
-    /// Applying the entries of the log failed.
-    #[error("cannot apply the entries of the log: {0}")]
+    /// Applying the log failed.
+    #[error("cannot apply the WAL's entries: {0}")]
     Apply(#[from] Fatal),
-    /// The member was removed from the cluster that it should continue alone.
-    #[error("member {0:x} was removed from its cluster, and cannot continue it")]
+    /// A new cluster cannot be forced from this member, because it was removed from its cluster.
+    #[error("cannot force a new cluster: member {0:x} was removed from its cluster")]
     Removed(u64),
-    /// The member is still being refilled, so it cannot continue the cluster alone.
-    #[error("this member has lost data and is still being refilled: choose another one")]
+    /// A new cluster cannot be forced from this member, because it is still recovering from its
+    /// peers.
+    #[error("cannot force a new cluster: this member is recovering lost data; use another member")]
     Refilled,
-    /// The founding members are not a valid configuration: one is named twice.
-    #[error("the founding members are not a valid configuration: {0}")]
+    /// The initial members are not a valid configuration: an id occurs twice.
+    #[error("the initial members are not a valid configuration: {0}")]
     Founders(revd_raft::ChangeError),
-    /// A record of the log is intact, but is not an entry of consensus.
-    #[error("record {index} of the log is not a valid entry")]
+    /// A WAL record is intact, but is not a Raft entry.
+    #[error("WAL record {index} is not a valid Raft entry")]
     NoEntry {
         /// The index of the record.
         index: u64,
     },
-    /// A file is damaged.
-    #[error("{path} is damaged: {what}", path = path.display())]
+    /// A file is corrupt.
+    #[error("{path} is corrupt: {what}", path = path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
         /// What is wrong with it.
         what: String,
     },
-    /// A file has a format that this version does not know.
-    #[error("{path} has format {found}, and this version knows {known}", path = path.display())]
+    /// A file has a format that this release does not support.
+    #[error("{path} has format {found}, but this release supports {known}", path = path.display())]
     Format {
         /// The file.
         path: PathBuf,
         /// The format of the file.
         found: u32,
-        /// The format that this version knows.
+        /// The format that this release supports.
         known: u32,
     },
-    /// The log is damaged, and no other member can restore its contents.
+    /// The WAL is corrupt and cannot be recovered from peers, because they have no quorum without
+    /// this member.
     #[error(
-        "{source}; nothing was changed. Others cannot refill this member, because there is no \
-         majority of voters without it: restore the data directory from a backup"
+        "{source}; nothing was changed; this member cannot recover from its peers, because there \
+         is no majority of voters without it: restore the data directory from a backup"
     )]
     Alone {
-        /// The damage.
+        /// The corruption that was found.
         source: Box<OpenError>,
     },
-    /// The log ends before the entry that the tree has applied: the two do not belong together.
+    /// The WAL ends before the last entry applied to the tree.
     #[error(
-        "the log ends at entry {last} but the tree holds the effects of entry {applied}: entries \
-         that were durable are missing, and the member must not guess them"
+        "the WAL ends at entry {last}, but the database has applied entry {applied}: WAL files \
+         are missing or truncated"
     )]
     LogTooShort {
-        /// The last entry of the log.
+        /// The last index in the WAL.
         last: u64,
-        /// The last entry whose effects the tree holds.
+        /// The last index applied to the tree.
         applied: u64,
     },
-    /// The log begins after the entry that the tree needs next.
-    #[error("the log begins at entry {first} but the tree needs entry {needed} next")]
+    /// The WAL starts after the next entry that the tree needs.
+    #[error("the WAL starts at entry {first}, but the database needs entry {needed} next")]
     LogTooLate {
-        /// The first entry of the log.
+        /// The first index in the WAL.
         first: u64,
-        /// The entry after the last one applied to the tree.
+        /// The index after the last one applied to the tree.
         needed: u64,
     },
 }
 
 impl OpenError {
-    /// What the member has lost to damage, if the others may be able to refill it: see
-    /// [`crate::refill`].
+    /// Which data is corrupt, if this is an error that recovery from peers can repair.
     #[must_use]
     pub fn lost(&self) -> Option<Lost> {
         match self {
@@ -126,46 +127,46 @@ impl OpenError {
     }
 }
 
-/// Why a member must stop, unless [`Fatal::is_full`]. All acknowledged writes are durable. Whether
-/// other writes are durable is unknown.
+/// An error that stops the member, unless [`Fatal::is_full`]. All acknowledged writes are durable;
+/// other writes may or may not be.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Fatal {
     /// The key space failed.
-    #[error("the key space failed: {0}")]
+    #[error("key space storage failed: {0}")]
     KeySpace(#[from] revd_mvcc::Fatal),
-    /// The log failed.
-    #[error("the log failed: {0}")]
+    /// The WAL failed.
+    #[error("WAL operation failed: {0}")]
     Log(#[from] revd_wal::Error),
-    /// The vote file failed.
-    #[error("the vote file failed: {0}")]
+    /// The vote file could not be written.
+    #[error("cannot write the vote file: {0}")]
     Vote(#[from] revd_disk::Error),
-    /// A majority of the members has applied the same entries and has a different state.
-    #[error("the state of this member differs from the others: {0}")]
+    /// A majority of members has applied the same entries and reached a different state.
+    #[error("this member's state has diverged from the majority: {0}")]
     Differs(Difference),
-    /// The refill is complete, but this could not be recorded on disk.
-    #[error("the end of the refill could not be recorded: {0}")]
+    /// Recovery from peers has finished, but its marker file could not be removed.
+    #[error("cannot record the completed recovery from peers: {0}")]
     Refill(#[source] revd_disk::Error),
     /// A snapshot could not be installed.
-    #[error("the snapshot could not be installed: {0}")]
+    #[error("cannot install the received snapshot: {0}")]
     Install(#[from] revd_mvcc::ImportError),
     /// A snapshot was installed, but cannot be opened.
-    #[error("the installed snapshot cannot be opened: {0}")]
+    #[error("cannot open the installed snapshot: {0}")]
     Reopen(#[from] Box<revd_mvcc::OpenError>),
     /// A snapshot for another member could not be started.
-    #[error("the snapshot could not be begun: {0}")]
+    #[error("cannot start a snapshot: {0}")]
     Export(#[from] revd_mvcc::ExportError),
-    /// A committed entry cannot be read: a newer version wrote it, or it is damaged.
+    /// A committed entry cannot be decoded: a newer release wrote it, or it is corrupt.
     #[error(transparent)]
     Entry(#[from] EntryError),
-    /// Consensus rejected an input of this member's own driver.
-    #[error("consensus refused an input of its own driver: {0}")]
+    /// Raft rejected an input from the local driver, or a WAL record is not a Raft entry.
+    #[error("internal Raft error: {0}")]
     Consensus(String),
 }
 
 impl Fatal {
-    /// What the member has lost to damage or a mistake, if the others may be able to refill it: see
-    /// [`crate::refill`].
+    /// Which data is corrupt or has diverged, if this is an error that recovery from peers can
+    /// repair.
     #[must_use]
     pub fn lost(&self) -> Option<Lost> {
         match self {
@@ -181,7 +182,7 @@ impl Fatal {
         }
     }
 
-    /// True if the disk was full and nothing was changed. The operation may be tried again, and the
+    /// Whether the disk was full and nothing was changed. The operation can be retried, and the
     /// member need not stop.
     #[must_use]
     pub fn is_full(&self) -> bool {

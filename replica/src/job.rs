@@ -1,8 +1,10 @@
-//! Blocking work as values: reads, writes and syncs, and their results.
+//! Jobs: the blocking reads, writes and syncs that this sans-I/O crate leaves to its caller, the
+//! *driver*.
 //!
-//! Neither consensus nor the machine waits for a disk. Both hand out jobs. The driver runs each job
-//! on a thread of its choice (a simulation, at a moment of its choice) and feeds the result back. A
-//! failed job is fatal: it is unknown what has become durable, so the member stops.
+//! Neither consensus nor the state machine waits for a disk; both return jobs instead. The driver
+//! runs each job on a thread of its choice and feeds the result back. In a simulation, the driver
+//! also chooses when each job runs. A failed job is fatal: it is unknown what has become durable,
+//! so the member stops.
 
 use std::sync::Arc;
 
@@ -10,30 +12,30 @@ use revd_mvcc as mvcc;
 use revd_raft::{Fetch, Fetched, Index, Persist, PersistNumber};
 
 use crate::error::Fatal;
-use crate::log_store::LogStore;
-use crate::refill::Refill;
+use crate::raft_log::store::LogStore;
+use crate::recovery::from_peers::PeerRecovery;
 use crate::snapshot::{InstallJob, Installation};
 
 /// Work that may block its thread.
 #[derive(Debug)]
 pub enum Job {
-    /// Make entries, term and vote durable. Run this job first: all else depends on it.
+    /// Persist entries, term and vote. Run this job first: all progress depends on it.
     Persist(PersistJob),
     /// Read entries that are no longer in memory.
     Fetch(FetchJob),
-    /// Remove the first entries of the log.
+    /// Remove a prefix of the log.
     Release(ReleaseJob),
-    /// Allocate space for future entries of the log.
+    /// Preallocate WAL space for future entries.
     LogUpkeep(LogUpkeepJob),
     /// Write the tree's checkpoint.
     Checkpoint(CheckpointJob),
     /// Remove compacted history, one bounded step at a time.
     Sweep(mvcc::SweepJob),
-    /// Read a part of the tree again and compare it with its checksums.
+    /// Re-read part of the tree and verify its checksums.
     Scrub(ScrubJob),
-    /// Replace tree and log by a snapshot.
+    /// Replace the tree and the log with a snapshot.
     Install(Box<InstallJob>),
-    /// Record on disk that the refill is complete.
+    /// Record on disk that recovery from peers is complete.
     EndRefill(EndRefillJob),
 }
 
@@ -51,15 +53,15 @@ pub enum JobDone {
 /// The result of a job on the log.
 #[derive(Debug)]
 pub enum LogDone {
-    /// The entries, the term and the vote of the job are durable.
+    /// The job's entries, term and vote are durable.
     Persisted(PersistNumber),
     /// The requested entries.
     Fetched(Fetched),
-    /// The entries are removed, or will be by upkeep.
+    /// The entries are released. Their files may be deleted later, by [`Job::LogUpkeep`].
     Released,
-    /// How much space is allocated for future entries.
+    /// The outcome of WAL preallocation.
     Upkeep(Prepared),
-    /// The end of the refill is recorded on disk.
+    /// The completion of recovery from peers is recorded on disk.
     Refilled,
 }
 
@@ -68,7 +70,7 @@ pub enum LogDone {
 pub enum Prepared {
     /// Another step is needed.
     More,
-    /// All the space that the log wants is allocated.
+    /// Preallocation is complete.
     All,
     /// The disk was full.
     Full,
@@ -79,12 +81,12 @@ pub enum Prepared {
 pub enum TreeDone {
     /// The checkpoint is durable.
     Checkpointed {
-        /// The tree needs this value back.
+        /// The tree's completion token, which must be passed back to it.
         written: mvcc::Written,
-        /// The last entry whose effects the checkpoint holds.
+        /// The last entry included in the checkpoint.
         applied: Index,
     },
-    /// The disk was full, though the tree had reserved the room. The next checkpoint writes this
+    /// The disk was full although the tree had reserved the space. The next checkpoint writes this
     /// one first.
     Unwritten(Fatal),
     /// A step of the sweep has rewritten its leaves.
@@ -98,9 +100,9 @@ pub enum TreeDone {
 pub struct Scrubbed {
     /// The number of bytes read.
     pub bytes: u64,
-    /// Where the next step begins; `None` after the last step.
+    /// Where the next step starts; `None` after the last step.
     pub(crate) next: Option<mvcc::ScrubAt>,
-    pub(crate) out: Arc<()>,
+    pub(crate) in_flight: Arc<()>,
 }
 
 /// See [`Job::Persist`].
@@ -133,27 +135,27 @@ pub struct LogUpkeepJob {
 /// See [`Job::EndRefill`].
 #[derive(Debug)]
 pub struct EndRefillJob {
-    pub(crate) refill: Refill,
+    pub(crate) peer_recovery: PeerRecovery,
 }
 
 /// See [`Job::Scrub`].
 #[derive(Debug)]
 pub struct ScrubJob {
     pub(crate) scrub: mvcc::ScrubJob,
-    /// Shared with the machine, which sees by it whether this job or its result still exists.
-    pub(crate) out: Arc<()>,
+    /// The state machine holds a weak reference to see whether this job or its result still exists.
+    pub(crate) in_flight: Arc<()>,
 }
 
 /// See [`Job::Checkpoint`].
 #[derive(Debug)]
 pub struct CheckpointJob {
-    /// Boxed, because it is larger than all other jobs, and all jobs use the same queue.
+    /// Boxed because it is larger than all other jobs, which share one queue.
     pub(crate) checkpoint: Box<mvcc::Checkpoint>,
     pub(crate) applied: Index,
 }
 
 impl Job {
-    /// Does the work. Blocks for as long as the disk takes.
+    /// Runs the job, blocking on disk I/O.
     ///
     /// # Errors
     /// [`Fatal`]: the member must stop.
@@ -162,7 +164,7 @@ impl Job {
             Self::Persist(job) => job.run().map(JobDone::Log),
             Self::Fetch(job) => job.run().map(JobDone::Log),
             Self::Release(job) => {
-                // If the disk is full, the entries are removed all the same; upkeep deletes their
+                // On a full disk the entries are still released; `Job::LogUpkeep` deletes their
                 // files later.
                 unless_full(job.log.wal().release_prefix(job.before.0))?;
                 Ok(JobDone::Log(LogDone::Released))
@@ -184,20 +186,20 @@ impl Job {
                 Ok(JobDone::Tree(done))
             }
             Self::Sweep(job) => Ok(JobDone::Tree(TreeDone::Swept(job.run()?))),
-            Self::Scrub(ScrubJob { scrub, out }) => {
+            Self::Scrub(ScrubJob { scrub, in_flight }) => {
                 let mvcc::Scrubbed { next, bytes } = scrub.run()?;
-                Ok(JobDone::Tree(TreeDone::Scrubbed(Scrubbed { bytes, next, out })))
+                Ok(JobDone::Tree(TreeDone::Scrubbed(Scrubbed { bytes, next, in_flight })))
             }
             Self::Install(job) => Ok(JobDone::Installed(Box::new(job.run()?))),
             Self::EndRefill(job) => {
-                job.refill.end().map_err(Fatal::Refill)?;
+                job.peer_recovery.end().map_err(Fatal::Refill)?;
                 Ok(JobDone::Log(LogDone::Refilled))
             }
         }
     }
 }
 
-/// The result of an operation on the log. `None` if the disk was full and nothing was changed.
+/// Maps a WAL error for a full disk, which has changed nothing, to `None`.
 fn unless_full<T>(result: Result<T, revd_wal::Error>) -> Result<Option<T>, Fatal> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -207,11 +209,11 @@ fn unless_full<T>(result: Result<T, revd_wal::Error>) -> Result<Option<T>, Fatal
 }
 
 impl PersistJob {
-    /// Makes the entries, the term and the vote durable.
+    /// Persists the entries, the term and the vote.
     ///
     /// # Errors
-    /// If [`Fatal::is_full`], none of the entries is in the log. The job may run again once there
-    /// is space, but before any later job of this kind. Any other [`Fatal`]: the member must stop.
+    /// If [`Fatal::is_full`], none of the entries was written. Retry the job once there is space,
+    /// before any later persist job. After any other [`Fatal`] the member must stop.
     pub fn run(&self) -> Result<LogDone, Fatal> {
         self.log.persist(&self.persist)?;
         Ok(LogDone::Persisted(self.persist.number))
@@ -224,7 +226,7 @@ impl PersistJob {
 }
 
 impl ReleaseJob {
-    /// The first entry that stays in the log.
+    /// The first entry that is retained.
     pub fn before(&self) -> Index {
         self.before
     }
@@ -235,9 +237,8 @@ impl FetchJob {
         let Fetch { number, first, last, max_bytes } = self.fetch;
         let entries = match self.log.read(first, last, max_bytes) {
             Ok(entries) => entries,
-            // The log no longer has these entries. Either they were released, and then consensus
-            // accepts an empty answer; or they were cut off, and then consensus no longer waits for
-            // them.
+            // The log no longer has these entries. Either they were released, and Raft accepts an
+            // empty result; or they were truncated, and Raft no longer waits for them.
             Err(_) if !self.log.holds(first, last) => Vec::new(),
             Err(fatal) => return Err(fatal),
         };
@@ -253,7 +254,7 @@ mod tests {
     use revd_raft::{Entry, EntryKind, FetchNumber, HardState, Term};
 
     use super::*;
-    use crate::vote::{Identity, VoteFile};
+    use crate::raft_log::vote::{Identity, VoteFile};
 
     fn entries(term: u64, indexes: std::ops::RangeInclusive<u64>) -> Vec<Entry> {
         let entry = |index| Entry {
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_of_what_has_left_the_log_finds_nothing() {
+    fn fetching_truncated_entries_returns_none() {
         let (disk, dir) = (Arc::new(Sim::new(1)), Path::new("d"));
         disk.create_dir(dir).unwrap();
         let identity = Identity { cluster: 1, member: 2 };
@@ -282,12 +283,14 @@ mod tests {
             let (first, last) = (Index(first), Index(last));
             let fetch = Fetch { number: FetchNumber(1), first, last, max_bytes: 1_000 };
             let job = FetchJob { log: Arc::clone(&log), fetch };
-            let LogDone::Fetched(fetched) = job.run().unwrap() else { panic!("it fetches") };
+            let LogDone::Fetched(fetched) = job.run().unwrap() else {
+                panic!("not a fetch result")
+            };
             fetched.entries.len()
         };
         persist(None, entries(1, 1..=10));
         assert_eq!(fetched(8, 10), 3);
-        // Entries of another leader replace some of the earlier ones.
+        // Another leader's entries overwrite some of the earlier ones.
         persist(Some(Index(6)), entries(2, 6..=8));
         assert_eq!(fetched(9, 10), 0);
         assert_eq!(fetched(8, 10), 0);

@@ -1,112 +1,136 @@
-//! One member of a replicated key space as values: consensus, state machine, leases.
+//! One member of a replicated key-value store as a sans-I/O state machine: Raft with its log, the
+//! apply loop, and leases.
 //!
-//! Three values make up a member. None of them blocks, owns a thread or reads a clock:
+//! A member consists of three objects. None of them owns a thread, opens a socket or reads a clock:
 //!
-//! * [`Consensus`]: raft and the log. It takes proposals, messages and ticks, and returns entries
-//!   to make durable, messages to send, and committed entries.
-//! * [`Machine`]: applies committed entries to the key space, leases, members and alarms.
-//! * [`Lessor`]: finds out which leases have run out. It takes the time and changes of leadership,
-//!   and returns expiries to propose.
+//! * [`Consensus`]: Raft and its log. It accepts proposals, messages and ticks, and returns entries
+//!   to persist, messages to send, and committed entries.
+//! * [`Machine`]: the state machine. It applies committed entries to the key space, leases, members
+//!   and alarms.
+//! * [`Lessor`]: the lease deadlines. It accepts the time and leadership changes, and returns
+//!   expiries to propose.
 //!
-//! Blocking work is handed out as a [`Job`], and its result ([`JobDone`]) is fed back. A driver
-//! runs jobs on threads of its choice; a simulation runs them at moments that its seed chooses.
+//! The code that connects them is the *driver*. Blocking work is returned to the driver as a
+//! [`Job`], and the driver feeds the result ([`JobDone`]) back. A server runs jobs on threads of
+//! its choice; a deterministic simulation runs them at times chosen by its seed.
 //!
 //! ```text
-//!              propose                committed                 answers
-//!  the door ───────────► Consensus ──────────────► Machine ───────────────► the door
+//!              propose                committed                 results
+//! API layer ───────────► Consensus ──────────────► Machine ───────────────► API layer
 //!                         │     ▲                   │  │  ▲
-//!                 persist │     │ persisted         │  │  │ checkpointed, swept
+//!                 persist │     │ persisted         │  │  │ checkpoint, compaction
 //!                         ▼     │           leases  │  ▼  │
 //!                          a Job                    │   a Job
 //!                                                   ▼
 //!                        expiries to propose ◄─── Lessor ◄─── time, leadership
 //! ```
 //!
-//! Calls that wait are kept in this crate, too, so that a simulation runs the same code as a
-//! server: [`Proposals`] holds calls that wait for an entry, [`Reads`] those that wait for a read
-//! index, and [`Leases`] those that wait for the Lessor.
+//! The driver reports two things back to consensus: which entries are applied
+//! ([`Consensus::applied`]), and which entries the checkpoints no longer need
+//! ([`Consensus::checkpointed`]). The *tree* is the copy-on-write B-tree file that holds the state
+//! machine's data, and a *checkpoint* makes it durable up to a log index.
 //!
-//! Two reports go back to consensus: which entries the machine has applied
-//! ([`Consensus::applied`]), and which entries its checkpoints no longer need
-//! ([`Consensus::checkpointed`]). A member that lags too far gets the whole state from another
-//! member ([`snapshot`]).
+//! # Supported API
 //!
-//! [`recover::open`] opens a member. [`survivor::survive`] makes a member the only one of its
-//! cluster after the others are lost. `entry` and `note` describe the contents of the log and of a
-//! checkpoint, [`vote`] the file with term and vote. This crate uses the messages of etcd's
-//! interface, but neither gRPC nor HTTP.
+//! | to | use |
+//! |---|---|
+//! | open or bootstrap a member | [`recover::open`], [`Settings`], [`Opened`] |
+//! | build a proposal | [`Command`], [`entry::encode`] |
+//! | run Raft | [`Consensus`], [`Output`] |
+//! | apply committed entries | [`Machine`], [`Application`] |
+//! | run blocking work | [`Job`], [`JobDone`] |
+//! | track waiting writes, linearizable reads and renewals | [`Proposals`], [`Reads`], [`Leases`] |
+//! | expire leases | [`Leases`], or [`Lessor`] directly |
+//! | catch up a lagging follower | [`snapshot`] |
+//! | handle errors | [`OpenError`], [`Fatal`], [`Rejected`] |
+//!
+//! Items that are hidden from this documentation are public for revd's other crates. This crate
+//! uses etcd's protobuf messages, but neither gRPC nor HTTP.
 
-pub mod alone;
-mod apply;
-pub mod auth;
-pub mod auto_compaction;
-pub mod backup;
-pub mod begin;
-pub mod caller;
+// Commands, and their encoding as log entries.
+#[doc(hidden)]
 pub mod command;
-pub mod comparison;
-pub mod consensus;
-pub mod convert;
-pub mod entry;
-pub mod error;
-pub mod follow;
-pub mod job;
-pub mod leases;
-pub mod lessor;
-pub mod log_store;
-pub mod machine;
-pub mod members;
-mod migration;
-pub mod note;
-mod planted;
-pub mod proposals;
-pub mod reads;
-pub mod recover;
-pub mod refill;
-mod responses;
-pub mod slow_disk;
-pub mod snapshot;
-pub mod space_alarm;
-pub mod state_hash;
-pub mod survivor;
-pub mod v2;
-pub mod vote;
-pub mod wire;
 
-pub use alone::Alone;
-pub use apply::{Demand, cost};
-pub use auth::{Auth, Rights};
-pub use auto_compaction::{AutoCompaction, Retain};
-pub use backup::Backup;
-pub use begin::{Beginning, NewMember};
-pub use caller::Caller;
-pub use command::{
-    Alarm, AlarmAction, AlarmType, Answer, Applied, Command, CommandKind, Membership, Rejected,
-    RequestId,
+// Raft: pending proposals and reads, and the stable storage for entries, term and vote.
+#[doc(hidden)]
+pub mod consensus;
+#[doc(hidden)]
+pub mod raft_log;
+
+// The state machine, and the parts of the replicated state that have their own modules.
+#[doc(hidden)]
+pub mod auth;
+#[doc(hidden)]
+pub mod lease;
+#[doc(hidden)]
+pub mod migration;
+#[doc(hidden)]
+pub mod state;
+#[doc(hidden)]
+pub mod v2;
+
+// Startup, recovery, snapshots and maintenance.
+#[doc(hidden)]
+pub mod maintenance;
+#[doc(hidden)]
+pub mod recovery;
+pub mod snapshot;
+
+// Shared by all of the above.
+#[doc(hidden)]
+pub mod error;
+pub mod job;
+mod planted;
+
+mod compat;
+
+// The supported API.
+#[doc(inline)]
+pub use self::{
+    command::caller::Caller,
+    command::entry::{self, Author, Decoded, EntryError},
+    command::{
+        Alarm, AlarmAction, AlarmType, Answer, Applied, Command, CommandKind, Membership, Rejected,
+        RequestId,
+    },
+    consensus::proposals::{LostProposal, Proposals},
+    consensus::reads::Reads,
+    consensus::single_member::SingleMemberReads,
+    consensus::{Committed, Consensus, Output, Retention},
+    error::{Fatal, OpenError},
+    job::{Job, JobDone, LogDone, Prepared, TreeDone},
+    lease::leader::{Leases, NotLeader, Renewed},
+    lease::lessor::{self, Due, Lessor, Now, Renewal},
+    raft_log::store::LogStore,
+    raft_log::vote::Identity,
+    recovery::from_peers::Lost,
+    recovery::recover::{self, Opened, Report, Settings},
+    snapshot::{Incoming, Installation, Installed, Outgoing, ReceiveError, Received, TreeFile},
+    state::apply::Demand,
+    state::checkpoint_meta::CheckpointMeta,
+    state::machine::{Application, Applications, LeaseChange, Machine, Reconfigured},
+    state::members::{Member, Members},
+    state::responses::BatchReads,
 };
-pub use consensus::{Committed, Consensus, Output, Retention};
-pub use entry::{Author, Decoded, EntryError};
-pub use error::{Fatal, OpenError};
-pub use follow::Follow;
-pub use job::{Job, JobDone, LogDone, Prepared, TreeDone};
-pub use leases::{Leases, NotLeader, Renewed};
-pub use lessor::{Due, Lessor, Now, Renewal};
-pub use log_store::LogStore;
-pub use machine::{Application, Applications, LeaseChange, Machine, Reconfigured};
-pub use members::{Member, Members};
-pub use migration::{MigrationPhase, MigrationState};
-pub use note::Note;
+
+// For revd's other crates.
+#[doc(hidden)]
+pub use self::{
+    auth::{Auth, PublishedPermissions},
+    compat::*,
+    consensus::slow_disk::SlowDisk,
+    maintenance::auto_compaction::{AutoCompaction, Retain},
+    maintenance::backup::Backup,
+    maintenance::space_alarm::{SpaceAlarm, Verdict},
+    migration::state::{MigrationPhase, MigrationState},
+    migration::step::Follow,
+    recovery::import::{Beginning, NewMember},
+    state::apply::cost,
+};
+
 #[cfg(feature = "planted-bugs")]
+#[doc(hidden)]
 pub use planted::{Bug, with_bug};
-pub use proposals::{LostProposal, Proposals};
-pub use reads::Reads;
-pub use recover::{Opened, Report, Settings};
-pub use refill::Lost;
-pub use responses::BatchReads;
-pub use slow_disk::SlowDisk;
-pub use snapshot::{Incoming, Installation, Installed, Outgoing, ReceiveError, Received, TreeFile};
-pub use space_alarm::{SpaceAlarm, Verdict};
-pub use vote::Identity;
 
 #[doc = include_str!("../README.md")]
 #[cfg(doctest)]

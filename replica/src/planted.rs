@@ -1,42 +1,41 @@
-//! Deliberate bugs that the simulation must find, each in the place where a programmer could make
-//! it.
+//! Bug injection: deliberate, realistic bugs that the deterministic simulation must detect.
 //!
-//! A build without the feature `planted-bugs` has none of them: [`planted`] is then the constant
-//! `false`. To add a bug, add a line to [`Bug`], and call `planted(Bug::…)` in the code that it
-//! changes.
+//! Without the `planted-bugs` feature, [`planted`] is the constant `false` and the bugs are
+//! compiled out. To add a bug, add a variant to [`Bug`] and check `planted(Bug::…)` in the affected
+//! code.
 
-/// A bug that [`with_bug`] turns on.
+/// A bug that [`with_bug`] enables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(
     not(feature = "planted-bugs"),
-    allow(dead_code, unreachable_pub, reason = "the feature makes it public")
+    allow(dead_code, unreachable_pub, reason = "public only with the `planted-bugs` feature")
 )]
 #[non_exhaustive]
 pub enum Bug {
-    /// A checkpoint's note names the entry before the last applied one, so a restart applies the
-    /// last one again.
+    /// The checkpoint metadata names the entry before the last applied one, so a restart applies
+    /// the last one twice.
     CheckpointBehind,
     /// A checkpoint is written before the log is durable up to the same entry.
     CheckpointAheadOfLog,
     /// A vote is not stored.
     ForgetVote,
-    /// A deposed leader's clock continues, and its expiries are handed to the new leader.
+    /// A deposed leader keeps expiring leases, and forwards the expiries to the new leader.
     ExpireDeposed,
     /// A deposed leader renews leases.
     RenewDeposed,
-    /// A leader that is far from its quorum doubts what the quorum has just confirmed.
+    /// A leader with high latency to its quorum distrusts a fresh leadership confirmation.
     DoubtAgain,
-    /// A renewal does not reset the seconds left that a lease checkpoint has recorded.
+    /// A renewal does not reset the remaining TTL that a lease checkpoint has recorded.
     RenewBehindCheckpoint,
     /// A new leader counts down leases from the time of their grant.
     CountFromGrant,
-    /// After a start, the Lessor does not know the existing leases.
+    /// After a restart, the lessor does not load the existing leases.
     ForgetLeases,
-    /// The kept command is used for the entry at its index, even if the term differs.
+    /// A cached command is used for the entry at its index, even if the term differs.
     KeepAcrossTerms,
     /// A command is sent to the leader twice.
     ProposeTwice,
-    /// A proposal is made again although the leader may still have it.
+    /// A proposal is retried although the leader may still have it.
     ProposeAgainTooEarly,
     /// A removed member still counts as a voter.
     CountRemoved,
@@ -46,44 +45,44 @@ pub enum Bug {
     ReadBeforeApplied,
     /// Reads use this member's own commit index as the read index.
     ReadByOwnCommit,
-    /// After a start, a member does not know the standing alarms.
+    /// After a restart, a member does not load the active alarms.
     ForgetAlarms,
-    /// A put that this member has proposed loses its lease here, but not on other members.
+    /// A put loses its lease on the proposing member, but not on the others.
     ForgetLeaseOfOwn,
-    /// A caller gets no answer if its command is rejected.
+    /// A caller gets no response if its command is rejected.
     ForgetRejected,
-    /// If the newest root is damaged, the tree counts as lost, although the root before it is
+    /// If the newest root is corrupt, the tree is treated as lost although the previous root is
     /// intact.
     GiveUpRootBefore,
-    /// An entry that meets a full disk is skipped.
+    /// An entry that hits a full disk is skipped.
     SkipStalled,
-    /// A member with a damaged log votes and acknowledges as if its log were complete.
+    /// A member with a corrupt WAL votes and acknowledges as if its log were complete.
     ForgetRefill,
     /// Installing a snapshot does not replace users, roles and permissions.
     InstallWithoutUsers,
-    /// Installing a snapshot does not replace the store of the v2 API.
+    /// Installing a snapshot does not replace the v2 store.
     InstallWithoutV2,
-    /// A read may be answered although it has seen keys from before the rights it was judged with.
+    /// A read is served from a revision older than the permissions that authorized it.
     HoldOlderKeys,
-    /// A read may be answered although rights have changed since it was judged.
+    /// A read is served although permissions have changed since it was authorized.
     HoldOlderRights,
-    /// A batch shows its keys before the rights that belong to them.
+    /// A batch publishes its keys before the matching permissions.
     ShowKeysFirst,
     /// The operations of a nested transaction need no permission.
     SkipNested,
-    /// A change of a role does not reach the users who have used it before.
+    /// A role change does not update the cached grants of its users.
     KeepGrants,
-    /// After a start, a member does not know that the cluster follows another one.
+    /// After a restart, a member does not know that a live migration is running.
     ForgetSource,
-    /// A batch of a source is taken although the state is another one than it follows on.
+    /// A migration batch is applied although it was computed for a different revision.
     TakeOvertaken,
-    /// A caller who was identified before the last change of users and roles is not refused.
+    /// A caller authenticated at an outdated auth revision is accepted.
     PassOldRevision,
     /// An alarm is raised in memory before its row is written.
     AlarmBeforeWrite,
     /// A member is changed in memory before its row is written.
     MemberBeforeWrite,
-    /// The Lessor is told of a lease before its row is written.
+    /// The lessor learns of a lease before its row is written.
     GrantBeforeWrite,
     /// A lease checkpoint changes some leases before it has the space for all.
     CheckpointBeforeReserve,
@@ -91,7 +90,7 @@ pub enum Bug {
     AuthBeforeWrite,
     /// The row with the new auth revision is written before the rows of users and roles.
     AuthRevisionBeforeRows,
-    /// The index of the v2 store rises in memory before the rows of a change are written.
+    /// The v2 store's index is incremented in memory before a change's rows are written.
     V2IndexBeforeWrite,
     /// A live migration ends in memory before its row is written.
     CutoverBeforeWrite,
@@ -102,10 +101,10 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
-/// Runs `simulation` on this thread with a bug turned on.
+/// Runs `simulation` on this thread with a bug enabled.
 #[cfg(feature = "planted-bugs")]
 pub fn with_bug<T>(bug: Bug, simulation: impl FnOnce() -> T) -> T {
-    /// Turns the bug off when dropped, even after a panic.
+    /// Disables the bug when dropped, even after a panic.
     struct Out;
     impl Drop for Out {
         fn drop(&mut self) {
@@ -117,13 +116,13 @@ pub fn with_bug<T>(bug: Bug, simulation: impl FnOnce() -> T) -> T {
     simulation()
 }
 
-/// Whether this bug is turned on.
+/// Whether this bug is enabled.
 #[cfg(feature = "planted-bugs")]
 pub(crate) fn planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Whether this bug is turned on.
+/// Whether this bug is enabled.
 #[cfg(not(feature = "planted-bugs"))]
 pub(crate) const fn planted(_: Bug) -> bool {
     false

@@ -1,5 +1,4 @@
-//! A server within this program, without a socket: it stores puts, delivers them to a watch, and
-//! stops.
+//! Embeds a server without opening a socket, writes some keys, and receives their watch events.
 //!
 //! `cargo run -p revd-server --example in_process`
 
@@ -16,16 +15,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let dir = tempfile::tempdir()?;
     let server = Server::start(Config::new("n1", dir.path())).await?;
 
-    // The same clients and calls as over a socket.
+    // The in-process channel works with the same gRPC clients as a network connection.
     let mut kv = KvClient::new(server.channel());
-    let mut changes = WatchClient::new(server.channel()).watch(follow("app/")).await?.into_inner();
+    let mut changes =
+        WatchClient::new(server.channel()).watch(watch_prefix("app/")).await?.into_inner();
     for (key, value) in [("app/name", "revd"), ("app/colour", "blue"), ("other", "unseen")] {
         kv.put(PutRequest { key: key.into(), value: value.into(), ..Default::default() }).await?;
     }
     let mut seen = 0;
     while seen < 2 {
-        let answer = changes.message().await?.ok_or("the watch has ended")?;
-        for event in answer.decode_events()? {
+        let response = changes.message().await?.ok_or("the watch has ended")?;
+        for event in response.decode_events()? {
             let kv = event.kv.unwrap_or_default();
             println!("{:?} = {:?} at revision {}", kv.key, kv.value, kv.mod_revision);
             seen += 1;
@@ -33,15 +33,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     drop(changes);
 
-    // The program can also use the member directly, without protobuf messages.
+    // The application can also use the member directly, without protobuf messages.
     println!("{} keys", server.member().view().key_count());
     server.stop().await;
     Ok(())
 }
 
 /// A request to watch all keys with a prefix, which must end in a slash.
-fn follow(prefix: &str) -> tokio_stream::Once<WatchRequest> {
-    // `0` is the character behind `/`.
+fn watch_prefix(prefix: &str) -> tokio_stream::Once<WatchRequest> {
+    // `0` is the character after `/`.
     let end = prefix.replace('/', "0");
     let watch = WatchCreateRequest {
         key: prefix.to_owned().into(),

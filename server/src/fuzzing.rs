@@ -3,5 +3,5 @@
 pub use crate::auth::fuzzing::*;
 pub use crate::gateway::fuzzing::*;
 pub use crate::grpc::fuzzing::*;
-pub use crate::http::http2::fuzzing::*;
+pub use crate::transport::http2::fuzzing::*;
 pub use crate::v2::fuzzing::*;

@@ -1,12 +1,12 @@
-//! A server to embed, like etcd's `embed` package in Go: it speaks etcd's v3 API and hosts one
-//! member of a revd cluster.
+//! An embeddable etcd-compatible server, like etcd's `embed` package in Go. It runs one member of a
+//! revd cluster and serves the etcd API.
 //!
 //! ```no_run
 //! use revd_api::etcdserverpb::{PutRequest, kv_client::KvClient};
 //! use revd_server::{Config, Server};
 //!
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-//! let mut server = Server::start(Config::new("n1", "data/n1")).await?;
+//! let server = Server::start(Config::new("n1", "data/n1")).await?;
 //! let mut kv = KvClient::new(server.channel());
 //! kv.put(PutRequest { key: "name".into(), value: "revd".into(), ..Default::default() }).await?;
 //! server.stop().await;
@@ -14,60 +14,93 @@
 //! # }
 //! ```
 //!
-//! The server runs on threads of its own, so its heartbeats do not depend on the runtime of the
-//! embedding program. It reads neither flags nor environment variables, and writes no log: what it
-//! does it reports as `tracing` events.
+//! The server runs on its own threads, so its heartbeats do not depend on the application's
+//! runtime. It reads neither flags nor environment variables, and it logs through `tracing`.
 //!
-//! The modules, in the order of a start:
+//! # Supported API
 //!
-//! - [`config`]: the settings;
-//! - [`bootstrap`]: the ids of member and cluster, and the lock on the data directory;
-//! - [`restore`]: begins a new cluster with a snapshot, before a start;
-//! - [`server`]: everything below as one value that starts and stops;
-//! - [`http`]: the listeners, and the endpoints for HTTP/1.1, which answer from the first moment;
-//! - [`grpc`]: turns a request into a [`call::Call`] of a service;
-//! - `gateway`: makes such calls of JSON over HTTP;
-//! - [`rpc`]: the services, one file each;
-//! - `migration`: live migration from another cluster;
-//! - `other_cluster`: connections to such a cluster, or to one through which members meet;
-//! - [`limits`]: how much of the machine clients may use;
-//! - `auth`: who is calling: passwords, tokens, certificates;
-//! - `spans`: distributed tracing;
-//! - `v2`: etcd's v2 API, if it is turned on.
+//! | to | use |
+//! | --- | --- |
+//! | configure | [`Config`], the types in [`config`], [`Config::validate`] |
+//! | start | [`Server::start`], [`Server::start_on`] (on a simulated disk), [`StartError`] |
+//! | call it in process | [`Server::channel`] (gRPC clients), [`Server::member`] (typed calls) |
+//! | find its ports | [`Server::client_addresses`], [`Server::peer_addresses`] |
+//! | stop | [`Server::stop`] (graceful shutdown), [`Server::ended`] (failure or removal) |
+//! | restore a snapshot, or revert to etcd | [`restore::restore`], [`restore::revert_to_etcd`] |
 //!
-//! The [`member`] itself is a crate of its own.
+//! Modules that are hidden from this documentation are public only for other revd crates and for
+//! compatibility with earlier releases.
+//!
+//! # Cargo features
+//!
+//! All are enabled by default. Disabling one removes dependencies, but no public item.
+//!
+//! | feature | enables |
+//! | --- | --- |
+//! | `pprof` | CPU profiles ([`Config::profiling`]) |
+//! | `srv` | DNS SRV discovery ([`config::Discovery::Srv`]) |
+//! | `websockets` | websocket streams in the JSON gateway |
+//!
+//! [`Server::start`] rejects a configuration that needs a disabled feature.
+//!
+//! # Source layout
+//!
+//! A module may import only modules that are listed after it; `cargo xtask tidy` checks this.
+//!
+//! | layer | modules |
+//! | --- | --- |
+//! | lifecycle and routing | `server`, `restore`, `router` |
+//! | the APIs | `gateway` (JSON), `v2`, `services` (gRPC) |
+//! | operations | `observability`, `migration`, `tls`, `bootstrap` |
+//! | protocols | `transport`, `grpc`, `auth` |
+//! | shared definitions | `errors`, `status`, `config`, `limits` |
 
 mod auth;
-pub mod bootstrap;
-pub mod call;
-pub mod config;
 #[doc(hidden)]
-pub mod first_release;
+pub mod bootstrap;
+mod compat;
+pub mod config;
+mod errors;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
+#[doc(hidden)]
 pub mod grpc;
-pub mod hosted;
-pub mod http;
+#[doc(hidden)]
 pub mod limits;
 mod migration;
-mod other_cluster;
+mod observability;
 pub mod restore;
-pub mod rpc;
+mod router;
 pub mod server;
-mod spans;
+mod services;
+#[doc(hidden)]
 pub mod status;
-mod v2;
 #[cfg(test)]
-mod woken;
+mod test_waker;
+mod tls;
+mod transport;
+mod v2;
 
+#[doc(hidden)]
+pub use compat::{call, first_release, hosted, http, rpc};
 pub use config::Config;
 #[doc(inline)]
 pub use revd_api::ETCD_VERSION;
+#[doc(hidden)]
+#[allow(deprecated, reason = "released under this name")]
+pub use revd_disk::take_short_turns;
 #[doc(no_inline)]
-pub use revd_disk::{report_bus_errors, take_short_turns};
+pub use revd_disk::{report_bus_errors, request_short_time_slices};
 pub use revd_member as member;
-#[doc(no_inline)]
-pub use revd_member::{auto_compaction, fields};
+#[doc(hidden)]
+pub use revd_member::auto_compaction;
+#[doc(hidden)]
+pub use revd_net::fields;
 pub use server::{Server, StartError};
+
+/// Compiles the examples of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

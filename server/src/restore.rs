@@ -1,5 +1,7 @@
-//! Makes a member of a new cluster from a snapshot. The server is started afterwards, with the same
-//! settings. Also returns a converted data directory to etcd.
+//! Offline operations on a data directory: restore a snapshot, or revert to etcd.
+//!
+//! [`restore`] creates a member of a new cluster. Start the server afterwards with the same
+//! configuration. [`revert_to_etcd`] undoes the import of an etcd data directory.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -7,38 +9,43 @@ use std::sync::Arc;
 
 use revd_disk::{Disk, Real};
 use revd_etcd::{NewCluster, Progress};
-use revd_member::Birth;
+use revd_member::Bootstrap;
 use revd_member::peer::Origin;
-use revd_replica::begin;
+use revd_replica::recovery::import;
 
 use crate::bootstrap::{self, DataDir, DirectoryError};
 use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Config};
 
-/// The snapshot with which a new cluster begins. All its members use the same one.
+/// Leaves room for later writes below the largest revision, 2^63 - 1.
+const BUMP_MAX: u64 = 1 << 62;
+
+/// The snapshot to restore. All members of the new cluster must use the same one.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// A file of `etcdctl snapshot save`, from revd or etcd.
+    /// A file written by `etcdctl snapshot save`, from revd or etcd.
     pub file: PathBuf,
-    /// By how much the revision rises. Then everything before is compacted, so that clients notice
-    /// which have seen later revisions than the snapshot has.
+    /// How much to increase the revision. All earlier history is then compacted, so that clients
+    /// which saw revisions after the snapshot notice the restore. At most 2^62.
     pub bump_revision: Option<u64>,
     /// Whether the file may lack its hash, because it was copied out of a data directory.
     pub skip_hash_check: bool,
 }
 
-/// Why no member was made.
+/// Why a restore failed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum RestoreError {
     /// The data directory cannot be used.
     Directory(DirectoryError),
-    /// There is a member already.
+    /// The data directory already has a member.
     NotEmpty(PathBuf),
-    /// The settings describe no cluster that can start.
+    /// The initial cluster is invalid.
     Cluster(ClusterError),
-    /// The snapshot cannot be read, or the files of the member cannot be written.
+    /// The snapshot cannot be read, or the member's files cannot be written.
     Snapshot(revd_etcd::Error),
+    /// [`Snapshot::bump_revision`] is so large that later writes could overflow the revision.
+    BumpTooLarge,
 }
 
 impl FlagError for RestoreError {
@@ -46,18 +53,22 @@ impl FlagError for RestoreError {
         match self {
             Self::Directory(error) => error.to_string(),
             Self::NotEmpty(path) => format!(
-                "data directory {} has a member already; name an empty one with --data-dir",
+                "data directory {} has a member already; set --data-dir to an empty directory",
                 path.display()
             ),
             Self::Cluster(error) => error.to_string(),
             Self::Snapshot(error) => format!("cannot restore the snapshot: {error}"),
+            Self::BumpTooLarge => format!(
+                "--bump-revision is so large that the revision could overflow; use at most \
+                 {BUMP_MAX}"
+            ),
         }
     }
 
     fn flag_source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Directory(error) => error.source(),
-            Self::NotEmpty(_) => None,
+            Self::NotEmpty(_) | Self::BumpTooLarge => None,
             Self::Cluster(error) => error.source(),
             Self::Snapshot(error) => Some(error),
         }
@@ -70,15 +81,18 @@ setting_names::impl_error!(RestoreError {
     Snapshot(revd_etcd::Error),
 });
 
-/// Makes the member that `config` describes. Blocks until everything is durable.
+/// Creates the member that `config` describes from a snapshot. Blocks until it is durable.
 ///
 /// # Errors
-/// [`RestoreError`]. The data directory has no member then, or a complete one that the next start
-/// moves into place.
+/// [`RestoreError`]. The data directory then has either no member, or a complete one that the next
+/// start moves into place.
 pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     let Snapshot { file, bump_revision: bump, skip_hash_check } = snapshot;
-    let Birth { identity, founders, .. } =
+    if bump.is_some_and(|bump| bump > BUMP_MAX) {
+        return Err(RestoreError::BumpTooLarge);
+    }
+    let Bootstrap { identity, founders, .. } =
         bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
     let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
     if !directory.is_new() || directory.has_etcd() {
@@ -97,7 +111,7 @@ pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> 
             copied = records;
         }
     })?;
-    let fingerprint = begin::fingerprint(disk, &staging).map_err(revd_etcd::Error::from)?;
+    let fingerprint = import::fingerprint(disk, &staging).map_err(revd_etcd::Error::from)?;
     directory.layout().commit_import(Origin::Snapshot(fingerprint))?;
     tracing::info!(
         "data-dir" = %config.data_dir.display(),
@@ -110,12 +124,12 @@ pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> 
     Ok(())
 }
 
-/// Puts back the files that etcd had when revd converted the data directory of `config`. etcd then
+/// Restores the files that etcd had when revd imported the data directory of `config`. etcd then
 /// starts without any write that revd has accepted. Returns the directory that keeps revd's state,
-/// or `None` if etcd's files were in place already.
+/// or `None` if etcd's files were already in place.
 ///
 /// # Errors
-/// [`DirectoryError`]. No file is lost, and a repeated call continues.
+/// [`DirectoryError`]. No file is lost, and another call resumes the operation.
 pub fn revert_to_etcd(config: &Config) -> Result<Option<PathBuf>, DirectoryError> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
     if !config.data_dir.exists() {

@@ -1,4 +1,5 @@
-//! How a call fails: with a code and a text. Clients look at both.
+//! gRPC status codes, and the [`Status`] with which a call fails. Clients match on both the code
+//! and the message.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -7,14 +8,14 @@ use crate::limits::{ERROR_TEXT_BYTES_MAX, truncate};
 
 macro_rules! codes {
     ($($name:ident = $number:literal, $text:literal;)+) => {
-        /// The code of an outcome, with gRPC's numbers.
+        /// A gRPC status code.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Code {
             $(#[doc = concat!("`", $text, "`")] $name = $number,)+
         }
 
         impl Code {
-            /// All codes, in the order of their numbers.
+            /// All codes, in numeric order.
             pub const ALL: [Self; 17] = [$(Self::$name,)+];
 
             /// The name of the code, as in etcd's metrics.
@@ -55,7 +56,7 @@ impl Code {
     }
 }
 
-/// Why a call has failed.
+/// The code and message of a failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     code: Code,
@@ -63,7 +64,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// A status with a code and a text. A text of more than 2 KiB is truncated.
+    /// Creates a status. A message longer than 2 KiB is truncated.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         let mut message = message.into();
         if let Cow::Owned(truncated) = truncate(&message, ERROR_TEXT_BYTES_MAX) {
@@ -72,18 +73,18 @@ impl Status {
         Self { code, message }
     }
 
-    /// This program, or something that it relies on, is at fault.
+    /// An `Internal` status, for a fault in the server or in something that it depends on.
     pub fn internal(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Code::Internal, message)
     }
 
-    /// The code.
+    /// The status code.
     #[must_use]
     pub const fn code(&self) -> Code {
         self.code
     }
 
-    /// The text.
+    /// The status message.
     #[must_use]
     pub fn message(&self) -> &str {
         &self.message

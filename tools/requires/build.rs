@@ -1,5 +1,6 @@
-//! Finds out which requirements this machine lacks. Cargo repeats this, and recompiles the tests
-//! that use the attribute, when a tool is installed or removed.
+//! Detects which of the tools and permissions that tests require are missing on this machine. When
+//! a tool is installed or removed, Cargo reruns this script and recompiles the tests that use
+//! `#[requires]`.
 
 #[allow(dead_code, reason = "the library uses the rest")]
 #[path = "src/table.rs"]

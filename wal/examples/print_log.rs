@@ -1,7 +1,7 @@
-//! Prints the segments and batches of a log.
+//! Prints the segments and batches of a WAL.
 //!
-//! `cargo run -p revd-wal --example print_log -- DIRECTORY`; without a directory, the example makes
-//! a small log in memory, and prints this log and the beginning of each entry.
+//! Run `cargo run -p revd-wal --example print_log -- DIRECTORY`. Without a directory, the example
+//! creates a small WAL in memory, and also prints the first bytes of each entry.
 
 use std::error::Error;
 use std::path::Path;

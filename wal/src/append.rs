@@ -1,4 +1,4 @@
-//! Writing a batch.
+//! Encodes a batch of entries and writes it durably at the end of the WAL.
 
 use std::sync::Arc;
 
@@ -23,8 +23,8 @@ pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// longer ones a write and then a sync are faster.
 const SYNCHRONOUS_MAX: usize = 64 << 10;
 
-/// A value that can be appended as an entry. Its bytes may lie in two places, so a caller that puts
-/// a header before each entry does not need to copy the entry.
+/// A value that can be appended as an entry. It may consist of two slices, so a caller that puts a
+/// header in front of each entry does not need to copy the entry.
 pub trait Payload {
     /// The bytes: the first part, then the second.
     fn parts(&self) -> [&[u8]; 2];
@@ -61,19 +61,20 @@ impl Writer {
     }
 
     /// Continues in another segment. The old one is sealed from now on.
-    pub(crate) fn go_on_in(&mut self, segment: &Arc<Segment>) {
+    pub(crate) fn switch_to(&mut self, segment: &Arc<Segment>) {
         self.segment.close();
         self.segment = Arc::clone(segment);
         self.joint = segment.start();
     }
 
-    /// Writes one batch at the end of the log, where the caller has made room for it. The batch is
-    /// durable on return. Returns its header and the number of writes.
+    /// Writes one batch at the end of the log, where the caller has reserved space for it. The
+    /// batch is durable on return. Returns its header and the number of writes.
     ///
     /// After an error the end of the log has not moved. If the disk was full, another batch may be
-    /// written at the same place. Frames of the failed batch cannot pass for frames of the new one,
-    /// because each frame's checksum depends on the batch header and on all frames before it. Only
-    /// if both batches are equal up to a frame does that frame fit, and then it is the right one.
+    /// written at the same offset. Frames of the failed batch cannot be mistaken for frames of the
+    /// new one, because each frame's checksum depends on the batch header and on all frames before
+    /// it. An old frame is valid only if both batches are equal up to it, and then it is the right
+    /// one.
     pub(crate) fn write<T: Payload>(
         &mut self,
         kind: BatchKind,
@@ -108,8 +109,8 @@ impl Writer {
         let (count, bytes) = (self.gathered.count, self.gathered.bytes());
         let header = self.header(BatchKind::Entries, self.joint.next, count, bytes);
         let offset = self.joint.offset;
-        let behind = self.segment.clearance(offset + header.padded());
-        let chain = self.gathered.seal(&header, self.segment.salt(), behind);
+        let zeros_after = self.segment.clearance(offset + header.padded());
+        let chain = self.gathered.seal(&header, self.segment.salt(), zeros_after);
         let file = self.segment.newest_file();
         let writes = write_durably(&*file, &self.gathered.buffer, offset)?;
         self.advance(&header, chain);
@@ -117,9 +118,9 @@ impl Writer {
     }
 
     /// Erases a batch whose write found the disk full. The write may have failed only after the
-    /// last entry, so that the batch is complete. But its append is refused, so the batch must not
-    /// be in the log after a crash.
-    pub(crate) fn take_back(&self) -> Result<(), DiskError> {
+    /// last entry, so that the batch is complete. But the append returns an error, so the batch
+    /// must not be in the log after a crash.
+    pub(crate) fn erase_failed_batch(&self) -> Result<(), DiskError> {
         let (file, offset) = (self.segment.newest_file(), self.joint.offset);
         let mut header = [0; BATCH_HEADER_BYTES];
         file.read_at(&mut header, offset)?;
@@ -134,7 +135,7 @@ impl Writer {
         let header = BatchHeader { kind, batch, first, bytes, count, chain };
         assert!(
             offset + header.padded() <= self.segment.capacity(),
-            "a batch of {bytes} bytes at {offset} is too long for its segment"
+            "a batch of {bytes} bytes at offset {offset} is too long for its segment"
         );
         header
     }
@@ -249,14 +250,14 @@ impl Pieces<'_> {
     }
 }
 
-/// The entries of a group, in the buffer from which they are written. The number and the place of
+/// The entries of a group, in the buffer from which they are written. The number and the offset of
 /// their batch are not known yet.
 ///
 /// Until then each frame holds the hash of its entry in place of its checksum. Computing the
 /// checksum from the hash takes little time.
 #[derive(Debug, Default)]
 pub(crate) struct Gathered {
-    /// Room for the batch header, then the frames.
+    /// Space for the batch header, followed by the frames.
     buffer: Buffer,
     pub(crate) count: u32,
 }
@@ -273,11 +274,11 @@ impl Gathered {
         (self.buffer.len().max(BATCH_HEADER_BYTES)) as u64
     }
 
-    /// Adds entries that would make a batch of `bytes` by themselves. Reserves at least `room`
+    /// Adds entries that would make a batch of `bytes` by themselves. Reserves at least `capacity`
     /// bytes of memory.
-    pub(crate) fn extend<T: AsRef<[u8]>>(&mut self, entries: &[T], bytes: u64, room: usize) {
+    pub(crate) fn extend<T: AsRef<[u8]>>(&mut self, entries: &[T], bytes: u64, capacity: usize) {
         let wanted = usize::try_from(bytes).unwrap_or(usize::MAX).saturating_add(2 * BLOCK);
-        self.buffer.reserve(wanted.max(room.saturating_sub(self.buffer.len())));
+        self.buffer.reserve(wanted.max(capacity.saturating_sub(self.buffer.len())));
         if self.buffer.is_empty() {
             self.buffer.resize(BATCH_HEADER_BYTES);
         }
@@ -290,8 +291,8 @@ impl Gathered {
     }
 
     /// Completes the batch to whole blocks: fills in header, indexes and checksums, and appends the
-    /// footer and `behind` zeros. Returns the last checksum.
-    fn seal(&mut self, header: &BatchHeader, salt: u64, behind: usize) -> u32 {
+    /// footer and `zeros_after` zeros. Returns the last checksum.
+    fn seal(&mut self, header: &BatchHeader, salt: u64, zeros_after: usize) -> u32 {
         let (encoded, mut chain) = header.encode(salt);
         let (start, mut rest) = self.buffer.split_at_mut(BATCH_HEADER_BYTES);
         start.copy_from_slice(&encoded);
@@ -303,7 +304,7 @@ impl Gathered {
         }
         self.buffer.resize(padded(header.bytes) as usize - FOOTER_BYTES);
         self.buffer.extend_from_slice(&footer(header).encode(salt));
-        let len = self.buffer.len() + behind;
+        let len = self.buffer.len() + zeros_after;
         self.buffer.resize(len);
         chain
     }

@@ -1,4 +1,4 @@
-//! Errors of the log, by what the caller can do about them.
+//! The errors of opening and using a WAL, grouped by what the caller can do about them.
 
 use std::path::PathBuf;
 
@@ -13,23 +13,24 @@ use crate::options::InvalidOptions;
 #[non_exhaustive]
 pub enum OpenError {
     /// An option is out of its range.
-    #[error("the options are invalid")]
+    #[error("invalid WAL options: {0}")]
     Options(#[from] InvalidOptions),
     /// An operation of the disk failed.
-    #[error("the log cannot be opened")]
+    #[error("{0}")]
     Disk(#[from] disk::Error),
-    /// Durable bytes are damaged. Nothing was cut off or repaired.
+    /// Durable data is corrupt. Nothing was truncated or repaired.
     #[error(transparent)]
     Corrupt(#[from] Corruption),
     /// There is no log in the directory. Only [`inspect`](crate::inspect) fails in this way.
-    #[error("there is no log in {}", dir.display())]
+    #[error("there is no WAL in {}", dir.display())]
     Absent {
         /// The directory.
         dir: PathBuf,
     },
     /// The log belongs to another store.
     #[error(
-        "{} belongs to the store {found:02x?}, not to {expected:02x?}", path.display()
+        "{} belongs to a different store: expected store ID {expected:02x?}, found {found:02x?}",
+        path.display()
     )]
     Foreign {
         /// The segment with the other owner.
@@ -40,7 +41,7 @@ pub enum OpenError {
         found: [u8; 16],
     },
     /// The log was written by another version of this crate.
-    #[error("{} has the format {found}, and only {VERSION} is known", path.display())]
+    #[error("{} has format version {found}; only version {VERSION} is supported", path.display())]
     Version {
         /// The segment with the other version.
         path: PathBuf,
@@ -56,14 +57,14 @@ pub enum Error {
     /// An operation of the disk failed. After [`Error::is_full`], or if a file could not be opened,
     /// the log is as it was before, and the same call may succeed later. After any other error all
     /// changes fail with [`Error::Poisoned`].
-    #[error("the log cannot be used")]
+    #[error("{0}")]
     Disk(#[from] disk::Error),
     /// An earlier write or sync failed, so it is unknown what is on the disk. The log must be
     /// opened again.
-    #[error("an earlier write to the log failed: the log must be opened again")]
+    #[error("an earlier write or sync of the WAL failed; reopen the WAL")]
     Poisoned,
     /// Entries must be appended in order, without a gap.
-    #[error("cannot append entry {found}: the next one is {expected}")]
+    #[error("cannot append entry {found}: the next index in the WAL is {expected}")]
     OutOfOrder {
         /// The index of the next entry.
         expected: u64,
@@ -71,7 +72,7 @@ pub enum Error {
         found: u64,
     },
     /// The log does not have these entries, or has released them.
-    #[error("entry {found} is not in the log, which holds {first} to {last}")]
+    #[error("entry {found} is not in the WAL, which holds entries {first} to {last}")]
     Missing {
         /// The requested index.
         found: u64,
@@ -83,14 +84,14 @@ pub enum Error {
     /// An entry is longer than [`ENTRY_BYTES_MAX`], or a batch is longer than [`BATCH_BYTES_MAX`].
     /// Nothing was changed, and the log can still be used.
     #[error(
-        "{bytes} bytes are more than an entry ({ENTRY_BYTES_MAX}) or a batch \
-         ({BATCH_BYTES_MAX}) may have; nothing was appended"
+        "cannot append {bytes} bytes: the limit is {ENTRY_BYTES_MAX} bytes per entry and \
+         {BATCH_BYTES_MAX} per batch; nothing was appended"
     )]
     TooLarge {
         /// The length of the entry or batch.
         bytes: u64,
     },
-    /// Durable bytes are damaged.
+    /// Durable data is corrupt.
     #[error(transparent)]
     Corrupt(#[from] Corruption),
 }
@@ -113,7 +114,7 @@ impl Error {
 pub struct Corruption {
     /// The file of the segment.
     pub path: PathBuf,
-    /// The offset in the file at which the damaged header or batch begins.
+    /// The file offset at which the corrupt header or batch starts.
     pub offset: u64,
     /// The value that is wrong.
     pub what: &'static str,

@@ -1,4 +1,4 @@
-//! The bytes of the log: `FORMAT.md` as code, in the order of its tables.
+//! The on-disk format of the WAL: encoders and decoders, in the order of the tables in `FORMAT.md`.
 //!
 //! All numbers are little-endian. Decoding never panics and never trusts a length.
 
@@ -21,8 +21,8 @@ pub const BATCH_BYTES_MAX: u64 = 1 << 30;
 /// The highest first index of a log, and the greatest length of a file.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
-/// The highest index, batch number and sequence. Nobody can append enough entries to get there,
-/// wherever the log began, so no number overflows.
+/// The highest index, batch number and sequence. It is unreachable by appending from any valid
+/// first index, so no number overflows.
 pub(crate) const COUNT_MAX: u64 = 2 * NUMBER_MAX;
 
 /// The header of a segment takes its first block.
@@ -55,9 +55,9 @@ pub(crate) struct SegmentHeader {
     /// The checksum of every batch header includes this number, and through the chain so does the
     /// checksum of every frame.
     pub(crate) salt: u64,
-    /// The index of the next entry when the segment was begun.
+    /// The index of the next entry when the segment was started.
     pub(crate) first_index: u64,
-    /// The number of the next batch when the segment was begun.
+    /// The number of the next batch when the segment was started.
     pub(crate) first_batch: u64,
     /// The length of the file when it was allocated.
     pub(crate) capacity: u64,
@@ -65,16 +65,16 @@ pub(crate) struct SegmentHeader {
     pub(crate) first_chain: u32,
     /// True if nothing in earlier segments belongs to the log.
     pub(crate) origin: bool,
-    /// True if the file was used before, so that old bytes may lie behind the end of the log.
+    /// True if the file was recycled, so that old bytes may follow the end of the log.
     pub(crate) stale: bool,
-    /// True if the previous segment holds only entries and no truncation. Then the two headers tell
-    /// which entries these are.
+    /// True if the previous segment holds only entries and no truncation. Then the two headers
+    /// determine its index range.
     pub(crate) entries_before: bool,
-    /// The file system had written blocks up to this offset when the segment was begun.
+    /// The file system had written blocks up to this offset when the segment was started.
     pub(crate) written: u64,
 }
 
-/// The reason why the first block of a file is no segment header.
+/// The reason why the first block of a file is not a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeaderFault {
     Magic { found: u64 },
@@ -144,10 +144,10 @@ impl SegmentHeader {
         Ok(header)
     }
 
-    /// Checks the ranges of the numbers. A right checksum proves only who wrote them.
+    /// Checks the ranges of the numbers. A valid checksum does not prove that they are plausible.
     fn check_numbers(&self) -> Result<(), HeaderFault> {
         let counted = [
-            ("number of the segment", self.sequence),
+            ("segment sequence number", self.sequence),
             ("first index", self.first_index),
             ("first batch", self.first_batch),
         ];
@@ -284,8 +284,8 @@ pub(crate) fn padded(bytes: u64) -> u64 {
 const KEPT_BYTES_MAX: u64 = 16 * BLOCK as u64;
 
 /// The space at the end of a segment that only truncations may use: a thousandth of `capacity`, but
-/// at least one block and at most [`KEPT_BYTES_MAX`]. On a full disk no other segment can be begun,
-/// and removing a suffix must still be possible.
+/// at least one block and at most [`KEPT_BYTES_MAX`]. On a full disk no other segment can be
+/// started, and removing a suffix must still be possible.
 pub(crate) fn kept_bytes(capacity: u64) -> u64 {
     let block = BLOCK as u64;
     (capacity >> 10).next_multiple_of(block).clamp(block, KEPT_BYTES_MAX)
@@ -361,7 +361,7 @@ pub(crate) struct FrameHeader {
 
 impl FrameHeader {
     pub(crate) fn encode(index: u64, length: usize, checksum: u32) -> [u8; FRAME_HEADER_BYTES] {
-        let length = u32::try_from(length).expect("an entry's length was checked");
+        let length = u32::try_from(length).expect("the entry length was checked to fit in u32");
         let mut bytes = [0; FRAME_HEADER_BYTES];
         put(&mut bytes, FRAME_CHECKSUM_AT, &checksum.to_le_bytes());
         put(&mut bytes, LENGTH_AT, &length.to_le_bytes());
@@ -369,8 +369,8 @@ impl FrameHeader {
         bytes
     }
 
-    /// Decodes a frame header. Any bytes are accepted; only the checksum tells whether they are
-    /// one.
+    /// Decodes a frame header. Any bytes are accepted; only the checksum shows whether they are
+    /// valid.
     pub(crate) fn decode(bytes: &[u8; FRAME_HEADER_BYTES]) -> FrameHeader {
         FrameHeader {
             checksum: u32_at(bytes, FRAME_CHECKSUM_AT),
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_made_for_a_batch_has_room_for_it_and_for_truncations() {
+    fn a_segment_sized_for_a_batch_also_fits_truncations() {
         for bytes in (1..4096).chain((4096..BATCH_BYTES_MAX).step_by(999_983)) {
             let capacity = capacity_for(bytes);
             let room = capacity - SEGMENT_HEADER_BYTES - kept_bytes(capacity);
@@ -512,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn implausible_batch_headers_are_refused() {
+    fn implausible_batch_headers_are_rejected() {
         let good = BatchHeader {
             kind: BatchKind::Entries,
             batch: 1,

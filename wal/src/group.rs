@@ -1,10 +1,10 @@
 //! Group commit: concurrent appends are written as one batch.
 //!
-//! While a batch is being written, the next group gathers. The first appender of a group is its
-//! *leader*, and waits for the writer. Later appenders are *followers*: each adds its entries, with
-//! their hashes, and waits for the leader. Once the writer is free, the leader takes the whole
-//! group, writes it as one batch, and reports the result to the followers. So every group has a
-//! leader, and none has to be elected.
+//! While a batch is being written, the next group forms. The first appender of a group is its
+//! *leader* (unrelated to Raft), and waits for the writer lock. Later appenders are *followers*:
+//! each adds its entries, with their hashes, and waits for the leader. Once it has the writer lock,
+//! the leader takes the whole group, writes it as one batch, and reports the result to the
+//! followers.
 
 use std::sync::Arc;
 
@@ -17,8 +17,7 @@ use crate::error::Error;
 /// gathers while this one is written.
 const SHARED_BYTES_MAX: u64 = 4 << 20;
 
-/// Longer entries do not join a group. They are written in pieces, which stay in the processor's
-/// cache.
+/// Longer entries do not join a group. They are written in pieces that fit in the CPU cache.
 const JOIN_BYTES_MAX: u64 = SHARED_BYTES_MAX / 3;
 
 /// The open group, which appenders join.
@@ -28,7 +27,7 @@ pub(crate) struct Groups {
     /// Signals that the open group was taken and an empty one has replaced it.
     vacated: Condvar,
     /// The bytes of memory that a group reserves at first use.
-    room: usize,
+    capacity: usize,
 }
 
 /// Entries that become one batch, and the ticket of their appenders.
@@ -39,7 +38,7 @@ struct Group {
 }
 
 impl Group {
-    fn has_room(&self, bytes: u64) -> bool {
+    fn has_space(&self, bytes: u64) -> bool {
         self.gathered.count == 0 || self.gathered.bytes() + bytes <= SHARED_BYTES_MAX
     }
 }
@@ -82,10 +81,10 @@ pub(crate) enum Role {
 }
 
 impl Groups {
-    /// Creates an empty group. Two buffers take turns, and each reserves `room` bytes of memory at
-    /// first use.
-    pub(crate) fn new(room: usize) -> Groups {
-        Groups { open: Mutex::default(), vacated: Condvar::new(), room }
+    /// Creates an empty group. Two buffers alternate, and each reserves `capacity` bytes on first
+    /// use.
+    pub(crate) fn new(capacity: usize) -> Groups {
+        Groups { open: Mutex::default(), vacated: Condvar::new(), capacity }
     }
 
     /// True if entries that make a batch of `bytes` may join a group.
@@ -97,16 +96,16 @@ impl Groups {
     /// the entries would make a batch of `bytes`.
     pub(crate) fn join<T: AsRef<[u8]>>(&self, entries: &[T], bytes: u64) -> Role {
         let mut group = self.open.lock();
-        while !group.has_room(bytes) {
+        while !group.has_space(bytes) {
             self.vacated.wait(&mut group);
-            if group.has_room(bytes) {
-                // Taking a group wakes only one waiting appender. The new group may have room for
+            if group.has_space(bytes) {
+                // Taking a group wakes only one waiting appender. The new group may have space for
                 // another.
                 self.vacated.notify_one();
             }
         }
         let position = u64::from(group.gathered.count);
-        group.gathered.extend(entries, bytes, self.room);
+        group.gathered.extend(entries, bytes, self.capacity);
         if position == 0 {
             return Role::Leader;
         }

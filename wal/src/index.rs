@@ -1,4 +1,4 @@
-//! The index: where the entries of the log lie.
+//! The sparse in-memory index that maps entry indexes to segments and file offsets.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use crate::format::{BatchHeader, BatchKind};
 use crate::segment::Segment;
 use crate::walk::Joint;
 
-/// A place where reading can start. From here entries follow in order, up to the index of the next
-/// point.
+/// A position where reading can start. From here entries follow in order, up to the index of the
+/// next point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Point {
     pub(crate) index: u64,
@@ -26,7 +26,7 @@ const POINT_SPACING: u64 = 16 << 10;
 ///
 /// # Invariants
 ///
-/// - Points ascend in index, and in place (sequence, offset).
+/// - Points ascend in index, and in position (sequence, offset).
 /// - If the log has entries, the first point is at the first entry; else there are no points.
 /// - Each segment with entries has a point at its first entry. The first entry after a truncation
 ///   has a point too, so that a reader skips the truncation and the entries that it removed.
@@ -83,7 +83,7 @@ pub(crate) struct Appended {
 impl Index {
     /// An index of these segments. It has no points until their batches are recorded.
     pub(crate) fn new(segments: VecDeque<Arc<Segment>>) -> Index {
-        let next = segments.front().expect("a log has a segment").start().next;
+        let next = segments.front().expect("a WAL has at least one segment").start().next;
         Index { segments, points: Points::default(), next, appended: Appended::default() }
     }
 
@@ -93,7 +93,7 @@ impl Index {
     }
 
     pub(crate) fn active(&self) -> &Arc<Segment> {
-        self.segments.back().expect("a log has a segment")
+        self.segments.back().expect("a WAL has at least one segment")
     }
 
     /// The disk space of the segments, in bytes.

@@ -1,4 +1,4 @@
-//! Reading the structure of a log without opening it.
+//! Read-only inspection of a WAL's segments and batches, without taking its lock.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +23,7 @@ pub enum Part {
         owner: [u8; 16],
         /// The length of the file when it was allocated.
         capacity: u64,
-        /// The index of the next entry when the segment was begun.
+        /// The index of the next entry when the segment was started.
         next: u64,
         /// True if nothing in earlier segments belongs to the log.
         origin: bool,
@@ -49,13 +49,13 @@ pub enum Part {
 /// Reads the log in `dir`, calls `visit` with each of its parts in order, and returns how the log
 /// ends. Accepts the log of any store.
 ///
-/// This changes nothing, and works while the log is open. Then a segment that is released meanwhile
-/// may be missing, and a batch that is being written looks torn.
+/// This changes nothing, and works while the log is open. In that case a segment that is released
+/// concurrently may be missing, and a batch that is being written looks torn.
 ///
 /// # Errors
 ///
-/// As [`Wal::open`](crate::Wal::open), after `visit` has got the parts before the damage.
-/// [`OpenError::Absent`] if there is no log.
+/// As [`Wal::open`](crate::Wal::open), after `visit` has received the parts in front of the
+/// corruption. [`OpenError::Absent`] if there is no log.
 pub fn inspect(disk: &dyn Disk, dir: &Path, visit: &mut dyn FnMut(Part)) -> Result<End, OpenError> {
     let listing = Listing::read(disk, dir, Access::Read, None)?;
     let Some(newest) = listing.segments.back() else {

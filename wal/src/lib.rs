@@ -3,11 +3,11 @@
 //! Entries have consecutive indexes. [`Wal::append`] makes entries durable before it returns.
 //! [`Wal::truncate_suffix`] removes the newest entries, [`Wal::release_prefix`] the oldest, and
 //! [`Wal::reset`] all. After a crash, [`Wal::open`] finds everything that was acknowledged. A call
-//! that the crash interrupted has taken effect as a whole or not at all.
+//! that the crash interrupted has taken effect completely or not at all.
 //!
-//! The crate does not know what an entry means, nor terms, votes or replicas; it has no threads and
-//! no clock. It uses files only through [`revd_disk`], so that its tests can cut the power at every
-//! step.
+//! The crate does not interpret entries and has no notion of terms, votes or replicas. It starts no
+//! threads and reads no clock. It accesses files only through [`revd_disk`], so that its tests can
+//! cut the power at every step.
 //!
 //! ```
 //! use std::path::Path;
@@ -31,32 +31,33 @@
 //!
 //! # How it works
 //!
-//! `FORMAT.md` defines the bytes, and explains why they survive a crash. In short: each append
-//! writes one *batch*, which starts at a block boundary. The write goes past the page cache, is
-//! synchronous, and overwrites zeros, so a single write makes the batch durable. An acknowledged
-//! block is never written again. Each checksum depends on the checksum before it, also across
-//! segments, and on the segment's salt. So bytes that an earlier use of the file has left behind
-//! never pass for a part of the log.
+//! `FORMAT.md` defines the format, and explains why it survives a crash. In short: each append
+//! writes one *batch*, which starts at a block boundary. The write bypasses the page cache and is
+//! synchronous, so a single write makes the batch durable. It normally overwrites blocks that were
+//! written before, with zeros or old data, which only makes it faster. An acknowledged block is
+//! never written again. Each checksum depends on the previous checksum, also across segments, and
+//! on a random number in the segment header (the *salt*). So stale bytes in a recycled file are
+//! never mistaken for part of the log.
 //!
 //! # The end of a log
 //!
-//! A log ends in one of three ways, and opening it never confuses them. At a *clean end* nothing
+//! A log ends in one of three ways, and recovery distinguishes them. At a *clean end* nothing
 //! follows the last batch. A *torn* batch was not yet durable when the power failed. At most one
-//! batch at a time is not durable, so no batch follows a torn one, and the log leaves the torn one
-//! out. If a batch is damaged and a later one exists, the cause was not a crash but *corruption*.
-//! Then the log does not open: this crate must not decide to drop acknowledged entries.
+//! batch at a time is not durable, so no batch follows a torn one, and recovery discards it. If a
+//! batch is invalid and a later one exists, the cause was not a crash but *corruption*. Then
+//! opening fails: this crate must not decide to drop acknowledged entries.
 //!
 //! # Reading order
 //!
-//! `format` (the bytes), `walk` (which bytes are valid), `wal` (the calls), then `append`, `pool`
-//! (files before and after their use as segments), `recover`, `index` and `replay`.
+//! `format` (the encoding), `walk` (validation of batches), `wal` (the public API), then `append`,
+//! `pool` (preallocation and recycling of segment files), `recover`, `index` and `replay`.
 
 mod format;
 mod walk;
 mod window;
 
 mod append;
-mod folder;
+mod directory;
 mod group;
 mod index;
 mod pool;

@@ -1,4 +1,4 @@
-//! The settings of a log.
+//! The options for opening a WAL, and their validation.
 
 use revd_disk::BLOCK;
 use thiserror::Error;
@@ -12,20 +12,20 @@ pub struct Options {
     /// The length of a segment file: a multiple of 4096, at least 16 KiB. A batch that does not fit
     /// gets a larger segment of its own. Default: 64 MiB.
     pub segment_bytes: u64,
-    /// The identity of the store that the log belongs to. [`Wal::open`](crate::Wal::open) refuses
-    /// the log of another store, so that mixed up directories are noticed. Default: zeros.
+    /// The identity of the store that the log belongs to. [`Wal::open`](crate::Wal::open) rejects
+    /// the log of another store, which detects mixed-up directories. Default: zeros.
     pub owner: [u8; 16],
-    /// The seed of the segments' salts, best a random number. A salt tells the batches of a segment
-    /// from those that an earlier use of its file has left behind. Default: 0.
+    /// The seed of the segments' salts, ideally random. A salt distinguishes the batches of a
+    /// segment from stale ones in a recycled file. Default: 0.
     pub salt_seed: u64,
     /// The index of the first entry of a new log, at most 2^62. An existing log ignores it.
     /// Default: 1.
     pub first_index: u64,
     /// The number of released segments that are kept for reuse. Others are removed. Default: 2.
     pub spares_max: usize,
-    /// The number of bytes behind the end of the log that [`Wal::upkeep`](crate::Wal::upkeep) fills
-    /// with zeros, in the next segment too. Default: 8 MiB, some hundred milliseconds of appending
-    /// at full speed.
+    /// The number of bytes past the end of the log that [`Wal::upkeep`](crate::Wal::upkeep) fills
+    /// with zeros, continuing into the next segment. Default: 8 MiB, roughly 100 ms of appending at
+    /// full speed.
     pub fill_ahead_bytes: u64,
 }
 
@@ -71,8 +71,8 @@ impl Options {
 pub enum InvalidOptions {
     /// The length of a segment is out of its range, or no multiple of a block.
     #[error(
-        "a segment of {found} bytes is not a multiple of {BLOCK} between {SEGMENT_BYTES_MIN} and \
-         {NUMBER_MAX}"
+        "segment_bytes is {found}, but must be a multiple of {BLOCK} between {SEGMENT_BYTES_MIN} \
+         and {NUMBER_MAX}"
     )]
     SegmentBytes {
         /// The length in the options.
@@ -80,7 +80,7 @@ pub enum InvalidOptions {
     },
     /// The first index is 0 or above 2^62. Indexes begin at 1, because an empty log has the last
     /// index `first - 1`. They begin at 2^62 at most, so that no index overflows.
-    #[error("the first index of a log must lie between 1 and {NUMBER_MAX}")]
+    #[error("first_index must be between 1 and {NUMBER_MAX}")]
     FirstIndex,
 }
 

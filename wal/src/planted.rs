@@ -1,20 +1,21 @@
-//! Bugs that the tests with threads must find. Each is planted where a real mistake would be.
+//! Deliberate bugs that the concurrency tests must detect. Each is inserted where a real mistake
+//! could be made.
 //!
-//! Without the feature `planted-bugs` the code has none of them: [`Planted::is`] is then the
-//! constant `false`. To add a bug, add a variant to [`Bug`], and ask `planted.is(Bug::…)` where the
-//! bug belongs.
+//! Without the feature `planted-bugs` the bugs are compiled out: [`Planted::is`] is then the
+//! constant `false`. To add a bug, add a variant to [`Bug`], and check `planted.is(Bug::…)` where
+//! the bug belongs.
 
 /// A bug to be planted with [`Wal::plant`](crate::Wal::plant).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(
     not(feature = "planted-bugs"),
-    allow(dead_code, unreachable_pub, reason = "the feature makes it public")
+    allow(dead_code, unreachable_pub, reason = "public and used only with planted-bugs")
 )]
 #[non_exhaustive]
 pub enum Bug {
     /// An append writes at the end of the log while upkeep writes zeros there.
     TakeRoomBesideZeros,
-    /// The file of a released segment is used again while somebody reads it.
+    /// The file of a released segment is reused while a reader still reads it.
     ReuseWhileRead,
 }
 
@@ -38,7 +39,7 @@ impl Planted {
 }
 
 #[cfg(not(feature = "planted-bugs"))]
-#[allow(clippy::unused_self, reason = "as with the feature")]
+#[allow(clippy::unused_self, reason = "same signature as with the planted-bugs feature")]
 impl Planted {
     pub(crate) const fn is(self, _: Bug) -> bool {
         false

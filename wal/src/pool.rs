@@ -1,4 +1,5 @@
-//! The files of the log before and after they are segments.
+//! The pool of segment files: preallocates and zero-fills new ones, and reuses the files of
+//! segments whose entries are no longer needed.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use revd_disk::{Access, BLOCK, Buffer, Error as DiskError, File, Open, Operation};
 
 use crate::append::HUGE_PAGE_BYTES;
-use crate::folder::Folder;
+use crate::directory::Directory;
 use crate::format::{SegmentHeader, capacity_for};
 use crate::options::Options;
 use crate::planted::{Bug, Planted};
@@ -25,7 +26,7 @@ const FILL_STEP: u64 = 1 << 20;
 /// never have a gap.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    folder: Arc<Folder>,
+    directory: Arc<Directory>,
     options: Options,
     spares: VecDeque<Spare>,
     /// Segments that have left the log, but whose files still have their names. The oldest is in
@@ -60,7 +61,7 @@ pub(crate) enum Before {
     Truncations,
 }
 
-/// The error when a segment cannot be begun.
+/// The error when a segment cannot be started.
 #[derive(Debug)]
 pub(crate) struct BeginError {
     pub(crate) error: DiskError,
@@ -70,24 +71,23 @@ pub(crate) struct BeginError {
 
 impl Pool {
     pub(crate) fn new(
-        folder: Arc<Folder>,
+        directory: Arc<Directory>,
         options: Options,
         spares: VecDeque<Spare>,
         next_spare: u64,
     ) -> Pool {
         let (retired, zeros, planted) = (VecDeque::new(), Buffer::new(), Planted::default());
-        Pool { folder, options, spares, retired, next_spare, zeros, planted }
+        Pool { directory, options, spares, retired, next_spare, zeros, planted }
     }
 
     pub(crate) fn spares(&self) -> usize {
         self.spares.len()
     }
 
-    /// Creates an empty, durable segment with room for a batch of `bytes`.
+    /// Creates an empty, durable segment that fits a batch of `bytes`.
     ///
     /// The header is durable before the file is renamed to a segment, and the name is durable
-    /// before anything is appended. So after a crash the log either does not have this segment, or
-    /// has it empty.
+    /// before anything is appended. So after a crash this segment is either absent or empty.
     pub(crate) fn begin(
         &mut self,
         sequence: u64,
@@ -99,8 +99,8 @@ impl Pool {
         let (header, spare) = self
             .prepare(sequence, joint, before, capacity)
             .map_err(|error| BeginError { harmless: is_harmless(&error), error })?;
-        let path = self.folder.dir.join(segment_name(sequence));
-        if let Err(error) = self.folder.disk.rename(&spare.path, &path) {
+        let path = self.directory.dir.join(segment_name(sequence));
+        if let Err(error) = self.directory.disk.rename(&spare.path, &path) {
             let harmless = error.is_full();
             self.put_back(spare);
             return Err(BeginError { harmless, error });
@@ -118,9 +118,9 @@ impl Pool {
         let Spare { file, filled, .. } = spare;
         // Closing the file first keeps the number of open files within the process's limit.
         drop(file);
-        self.folder.disk.sync_dir(&self.folder.dir)?;
+        self.directory.disk.sync_dir(&self.directory.dir)?;
         // The new handle names the new path in error messages.
-        let file = self.folder.disk.open(&path, Open::existing(Access::Direct))?;
+        let file = self.directory.disk.open(&path, Open::existing(Access::Direct))?;
         Ok(Arc::new(Segment::new(path, file, header, filled)))
     }
 
@@ -133,7 +133,9 @@ impl Pool {
         capacity: u64,
     ) -> Result<(SegmentHeader, Spare), DiskError> {
         let spare = match self.spares.iter().position(|spare| spare.capacity == capacity) {
-            Some(position) => self.spares.remove(position).expect("the position was just found"),
+            Some(position) => {
+                self.spares.remove(position).expect("the index from position() is in bounds")
+            }
             None => self.create(capacity)?,
         };
         let header = SegmentHeader {
@@ -149,8 +151,8 @@ impl Pool {
             entries_before: before == Before::Entries,
             written: spare.filled,
         };
-        // A file that was used before needs a block of zeros behind the header, to show that there
-        // is no batch yet.
+        // A recycled file needs a block of zeros after the header, to show that there is no batch
+        // yet.
         let mut block = Buffer::zeroed(if spare.stale { 2 * BLOCK } else { BLOCK });
         header.encode(&mut block);
         let written = spare
@@ -171,7 +173,7 @@ impl Pool {
     /// Removes a spare file whose handle is poisoned. If the removal fails, the next open handles
     /// the file.
     fn discard(&self, spare: &Spare) {
-        let _ = self.folder.disk.remove(&spare.path);
+        let _ = self.directory.disk.remove(&spare.path);
     }
 
     fn put_back(&mut self, spare: Spare) {
@@ -180,7 +182,7 @@ impl Pool {
         } else {
             // The file was made for one long batch, and suits no other. If it stays, the next open
             // removes it.
-            let _ = self.folder.disk.remove(&spare.path);
+            let _ = self.directory.disk.remove(&spare.path);
         }
     }
 
@@ -197,13 +199,13 @@ impl Pool {
 
     /// Creates a spare file, and reserves its disk space.
     fn create(&mut self, capacity: u64) -> Result<Spare, DiskError> {
-        let path = self.folder.dir.join(spare_name(self.next_spare));
+        let path = self.directory.dir.join(spare_name(self.next_spare));
         self.next_spare += 1;
-        let file = self.folder.disk.open(&path, Open::new_file(Access::Direct))?;
+        let file = self.directory.disk.open(&path, Open::new_file(Access::Direct))?;
         if let Err(error) = file.allocate(0, capacity).and_then(|()| file.sync_data()) {
             // Frees the space that was reserved. An error of the removal would hide the first
             // error.
-            let _ = self.folder.disk.remove(&path);
+            let _ = self.directory.disk.remove(&path);
             return Err(error);
         }
         Ok(Spare { path, file, capacity, filled: 0, stale: false })
@@ -215,7 +217,7 @@ impl Pool {
     }
 
     /// Recycles or removes the file of the oldest retired segment. Returns false if there is none,
-    /// or if somebody still reads it: a reader may open the file at any time, so the file has to
+    /// or if a reader still holds it: a reader may open the file at any time, so the file has to
     /// keep its name.
     pub(crate) fn dispose_one(&mut self) -> Result<bool, DiskError> {
         let Some(mut segment) = self.retired.pop_front() else {
@@ -235,35 +237,35 @@ impl Pool {
         disposed
     }
 
-    /// Makes a spare of a segment that nobody reads.
+    /// Turns a segment that has no readers into a spare.
     fn recycle(&mut self, segment: &Segment) -> Result<(), DiskError> {
-        let path = self.folder.dir.join(spare_name(self.next_spare));
-        match self.folder.disk.rename(segment.path(), &path) {
+        let path = self.directory.dir.join(spare_name(self.next_spare));
+        match self.directory.disk.rename(segment.path(), &path) {
             // An earlier attempt has renamed the file. The next open finds it as a spare.
             Err(error) if error.is_not_found() => {
-                return self.folder.disk.sync_dir(&self.folder.dir);
+                return self.directory.disk.sync_dir(&self.directory.dir);
             }
             renamed => renamed?,
         }
         self.next_spare += 1;
         // Nothing may be written to the file while a crash could give it its old name again.
-        self.folder.disk.sync_dir(&self.folder.dir)?;
-        let file = self.folder.disk.open(&path, Open::existing(Access::Direct))?;
+        self.directory.disk.sync_dir(&self.directory.dir)?;
+        let file = self.directory.disk.open(&path, Open::existing(Access::Direct))?;
         let (capacity, filled) = (segment.capacity(), segment.filled());
         self.spares.push_back(Spare { path, file, capacity, filled, stale: true });
         Ok(())
     }
 
-    /// Removes the file of a segment that nobody reads.
+    /// Removes the file of a segment that has no readers.
     fn remove(&self, segment: &Segment) -> Result<(), DiskError> {
-        match self.folder.disk.remove(segment.path()) {
+        match self.directory.disk.remove(segment.path()) {
             // An earlier attempt has removed the file.
             Err(error) if !error.is_not_found() => Err(error),
-            _ => self.folder.disk.sync_dir(&self.folder.dir),
+            _ => self.directory.disk.sync_dir(&self.directory.dir),
         }
     }
 
-    /// Does one step of preparation: writes zeros behind the end of the log, or prepares the next
+    /// Does one step of preparation: writes zeros past the end of the log, or prepares the next
     /// segment when the current one is nearly full. Returns false if nothing was due.
     ///
     /// The zeros only make appends faster. Correctness does not depend on them.
@@ -274,7 +276,7 @@ impl Pool {
             let filled = self.fill(&active.newest_file(), from, active.capacity())?;
             assert!(
                 active.filled() == from || !self.planted.is_asserting(),
-                "an append wrote at {from} while upkeep wrote zeros there"
+                "an append wrote at offset {from} while a background step was zero-filling it"
             );
             active.set_filled(filled);
             return Ok(true);

@@ -1,4 +1,5 @@
-//! Opening a log: finds its segments and its end, and decides whether the log is damaged.
+//! Recovery at open: finds the segments and the end of the WAL, and distinguishes a torn write from
+//! corruption.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -7,8 +8,8 @@ use std::sync::Arc;
 
 use revd_disk::{Access, BLOCK, Buffer, Disk, Error as DiskError, File, Open};
 
+use crate::directory::Directory;
 use crate::error::{Corruption, OpenError};
-use crate::folder::Folder;
 use crate::format::{BatchHeader, NUMBER_MAX, SEGMENT_HEADER_BYTES};
 use crate::index::Index;
 use crate::options::Options;
@@ -55,7 +56,7 @@ pub enum End {
 /// The parts of an opened log.
 #[derive(Debug)]
 pub(crate) struct Recovered {
-    pub(crate) folder: Arc<Folder>,
+    pub(crate) directory: Arc<Directory>,
     pub(crate) index: Index,
     pub(crate) joint: Joint,
     pub(crate) pool: Pool,
@@ -80,13 +81,13 @@ pub(crate) fn recover(
     options: Options,
 ) -> Result<Recovered, OpenError> {
     options.validate()?;
-    let folder = Folder::claim(disk, dir)?;
-    let (disk, dir) = (&*folder.disk, &folder.dir);
+    let directory = Directory::claim(disk, dir)?;
+    let (disk, dir) = (&*directory.disk, &directory.dir);
     // If an earlier process was killed, names may be visible that are not durable.
     disk.sync_dir(dir)?;
     let listing = Listing::read(disk, dir, Access::Direct, Some(options.owner))?;
     if listing.segments.is_empty() {
-        return create(folder, options, listing);
+        return create(directory, options, listing);
     }
     let mut index = Index::new(listing.segments.clone());
     let mut successors = listing.segments.iter().skip(1);
@@ -112,18 +113,18 @@ pub(crate) fn recover(
     }
     // The bytes that were just read may be in the page cache only, too.
     active.newest_file().sync_data()?;
-    let pool = collect_pool(Arc::clone(&folder), options, &listing)?;
+    let pool = collect_pool(Arc::clone(&directory), options, &listing)?;
     let segments = listing.segments.len();
     let (first, last) = (index.first(), index.next - 1);
     let batches = joint.batch - listing.segments[0].start().batch;
     let recovery = Recovery { first, last, end, segments, batches, created: false };
-    Ok(Recovered { folder, index, joint, pool, recovery })
+    Ok(Recovered { directory, index, joint, pool, recovery })
 }
 
 /// A function that gets each batch header of a segment, with the offset of the batch.
 pub(crate) type Visit<'v> = &'v mut dyn FnMut(&BatchHeader, u64);
 
-/// Walks over all complete batches of a segment. Returns what was found behind them.
+/// Walks over all complete batches of a segment. Returns what follows them.
 fn walk_over(walk: &mut Walk<'_>, visit: Visit<'_>) -> Result<Found, WalkError> {
     loop {
         let offset = walk.joint.offset;
@@ -176,7 +177,7 @@ fn check_entries(segment: &Segment, successor: &Segment) -> Result<(), Corruptio
     let batches = end.batch.checked_sub(start.batch);
     let blocks = (segment.capacity() - SEGMENT_HEADER_BYTES) / BLOCK as u64;
     if batches.is_none_or(|batches| batches > blocks) {
-        let what = "number of the first batch";
+        let what = "the segment's first batch number";
         return Err(successor.corruption(0, what, start.batch, end.batch));
     }
     if entries.is_none_or(|entries| Some(entries) < batches)
@@ -218,7 +219,7 @@ impl Listing {
                 continue;
             }
             if let Some(newer) = newer.filter(|newer| newer.sequence() != sequence + 1) {
-                let (what, expected) = ("number of the segment before", newer.sequence() - 1);
+                let (what, expected) = ("previous segment's sequence number", newer.sequence() - 1);
                 let error = corruption(newer.path(), 0, what, expected, sequence);
                 return Err(error.into());
             }
@@ -258,27 +259,31 @@ fn write_again(file: &dyn File, batch: Range<u64>) -> Result<(), DiskError> {
 }
 
 /// Creates a log whose first segment is an origin.
-fn create(folder: Arc<Folder>, options: Options, listing: Listing) -> Result<Recovered, OpenError> {
+fn create(
+    directory: Arc<Directory>,
+    options: Options,
+    listing: Listing,
+) -> Result<Recovered, OpenError> {
     let next = options.first_index;
-    let mut pool = collect_pool(Arc::clone(&folder), options, &listing)?;
+    let mut pool = collect_pool(Arc::clone(&directory), options, &listing)?;
     let start = Joint { offset: 0, batch: 1, chain: 0, next };
     let segment = pool.begin(1, start, Before::Void, 0).map_err(|failure| failure.error)?;
     let joint = segment.start();
     let index = Index::new(VecDeque::from([segment]));
     let (first, last, end) = (next, next - 1, End::Clean);
     let recovery = Recovery { first, last, end, segments: 1, batches: 0, created: true };
-    Ok(Recovered { folder, index, joint, pool, recovery })
+    Ok(Recovered { directory, index, joint, pool, recovery })
 }
 
 /// Keeps the spare files that can be used, and removes all other files that do not belong to the
 /// log. If a crash undoes the removal of a spare, the next open repeats it. Void segments have to
 /// be gone durably before the origin is released, because only the origin shows that they are void.
 fn collect_pool(
-    folder: Arc<Folder>,
+    directory: Arc<Directory>,
     options: Options,
     listing: &Listing,
 ) -> Result<Pool, DiskError> {
-    let (disk, dir) = (&*folder.disk, &folder.dir);
+    let (disk, dir) = (&*directory.disk, &directory.dir);
     for path in &listing.void {
         disk.remove(path)?;
     }
@@ -300,5 +305,5 @@ fn collect_pool(
     }
     let ours = listing.spares.iter().filter(|number| **number <= NUMBER_MAX);
     let next_spare = ours.max().map_or(0, |number| number + 1);
-    Ok(Pool::new(folder, options, spares, next_spare))
+    Ok(Pool::new(directory, options, spares, next_spare))
 }

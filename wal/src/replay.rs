@@ -1,12 +1,12 @@
-//! Reading entries.
+//! [`Replay`]: reads WAL entries in order and verifies their checksums.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use revd_disk::{Disk, Error as DiskError};
 
+use crate::directory::Directory;
 use crate::error::{Corruption, Error};
-use crate::folder::Folder;
 use crate::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, FRAME_HEADER_BYTES, padded};
 use crate::index::Point;
 use crate::sealed::Sealed;
@@ -14,25 +14,25 @@ use crate::segment::Segment;
 use crate::walk::{check_frame, frame_len};
 use crate::window::Window;
 
-/// The entries of a log from an index on, as they were when the replay began.
+/// The entries of a log starting at an index, as they were when the replay was created.
 ///
-/// [`Replay::next_entry`] lends each entry without copying it. The iterator returns copies. Sealed
-/// segments are read from a mapping, one at a time. Of the newest segment, a window and the longest
-/// entry are held in memory. Segments that are released meanwhile stay readable until the replay is
-/// dropped. After an error the replay ends.
+/// [`Replay::next_entry`] borrows each entry without copying it. The iterator returns copies.
+/// Sealed segments are read from a mapping, one at a time. For the newest segment, a read buffer
+/// and the longest entry are held in memory. Segments that are released meanwhile stay readable
+/// until the replay is dropped. After an error the replay ends.
 #[derive(Debug)]
 pub struct Replay {
-    folder: Arc<Folder>,
+    directory: Arc<Directory>,
     /// The segments that are not completely read.
     segments: VecDeque<Arc<Segment>>,
-    /// The points behind the current one, in order.
+    /// The points after the current one, in order.
     points: VecDeque<Point>,
     source: Source,
     /// The sequence of the segment that `source` reads.
     entered: u64,
-    how: How,
-    /// The place of the next frame.
-    place: Place,
+    how: ReadOptions,
+    /// The position of the next frame.
+    place: Position,
     /// The index of the entry to return next. Entries before it are read and skipped.
     wanted: u64,
     /// The index after the last entry.
@@ -41,7 +41,7 @@ pub struct Replay {
 
 /// How to read entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct How {
+pub(crate) struct ReadOptions {
     /// The number of bytes per read, in a segment that is not mapped.
     pub(crate) window: usize,
     /// True if sealed segments may be mapped, which pays off if many entries are read.
@@ -61,7 +61,7 @@ impl Source {
     fn open(
         segment: &Arc<Segment>,
         disk: &dyn Disk,
-        how: How,
+        how: ReadOptions,
         is_sealed: bool,
     ) -> Result<Source, DiskError> {
         // A segment that was not read since the log was opened is not mapped, so that a failing
@@ -84,8 +84,8 @@ impl Source {
     }
 
     /// The frame at `place`, if there is one.
-    fn frame(&mut self, place: &Place) -> Result<Option<&[u8]>, DiskError> {
-        let Place { offset, index, end, .. } = *place;
+    fn frame(&mut self, place: &Position) -> Result<Option<&[u8]>, DiskError> {
+        let Position { offset, index, end, .. } = *place;
         let room = end - offset;
         match self {
             Source::Window(window) => {
@@ -104,9 +104,9 @@ impl Source {
     }
 }
 
-/// A place between two frames, and the batch around it.
+/// A position between two frames, and the batch around it.
 #[derive(Clone, Copy, Debug, Default)]
-struct Place {
+struct Position {
     /// The index of the next entry.
     index: u64,
     offset: u64,
@@ -118,23 +118,24 @@ struct Place {
     before: u32,
     /// The offset of the end of the batch.
     end: u64,
-    /// The last checksum before this place.
+    /// The last checksum before this position.
     chain: u32,
-    /// The index of the next point. Entries from there on lie at that point and not here.
+    /// The index of the next point. Entries from that index on are read from that point, not from
+    /// here.
     until: u64,
 }
 
-impl Place {
-    /// Checks the frame at this place, and moves the place behind it. Returns the entry.
-    fn go_behind<'a>(
+impl Position {
+    /// Checks the frame at this position, and advances past it. Returns the entry.
+    fn read_and_advance<'a>(
         &mut self,
         segment: &Segment,
         frame: Option<&'a [u8]>,
     ) -> Result<&'a [u8], Error> {
         let corruption = |what| segment.corruption(self.batch, what, self.index, 0);
-        let frame = frame.ok_or_else(|| corruption("frame of entry"))?;
+        let frame = frame.ok_or_else(|| corruption("invalid frame for entry index"))?;
         let Some(checksum) = check_frame(frame, frame.len(), self.chain) else {
-            return Err(corruption("checksum of entry").into());
+            return Err(corruption("wrong checksum for entry index").into());
         };
         self.offset += frame.len() as u64;
         self.index += 1;
@@ -147,25 +148,24 @@ impl Replay {
     /// A replay of `[first, end)`. `points` and `segments` must cover these entries. An append may
     /// be writing to the last segment.
     pub(crate) fn new(
-        folder: Arc<Folder>,
+        directory: Arc<Directory>,
         segments: VecDeque<Arc<Segment>>,
         points: VecDeque<Point>,
         first: u64,
         end: u64,
-        how: How,
+        how: ReadOptions,
     ) -> Result<Replay, DiskError> {
-        let segment = segments.front().expect("a log has a segment");
-        let source = Source::open(segment, &*folder.disk, how, segments.len() > 1)?;
-        let (entered, place) = (segment.sequence(), Place::default());
-        Ok(Replay { folder, segments, points, source, entered, how, place, wanted: first, end })
+        let segment = segments.front().expect("a WAL has at least one segment");
+        let source = Source::open(segment, &*directory.disk, how, segments.len() > 1)?;
+        let (entered, place) = (segment.sequence(), Position::default());
+        Ok(Replay { directory, segments, points, source, entered, how, place, wanted: first, end })
     }
 
     /// Returns the next entry with its index, without copying it; `None` after the last one.
     ///
     /// # Errors
     ///
-    /// [`Error::Corrupt`] if durable bytes are damaged; [`Error::Disk`] if the medium cannot be
-    /// read.
+    /// [`Error::Corrupt`] if durable data is corrupt; [`Error::Disk`] if a read fails.
     pub fn next_entry(&mut self) -> Result<Option<(u64, &[u8])>, Error> {
         if self.wanted >= self.end {
             return Ok(None);
@@ -174,7 +174,7 @@ impl Replay {
         self.wanted = self.end;
         self.seek(index)?;
         let frame = self.source.frame(&self.place)?;
-        let entry = self.place.go_behind(&self.segments[0], frame)?;
+        let entry = self.place.read_and_advance(&self.segments[0], frame)?;
         self.wanted = index + 1;
         Ok(Some((index, entry)))
     }
@@ -200,13 +200,13 @@ impl Replay {
             }
             // Entries before that one are checked too, because its checksum depends on theirs.
             let frame = self.source.frame(&self.place)?;
-            self.place.go_behind(&self.segments[0], frame)?;
+            self.place.read_and_advance(&self.segments[0], frame)?;
         }
     }
 
-    /// Moves to the next batch: the one behind the current batch, or the one at the next point.
+    /// Moves to the next batch: the one after the current batch, or the one at the next point.
     fn enter(&mut self) -> Result<(), Error> {
-        let Place { index, batch, number, end, chain, until, offset, .. } = self.place;
+        let Position { index, batch, number, end, chain, until, offset, .. } = self.place;
         if index != until {
             self.enter_batch(batch + padded(end - batch), index)?;
             return self.check_past(Some((number, chain)), number + 1);
@@ -233,12 +233,12 @@ impl Replay {
     /// Batches that were written or verified since the log was opened always pass. For all others
     /// this check is the verification.
     fn check_past(&self, past: Option<(u64, u32)>, number: u64) -> Result<(), Error> {
-        let Place { batch, number: found, before, .. } = self.place;
+        let Position { batch, number: found, before, .. } = self.place;
         let corruption = |what, expected, found| {
             Err(self.segments[0].corruption(batch, what, expected, found).into())
         };
         if found != number {
-            return corruption("number of the batch", number, found);
+            return corruption("batch number", number, found);
         }
         match past {
             Some((last, chain)) if last + 1 == found && chain != before => {
@@ -257,7 +257,7 @@ impl Replay {
             self.segments.pop_front();
         }
         let is_sealed = self.segments.len() > 1;
-        self.source = Source::open(&self.segments[0], &*self.folder.disk, self.how, is_sealed)?;
+        self.source = Source::open(&self.segments[0], &*self.directory.disk, self.how, is_sealed)?;
         Ok(())
     }
 
@@ -270,14 +270,16 @@ impl Replay {
                 let (batch, end) = (offset, offset + header.bytes);
                 let offset = offset + BATCH_HEADER_BYTES as u64;
                 let (number, before, until) = (header.batch, header.chain, self.place.until);
-                self.place = Place { index, offset, batch, number, before, end, chain, until };
+                self.place = Position { index, offset, batch, number, before, end, chain, until };
                 Ok(())
             }
             Some((header, _)) => {
-                let what = "index of the first entry";
+                let what = "index of the batch's first entry";
                 Err(self.segments[0].corruption(offset, what, index, header.first).into())
             }
-            None => Err(self.corruption(offset, "header of the batch of entry", index).into()),
+            None => {
+                Err(self.corruption(offset, "invalid batch header for entry index", index).into())
+            }
         }
     }
 

@@ -1,24 +1,25 @@
-//! Sealed segments mapped into memory.
+//! Memory mappings of sealed segments: WAL files that are no longer appended to.
 //!
-//! This file has the only `unsafe` code of the crate, and the argument for it.
+//! This file has the only `unsafe` code of the crate, and its safety argument.
 //!
-//! # The pin rule
+//! # Why the mapped bytes cannot change
 //!
-//! A segment is *sealed* when the log continues in the next one. The bytes of a sealed segment
-//! before its end do not change while anybody holds an `Arc` of the segment:
+//! A segment is *sealed* when the log continues in the next one. The batches in a sealed segment do
+//! not change while any `Arc` of the segment exists:
 //!
 //! - Entries are written only to the segment that the writer holds. The writer drops that segment
-//!   in the moment in which it seals it, so the writer never holds a sealed segment.
-//! - Zeros are written only behind the end of the newest segment, under the lock of the pool.
-//!   Sealing takes the same lock.
-//! - A file is used again only as a [`Spare`](crate::pool::Spare). `Pool::dispose_one` makes a
-//!   spare of a segment only if `Arc::get_mut` has shown that no other `Arc` exists. Nobody can get
-//!   a new one, because the segment has left the log. Files are removed by the same rule.
-//! - Nobody truncates a segment's file or punches holes into it. Each reader holds the lock of the
-//!   log's directory, which keeps other instances of this crate out. That no other program changes
-//!   the files is a condition of opening a log.
+//!   when it seals it, so the writer never holds a sealed segment.
+//! - Zeros are written only past the end of the newest segment, under the lock of the segment file
+//!   pool. Sealing takes the same lock.
+//! - A file is reused only after it has become a [`Spare`](crate::pool::Spare). `Pool::dispose_one`
+//!   turns a segment into a spare only if `Arc::get_mut` has shown that no other `Arc` exists. No
+//!   new `Arc` can be created, because the segment has left the log. Files are removed by the same
+//!   rule.
+//! - This crate never truncates a segment's file or punches holes in it. Each reader holds the lock
+//!   of the log's directory, which keeps other instances of this crate out. It is a precondition of
+//!   opening a log that no other application changes the files.
 
-#![expect(unsafe_code, reason = "slices of mapped files cannot be had without")]
+#![expect(unsafe_code, reason = "borrowing a slice of a mapped file requires unsafe code")]
 
 use std::sync::Arc;
 
@@ -48,9 +49,9 @@ impl Sealed {
     pub(crate) fn bytes(&self, offset: u64, len: usize) -> &[u8] {
         let left = self.end.saturating_sub(offset);
         let len = len.min(usize::try_from(left).unwrap_or(usize::MAX));
-        // SAFETY: these bytes lie before the end of a sealed segment, and `self` holds an `Arc` of
-        // that segment. By the pin rule above the bytes do not change, and the file is not
-        // truncated, while `self` lives. The bytes lie within the file, because batches were
+        // SAFETY: these bytes are in front of the end of a sealed segment, and `self` holds an
+        // `Arc` of that segment. As argued above, the bytes do not change, and the file is not
+        // truncated, while `self` lives. The bytes are within the file, because batches were
         // written or read there.
         unsafe { self.mapping.slice(offset.min(self.end), len) }
     }

@@ -1,4 +1,4 @@
-//! A file of the log.
+//! A segment: one file of the WAL.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ pub(crate) struct Segment {
     /// The file system has written blocks up to this offset. At least `end` and the batch that is
     /// being appended. Raised only under the lock of the pool.
     filled: AtomicU64,
-    /// True if something other than zeros may lie behind the end of the log: bytes of an earlier
-    /// use of the file, or a batch that was never acknowledged.
+    /// True if non-zero bytes may follow the end of the log: stale bytes of a recycled file, or a
+    /// batch that was never acknowledged.
     littered: AtomicBool,
     /// True if all batches were read and found valid, or were written, since the log was opened.
     verified: AtomicBool,
@@ -62,11 +62,11 @@ impl Segment {
     ) -> Result<Segment, OpenError> {
         let file = disk.open(&path, Open::existing(access))?;
         let mut block = [0; SEGMENT_HEADER_USED];
-        // If the file is too short, the rest of `block` stays zero, which is no valid header.
+        // If the file is too short, the rest of `block` stays zero, which is not a valid header.
         file.read_at(&mut block, 0)?;
         let header = SegmentHeader::decode(&block).map_err(|fault| header_error(&path, fault))?;
         if header.sequence != sequence {
-            let what = "number of the segment";
+            let what = "segment sequence number";
             return Err(corruption(&path, 0, what, sequence, header.sequence).into());
         }
         if let Some(expected) = owner.filter(|owner| *owner != header.owner) {
@@ -89,10 +89,10 @@ impl Segment {
 
     /// The file of the newest segment, for writing.
     pub(crate) fn newest_file(&self) -> Arc<dyn File> {
-        self.file.lock().clone().expect("the newest segment stays open")
+        self.file.lock().clone().expect("the newest segment's file is always open")
     }
 
-    /// The file, for reading. It keeps its name while anybody holds an `Arc` of the segment.
+    /// The file, for reading. It keeps its name while any `Arc` of the segment exists.
     pub(crate) fn file(&self, disk: &dyn Disk) -> Result<Arc<dyn File>, DiskError> {
         let open = self.file.lock().clone();
         open.map_or_else(|| disk.open(&self.path, Open::read()), Ok)
@@ -153,7 +153,7 @@ impl Segment {
         self.truncated.store(true, Ordering::Release);
     }
 
-    /// Records that something other than zeros may lie behind the end of the log.
+    /// Records that non-zero bytes may follow the end of the log.
     pub(crate) fn set_littered(&self) {
         self.littered.store(true, Ordering::Relaxed);
     }
@@ -221,11 +221,11 @@ fn header_error(path: &Path, fault: HeaderFault) -> OpenError {
         HeaderFault::Version { found } => {
             return OpenError::Version { path: path.to_owned(), found };
         }
-        HeaderFault::Magic { found } => ("mark of a segment", u64::from_le_bytes(MAGIC), found),
+        HeaderFault::Magic { found } => ("segment magic number", u64::from_le_bytes(MAGIC), found),
         HeaderFault::Checksum { expected, found } => {
-            ("checksum of the header", u64::from(expected), u64::from(found))
+            ("segment header checksum", u64::from(expected), u64::from(found))
         }
-        HeaderFault::Flags { found } => ("flags of the header", 0, u64::from(found)),
+        HeaderFault::Flags { found } => ("segment header flags", 0, u64::from(found)),
         HeaderFault::Number { what, most, found } => (what, most, found),
     };
     corruption(path, 0, what, expected, found).into()

@@ -1,4 +1,4 @@
-//! The log: its calls, and their order of locks.
+//! [`Wal`]: the public API of the write-ahead log, and the order in which its locks must be taken.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use parking_lot::{Mutex, MutexGuard};
 use revd_disk::{Disk, Error as DiskError, Real};
 
 use crate::append::{Payload, Writer, batch_bytes, buffer_bytes};
+use crate::directory::Directory;
 use crate::error::{Error, OpenError};
-use crate::folder::Folder;
 use crate::format::{BatchHeader, BatchKind, NUMBER_MAX, kept_bytes, padded};
 use crate::group::{Groups, Role};
 use crate::index::{Index, Points};
@@ -16,7 +16,7 @@ use crate::options::Options;
 use crate::planted::{Bug, Planted};
 use crate::pool::{Before, BeginError, Pool, leaves_file_usable};
 use crate::recover::{Recovered, Recovery, recover, walk_sealed};
-use crate::replay::{How, Replay};
+use crate::replay::{ReadOptions, Replay};
 use crate::walk::{Found, Joint, Walk};
 
 /// A write-ahead log in a directory of its own.
@@ -31,9 +31,9 @@ use crate::walk::{Found, Joint, Walk};
 /// - After a failed write nothing is appended until the log is opened again.
 #[derive(Debug)]
 pub struct Wal {
-    folder: Arc<Folder>,
-    /// The entries of concurrent [`Wal::push`] calls, which wait to be written together. Their lock
-    /// is taken alone, or while `writer` is locked.
+    directory: Arc<Directory>,
+    /// The entries of concurrent [`Wal::push`] calls, which wait to be written together. Its lock
+    /// is taken on its own, or while `writer` is locked.
     groups: Groups,
     /// Locked while a batch is written. Taken before all other locks.
     writer: Mutex<Writer>,
@@ -46,17 +46,17 @@ pub struct Wal {
 }
 
 /// How to read all entries, and how to read a few.
-const REPLAY: How = How { window: 256 << 10, mapped: true };
-const READ: How = How { window: 64 << 10, mapped: false };
+const REPLAY: ReadOptions = ReadOptions { window: 256 << 10, mapped: true };
+const READ: ReadOptions = ReadOptions { window: 64 << 10, mapped: false };
 
 impl Wal {
-    /// Opens the log in `dir` on the real disk with the default [`Options`], or creates it there.
-    /// [`Wal::open`] takes other options and disks, and tells how the log has ended.
+    /// Opens or creates the log in `dir` on the real disk, with the default [`Options`].
+    /// [`Wal::open`] accepts other options and disks, and reports how the log ended.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let folder = tempfile::tempdir()?;
-    /// # let dir = folder.path().join("log");
+    /// # let temp = tempfile::tempdir()?;
+    /// # let dir = temp.path().join("log");
     /// let wal = revd_wal::Wal::open_dir(&dir)?;
     /// let index = wal.push(&["an entry"])?; // durable
     /// assert_eq!(wal.read(index, index, 100)?, [b"an entry"]);
@@ -96,10 +96,10 @@ impl Wal {
         options: Options,
     ) -> Result<(Wal, Recovery), OpenError> {
         let room = buffer_bytes(options.segment_bytes);
-        let Recovered { folder, index, joint, pool, recovery } = recover(disk, dir, options)?;
+        let Recovered { directory, index, joint, pool, recovery } = recover(disk, dir, options)?;
         let writer = Writer::new(Arc::clone(index.active()), joint);
         let wal = Wal {
-            folder,
+            directory,
             groups: Groups::new(room),
             writer: Mutex::new(writer),
             pool: Mutex::new(pool),
@@ -146,10 +146,11 @@ impl Wal {
     /// Appends entries at the end of the log, and returns the index of the first one (the next
     /// index if `entries` is empty). The entries are durable on return.
     ///
-    /// Made for several threads at once. Callers that come while a batch is being written wait, and
-    /// then their entries are written as one batch, with one sync. Such a shared batch has at most
-    /// 4 MiB; entries that need more than a third of that get a batch of their own. The entries of
-    /// one call stay together and in order, but the order of concurrent calls is not defined.
+    /// This is group commit for concurrent callers. Calls that arrive while a batch is being
+    /// written wait, and then their entries are written as one batch, with one sync. Such a shared
+    /// batch has at most 4 MiB; entries that need more than a third of that get a batch of their
+    /// own. The entries of one call stay together and in order, but the order of concurrent calls
+    /// is unspecified.
     ///
     /// # Errors
     ///
@@ -208,13 +209,13 @@ impl Wal {
     /// Releases entries before `before`, but only whole segments: some entries before `before` may
     /// stay.
     ///
-    /// The files of released segments are recycled or removed, one after the other, as soon as
-    /// nobody reads them. A log that is opened before that has some of these entries again.
+    /// The files of released segments are recycled or removed in order, as soon as they have no
+    /// readers. If the log is reopened before that, some of these entries reappear.
     ///
     /// # Errors
     ///
-    /// If a file cannot be recycled or removed. The entries have left the log all the same. The
-    /// next call of this function or of [`Wal::upkeep`] tries again.
+    /// If a file cannot be recycled or removed. The entries are released regardless. The next call
+    /// of this function or of [`Wal::upkeep`] retries.
     pub fn release_prefix(&self, before: u64) -> Result<(), Error> {
         let mut pool = self.pool.lock();
         let mut index = self.index.lock();
@@ -250,7 +251,7 @@ impl Wal {
         let sequence = writer.segment.sequence() + 1;
         let begun = pool.begin(sequence, joint, Before::Void, 0);
         let origin = begun.map_err(|failure| begin_error(&mut writer, failure))?;
-        writer.go_on_in(&origin);
+        writer.switch_to(&origin);
         let void = self.index.lock().restart(origin);
         // The old segments are void now, so upkeep or the next open may remove their files.
         pool.retire(void);
@@ -294,19 +295,19 @@ impl Wal {
         self.replay_range(first, None, REPLAY)
     }
 
-    /// Does one bounded step of the work that makes later appends fast: fills a piece of the log
-    /// with zeros, prepares the next segment, or disposes of a released one. Returns true if there
-    /// was something to do, so that the caller should call again. Returns false if nothing is due
-    /// until more is appended or released.
+    /// Does one bounded step of the background work that makes later appends fast: fills a piece of
+    /// the log with zeros, prepares the next segment, or disposes of a released one. Returns true
+    /// if there was something to do, in which case the caller should call again. Returns false if
+    /// nothing is due until more is appended or released.
     ///
-    /// Call this from a thread of its own. An append waits for at most one such step, and only if
+    /// Call this from a background thread. An append waits for at most one such step, and only if
     /// the step prepares the very blocks that the append needs.
     ///
     /// # Errors
     ///
-    /// If the disk refuses. The log is as it was, and the next call tries again. After any error
-    /// but a full disk the file that was being filled is poisoned. If the log appends to this file,
-    /// the log is poisoned too.
+    /// If a disk operation fails. The log is unchanged, and the next call retries. After any error
+    /// other than a full disk, the file that was being filled is poisoned. If the log appends to
+    /// this file, the log is poisoned too.
     pub fn upkeep(&self) -> Result<bool, Error> {
         let mut pool = self.pool.lock();
         let active = Arc::clone(self.index.lock().active());
@@ -331,7 +332,7 @@ impl Wal {
     ///
     /// # Errors
     ///
-    /// [`Error::Corrupt`] names the first damage.
+    /// [`Error::Corrupt`] for the first corruption found.
     pub fn verify(&self) -> Result<Verified, Error> {
         let index = self.index.lock();
         let segments = index.segments.clone();
@@ -339,7 +340,7 @@ impl Wal {
         drop(index);
         let mut verified = Verified { segments: segments.len(), ..Verified::default() };
         for (position, segment) in segments.iter().enumerate() {
-            let mut walk = Walk::new(segment, &*self.folder.disk)?;
+            let mut walk = Walk::new(segment, &*self.directory.disk)?;
             let successor = segments.get(position + 1);
             let goes_on = |joint: &Joint| match successor {
                 Some(successor) => joint.batch < successor.start().batch,
@@ -395,7 +396,7 @@ impl Wal {
         entries: &[T],
         bytes: u64,
     ) -> Result<(), Error> {
-        self.make_room(writer, kind, bytes)?;
+        self.ensure_space(writer, kind, bytes)?;
         let offset = writer.joint.offset;
         let written = writer.write(kind, first, entries, bytes);
         self.settle(writer, offset, written)
@@ -408,16 +409,16 @@ impl Wal {
         }
         let first = writer.joint.next;
         let bytes = writer.gathered.bytes();
-        self.make_room(writer, BatchKind::Entries, bytes)?;
+        self.ensure_space(writer, BatchKind::Entries, bytes)?;
         let offset = writer.joint.offset;
         let written = writer.write_gathered();
         self.settle(writer, offset, written)?;
         Ok(first)
     }
 
-    /// Makes sure that a batch of `bytes` fits behind the end of the log, and that upkeep writes no
+    /// Makes sure that a batch of `bytes` fits after the end of the log, and that upkeep writes no
     /// zeros there.
-    fn make_room(&self, writer: &mut Writer, kind: BatchKind, bytes: u64) -> Result<(), Error> {
+    fn ensure_space(&self, writer: &mut Writer, kind: BatchKind, bytes: u64) -> Result<(), Error> {
         let capacity = writer.segment.capacity();
         let kept = match kind {
             BatchKind::Entries => kept_bytes(capacity),
@@ -428,7 +429,7 @@ impl Wal {
         }
         let end = writer.joint.offset + padded(bytes);
         let end = end + writer.segment.clearance(end) as u64;
-        // From now on upkeep writes zeros only behind `end`.
+        // From now on upkeep writes zeros only after `end`.
         if end > writer.segment.filled() {
             let is_asked = !self.planted.is(Bug::TakeRoomBesideZeros);
             let _pool = is_asked.then(|| self.pool.lock());
@@ -451,7 +452,7 @@ impl Wal {
             }
             Err(error) if leaves_file_usable(&error) => {
                 writer.segment.set_littered();
-                match writer.take_back() {
+                match writer.erase_failed_batch() {
                     Ok(()) => Err(error.into()),
                     Err(worse) => Err(poison(writer, worse)),
                 }
@@ -467,7 +468,7 @@ impl Wal {
             if writer.segment.is_truncated() { Before::Truncations } else { Before::Entries };
         let begun = pool.begin(writer.segment.sequence() + 1, writer.joint, before, bytes);
         let segment = begun.map_err(|failure| begin_error(writer, failure))?;
-        writer.go_on_in(&segment);
+        writer.switch_to(&segment);
         self.index.lock().push(segment);
         Ok(())
     }
@@ -495,7 +496,7 @@ impl Wal {
         };
         let mut points = Points::default();
         let sequence = segment.sequence();
-        walk_sealed(&*self.folder.disk, &segment, &successor, &mut |header, offset| {
+        walk_sealed(&*self.directory.disk, &segment, &successor, &mut |header, offset| {
             points.record(header, sequence, offset);
         })?;
         self.index.lock().refine(sequence, points);
@@ -503,7 +504,12 @@ impl Wal {
         Ok(())
     }
 
-    fn replay_range(&self, first: u64, last: Option<u64>, how: How) -> Result<Replay, Error> {
+    fn replay_range(
+        &self,
+        first: u64,
+        last: Option<u64>,
+        how: ReadOptions,
+    ) -> Result<Replay, Error> {
         let index = self.index.lock();
         let (from, next) = (index.first(), index.next);
         let end = last.map_or(next, |last| last.saturating_add(1));
@@ -513,8 +519,8 @@ impl Wal {
         }
         let (segments, points) = index.from(first);
         drop(index);
-        let folder = Arc::clone(&self.folder);
-        Ok(Replay::new(folder, segments, points, first, end, how)?)
+        let directory = Arc::clone(&self.directory);
+        Ok(Replay::new(directory, segments, points, first, end, how)?)
     }
 }
 
@@ -523,7 +529,8 @@ fn begin_error(writer: &mut Writer, failure: BeginError) -> Error {
     if failure.harmless { failure.error.into() } else { poison(writer, failure.error) }
 }
 
-/// Refuses all further changes. Does not return "disk full", after which a log can still be used.
+/// Makes all further changes fail. Never returns "disk full", which would mean that the log is
+/// still usable.
 fn poison(writer: &mut Writer, error: DiskError) -> Error {
     writer.poisoned = true;
     if error.is_full() { Error::Poisoned } else { error.into() }
@@ -556,8 +563,7 @@ pub struct Stats {
     /// The part of this space that is written. A segment that was sealed before the log was opened
     /// counts with its full length until it is read.
     pub used_bytes: u64,
-    /// The bytes behind the end of the log, in its newest segment, that upkeep has filled with
-    /// zeros.
+    /// The bytes past the end of the log, in its newest segment, that upkeep has filled with zeros.
     pub filled_ahead_bytes: u64,
     /// The number of batches appended since the log was opened, truncations included.
     pub appended_batches: u64,

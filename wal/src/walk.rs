@@ -1,4 +1,5 @@
-//! Walks over the batches of a segment, and finds out why the walk ends.
+//! Iterates over the batches of a segment, validates them, and classifies what follows the last
+//! valid one.
 
 use revd_disk::{BLOCK, Disk, Error as DiskError};
 
@@ -26,10 +27,10 @@ pub(crate) struct Joint {
     pub(crate) next: u64,
 }
 
-/// What lies at the place of the next batch.
+/// What was found at the offset of the next batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// A complete batch. The walk can continue behind it.
+    /// A complete batch. The walk can continue after it.
     Batch(BatchHeader),
     /// A valid header whose frames are damaged or missing.
     Incomplete(BatchHeader),
@@ -69,8 +70,8 @@ impl<'a> Walk<'a> {
         let Some((header, checksum)) = header else {
             return Ok(Found::Nothing);
         };
-        // An old batch number means a copy of a header within an entry: see `FORMAT.md`, "Three
-        // verdicts".
+        // An old batch number means a copy of a header within an entry: see `FORMAT.md`, "Clean,
+        // torn or corrupt".
         if header.batch < self.joint.batch {
             return Ok(Found::Nothing);
         }
@@ -94,14 +95,14 @@ impl<'a> Walk<'a> {
     /// a header with the segment's salt, and no crash explains one that does not match.
     fn check_header(&self, header: &BatchHeader) -> Result<(), Corruption> {
         let joint = &self.joint;
-        self.check("number of the batch", joint.batch, header.batch)?;
+        self.check("batch number", joint.batch, header.batch)?;
         self.check("chained checksum", u64::from(joint.chain), u64::from(header.chain))?;
         match header.kind {
             BatchKind::Entries => self.check("index of the first entry", joint.next, header.first),
             // A truncation may remove entries that were released already, but none above the last
             // entry.
             BatchKind::Truncation => {
-                self.check("index to truncate at", joint.next.min(header.first), header.first)
+                self.check("truncation index", joint.next.min(header.first), header.first)
             }
         }
     }
@@ -143,7 +144,7 @@ impl<'a> Walk<'a> {
     pub(crate) fn tail(&mut self, found: Found) -> Result<Tail, WalkError> {
         let (start, batch) = (self.joint.offset, self.joint.batch);
         let missing = match found {
-            Found::Batch(_) => unreachable!("a walk does not end with a batch"),
+            Found::Batch(_) => unreachable!("tail() is called only after the last valid batch"),
             Found::Incomplete(_) => batch + 1,
             Found::Nothing => batch,
         };
@@ -162,7 +163,7 @@ impl<'a> Walk<'a> {
                 let (header, footer) = witnesses(block, self.segment.salt());
                 let later = header.filter(|&later| later >= missing && offset > start);
                 if let Some(later) = later.or(footer.filter(|&later| later > batch)) {
-                    let what = "a batch is missing before a later one";
+                    let what = "batch number (a batch is missing, but a later one exists)";
                     return Err(self.corruption(what, batch, later).into());
                 }
                 if footer == Some(batch) {
@@ -181,9 +182,9 @@ impl<'a> Walk<'a> {
     /// Checks that a sealed segment ends where its successor says.
     pub(crate) fn check_seal(&self, successor: &Segment) -> Result<(), Corruption> {
         let begun = successor.start();
-        self.check("batches before the next segment", begun.batch, self.joint.batch)?;
+        self.check("next batch number at segment end", begun.batch, self.joint.batch)?;
         self.check("last checksum", u64::from(begun.chain), u64::from(self.joint.chain))?;
-        self.check("index before the next segment", begun.next, self.joint.next)
+        self.check("next entry index at segment end", begun.next, self.joint.next)
     }
 }
 
@@ -200,13 +201,13 @@ fn witnesses(block: &[u8], salt: u64) -> (Option<u64>, Option<u64>) {
 }
 
 /// The length of the frame that starts with `header`. `None` if this cannot be the frame of entry
-/// `index`, or if the frame is longer than `room`, the rest of the batch. So a length is checked
+/// `index`, or if the frame is longer than the `bytes_left` in the batch. So a length is checked
 /// before memory is allocated for it.
-pub(crate) fn frame_len(header: &[u8], index: u64, room: u64) -> Option<usize> {
+pub(crate) fn frame_len(header: &[u8], index: u64, bytes_left: u64) -> Option<usize> {
     let header = FrameHeader::decode(header.first_chunk()?);
     let entry = header.length as usize;
     let len = FRAME_HEADER_BYTES + entry;
-    (header.index == index && entry <= ENTRY_BYTES_MAX && len as u64 <= room).then_some(len)
+    (header.index == index && entry <= ENTRY_BYTES_MAX && len as u64 <= bytes_left).then_some(len)
 }
 
 /// The checksum of a frame. `None` if the checksum is wrong, or if the frame is shorter than `len`.

@@ -1,4 +1,4 @@
-//! Reads a file from front to back through a buffer of bounded size.
+//! A buffered sequential file reader with a bounded buffer.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use revd_disk::{BLOCK, Buffer, Error, File};
 #[derive(Debug)]
 pub(crate) struct Window {
     file: Arc<dyn File>,
-    /// As long as one read. If a caller asks for more at once, the buffer is longer until the next
+    /// The size of one read. If a caller requests more at once, the buffer is larger until the next
     /// read.
     buffer: Buffer,
     /// The length of one read.

@@ -1,6 +1,7 @@
-//! The log and its process: the current directory, the limit of open files, and locks.
+//! Tests of how a WAL depends on process-wide state: the current directory, the open file limit,
+//! and file locks.
 //!
-//! All tests in this program share the current directory and the limit of open files.
+//! All tests in this binary share the current directory and the open file limit.
 
 #![expect(clippy::unwrap_used, reason = "a test may fail by panicking")]
 

@@ -1,4 +1,5 @@
-//! Runs revd and Debian's etcd alternately on this machine, and prints the ratios.
+//! Benchmarks puts and startup time of a single member of revd and of etcd, in alternating runs,
+//! and prints the ratios.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -14,7 +15,8 @@ use benches::process::{Server, is_in_memory, processor_time};
 use benches::statistics::median;
 use clap::Parser;
 
-/// Compares puts, and the time to the first put, with etcd: alternating runs, medians, ratios.
+/// Compares revd with etcd on puts and on the time from start to the first put. Prints the medians
+/// of alternating runs and their ratios.
 #[derive(Parser)]
 struct Arguments {
     /// The server to measure.
@@ -26,7 +28,7 @@ struct Arguments {
     /// The directory for the servers' data; must be on a real disk.
     #[arg(long, default_value = "target")]
     dir: PathBuf,
-    /// How often each server runs for each row.
+    /// Number of runs of each server per row.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds for each run.
@@ -35,7 +37,7 @@ struct Arguments {
     /// Measure only these rows, by their number of clients (1, 500 or 1000).
     #[arg(long)]
     clients: Vec<usize>,
-    /// How often each server is started to measure the time to the first put.
+    /// Number of starts of each server for measuring the time to the first put.
     #[arg(long, default_value_t = 10)]
     starts: usize,
 }
@@ -55,7 +57,7 @@ struct Run {
 fn main() -> Result<(), String> {
     let arguments = Arguments::parse();
     if is_in_memory(&arguments.dir) {
-        return Err(format!("{} is in memory; name a real disk", arguments.dir.display()));
+        return Err(format!("{} is in memory; use --dir on a real disk", arguments.dir.display()));
     }
     let binaries = [arguments.revd.as_path(), arguments.etcd.as_path()];
     println!("| row | figure | revd | etcd | ratio |\n|---|---|---:|---:|---:|");
@@ -112,7 +114,7 @@ fn measure(
         duration: Duration::from_secs(20),
         total: 500,
     };
-    // Waits for the first leader, and for anything that only the first puts have to do.
+    // Warms up: waits for the first leader, and excludes one-time work of the first puts.
     puts(&server.address, load)?;
     load.duration = Duration::from_secs(arguments.seconds);
     load.total = u64::MAX;

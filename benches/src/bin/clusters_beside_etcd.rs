@@ -1,13 +1,12 @@
-//! Runs clusters of revd and of Debian's etcd alternately on this machine, and prints the ratios.
+//! Benchmarks clusters of revd and of etcd in alternating runs, and prints the ratios.
 //!
 //! ```text
 //! cargo build --profile dist
 //! cargo run --release -p benches --bin clusters-beside-etcd
 //! ```
 //!
-//! The first of these commands measures one member while other programs keep two processors busy.
-//! The second measures one whose disk writes ten times a second, which needs root and control
-//! groups of version 1:
+//! The first command below measures one member while other processes keep two CPUs busy. The second
+//! throttles the member's disk to 10 writes per second, which needs root and cgroup v1:
 //!
 //! ```text
 //! clusters-beside-etcd --members 1 --failovers 0 --keys 0 --busy 2 --rows "put 1×1"
@@ -21,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use benches::client::Connection;
 use benches::cluster::{Cluster, status};
-use benches::hard_times::{Busy, SlowDisks};
+use benches::degraded::{Busy, SlowDisks};
 use benches::load::{self, Load, Operation, Order};
 use benches::open_loop::{self, OpenLoop};
 use benches::process::is_in_memory;
@@ -30,8 +29,8 @@ use clap::Parser;
 use rustix::process::Signal;
 use tokio::task::LocalSet;
 
-/// Compares clusters of three members with etcd's: puts, gets, memory, failover, and how a new
-/// member catches up.
+/// Compares revd and etcd clusters on puts, gets, memory, failover, and the catch-up of a new
+/// member.
 #[derive(Parser)]
 struct Arguments {
     /// The server to measure.
@@ -55,20 +54,19 @@ struct Arguments {
     /// Measure only rows of puts and gets whose name contains this text.
     #[arg(long, default_value = "")]
     rows: String,
-    /// How many other programs run during these rows. Each keeps one processor busy.
+    /// Number of background processes during these rows. Each keeps one CPU busy.
     #[arg(long, default_value_t = 0)]
     busy: usize,
-    /// How many times a second each member can write to its disk during these rows; 0 means no
-    /// limit.
+    /// Limit on each member's disk writes per second during these rows; 0 means no limit.
     #[arg(long, default_value_t = 0)]
     writes: u32,
-    /// How often the leader is killed, and how often it is frozen.
+    /// Number of times that the leader is killed, and also frozen.
     #[arg(long, default_value_t = 20)]
     failovers: usize,
-    /// The number of keys in the cluster when a new member joins; 0 leaves this measurement out.
+    /// The number of keys in the cluster when a new member joins; 0 skips this measurement.
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
-    /// Puts a second while the new member joins.
+    /// Puts per second while the new member joins.
     #[arg(long, default_value_t = 1_000)]
     rate: u32,
 }
@@ -93,16 +91,16 @@ const ROWS: [Row; 10] = [
 /// How long puts run before a member joins.
 const BEFORE: Duration = Duration::from_secs(10);
 
-/// The longest time for a new member to catch up.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(300);
+/// The timeout for a new member to catch up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// For each call: rate, median, 99th percentile, and processor time of all members.
+/// Calls per second, median latency, p99 latency, and CPU time of all members per call.
 type Figures = [f64; 4];
 
 fn main() -> Result<(), String> {
     let arguments = Arguments::parse();
     if is_in_memory(&arguments.dir) {
-        return Err(format!("{} is in memory; name a real disk", arguments.dir.display()));
+        return Err(format!("{} is in memory; use --dir on a real disk", arguments.dir.display()));
     }
     println!("| row | figure | revd | etcd | ratio |\n|---|---|---:|---:|---:|");
     if arguments.rounds > 0 {
@@ -187,7 +185,7 @@ fn measure(
         let outcome = run(*operation, load);
         match puts.map(std::thread::ScopedJoinHandle::join) {
             Some(Ok(Err(failed))) => Err(failed),
-            Some(Err(_)) => Err("those who put have panicked".to_owned()),
+            Some(Err(_)) => Err("the background put thread panicked".to_owned()),
             _ => outcome,
         }
     })?;
@@ -234,7 +232,7 @@ fn compare_joins(arguments: &Arguments) -> Result<(), String> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|e| format!("no runtime: {e}"))?;
+            .map_err(|e| format!("cannot start a runtime: {e}"))?;
         let leader = cluster.leader()?;
         let leader = cluster.addresses()[leader].to_owned();
         let joined = LocalSet::new().block_on(&runtime, join(&mut cluster, &leader, arguments))?;
@@ -274,10 +272,10 @@ async fn join(
     let target = status(leader).await?.raft_applied_index;
     let start = Instant::now();
     let new = cluster.join().await?;
-    // The new member answers only when it serves clients.
+    // The new member responds only once it serves clients.
     while !status(new).await.is_ok_and(|status| status.raft_applied_index >= target) {
-        if start.elapsed() > CATCH_UP_LIMIT {
-            return Err(format!("the new member needs more than {} s", CATCH_UP_LIMIT.as_secs()));
+        if start.elapsed() > CATCH_UP_TIMEOUT {
+            return Err(format!("the new member needs more than {} s", CATCH_UP_TIMEOUT.as_secs()));
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

@@ -1,4 +1,4 @@
-//! Compaction during puts: how much slower puts are while a server removes most of its history.
+//! Benchmarks put latency while a server compacts most of its history.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -21,8 +21,8 @@ use clap::Parser;
 use revd_api::etcdserverpb::CompactionRequest;
 use tokio::task::LocalSet;
 
-/// Loads records, compacts nine tenths of them during an open loop of puts, and prints how the
-/// latency of the puts changes.
+/// Loads records, compacts 90% of them under an open-loop load of puts, and prints how the put
+/// latency changes.
 #[derive(Clone, Parser)]
 struct Arguments {
     /// The servers to measure, one after the other.
@@ -37,13 +37,13 @@ struct Arguments {
     /// How many different keys the records have.
     #[arg(long, default_value_t = 500_000)]
     keys: u64,
-    /// Puts a second.
+    /// Puts per second.
     #[arg(long, default_value_t = 2_000)]
     rate: u32,
     /// Seconds of puts before the compaction.
     #[arg(long, default_value_t = 15)]
     seconds: u64,
-    /// The most seconds for which puts go on after the request for a compaction.
+    /// Maximum number of seconds for which puts continue after the compaction request.
     #[arg(long, default_value_t = 600)]
     limit: u64,
 }
@@ -51,7 +51,7 @@ struct Arguments {
 fn main() -> Result<(), String> {
     let arguments = Arguments::parse();
     if is_in_memory(&arguments.dir) {
-        return Err(format!("{} is in memory; name a real disk", arguments.dir.display()));
+        return Err(format!("{} is in memory; use --dir on a real disk", arguments.dir.display()));
     }
     for server in &arguments.server {
         measure(server, &arguments)?;
@@ -64,7 +64,7 @@ fn measure(binary: &Path, arguments: &Arguments) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("no runtime: {e}"))?;
+        .map_err(|e| format!("cannot start a runtime: {e}"))?;
     println!("{}", binary.display());
     LocalSet::new().block_on(&runtime, run(&server.address, arguments))
 }
@@ -139,7 +139,7 @@ async fn beside(
 fn show(label: &str, latencies: &Latencies) {
     let micros = |share| latencies.percentile(share).as_secs_f64() * 1e6;
     println!(
-        "{label}: p50 {:.0} µs, p90 {:.0} µs, p99 {:.0} µs, p99.9 {:.0} µs, most {:.0} µs",
+        "{label}: p50 {:.0} µs, p90 {:.0} µs, p99 {:.0} µs, p99.9 {:.0} µs, max {:.0} µs",
         micros(0.5),
         micros(0.9),
         micros(0.99),
@@ -155,12 +155,12 @@ fn metric(address: &str, name: &str) -> Result<f64, String> {
 }
 
 fn page(address: &str) -> Result<String, String> {
-    let ask = || -> std::io::Result<String> {
+    let fetch = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address)?;
         write!(stream, "GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")?;
         let mut page = String::new();
         stream.read_to_string(&mut page)?;
         Ok(page)
     };
-    ask().map_err(|e| format!("no metrics: {e}"))
+    fetch().map_err(|e| format!("cannot read metrics: {e}"))
 }

@@ -1,6 +1,6 @@
-//! A crowd of clients, each with a connection of its own, a watch, and a lease that it keeps alive.
-//! Prints the memory of the servers for each of them, and the time until all work again after the
-//! server was killed.
+//! Benchmarks revd and etcd with many clients, each with its own connection, a watch, and a lease
+//! that it keeps alive. Prints the server memory per client, and the time until all clients have
+//! recovered after the server is killed and restarted.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -26,20 +26,19 @@ use revd_api::etcdserverpb::{
 use tokio::sync::Notify;
 use tokio::task::LocalSet;
 
-/// How long the crowd may need to do anything.
+/// The timeout for all clients to complete a step.
 const LIMIT: Duration = Duration::from_secs(300);
 /// How many clients make their first connection at the same time.
-const AT_ONCE: usize = 100;
-/// A client that has lost its server tries again after this time, and then after twice the last
-/// one, up to a second.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// How long the leases live without their clients, in seconds.
+const CONCURRENCY: usize = 100;
+/// The initial reconnect backoff. It doubles with each attempt, up to 1 s.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+/// The lease TTL in seconds.
 const TTL: i64 = 60;
-/// What all clients watch.
+/// The key that all clients watch.
 const WATCHED: &[u8] = b"news";
 
-/// Measures the memory for each of many connected clients, and how soon all work again after the
-/// server was killed: medians beside etcd's.
+/// Compares revd with etcd on memory per connected client, and on the time until all clients have
+/// recovered after the server is killed. Prints medians.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]
@@ -47,12 +46,12 @@ struct Arguments {
     /// The number of clients. The process and each server need a file descriptor for each.
     #[arg(long, default_value_t = 9_900)]
     clients: usize,
-    /// How often each server is killed and restarted.
+    /// Number of times that each server is killed and restarted.
     #[arg(long, default_value_t = 3)]
     starts: usize,
 }
 
-/// What the clients share. A client counts once in each life of the server.
+/// State shared by the clients. Each client is counted once per server start.
 struct Crowd {
     address: String,
     working: Cell<usize>,
@@ -64,13 +63,15 @@ struct Crowd {
 fn main() -> Result<(), String> {
     let arguments = Arguments::parse();
     let programs = arguments.sides.programs()?;
-    println!("| server | KiB a client | killed until all work, ms | processor time for that, ms |");
+    println!(
+        "| server | KiB per client | kill to full recovery, ms | CPU time of the recovery, ms |"
+    );
     println!("|---|---:|---:|---:|");
     for binary in programs {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
-            .map_err(|e| format!("no runtime: {e}"))?;
+            .map_err(|e| format!("cannot start a runtime: {e}"))?;
         LocalSet::new().block_on(&runtime, measure(binary, &arguments))?;
     }
     Ok(())
@@ -87,8 +88,8 @@ async fn measure(binary: &Path, arguments: &Arguments) -> Result<(), String> {
     });
     crowd.put().await?;
     let before = server.own_memory()?;
-    for first in (0..arguments.clients).step_by(AT_ONCE) {
-        let end = (first + AT_ONCE).min(arguments.clients);
+    for first in (0..arguments.clients).step_by(CONCURRENCY) {
+        let end = (first + CONCURRENCY).min(arguments.clients);
         for n in first..end {
             tokio::task::spawn_local(client(Rc::clone(&crowd), 1 + n as i64));
         }
@@ -116,7 +117,7 @@ async fn measure(binary: &Path, arguments: &Arguments) -> Result<(), String> {
 }
 
 impl Crowd {
-    /// Waits until so many clients have been counted.
+    /// Waits until `count` reaches `clients`.
     async fn reach(&self, count: &Cell<usize>, clients: usize) -> Result<(), String> {
         let reached = async {
             while count.get() < clients {
@@ -124,7 +125,7 @@ impl Crowd {
             }
         };
         tokio::time::timeout(LIMIT, reached).await.map_err(|_| {
-            format!("{} of {clients} clients work: {}", count.get(), self.failure.borrow())
+            format!("{} of {clients} clients are ready: {}", count.get(), self.failure.borrow())
         })
     }
 
@@ -137,18 +138,18 @@ impl Crowd {
     async fn put(&self) -> Result<(), String> {
         let connection = Connection::open(&self.address).await.map_err(|e| e.to_string())?;
         let put = PutRequest { key: WATCHED.into(), ..PutRequest::default() };
-        let answer = connection.method("/etcdserverpb.KV/Put").call(&put).await;
-        answer.map(drop).map_err(|e| e.to_string())
+        let response = connection.method("/etcdserverpb.KV/Put").call(&put).await;
+        response.map(drop).map_err(|e| e.to_string())
     }
 }
 
-/// A client with its lease. It connects again whenever its connection ends.
+/// A client with its lease. It reconnects whenever its connection closes.
 async fn client(crowd: Rc<Crowd>, lease: i64) {
-    let (mut pause, mut is_granted) = (FIRST_PAUSE, false);
+    let (mut pause, mut is_granted) = (INITIAL_BACKOFF, false);
     loop {
         let connection = match Connection::open(&crowd.address).await {
             Ok(connection) => {
-                pause = FIRST_PAUSE;
+                pause = INITIAL_BACKOFF;
                 Ok(connection)
             }
             Err(error) => Err(error.to_string()),
@@ -165,7 +166,7 @@ async fn client(crowd: Rc<Crowd>, lease: i64) {
     }
 }
 
-/// Watches, and keeps the lease alive, until the connection ends.
+/// Watches, and keeps the lease alive, until the connection closes.
 async fn serve(
     crowd: &Crowd,
     connection: &Connection,
@@ -188,10 +189,10 @@ async fn serve(
     let mut is_counted = false;
     loop {
         renewals.send(&renew)?;
-        let answer = next(&mut renewed).await?;
-        let answer = <LeaseKeepAliveResponse as prost::Message>::decode(&answer[..]);
-        if !answer.is_ok_and(|answer| answer.ttl > 0) {
-            return Err(CallError::Status("the lease has ended".to_owned()));
+        let response = next(&mut renewed).await?;
+        let response = <LeaseKeepAliveResponse as prost::Message>::decode(&response[..]);
+        if !response.is_ok_and(|response| response.ttl > 0) {
+            return Err(CallError::Status("the lease has expired".to_owned()));
         }
         if !std::mem::replace(&mut is_counted, true) {
             crowd.count(&crowd.working);

@@ -1,5 +1,5 @@
-//! Grants, renews and revokes many leases on revd and on Debian's etcd, and prints the cost. Then
-//! lets many leases expire at the same time, each with a key.
+//! Benchmarks granting, renewing and revoking many leases on revd and on etcd. Then lets many
+//! leases, each with a key, expire at the same time.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -22,21 +22,21 @@ use prost::Message;
 use revd_api::etcdserverpb::{RangeRequest, RangeResponse};
 use tokio::task::LocalSet;
 
-/// The time to live of a lease in seconds. It is so long that none expires during the measurement.
+/// The lease TTL in seconds: long enough that none expires during the benchmark.
 const TTL: i64 = 3600;
 
-/// The time to live of leases that expire together, in seconds. It is enough to grant all of them,
-/// put their keys and renew them.
+/// The TTL in seconds of the leases that expire together: long enough to grant all of them, put
+/// their keys and renew them.
 const ENDING_TTL: i64 = 90;
 
-/// The most seconds to wait for the end of the last lease.
-const END_LIMIT: u64 = 300;
+/// The timeout in seconds for the last lease to expire.
+const EXPIRY_TIMEOUT_SECS: u64 = 300;
 
-/// Puts a second while the leases expire.
+/// Puts per second while the leases expire.
 const RATE: u32 = 200;
 
-/// Measures rates, processor time and memory with many leases, and the cost of an idle server that
-/// holds them.
+/// Measures throughput, CPU time and memory with many leases, and the CPU use of an idle server
+/// that holds them.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]
@@ -47,13 +47,13 @@ struct Arguments {
     /// How many of them are renewed, and how many are revoked.
     #[arg(long, default_value_t = 100_000)]
     sample: i64,
-    /// How many leases expire together; 0 leaves this measurement out.
+    /// How many leases expire together; 0 skips this measurement.
     #[arg(long, default_value_t = 100_000)]
     ending: i64,
     /// For how many seconds the idle server is measured.
     #[arg(long, default_value_t = 10)]
     idle: u64,
-    /// The number of connections; the next option has the number of clients on them.
+    /// The number of connections, which the clients share.
     #[arg(long, default_value_t = 10)]
     connections: usize,
     #[arg(long, default_value_t = 500)]
@@ -96,7 +96,7 @@ fn measure(binary: &Path, arguments: &Arguments) -> Result<(), String> {
         );
         Ok::<(), String>(())
     };
-    // Waits for the first leader, and for anything that only the first grants have to do.
+    // Warms up: waits for the first leader, and excludes one-time work of the first grants.
     run("warm up", Action::Grant(TTL), 1..10_001)?;
     let empty = server.own_memory()?;
     let end = 10_001 + arguments.leases;
@@ -107,23 +107,23 @@ fn measure(binary: &Path, arguments: &Arguments) -> Result<(), String> {
     idle(&name, &server, arguments.idle)?;
     run("revoke", Action::Revoke, sample)?;
     let bytes = full.saturating_sub(empty) as f64 / arguments.leases as f64;
-    println!("| {name} | memory, bytes a lease (RssAnon) | {bytes:.0} | | | |");
+    println!("| {name} | memory, bytes per lease (RssAnon) | {bytes:.0} | | | |");
     Ok(())
 }
 
-/// Prints the processor time of an idle server.
+/// Prints the CPU time of an idle server.
 fn idle(name: &str, server: &Server, seconds: u64) -> Result<(), String> {
-    // Let the server finish the work of the calls before.
+    // Let the server finish the background work of the earlier calls.
     std::thread::sleep(Duration::from_secs(2));
     let before = server.processor_time()?;
     std::thread::sleep(Duration::from_secs(seconds));
     let cpu = (server.processor_time()? - before).as_secs_f64() / seconds as f64;
-    println!("| {name} | idle, ms of CPU a second | {:.2} | | | |", cpu * 1e3);
+    println!("| {name} | idle, ms of CPU per second | {:.2} | | | |", cpu * 1e3);
     Ok(())
 }
 
-/// Prints how long after the end of the last lease the last key disappears, and the latencies of
-/// puts during that time.
+/// Prints the delay from the expiry of the last lease until the last key is deleted, and the put
+/// latencies during that time.
 fn end_together(binary: &Path, arguments: &Arguments) -> Result<(), String> {
     let name = binary.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let server = Server::start(binary, &arguments.sides.dir)?;
@@ -135,9 +135,9 @@ fn end_together(binary: &Path, arguments: &Arguments) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("no runtime: {e}"))?;
+        .map_err(|e| format!("cannot start a runtime: {e}"))?;
     let (late, puts) = LocalSet::new().block_on(&runtime, last_key(&server.address, end))?;
-    println!("| {name} | {} end: s to the last | {late:.2} | | | |", arguments.ending);
+    println!("| {name} | {} expire: s to the last | {late:.2} | | | |", arguments.ending);
     for (what, share) in [("p50", 0.5), ("p99", 0.99), ("longest", 1.0)] {
         let ms = puts.percentile(share).as_secs_f64() * 1e3;
         println!("| {name} | puts meanwhile, {what}, ms | {ms:.1} | | | |");
@@ -163,13 +163,13 @@ async fn last_key(address: &str, end: Instant) -> Result<(f64, Latencies), Strin
         ..RangeRequest::default()
     };
     loop {
-        let answer = range.call(&leased).await.map_err(|e| e.to_string())?;
-        let left = RangeResponse::decode(answer).map_err(|e| e.to_string())?.count;
+        let response = range.call(&leased).await.map_err(|e| e.to_string())?;
+        let left = RangeResponse::decode(response).map_err(|e| e.to_string())?.count;
         if left == 0 {
             break;
         }
-        if end.elapsed() > Duration::from_secs(END_LIMIT) {
-            return Err(format!("{left} keys are left after {END_LIMIT} s"));
+        if end.elapsed() > Duration::from_secs(EXPIRY_TIMEOUT_SECS) {
+            return Err(format!("{left} keys are left after {EXPIRY_TIMEOUT_SECS} s"));
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -1,5 +1,5 @@
-//! Measures what a live migration costs its source: etcd's put latency and memory without a
-//! follower, during the first copy, and after it. Then cuts over.
+//! Benchmarks the impact of a live migration on the source cluster: etcd's put latency and memory
+//! before, during and after the initial copy. Then performs the cutover.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -23,9 +23,10 @@ use clap::Parser;
 const KEYS: u64 = 100_000;
 const PUTS: OpenLoop = OpenLoop { rate: 500, value_bytes: 256, key_space: KEYS };
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
-const PHASES: [&str; 3] = ["without a follower", "during the first copy", "after it"];
+const PHASES: [&str; 3] = ["before the migration", "during the initial copy", "after it"];
 
-/// Measures etcd under 500 puts a second while revd follows it: medians of several rounds.
+/// Measures etcd under 500 puts per second during a live migration to revd. Prints the medians of
+/// several rounds.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]
@@ -49,13 +50,15 @@ type Figures = [f64; 5];
 fn main() -> Result<(), String> {
     let arguments = Arguments::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| format!("no runtime: {error}"))?;
+    let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;
     tokio::task::LocalSet::new().block_on(&runtime, run(&arguments))
 }
 
 async fn run(arguments: &Arguments) -> Result<(), String> {
     let Arguments { sides, revd_dir, records, seconds, rounds } = arguments;
-    let [revd, etcd] = sides.programs()?[..] else { return Err("this needs an etcd".to_owned()) };
+    let [revd, etcd] = sides.programs()?[..] else {
+        return Err("this benchmark needs --etcd".to_owned());
+    };
     let etcd = Server::start(etcd, &sides.dir)?;
     let connection = Connection::open(&etcd.address).await.map_err(|error| error.to_string())?;
     let connections = [connection];
@@ -64,7 +67,7 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     for round in 1..=*rounds {
         phases[0].push(measure(&etcd, &connections, |took| Ok(took > length)).await?);
         let dir = tempfile::tempdir_in(revd_dir.as_ref().unwrap_or(&sides.dir));
-        let dir = dir.map_err(|error| format!("no directory: {error}"))?;
+        let dir = dir.map_err(|error| format!("cannot create a directory: {error}"))?;
         let flags = vec![format!("--follow={}", etcd.address)];
         let seat = Seat { flags, ..Seat::new("m0", dir.path())? };
         let mut follower = seat.start(revd, &seat.founder(), "new")?;
@@ -101,7 +104,7 @@ fn command(revd: &Path, name: &str, server: &Server) -> Command {
     command
 }
 
-/// Puts and samples etcd's memory until a phase is over. `is_over` gets its length so far.
+/// Puts, and samples etcd's memory, until a phase is over. `is_over` receives the elapsed time.
 async fn measure(
     etcd: &Server,
     connections: &[Connection],

@@ -1,6 +1,6 @@
-//! Kills revd and Debian's etcd when they have many keys, and starts them again. Prints the time to
-//! the first put, and the memory of the servers. Also prints what it costs revd to stream all keys
-//! to one client.
+//! Benchmarks a restart after SIGKILL of revd and of etcd with many keys. Prints the time to the
+//! first put and the memory of the servers, and also the extra memory that revd needs to stream all
+//! keys to one client.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -19,13 +19,13 @@ use clap::Parser;
 use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::task::LocalSet;
 
-/// The longest time for the first put after a start.
-const FIRST_PUT_LIMIT: Duration = Duration::from_secs(60);
-/// How many frames of a stream come between two readings of the server's memory.
+/// The timeout for the first put after a start.
+const FIRST_PUT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of stream frames between two samples of the server's memory.
 const FRAMES: u64 = 50;
 
-/// Measures the time from a restart to the first put, and the memory, with many keys: medians
-/// beside etcd's.
+/// Compares revd with etcd on memory and on the time from a restart to the first put, with many
+/// keys. Prints medians.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]
@@ -33,7 +33,7 @@ struct Arguments {
     /// The number of keys. They have 8 bytes, with values of 256 bytes.
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
-    /// How often each server is killed and restarted.
+    /// Number of times that each server is killed and restarted.
     #[arg(long, default_value_t = 5)]
     starts: usize,
 }
@@ -101,7 +101,7 @@ fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, Strin
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("no runtime: {e}"))?;
+        .map_err(|e| format!("cannot start a runtime: {e}"))?;
     LocalSet::new().block_on(&runtime, work)
 }
 
@@ -119,7 +119,7 @@ async fn load(address: &str, keys: u64) -> Result<(), String> {
     fill::records(&connections, keys, keys, 256).await.map(drop)
 }
 
-/// Puts until one is acknowledged. A server that has just begun to listen may refuse some.
+/// Retries a put until it is acknowledged. A server that has just started to listen may reject it.
 async fn first(address: &str) -> Result<(), String> {
     let start = Instant::now();
     loop {
@@ -134,7 +134,7 @@ async fn first(address: &str) -> Result<(), String> {
             }
             Err(failed) => failed,
         };
-        if start.elapsed() > FIRST_PUT_LIMIT {
+        if start.elapsed() > FIRST_PUT_TIMEOUT {
             return Err(format!("no put is acknowledged: {failed}"));
         }
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -1,5 +1,4 @@
-//! Puts, transactions and gets of a running server with few and with many keys, beside Debian's
-//! etcd.
+//! Benchmarks puts, transactions and gets on revd and on etcd, with small and large key spaces.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -19,11 +18,11 @@ use benches::statistics::median;
 use clap::Parser;
 use tokio::task::LocalSet;
 
-/// Each page of a server's file has at least so many consecutive keys.
+/// The minimum number of consecutive keys in a page of a server's database file.
 const KEYS_OF_A_PAGE: u64 = 12;
 
-/// Measures calls a second for random keys, on a server with few keys and on one with many:
-/// alternating runs, medians.
+/// Measures calls per second for random keys, on servers with different numbers of keys. Prints the
+/// medians of alternating runs.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]
@@ -32,19 +31,19 @@ struct Arguments {
     /// bytes.
     #[arg(long, value_delimiter = ',', default_values_t = [10_000, 1_000_000])]
     keys: Vec<u64>,
-    /// How often each server runs.
+    /// Number of runs of each server.
     #[arg(long, default_value_t = 5)]
     rounds: u64,
     /// Seconds of each run.
     #[arg(long, default_value_t = 2)]
     seconds: u64,
-    /// The number of clients. There are a tenth as many connections.
+    /// The number of clients. Ten clients share one connection.
     #[arg(long, default_value_t = 500)]
     clients: usize,
 }
 
-/// A server with its keys, and the results of one operation: calls a second, and microseconds of
-/// the server's processor time for each call.
+/// A loaded server, and the results of one operation: calls per second, and server CPU time per
+/// call in µs.
 struct Loaded {
     name: String,
     keys: u64,
@@ -95,7 +94,7 @@ fn start(binary: &Path, arguments: &Arguments, keys: u64) -> Result<Loaded, Stri
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|e| format!("no runtime: {e}"))?;
+        .map_err(|e| format!("cannot start a runtime: {e}"))?;
     LocalSet::new().block_on(&runtime, async {
         let mut connections = Vec::new();
         for _ in 0..4 {
@@ -104,8 +103,8 @@ fn start(binary: &Path, arguments: &Arguments, keys: u64) -> Result<Loaded, Stri
         }
         fill::records(&connections, keys, keys, 256).await
     })?;
-    // Bring pages that the load has pushed out of the page cache back into it. Otherwise the first
-    // reads would measure the disk.
+    // Reload pages that the preload has evicted from the page cache. Otherwise the first reads
+    // would measure the disk.
     let one_of_each_page = Load {
         order: Order::OneOf(KEYS_OF_A_PAGE),
         duration: Duration::MAX,

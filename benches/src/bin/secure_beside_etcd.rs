@@ -1,4 +1,4 @@
-//! What TLS and log-ins cost, beside etcd on this machine.
+//! Benchmarks the cost of TLS and of authentication in revd and in etcd.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -18,17 +18,18 @@ use prost::Message;
 use revd_api::etcdserverpb as pb;
 
 /// How many clients connect or log in at the same time.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// How many users log in for the first time.
 const USERS: usize = 60;
 
-/// Compares calls over TLS, handshakes and log-ins with etcd: alternating runs, medians, ratios.
+/// Compares revd with etcd on calls over TLS, handshakes and logins. Prints the medians of
+/// alternating runs and their ratios.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]
     sides: Sides,
-    /// How often each server runs for each row.
+    /// Number of runs of each server per row.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Seconds for each run.
@@ -39,7 +40,7 @@ struct Arguments {
 /// Figures of one kind: their name, and the value in each run of each server.
 type Row = (String, Vec<Vec<f64>>);
 
-/// All rows, in the order in which they were first met.
+/// All rows, in insertion order.
 #[derive(Default)]
 struct Table(Vec<Row>);
 
@@ -89,7 +90,7 @@ fn main() -> Result<(), String> {
     Ok(())
 }
 
-/// Makes a certificate with its key, and trusts it.
+/// Generates a certificate and its key, and makes the client trust it.
 fn certify(dir: &Path) -> Result<(PathBuf, PathBuf), Box<dyn std::error::Error>> {
     let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
     let made = rcgen::generate_simple_self_signed(names)?;
@@ -104,7 +105,7 @@ fn address(server: &Server, is_secure: bool) -> String {
     if is_secure { format!("https://{}", server.address) } else { server.address.clone() }
 }
 
-/// Puts and gets by one client, and by a thousand.
+/// Puts and gets by 1 client and by 1,000.
 fn calls(
     server: &Server,
     is_secure: bool,
@@ -137,7 +138,7 @@ fn calls(
     Ok(())
 }
 
-/// Connects, asks once, and leaves, again and again.
+/// Repeatedly connects, sends one request, and disconnects.
 fn handshakes(
     server: &Server,
     duration: Duration,
@@ -148,7 +149,7 @@ fn handshakes(
     let before = server.processor_time()?;
     let (count, took) = again_and_again(duration, || async {
         let connection = Connection::open(&address).await.map_err(|e| e.to_string())?;
-        ask(&connection, "/etcdserverpb.KV/Range", &range).await
+        call_unary(&connection, "/etcdserverpb.KV/Range", &range).await
     })?;
     let cpu = (server.processor_time()? - before).as_secs_f64() * 1e6;
     add("handshakes/s", count as f64 / took.as_secs_f64());
@@ -156,7 +157,7 @@ fn handshakes(
     Ok(())
 }
 
-/// Users who log in for the first time, and then one user who does so again and again.
+/// Measures first logins of many users, and then repeated logins of one user.
 fn log_ins(
     server: &Server,
     duration: Duration,
@@ -170,13 +171,13 @@ fn log_ins(
         for n in 0..=USERS {
             let (name, password) = (name(n), "wonder".to_owned());
             let user = pb::AuthUserAddRequest { name, password, ..Default::default() };
-            ask(&connection, &auth("UserAdd"), &user).await?;
+            call_unary(&connection, &auth("UserAdd"), &user).await?;
         }
         let role = pb::AuthRoleAddRequest { name: "root".into() };
-        ask(&connection, &auth("RoleAdd"), &role).await?;
+        call_unary(&connection, &auth("RoleAdd"), &role).await?;
         let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
-        ask(&connection, &auth("UserGrantRole"), &grant).await?;
-        ask(&connection, &auth("AuthEnable"), &pb::AuthEnableRequest {}).await
+        call_unary(&connection, &auth("UserGrantRole"), &grant).await?;
+        call_unary(&connection, &auth("AuthEnable"), &pb::AuthEnableRequest {}).await
     })?;
     let log_in = |n| pb::AuthenticateRequest { name: name(n), password: "wonder".into() };
     let path = "/etcdserverpb.Auth/Authenticate";
@@ -187,7 +188,7 @@ fn log_ins(
             let (address, request) = (address.clone(), log_in(n));
             asked.push(tokio::spawn(async move {
                 let connection = Connection::open(&address).await.map_err(|e| e.to_string())?;
-                ask(&connection, path, &request).await
+                call_unary(&connection, path, &request).await
             }));
         }
         for asked in asked {
@@ -199,23 +200,27 @@ fn log_ins(
     let again = log_in(0);
     let (count, took) = again_and_again(duration, || async {
         let connection = Connection::open(&address).await.map_err(|e| e.to_string())?;
-        ask(&connection, path, &again).await
+        call_unary(&connection, path, &again).await
     })?;
     add("log-ins of one user/s", count as f64 / took.as_secs_f64());
     Ok(())
 }
 
-async fn ask(connection: &Connection, path: &str, message: &impl Message) -> Result<(), String> {
+async fn call_unary(
+    connection: &Connection,
+    path: &str,
+    message: &impl Message,
+) -> Result<(), String> {
     connection.method(path).call(message).await.map(drop).map_err(|e| format!("{path}: {e}"))
 }
 
 fn run<T>(task: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|e| format!("no runtime: {e}"))?.block_on(task)
+    runtime.map_err(|e| format!("cannot start a runtime: {e}"))?.block_on(task)
 }
 
-/// Repeats something for some time, [`AT_ONCE`] side by side. Returns how often it was done, and
-/// how long that took.
+/// Repeats an operation for some time, with [`CONCURRENCY`] running concurrently. Returns how often
+/// it completed, and the elapsed time.
 fn again_and_again<F: Future<Output = Result<(), String>>>(
     duration: Duration,
     once: impl Fn() -> F,
@@ -230,7 +235,7 @@ fn again_and_again<F: Future<Output = Result<(), String>>>(
         Ok::<u64, String>(count)
     };
     run(async {
-        let workers: Vec<_> = (0..AT_ONCE).map(|_| Box::pin(worker())).collect();
+        let workers: Vec<_> = (0..CONCURRENCY).map(|_| Box::pin(worker())).collect();
         let mut sum = 0;
         for count in join(workers).await {
             sum += count?;
@@ -239,7 +244,7 @@ fn again_and_again<F: Future<Output = Result<(), String>>>(
     })
 }
 
-/// Waits for all of these, which go on side by side.
+/// Runs these futures concurrently and waits for all of them.
 async fn join<F: Future + Unpin>(mut tasks: Vec<F>) -> Vec<F::Output> {
     let mut done: Vec<Option<F::Output>> = tasks.iter().map(|_| None).collect();
     std::future::poll_fn(|cx| {

@@ -1,4 +1,4 @@
-//! Runs revd and Debian's etcd alternately with many watchers, and prints the cost of watching.
+//! Benchmarks revd and etcd with many watchers, in alternating runs.
 //!
 //! ```text
 //! cargo build --profile dist
@@ -14,13 +14,13 @@ use benches::statistics::median;
 use benches::watching::{self, Watching, Written};
 use clap::{Parser, ValueEnum};
 
-/// Measures events for each second of processor time, puts beside idle watchers, and how unread
-/// streams affect other watchers: alternating runs beside etcd, medians.
+/// Compares revd with etcd on CPU time per event, on puts with idle watchers, and on how unread
+/// streams affect other watchers. Prints the medians of alternating runs.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]
     sides: Sides,
-    /// How often each server runs for each row.
+    /// Number of runs of each server per row.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     /// Seconds for each run.
@@ -29,7 +29,7 @@ struct Arguments {
     /// Measure only these scenarios.
     #[arg(long)]
     only: Vec<Scenario>,
-    /// Puts a second to the watched key, in scenarios with a fixed rate.
+    /// Puts per second to the watched key, in scenarios with a fixed rate.
     #[arg(long, default_value_t = 300)]
     rate: u64,
 }
@@ -46,7 +46,7 @@ enum Scenario {
     Alone,
     /// 1,000 watchers on 100 streams, all of which are read.
     Read,
-    /// The same, but a tenth of the streams is not read.
+    /// The same, but 10% of the streams are not read.
     Stopped,
 }
 
@@ -57,11 +57,10 @@ struct Run {
     events: f64,
     event_p50: f64,
     event_p99: f64,
-    /// The server's processor time in microseconds for each event, or for each put if there are no
-    /// events.
+    /// The server's CPU time in µs per event, or per put if there are no events.
     cpu: f64,
     client_cpu: f64,
-    /// The most resident memory of the server so far, in MiB.
+    /// The peak resident memory of the server, in MiB.
     peak: f64,
 }
 
@@ -132,7 +131,7 @@ fn load(arguments: &Arguments, scenario: Scenario) -> Watching {
 fn measure(binary: &Path, arguments: &Arguments, scenario: Scenario) -> Result<Run, String> {
     let server = Server::start(binary, &arguments.sides.dir)?;
     let load = load(arguments, scenario);
-    // Waits for the first leader, and for anything that only the first puts have to do.
+    // Warms up: waits for the first leader, and excludes one-time work of the first puts.
     let warm = Watching {
         streams: 0,
         written: Written::Others(100),

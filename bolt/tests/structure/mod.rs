@@ -1,7 +1,8 @@
-//! bbolt's invariants, checked on the bytes of a snapshot. This shares no code with the crate.
+//! Checks that the bytes of a snapshot satisfy bbolt's invariants. This module shares no code with
+//! the crate under test.
 //!
-//! The rules are those of bbolt's `Meta.Validate` and `Tx.Check`, and those that `node.rebalance`
-//! and `node.spill` assume without `Tx.Check` looking at them.
+//! It checks the rules of bbolt's `Meta.Validate` and `Tx.Check`. It also checks the invariants
+//! that bbolt's `node.rebalance` and `node.spill` rely on, but that `Tx.Check` does not verify.
 
 use std::collections::BTreeMap;
 

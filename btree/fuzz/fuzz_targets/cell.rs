@@ -1,4 +1,5 @@
-//! Arbitrary bytes in place of a cell of either kind of leaf, with valid checksums.
+//! Fuzz target: overwrites record data inside a leaf in a valid B+tree file with fuzzer input,
+//! recomputes the checksums, then opens and uses the file. Nothing may panic or hang.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Arbitrary bytes in place of a whole file, checksums included.
+//! Fuzz target: builds a whole file from fuzzer input, without correcting any checksum, then opens
+//! and uses it as a B+tree file. Nothing may panic or hang.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Arbitrary bytes in place of an inner node, with valid checksums.
+//! Fuzz target: overwrites an inner node in a valid B+tree file with fuzzer input, recomputes the
+//! checksums, then opens and uses the file. Nothing may panic or hang.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! Arbitrary bytes in place of a leaf of the history, with valid checksums.
+//! Fuzz target: overwrites a leaf of the history (the append-only tree) in a valid B+tree file with
+//! fuzzer input, recomputes the checksums, then opens and uses the file. Nothing may panic or hang.
 
 #![no_main]
 

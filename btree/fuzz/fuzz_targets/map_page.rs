@@ -1,4 +1,6 @@
-//! Arbitrary bytes in place of a page of the allocation map, with valid checksums.
+//! Fuzz target: overwrites a page of the allocation map (the bitmap of used blocks) in a valid
+//! B+tree file with fuzzer input, recomputes the checksums, then opens and uses the file. Nothing
+//! may panic or hang.
 
 #![no_main]
 

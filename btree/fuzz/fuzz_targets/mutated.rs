@@ -1,4 +1,5 @@
-//! Arbitrary bytes in place of parts of an intact file, with valid checksums.
+//! Fuzz target: overwrites arbitrary parts of a valid B+tree file with fuzzer input, recomputes the
+//! checksums, then opens and uses the file. Nothing may panic or hang.
 
 #![no_main]
 

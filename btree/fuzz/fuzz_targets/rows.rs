@@ -1,4 +1,5 @@
-//! Arbitrary bytes in place of a leaf of a table, with valid checksums.
+//! Fuzz target: overwrites a leaf of a table (a B+tree of mutable rows) in a valid B+tree file with
+//! fuzzer input, recomputes the checksums, then opens and uses the file. Nothing may panic or hang.
 
 #![no_main]
 

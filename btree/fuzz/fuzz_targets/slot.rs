@@ -1,4 +1,6 @@
-//! Arbitrary bytes in place of a root slot, with valid checksums.
+//! Fuzz target: overwrites a root slot (a block that points to a checkpoint) in a valid B+tree file
+//! with fuzzer input, recomputes the checksums, then opens and uses the file. Nothing may panic or
+//! hang.
 
 #![no_main]
 

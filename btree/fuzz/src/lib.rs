@@ -1,7 +1,8 @@
-//! Code that the fuzz targets share with the tests of revd-btree (`tests/simulation`). It makes
-//! files with arbitrary bytes and valid checksums, and runs all operations on them.
+//! Code that the fuzz targets share with the tests of revd-btree (`tests/simulation`). It builds
+//! B+tree files that have arbitrary contents but valid checksums, and runs all operations on these
+//! files.
 //!
-//! To run a target, enter the crate's folder and call, for example, `cargo +nightly fuzz run leaf`.
+//! To run a target, call for example `cargo +nightly fuzz run leaf` in the crate's directory.
 
 #![allow(missing_docs, dead_code, clippy::unwrap_used, reason = "they are a test's modules")]
 

@@ -1,7 +1,7 @@
-//! Compares the format with a file that an earlier build made. The file must be read correctly, and
-//! the same operations must make the same bytes again. Any difference is a change of the format and
+//! Golden-file test of the format. A file that an earlier build wrote must be read correctly, and
+//! the same operations must produce the same bytes again. Any difference is a format change and
 //! needs a new version (see FORMAT.md). Then `UPDATE_GOLDEN=1 cargo test -p revd-btree --test
-//! golden` writes a new file.
+//! scenarios golden` writes a new file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

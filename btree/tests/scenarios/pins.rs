@@ -1,9 +1,10 @@
-//! Tests the pin rule (`src/pages.rs`): pinned data does not change, however often blocks are
-//! reused, and its blocks are not written while it is borrowed.
+//! Tests two guarantees of a read snapshot (`Pin`), which `src/pages.rs` calls the pin rule. First,
+//! the snapshot's data does not change, however often the writer reuses blocks. Second, no block is
+//! written while a reader borrows a slice of it.
 //!
-//! `cargo +nightly miri test -p revd-btree --test scenarios pins` checks the second part. Miri sees
-//! every write of the simulated disk to its mapping, and every borrowed slice of it.
-//! A planted bug shows that this test finds bugs.
+//! `cargo +nightly miri test -p revd-btree --test scenarios pins` checks the second guarantee: Miri
+//! tracks every write to the simulated disk's memory mapping, and every slice borrowed from that
+//! mapping. The test is also run with a deliberate bug switched on, to prove that it can fail.
 
 use std::path::Path;
 use std::sync::Arc;

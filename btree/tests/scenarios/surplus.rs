@@ -1,5 +1,6 @@
-//! Checkpoints that only return free space must come to an end, whatever still needs that space.
-//! When nothing needs it any more, they must return the rest.
+//! Tests the checkpoints that are written only to return surplus free space to the file system. No
+//! such checkpoints may be written while the space is still needed. Once the space is no longer
+//! needed, they must resume and return the remaining surplus.
 
 use std::path::Path;
 use std::sync::Arc;

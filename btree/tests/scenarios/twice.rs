@@ -1,4 +1,4 @@
-//! An open file cannot be opened for writing again.
+//! Tests that an open file cannot be opened for writing a second time.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use revd_btree::{Key, OpenError, Options, ReadOnly, Table, Tree};
 use revd_disk::{Disk, Real, Sim};
 
-fn assert_refused(opened: Result<Tree, OpenError>) {
+fn assert_rejected(opened: Result<Tree, OpenError>) {
     match opened {
         Err(OpenError::Disk(error)) if error.is_locked() => {
             assert_eq!(error.holder(), Some(std::process::id()), "{error}");
@@ -20,16 +20,16 @@ fn assert_open_once(disk: Arc<dyn Disk>, dir: &Path) {
     let (path, options) = (dir.join("tree"), Options::new([1; 16]));
     let open = || Tree::open(disk.clone(), &path, options.clone()).map(|(tree, _)| tree);
     let mut tree = Tree::create(disk.clone(), &path, options.clone()).unwrap();
-    assert_refused(open());
+    assert_rejected(open());
     tree.append(Key::new(1, 0, 0), b"", b"one").unwrap();
     let checkpoint = tree.checkpoint(b"").unwrap().unwrap();
     drop(tree);
     // The checkpoint is not written yet.
-    assert_refused(open());
+    assert_rejected(open());
     let _ = checkpoint.write().unwrap();
     let tree = open().unwrap();
     assert_eq!(tree.last_key(), Some(Key::new(1, 0, 0)));
-    assert_refused(open());
+    assert_rejected(open());
     ReadOnly::open(disk.clone(), &path, options.clone()).unwrap();
     drop(tree);
     open().unwrap();

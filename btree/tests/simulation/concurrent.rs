@@ -1,5 +1,5 @@
-//! Readers, a scrub, checkpoints and sweeps run on threads of their own, while the writer appends
-//! values of one byte to one mebibyte. Uses a real file.
+//! A concurrency test on a real file. While the writer appends values of 1 byte to 1 MiB, other
+//! threads read, scan checksums (`scrub`), write checkpoints and remove old records (`Sweep`).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -21,8 +21,8 @@ fn value_of(main: u64) -> Vec<u8> {
     (0..len).map(|i| (main as usize * 31 + i) as u8).collect()
 }
 
-/// Reads published states. Each publication stores the last appended key in a row, so a state tells
-/// which records it should hold. Records up to the floor in another row may be swept.
+/// Reads published states. Each publication stores the last appended key in a row, which determines
+/// the records that the state should hold. Records up to the floor in another row may be swept.
 fn read(reader: &Reader, stop: &AtomicBool) -> u64 {
     let mut views = 0;
     let mut last_seen = 0;
@@ -91,7 +91,7 @@ fn scrub(reader: &Reader, stop: &AtomicBool) {
     }
 }
 
-/// Runs sweeps that keep all records above a floor, and a tenth of the others.
+/// Runs sweeps that keep all records above a floor, and 10% of the others.
 fn run_sweeps(planned: &mpsc::Receiver<(Sweep, u64)>, done: &mpsc::Sender<Swept>) {
     for (sweep, floor) in planned {
         let keep = |key: Key| key.main > floor || key.main.is_multiple_of(10);
@@ -107,7 +107,7 @@ fn write_checkpoints(frozen: &mpsc::Receiver<Checkpoint>, written: &mpsc::Sender
 }
 
 #[test]
-fn readers_see_whole_publications_while_everything_goes_on() {
+fn readers_see_whole_publications_while_background_work_runs() {
     run(Real::new(), RECORDS);
 }
 

@@ -1,12 +1,15 @@
-//! The power fails during every change on the disk: in random workloads, in the recovery from such
-//! a failure, and in the recovery from a failure during recovery. The reopened file must have the
-//! complete state, with its note, of the last acknowledged checkpoint or of the one being written.
+//! Crash tests. They run random workloads on a simulated disk, and for each operation that modifies
+//! the disk, test a power cut during that operation. They cut it again during the recovery, and
+//! during the recovery from that second crash. The reopened file must hold exactly one checkpoint's
+//! data and application metadata (the *note*): either the last acknowledged checkpoint, or the one
+//! that was being written.
 //!
-//! From some of these points, the file is opened and used on a disk with random faults: errors,
-//! torn and short writes, full disks, killed processes and further power failures.
+//! After some of these crashes, the file is also opened and used on a disk with random faults: I/O
+//! errors, torn and short writes, a full disk, killed processes and further power failures.
 //!
-//! A *point* is a distinct combination of workload, change and surviving writes. A run has a fixed
-//! set of seeds. `SEED=7` repeats one workload.
+//! The tests count crash *points*: distinct combinations of the workload, the interrupted
+//! operation, and the set of unsynced writes that survive. Each run uses the same seeds. `SEED=7`
+//! runs only the workload with that seed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::AddAssign;

@@ -1,6 +1,7 @@
-//! An I/O error at any operation leads to an error, never to a panic or wrong data. A failed
-//! checkpoint poisons the tree, and reopening the file finds the durable state. This also holds
-//! after a failed sync that dropped some writes, as page caches do.
+//! Fault injection tests: an I/O error at any operation must lead to an error, never to a panic or
+//! wrong data. After a failed checkpoint the `Tree` rejects further changes, and reopening the file
+//! finds the durable state. This also holds if a failed sync has discarded some writes, as an
+//! operating system's page cache may do.
 //!
 //! `SEED=7` repeats one seed. `REVD_FAULT_SEEDS=1000` tries more seeds.
 

@@ -1,4 +1,5 @@
-//! Creates files under any name, and never leaves an incomplete file.
+//! Tests that a B+tree file can be created under any name, and that creation never leaves an
+//! incomplete file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use crate::support::{PATH, TABLES, options};
 
 /// No other test in this binary may depend on the current directory, because this one changes it.
 #[test]
-fn a_plain_file_name_is_one_in_the_current_folder() {
+fn a_plain_file_name_is_one_in_the_current_directory() {
     let folder = tempfile::tempdir().unwrap();
     std::env::set_current_dir(folder.path()).unwrap();
     let (disk, path) = (Arc::new(Real::new()), Path::new("store"));

@@ -1,6 +1,7 @@
-//! Opens damaged files. Each time there must be an error that names file and offset, a reported
-//! fall-back, or the right answers. Tries every kind of damage on a small file, and random damage
-//! on a large one, and counts the outcomes.
+//! Corruption tests. Opening and reading a corrupted file must have one of three outcomes: an error
+//! that names the file and the offset, a reported fallback to the previous checkpoint, or correct
+//! data. The tests try every kind of corruption on a small file and random corruption on a large
+//! file, and count the outcomes.
 //!
 //! `REVD_DAMAGE_CASES=10000` sets the number of cases for the large file.
 
@@ -51,7 +52,7 @@ impl Specimen {
         }
         tree.verify().unwrap();
         drop(tree);
-        // Blocks behind the last used one are not tested.
+        // Blocks after the last used one are not tested.
         let used = |bytes: &Vec<u8>| bytes.iter().rposition(|&byte| byte != 0).unwrap_or(0) + 1;
         let end = earlier.iter().map(used).max().unwrap().next_multiple_of(SIZE);
         earlier.iter_mut().for_each(|bytes| bytes.resize(end, 0));
@@ -224,8 +225,8 @@ fn work_on(tree: &mut Tree) {
     tree.verify().unwrap();
 }
 
-/// An error at open must name the file and the offset of the damage. Damage must not be reported as
-/// a newer format version, because then nobody would repair the file.
+/// An error at open must name the file and the offset of the corruption. It must not be reported as
+/// a newer format version, because then the operator would not repair the file.
 fn check_named(error: &OpenError) {
     let path = Path::new(PATH);
     match error {
@@ -288,7 +289,7 @@ fn flip_all_bits(parity: usize) {
     assert!(outcomes.fell_back > 0);
 }
 
-// Split into two tests, so that two processors can share the work.
+// Split into two tests, so that two cores can share the work.
 
 #[test]
 fn every_flipped_bit_of_a_block_is_named_or_harmless() {

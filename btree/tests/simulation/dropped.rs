@@ -1,4 +1,5 @@
-//! Checkpoints and sweeps that are dropped, or whose results are dropped, do not stop the tree.
+//! Tests that a `Tree` keeps working when the application drops a background job without running
+//! it, or drops the job's result. The jobs are `Checkpoint` and `Sweep` (removal of old records).
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! Tests a full disk at every change and at many sizes. Growth is refused, nothing is lost,
-//! deletes, sweeps and checkpoints still work, and growth succeeds again once there is space.
+//! Tests running out of disk space at each write, and for many disk capacities. On a full disk,
+//! writes that add data must be rejected and nothing may be lost. Deleting rows, removing old
+//! records and writing checkpoints must still work. Adding data must succeed again once there is
+//! space.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +27,7 @@ fn with_reserve(bytes: u64) -> Options {
     options
 }
 
-/// Appends until the disk is full. Returns true if growth was then refused with the right error.
+/// Appends until the disk is full. Returns true if growth was then rejected with the right error.
 fn fill(run: &mut Run, most: u64) -> bool {
     for number in 0..most {
         let key = Key::new(run.next, 0, 0);
@@ -102,7 +104,7 @@ fn fill_and_recover(capacity: u64, reserve: u64, seed: u64) {
     let is_refused = |run: &mut Run| matches!(run.put(), Err(Error::Full { .. }));
     assert!((0..100).any(|_| is_refused(&mut run)), "{capacity} bytes are never full for rows");
     if reserve > 0 {
-        assert!(checkpoint(&mut run), "no room for a checkpoint in spite of the reserve");
+        assert!(checkpoint(&mut run), "no space for a checkpoint in spite of the reserve");
         run.check();
         make_room(&mut run);
     } else if !checkpoint(&mut run) {
@@ -122,7 +124,7 @@ fn fill_and_recover(capacity: u64, reserve: u64, seed: u64) {
 fn append_again(run: &mut Run) {
     run.next += 1;
     let key = Key::new(run.next, 0, 0);
-    run.tree.append(key, b"", b"again").expect("growth is refused although there is space");
+    run.tree.append(key, b"", b"again").expect("growth is rejected although there is space");
     run.live.records.insert(key, (b""[..].into(), b"again"[..].into()));
     assert!(checkpoint(run));
 }
@@ -161,7 +163,7 @@ fn full_at(operation: Operation, nth: u64, times: u64, seed: u64) -> bool {
     for _ in 0..80 {
         match run.step() {
             Ok(()) => {}
-            // A refused call changes nothing, but the step may have made other calls before.
+            // A rejected call changes nothing, but the step may have made other calls before.
             Err(Error::Full { .. }) => refused += 1,
             Err(Error::Disk(error)) if error.is_full() => refused += 1,
             Err(Error::Poisoned) => break,
@@ -194,9 +196,9 @@ fn a_disk_that_is_full_at_any_change_loses_nothing() {
     assert!(struck > 50 / revd_sim::sample(3));
 }
 
-/// Some file systems promise room that they do not have.
+/// On some file systems a write can fail although its space was reserved.
 #[test]
-fn a_checkpoint_that_finds_no_room_is_written_by_the_next_one() {
+fn a_checkpoint_that_finds_no_space_is_written_by_the_next_one() {
     let disk = disk(1);
     let mut tree = Tree::create(Arc::new(disk.clone()), Path::new(PATH), options()).unwrap();
     for main in 1..=3 {

@@ -1,5 +1,6 @@
-//! Opens files with arbitrary bytes, with valid and invalid checksums. Nothing may panic or run
-//! forever. Runs the fuzz targets of `fuzz/` from seeds, and maintains their corpus.
+//! Opens files that contain arbitrary bytes, with both valid and invalid checksums. Nothing may
+//! panic or run forever. These tests run the fuzz targets of `fuzz/` on seeded random input,
+//! without a fuzzer, and also maintain the fuzz corpus.
 //!
 //! `REVD_HOSTILE_CASES=1000000` sets the number of cases for each target. `SEED=7` runs one case.
 

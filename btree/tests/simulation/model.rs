@@ -1,5 +1,5 @@
-//! Compares the tree with a model under random workloads on a simulated disk. After any sequence of
-//! operations, each state must have the right contents.
+//! Compares the B+tree file with an in-memory reference model, under random workloads on a
+//! simulated disk. After any sequence of operations, the contents must match the model.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ fn a_pin_sees_the_same_whatever_happens_later() {
 }
 
 #[test]
-fn refusals_change_nothing() {
+fn rejected_calls_change_nothing() {
     let disk = disk(1);
     let mut tree = Tree::create(disk.clone(), Path::new(PATH), options()).unwrap();
     tree.append(Key::new(5, 0, 0), b"", b"value").unwrap();
@@ -113,7 +113,7 @@ fn the_largest_things_fit() {
 }
 
 #[test]
-fn swept_room_is_used_again_and_given_back() {
+fn swept_space_is_reused_and_returned() {
     let disk = disk(3);
     let mut tree = Tree::create(disk.clone(), Path::new(PATH), options()).unwrap();
     let checkpoint = |tree: &mut Tree| {
@@ -157,7 +157,7 @@ fn swept_room_is_used_again_and_given_back() {
 }
 
 #[test]
-fn a_full_disk_refuses_growth_and_recovers() {
+fn a_full_disk_rejects_growth_and_recovers() {
     let disk = disk(4);
     let mut tree = Tree::create(disk.clone(), Path::new(PATH), options()).unwrap();
     disk.set_capacity(8 << 20);

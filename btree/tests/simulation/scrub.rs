@@ -1,4 +1,5 @@
-//! A scrub reads everything, step by step, and finds damage in blocks that were read before.
+//! Tests that the checksum scan (`scrub`) covers all stored data, step by step, and that it finds
+//! corruption even in blocks that an earlier read has already verified.
 
 use std::path::Path;
 use std::sync::Arc;

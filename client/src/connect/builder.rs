@@ -1,4 +1,4 @@
-//! Opens a [`Connection`] with settings beyond [`Options`].
+//! The builder for a [`Connection`] that needs more settings than [`Options`] has.
 
 use std::fmt;
 use std::io;
@@ -13,12 +13,12 @@ use super::login::{Login, token_header};
 use super::transport::Settings;
 use super::{ConnectError, Connection, Options};
 
-/// Above the 5 s that servers require between pings by default.
+/// Longer than the 5 s that servers require between pings by default.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Opens a [`Connection`]. Made by [`Connection::builder`].
+/// Configures and opens a [`Connection`]. Created by [`Connection::builder`].
 #[derive(Clone)]
 #[must_use]
 pub struct Builder {
@@ -118,7 +118,7 @@ async fn auto_sync(endpoints: Weak<Endpoints>, login: Option<Arc<Login>>, interv
     loop {
         tokio::time::sleep(interval).await;
         let Some(endpoints) = endpoints.upgrade() else { return };
-        // The next round is the retry.
+        // A failed sync is retried at the next interval.
         drop(Connection { endpoints, login: login.clone() }.sync_endpoints().await);
     }
 }

@@ -1,4 +1,5 @@
-//! Turns the errors of sockets and TLS into a cause and a remedy.
+//! Classifies socket and TLS errors as a [`FailureKind`](crate::FailureKind), and suggests a
+//! remedy.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -10,7 +11,9 @@ use crate::failure::FailureKind as Kind;
 /// A cause, and its description.
 pub(super) type Diagnosis = (Kind, String);
 
-/// For connectors that report TLS errors as text, in the words of Go or of rustls.
+/// Phrases that identify TLS errors which a custom connector reports only as text. They are the
+/// wording of Go and of rustls. revd-net uses Go's wording (`tls/rejection.rs`, `tls/verifier.rs`),
+/// so keep the two in sync.
 const PHRASES: [(&str, Kind); 11] = [
     ("unknown authority", Kind::UnknownAuthority),
     ("UnknownIssuer", Kind::UnknownAuthority),
@@ -25,7 +28,7 @@ const PHRASES: [(&str, Kind); 11] = [
     ("does not look like a TLS handshake", Kind::WrongScheme),
 ];
 
-/// An error with all its sources, each once.
+/// Formats an error and its source chain, without consecutive duplicates.
 pub(super) fn causes(error: &(dyn Error + 'static)) -> String {
     let all = std::iter::successors(Some(error), |error| (**error).source());
     let mut texts: Vec<String> = all.map(ToString::to_string).collect();
@@ -37,11 +40,13 @@ fn with_remedy(kind: Kind, text: &str) -> Diagnosis {
     let remedy = match kind {
         Kind::UnknownAuthority => "configure the CA that issued the server certificate",
         Kind::ClientCertificateRequired => "configure a client certificate and its key",
-        Kind::ClientCertificateRejected => "use a valid one from a CA that the server trusts",
-        Kind::WrongScheme => "if the server does not use TLS, write http://",
+        Kind::ClientCertificateRejected => {
+            "use a valid certificate from a CA that the server trusts"
+        }
+        Kind::WrongScheme => "if the server does not use TLS, use http:// in the endpoint URL",
         _ => return (kind, text.to_owned()),
     };
-    // A connector that explains its errors, as revd's does, has better advice.
+    // Add nothing if the connector has already suggested a remedy, as revd-net does.
     if text.contains("tls: ") && text.contains([';', '(']) || text.contains("http://") {
         return (kind, text.to_owned());
     }
@@ -53,7 +58,7 @@ fn is_closed(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
 }
 
-/// An error while connecting, which includes the TLS handshake.
+/// Diagnoses an error while connecting, including the TLS handshake.
 pub(super) fn of_dial(error: &io::Error, has_tls: bool) -> Diagnosis {
     of_tls(error).unwrap_or_else(|| match error.kind() {
         _ if has_tls && is_closed(error) => {
@@ -64,16 +69,16 @@ pub(super) fn of_dial(error: &io::Error, has_tls: bool) -> Diagnosis {
     })
 }
 
-/// An error in place of the server's first bytes. In TLS 1.3 this is where the client learns that
-/// its certificate was rejected.
+/// Diagnoses an error while waiting for the server's HTTP/2 preface. With TLS 1.3, this is when the
+/// client learns that its certificate was rejected.
 pub(super) fn of_preface_error(error: &io::Error, has_tls: bool) -> Diagnosis {
     of_tls(error).unwrap_or_else(|| {
         let (kind, text) = match (is_closed(error), has_tls) {
             (false, _) => return (Kind::ConnectionLost, causes(error)),
             (true, false) => (
                 Kind::WrongScheme,
-                "the connection was closed without a response; if the server uses TLS, write \
-                 https://",
+                "the connection was closed without a response; if the server uses TLS, use \
+                 https:// in the endpoint URL",
             ),
             (true, true) => (
                 Kind::ConnectionLost,
@@ -84,12 +89,12 @@ pub(super) fn of_preface_error(error: &io::Error, has_tls: bool) -> Diagnosis {
     })
 }
 
-/// Checks the server's first byte. In HTTP/2 it is the high byte of the length of a short frame.
+/// Checks the server's first byte. In HTTP/2 it is 0, the high byte of the SETTINGS frame's length.
 pub(super) fn of_preface(first: u8) -> Result<(), Diagnosis> {
     const TLS_ALERT: u8 = 0x15;
     let text = match first {
         0 => return Ok(()),
-        TLS_ALERT => "the server uses TLS; write https://",
+        TLS_ALERT => "the server uses TLS; use https:// in the endpoint URL",
         _ => "the response is not HTTP/2; check the scheme, and that this is a client port",
     };
     Err((Kind::WrongScheme, text.to_owned()))
@@ -104,7 +109,8 @@ fn of_tls(error: &io::Error) -> Option<Diagnosis> {
         return phrase.map(|(_, kind)| *kind).or(other).map(|kind| with_remedy(kind, &text));
     };
     let (kind, text) = match tls {
-        // A CA with the trusted one's name and another key fails at the signature.
+        // If the issuer has the name of a trusted CA but a different key, the signature check
+        // fails.
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => (Kind::UnknownAuthority, "the server certificate is signed by an unknown authority"),

@@ -1,4 +1,4 @@
-//! Byte streams to endpoints: TCP, Unix sockets and TLS, or the application's own connector.
+//! Dials endpoints over TCP or Unix sockets, with TLS or mutual TLS, or through a custom connector.
 
 use std::io;
 use std::pin::Pin;
@@ -48,12 +48,12 @@ impl Address {
         let has_tls = scheme == "https" || scheme == "unixs";
         let invalid = |why: String| ConnectError::Endpoint { endpoint: url.clone(), why };
         if tls_by_default && !has_tls && !["http", "unix"].contains(&scheme.as_str()) {
-            // A typing error must not turn off encryption.
-            return Err(invalid("its scheme is not https, http, unixs or unix".to_owned()));
+            // A typo in the scheme must not turn off encryption.
+            return Err(invalid("the URL scheme is not https, http, unixs or unix".to_owned()));
         }
         let parsed = if socket.is_some() { "http://localhost" } else { &url }.parse::<Uri>();
         let authority = parsed.map_err(|why| invalid(why.to_string()))?.into_parts().authority;
-        let authority = authority.ok_or_else(|| invalid("it has no host".to_owned()))?;
+        let authority = authority.ok_or_else(|| invalid("the URL has no host".to_owned()))?;
         let origin = Uri::builder().scheme(if has_tls { "https" } else { "http" });
         let origin = origin.authority(authority).path_and_query("/").build();
         let origin = origin.map_err(|why| invalid(why.to_string()))?;
@@ -63,7 +63,7 @@ impl Address {
 
 pub(super) enum Connector {
     Sockets(Sockets),
-    /// The mutex is there because the application's function need not be `Sync`.
+    /// In a mutex, because the application's function need not be `Sync`.
     Custom(Mutex<Box<dyn Fn(String) -> Dialing + Send>>),
 }
 
@@ -121,7 +121,7 @@ impl Sockets {
                 let mut tcp = HttpConnector::new();
                 tcp.enforce_http(false);
                 tcp.set_nodelay(true);
-                // Divided among the addresses of a name, so that each of them is tried.
+                // hyper divides the timeout among the addresses of a host, so each one is tried.
                 tcp.set_connect_timeout(Some(self.connect_timeout));
                 let connected = tcp.call(address.origin.clone()).await;
                 Box::new(connected.map_err(io::Error::other)?.into_inner())
@@ -176,7 +176,7 @@ fn client_config(tls: &Tls) -> Result<ClientConfig, String> {
                 .map_err(|_| "the client key is not an unencrypted private key in PEM form")?;
             config
                 .with_client_auth_cert(certificates(chain, "client certificate")?, key)
-                .map_err(|why| format!("the client certificate does not fit its key: {why}"))?
+                .map_err(|why| format!("the client certificate does not match its key: {why}"))?
         }
     };
     config.alpn_protocols = vec![b"h2".to_vec()];

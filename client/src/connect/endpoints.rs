@@ -1,4 +1,4 @@
-//! The endpoints of a cluster, their connections, and which endpoint is tried first.
+//! The endpoint list: the order in which endpoints are tried, and the connections to each.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ fn is_usable(connecting: &Connecting) -> bool {
     }
 }
 
-/// The endpoints for these URLs. Those in `known` keep their connections.
+/// Creates the endpoints for these URLs. Those already in `known` keep their connections.
 fn resolve(
     settings: &Settings,
     urls: &[String],
@@ -84,8 +84,9 @@ impl Endpoints {
         Ok(())
     }
 
-    /// Makes the next endpoint current. Of several calls that fail together, only one does so.
-    pub(super) fn leave(&self, endpoint: &Arc<Endpoint>) {
+    /// Makes the next endpoint current if `endpoint` still is. Calls that fail together therefore
+    /// advance the list only once.
+    pub(super) fn fail_over_from(&self, endpoint: &Arc<Endpoint>) {
         let mut order = self.order.lock();
         if Arc::ptr_eq(&order[0], endpoint) {
             *order = order[1..].iter().chain(&order[..1]).cloned().collect();
@@ -121,7 +122,7 @@ impl Endpoints {
         tokio::spawn(async move {
             let result = Transport::connect(&endpoint.address, &endpoints.settings).await;
             if result.is_err() {
-                endpoints.leave(&endpoint);
+                endpoints.fail_over_from(&endpoint);
             }
             done.send_replace(Some(result.map(Arc::new)));
         });

@@ -1,4 +1,4 @@
-//! One call on its way through the endpoints.
+//! Failover: tries one call on each endpoint in turn, for as long as a retry is safe.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use super::diagnosis::Diagnosis;
 use super::endpoints::{Endpoint, Endpoints};
 use super::login::Login;
 use super::request::Replayable;
-use super::response::{Reply, is_down};
+use super::response::{Reply, is_endpoint_failure};
 use super::transport::Transport;
 use crate::failure::{Attempts, EndpointFailure, FailureKind, is_token_error, is_unexecuted};
 
-/// Sends a request, and waits until its response begins or its `grpc-timeout` has passed.
+/// Sends a request, and waits until its response starts or its `grpc-timeout` expires.
 pub(super) async fn send(
     endpoints: &Arc<Endpoints>,
     login: Option<&Login>,
@@ -45,19 +45,19 @@ struct Call<'a> {
     login: Option<&'a Login>,
     request: Replayable,
     has_logged_in: bool,
-    /// The endpoint of the attempt in progress, and when that began.
+    /// The endpoint and the start time of the attempt in progress.
     current: Option<(Arc<Endpoint>, Instant)>,
     attempts: Attempts,
-    /// The response to return if no other endpoint does better, and whether a learner sent it.
+    /// The error response to return if no other endpoint succeeds, and whether a learner sent it.
     rejection: Option<(Response<Body>, bool)>,
 }
 
-/// How the attempt at one endpoint has ended.
+/// The outcome of an attempt at one endpoint.
 enum Outcome {
     Done(Result<Response<Body>, Status>),
-    /// The call can go to the next endpoint, and this one would fail again.
+    /// Try the next endpoint. This one would fail again.
     Rejected,
-    /// The call can go to the next endpoint, and this one may succeed on a new connection.
+    /// Try the next endpoint. This one may succeed on a new connection.
     Interrupted,
 }
 
@@ -76,7 +76,8 @@ impl Call<'_> {
                 Outcome::Interrupted => retries_first |= index == 0,
             }
         }
-        // A learner's error is final only if no voter may come back.
+        // A learner's rejection is final only if all endpoints are learners. An unavailable voter
+        // may recover, so the error must then be transient.
         let are_learners = self.attempts.failures.iter().all(|it| it.kind == FailureKind::Learner);
         match self.rejection.take() {
             Some((response, is_learner)) if are_learners || !is_learner => Ok(response),
@@ -109,7 +110,7 @@ impl Call<'_> {
                 let abort = self.request.is_resumable().then(|| transport.found_unhealthy());
                 return Outcome::Done(Ok(reply.into_response(self.endpoints, endpoint, abort)));
             };
-            let may_log_in = !self.has_logged_in && self.request.is_complete();
+            let may_log_in = !self.has_logged_in && self.request.is_replayable();
             let Some(login) = self.login.filter(|_| may_log_in && is_token_error(&status)) else {
                 return self.with_error(endpoint, reply, &status);
             };
@@ -124,8 +125,8 @@ impl Call<'_> {
         }
     }
 
-    /// Sends the request. If the server turns out to be unhealthy meanwhile, further calls go to
-    /// the next endpoint, and so does this one if it may be repeated.
+    /// Sends the request. If the server fails a health probe meanwhile, later calls go to the next
+    /// endpoint, and so does this one if it is safe to retry.
     async fn exchange(
         &mut self,
         endpoint: &Arc<Endpoint>,
@@ -142,8 +143,8 @@ impl Call<'_> {
             reply = &mut send => return reply,
             found = transport.until_unhealthy(request.needs_leader()), if has_others => found,
         };
-        self.endpoints.leave(endpoint);
-        if has_next && request.is_idempotent() && request.is_complete() {
+        self.endpoints.fail_over_from(endpoint);
+        if has_next && request.is_idempotent() && request.is_replayable() {
             return Err(diagnosis);
         }
         // A late response is better than an uncertain outcome.
@@ -154,7 +155,7 @@ impl Call<'_> {
         let (is_sent, kind) = (self.request.end_attempt(), diagnosis.0);
         self.attempts.maybe_executed |= is_sent;
         self.fail(endpoint, diagnosis);
-        if !self.request.is_complete() || is_sent && !self.request.is_idempotent() {
+        if !self.request.is_replayable() || is_sent && !self.request.is_idempotent() {
             return Outcome::Done(Err(self.unavailable("the response was lost")));
         }
         if kind == FailureKind::ConnectionLost { Outcome::Interrupted } else { Outcome::Rejected }
@@ -163,13 +164,13 @@ impl Call<'_> {
     fn with_error(&mut self, endpoint: &Arc<Endpoint>, reply: Reply, status: &Status) -> Outcome {
         let response = reply.into_response(self.endpoints, endpoint, None);
         let is_unexecuted = is_unexecuted(status);
-        if !is_unexecuted && !is_down(status) {
+        if !is_unexecuted && !is_endpoint_failure(status) {
             return Outcome::Done(Ok(response));
         }
         let kind = FailureKind::of(status).unwrap_or(FailureKind::ConnectionLost);
         self.fail(endpoint, (kind, status.message().to_owned()));
         let is_safe = is_unexecuted || self.request.is_idempotent();
-        if !is_safe || !self.request.is_complete() || status.code() == Code::DeadlineExceeded {
+        if !is_safe || !self.request.is_replayable() || status.code() == Code::DeadlineExceeded {
             return Outcome::Done(Ok(response));
         }
         self.request.end_attempt();
@@ -181,9 +182,9 @@ impl Call<'_> {
         if is_unexecuted { Outcome::Rejected } else { Outcome::Interrupted }
     }
 
-    /// Records the latest failure of an endpoint, and leaves it.
+    /// Records the latest failure of an endpoint, and fails over to the next one.
     fn fail(&mut self, endpoint: &Arc<Endpoint>, (kind, message): Diagnosis) {
-        self.endpoints.leave(endpoint);
+        self.endpoints.fail_over_from(endpoint);
         let endpoint = endpoint.address.url.clone();
         self.attempts.failures.retain(|failure| failure.endpoint != endpoint);
         self.attempts.failures.push(EndpointFailure { endpoint, kind, message });
@@ -191,12 +192,12 @@ impl Call<'_> {
 
     fn expire(&mut self, limit: Duration) -> Status {
         self.attempts.maybe_executed |= self.request.end_attempt();
-        // An endpoint that got only the rest of the time may be healthy, so it stays current.
+        // An endpoint that had less than half of the timeout may be healthy, so it stays current.
         let had_time = |(_, began): &(_, Instant)| began.elapsed() >= limit / 2;
         if let Some((endpoint, _)) = self.current.take().filter(had_time) {
             self.fail(&endpoint, (FailureKind::Timeout, "no response in time".to_owned()));
         }
-        // A proxy passes this on, and Go clients compare the text.
+        // The gRPC proxy forwards this status, and Go clients compare its text.
         let status = Status::deadline_exceeded("context deadline exceeded");
         self.attempts.clone().explain(status)
     }

@@ -1,4 +1,4 @@
-//! The user's token, which is renewed when a server rejects it.
+//! Authentication: holds the user's token, and logs in again when a server rejects it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub(super) struct Login {
-    /// Name and password. `None` if the token was given, and cannot be renewed.
+    /// The user name and password. `None` if only a token was supplied, which cannot be renewed.
     user: Option<(String, String)>,
     token: RwLock<Option<HeaderValue>>,
     /// Held during a login, so that concurrent calls share it.

@@ -1,6 +1,6 @@
-//! Connections to the servers of a cluster, over sockets.
+//! Network connections to a cluster, with failover between endpoints, TLS and authentication.
 //!
-//! [`Connection`] is a channel for this crate's [`Client`], and for every client of
+//! [`Connection`] is a channel for this crate's [`Client`], and for every generated client of
 //! `revd_api`:
 //!
 //! ```no_run
@@ -16,14 +16,14 @@
 //! # }
 //! ```
 //!
-//! | module | job |
+//! | module | purpose |
 //! | --- | --- |
 //! | `builder` | opens a connection |
-//! | `endpoints` | the endpoint list, and the connections to each |
-//! | `failover` | takes one call through the endpoints |
-//! | `request`, `response` | buffer a request for a retry; find the status of a response |
+//! | `endpoints` | the endpoint list, and the connections to each endpoint |
+//! | `failover` | tries one call on each endpoint in turn |
+//! | `request`, `response` | buffer a request for a retry; read the gRPC status of a response |
 //! | `transport` | one HTTP/2 connection and its health probe |
-//! | `dial`, `diagnosis` | sockets and TLS; the causes of their errors |
+//! | `dial`, `diagnosis` | open sockets and TLS sessions; classify their errors |
 //! | `login` | the user's token |
 
 mod builder;
@@ -50,7 +50,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower_service::Service;
 
-use crate::error::{Error, described};
+use crate::error::{Error, describe_status};
 use crate::failure::FailureKind;
 use crate::kv::Client;
 pub use builder::Builder;
@@ -61,15 +61,17 @@ use login::Login;
 /// The endpoints and the credentials. [`Builder`] has further settings.
 #[derive(Clone)]
 pub struct Options {
-    /// The client URLs of one or more servers of a cluster. Without a scheme, an address has TLS if
+    /// The client URLs of one or more members. An address without a scheme uses TLS if
     /// [`tls`](Self::tls) is set.
     pub endpoints: Vec<String>,
-    /// The name and the password of a user. Without them, a client certificate may name the user.
+    /// The user name and password. Without them, the server may take the user from the client
+    /// certificate.
     pub user: Option<(String, String)>,
-    /// For URLs with `https`. `None` trusts the system's CAs, and presents no certificate.
+    /// The TLS settings for `https` URLs. `None` trusts the system's CAs, and presents no client
+    /// certificate.
     pub tls: Option<Tls>,
     /// The timeout for the DNS lookup and the TCP, TLS and HTTP/2 handshakes together; 3 s by
-    /// default. An endpoint that stops responding to calls is left after the same time.
+    /// default. The client also fails over from an endpoint that stops responding for this long.
     pub connect_timeout: Duration,
     /// The HTTP/2 receive window of each call; 2 MiB by default. A larger one speeds up large
     /// responses on networks with high latency.
@@ -99,14 +101,14 @@ impl fmt::Debug for Options {
     }
 }
 
-/// Certificates, all in PEM form.
+/// Certificates for TLS and mutual TLS, all in PEM format.
 #[derive(Clone, Default)]
 pub struct Tls {
     /// The CA bundle for verifying servers; empty for the system's CAs.
     pub authorities: Vec<u8>,
     /// The client certificate and its key.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
-    /// The name that a server's certificate must have, if it is not that of its URL.
+    /// The name to verify the server certificate against, instead of the host in the URL.
     pub server_name: Option<String>,
 }
 
@@ -121,14 +123,14 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// Why no connection was opened.
+/// An error from opening a connection or setting its endpoints.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The options name no server.
-    #[error("no endpoint is given; name at least one, such as http://127.0.0.1:2379")]
+    /// The endpoint list is empty.
+    #[error("no endpoints are configured; set at least one, such as http://127.0.0.1:2379")]
     NoEndpoint,
-    /// An endpoint is no URL.
+    /// An endpoint is not a valid URL.
     #[error("endpoint {endpoint:?} cannot be used: {why}; write it as http://HOST:PORT")]
     Endpoint {
         /// The endpoint, as given.
@@ -144,15 +146,15 @@ pub enum ConnectError {
         /// What is wrong with them.
         why: String,
     },
-    /// The login was rejected, or no server has responded.
-    #[error("cannot log in as user {user:?}: {}", described(status))]
+    /// The login was rejected, or no server responded.
+    #[error("cannot log in as user {user:?}: {}", describe_status(status))]
     LogIn {
         /// The name of the user.
         user: String,
         /// The error.
         status: Status,
     },
-    /// The token of [`Builder::token`] cannot be sent.
+    /// The token passed to [`Builder::token`] is not a valid header value.
     #[error("the token has control characters; remove any line break at its end")]
     Token,
 }
@@ -169,15 +171,15 @@ impl ConnectError {
 }
 
 /// A connection to a cluster. Calls go to one endpoint, and to the next one when that fails. Cheap
-/// to clone, usable from any tokio runtime, and closed with its last clone.
+/// to clone, usable from any tokio runtime, and closed when its last clone is dropped.
 ///
-/// A failed call goes to the next endpoint only if that is safe: nothing of it was sent, it only
-/// reads, or a learner or a member without a leader has rejected it. It visits each endpoint once,
-/// and the first one again if its connection broke. A response that has begun is not requested
-/// again. A call's `grpc-timeout` covers all attempts, with their handshakes and logins.
+/// A failed call is retried on the next endpoint only if that is safe: it was not sent, it is
+/// idempotent, or it was rejected by a learner or a member without a leader. Each endpoint is tried
+/// once, and the first one a second time if its connection broke. A call is not retried once its
+/// response has started. Its `grpc-timeout` covers all attempts, including handshakes and logins.
 ///
-/// If the options have a user, its token is added to each call that has none. When a server rejects
-/// the token, the user logs in again and the call is repeated.
+/// If the options have a user, that user's token is added to each call that has none. When a server
+/// rejects the token, the client logs in again and retries the call.
 #[derive(Clone)]
 pub struct Connection {
     endpoints: Arc<Endpoints>,
@@ -191,8 +193,8 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Opens a connection. Endpoints are dialled when they are needed; if the options have a user,
-    /// it logs in now. Must be called in a tokio runtime.
+    /// Opens a connection. Endpoints are dialled on demand, but if the options have a user, this
+    /// logs in immediately. Must be called in a tokio runtime.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -200,11 +202,11 @@ impl Connection {
         Self::builder(options).open().await
     }
 
-    /// As [`Connection::open`], with a custom connector. `dial` gets the URL of an endpoint, and is
-    /// responsible for TLS. The connect timeout applies to it.
+    /// Like [`Connection::open`], with a custom connector. `dial` receives the URL of an endpoint,
+    /// and is responsible for TLS. The connect timeout applies to it.
     ///
     /// For a precise [`FailureKind`], its errors should wrap a `rustls::Error`, or describe TLS
-    /// failures in Go's words, as etcd does.
+    /// failures in Go's wording, as etcd does.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -217,18 +219,18 @@ impl Connection {
         Self::builder(options).open_with(dial).await
     }
 
-    /// For a connection with its own keepalive settings, periodic endpoint sync, or a given token.
+    /// Returns a builder, to set keepalive times, periodic endpoint sync, or an existing token.
     pub const fn builder(options: Options) -> Builder {
         Builder::new(options)
     }
 
-    /// The URLs of the endpoints, beginning with the one that gets the next call.
+    /// The URLs of the endpoints, starting with the one that receives the next call.
     #[must_use]
     pub fn endpoints(&self) -> Vec<String> {
         self.endpoints.order().iter().map(|endpoint| endpoint.address.url.clone()).collect()
     }
 
-    /// Replaces the endpoints, for all clones. Calls in progress continue where they are.
+    /// Replaces the endpoints, for all clones. Calls in flight are not affected.
     ///
     /// # Errors
     /// [`ConnectError`]. The endpoints are unchanged.

@@ -1,4 +1,4 @@
-//! A request that can be sent again. Its body is buffered until the response begins.
+//! Replayable requests: the body is buffered until the response starts, so that it can be resent.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use tonic::body::Body;
 
 use crate::call::{HAS_LEADER, Idempotent};
 
-/// The maximum number of buffered frames. A single message is one frame; a stream that has sent
-/// more before its response began is not sent again.
+/// The maximum number of buffered frames. A single message is one frame. A stream that sends more
+/// before its response starts is not retried.
 const FRAMES_MAX: usize = 16;
 
-const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const WATCH_PATH: &str = "/etcdserverpb.Watch/Watch";
 
-/// Methods that change nothing.
-const READS: [&str; 14] = [
+/// The read-only methods, which are idempotent.
+const READ_METHODS: [&str; 14] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/RangeStream",
-    WATCH,
+    WATCH_PATH,
     "/etcdserverpb.Lease/LeaseTimeToLive",
     "/etcdserverpb.Lease/LeaseLeases",
     "/etcdserverpb.Cluster/MemberList",
@@ -40,7 +40,7 @@ const READS: [&str; 14] = [
 ];
 
 /// The header with the token.
-const TOKEN: &str = "token";
+const TOKEN_HEADER: &str = "token";
 
 pub(super) struct Replayable {
     head: Parts,
@@ -51,7 +51,7 @@ struct Buffer {
     body: Body,
     frames: Vec<Bytes>,
     /// Whether `frames` has everything that was read from the body.
-    is_complete: bool,
+    is_replayable: bool,
     has_ended: bool,
     /// The number of the attempt that may read the body.
     attempt: usize,
@@ -62,14 +62,14 @@ struct Buffer {
 impl Replayable {
     pub(super) fn new(request: Request<Body>) -> Self {
         let (head, body) = request.into_parts();
-        let (frames, is_complete, has_ended) = (Vec::new(), true, false);
-        let buffer = Buffer { body, frames, is_complete, has_ended, attempt: 0, is_sent: false };
+        let (frames, is_replayable, has_ended) = (Vec::new(), true, false);
+        let buffer = Buffer { body, frames, is_replayable, has_ended, attempt: 0, is_sent: false };
         Self { head, buffer: Arc::new(Mutex::new(buffer)) }
     }
 
     /// Whether the request has credentials of its own.
     pub(super) fn has_token(&self) -> bool {
-        [TOKEN, "authorization"].iter().any(|name| self.head.headers.contains_key(*name))
+        [TOKEN_HEADER, "authorization"].iter().any(|name| self.head.headers.contains_key(*name))
     }
 
     pub(super) fn needs_leader(&self) -> bool {
@@ -97,25 +97,25 @@ impl Replayable {
     }
 
     pub(super) fn is_idempotent(&self) -> bool {
-        self.is_marked() || READS.contains(&self.head.uri.path())
+        self.is_marked() || READ_METHODS.contains(&self.head.uri.path())
     }
 
     /// Whether this is a [`Watch`](crate::Watch), which resumes by itself if its stream fails.
     pub(super) fn is_resumable(&self) -> bool {
-        self.is_marked() && self.head.uri.path() == WATCH
+        self.is_marked() && self.head.uri.path() == WATCH_PATH
     }
 
-    /// Whether a message or a status follows the response headers without the caller's doing. The
-    /// caller of a bidirectional stream may wait for the headers before it sends anything.
+    /// Whether a message or a status follows the response headers without further input. This is
+    /// not true of every bidirectional stream: its caller may wait for the headers before sending.
     pub(super) fn expects_prompt_response(&self) -> bool {
         let path = self.head.uri.path();
-        let is_bidirectional = path == WATCH || path == "/etcdserverpb.Lease/LeaseKeepAlive";
+        let is_bidirectional = path == WATCH_PATH || path == "/etcdserverpb.Lease/LeaseKeepAlive";
         self.is_marked() || path.starts_with("/etcdserverpb.") && !is_bidirectional
     }
 
-    /// Whether the request can be sent from its beginning.
-    pub(super) fn is_complete(&self) -> bool {
-        self.buffer.lock().is_complete
+    /// Whether the whole request can be sent again.
+    pub(super) fn is_replayable(&self) -> bool {
+        self.buffer.lock().is_replayable
     }
 
     /// Stops the current attempt from sending more. Returns whether it has sent any of the body.
@@ -132,7 +132,7 @@ impl Replayable {
         let body = AttemptBody { buffer: Arc::clone(&self.buffer), attempt, next: 0 };
         let mut request = Request::from_parts(self.head.clone(), Body::new(body));
         if let Some(token) = token {
-            request.headers_mut().insert(TOKEN, token.clone());
+            request.headers_mut().insert(TOKEN_HEADER, token.clone());
         }
         request
     }
@@ -141,7 +141,7 @@ impl Replayable {
 /// No further attempt follows, so buffering stops.
 impl Drop for Replayable {
     fn drop(&mut self) {
-        self.buffer.lock().is_complete = false;
+        self.buffer.lock().is_replayable = false;
     }
 }
 
@@ -177,13 +177,13 @@ impl http_body::Body for AttemptBody {
         buffer.is_sent = true;
         match &frame {
             None => buffer.has_ended = true,
-            Some(Ok(frame)) if buffer.is_complete && buffer.frames.len() < FRAMES_MAX => {
+            Some(Ok(frame)) if buffer.is_replayable && buffer.frames.len() < FRAMES_MAX => {
                 buffer.frames.extend(frame.data_ref().cloned());
                 self.next = buffer.frames.len();
             }
             Some(_) => {
-                buffer.is_complete = false;
-                // This attempt has sent them all.
+                buffer.is_replayable = false;
+                // This attempt has already sent the buffered frames.
                 buffer.frames.clear();
                 self.next = 0;
             }

@@ -1,4 +1,5 @@
-//! Responses: the error that one begins with, and the failure that it may end with.
+//! Checks the start and the end of each response for errors after which the client should switch to
+//! another endpoint.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,22 +16,22 @@ use tonic::{Code, Status};
 
 use super::endpoints::{Endpoint, Endpoints};
 
-/// Whether another server may do better than one that returns this status.
-pub(super) fn is_down(status: &Status) -> bool {
-    // A removed member of etcd passes on the error of its Raft library.
+/// Whether this status indicates a failed endpoint, so that another one may succeed.
+pub(super) fn is_endpoint_failure(status: &Status) -> bool {
+    // A removed etcd member returns the error of its Raft library.
     matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded)
         || status.message() == "raft: stopped"
 }
 
-/// The beginning of a response.
+/// The start of a response: its headers, and optionally its first frame.
 pub(super) struct Reply {
     response: Response<Incoming>,
     first: Option<Frame<Bytes>>,
 }
 
 impl Reply {
-    /// With TLS, etcd sends an error in trailers after the headers, and not in the headers. Only
-    /// the first frame then shows whether the call was rejected.
+    /// With TLS, etcd sends an error in trailers after the headers, not in the headers. Only the
+    /// first frame then shows whether the call was rejected.
     pub(super) async fn read(
         mut response: Response<Incoming>,
         awaits_first_frame: bool,
@@ -42,7 +43,7 @@ impl Reply {
         Ok(Self { response, first })
     }
 
-    /// The status, if the call has failed without a message.
+    /// The error status, if the call failed before the first response message.
     pub(super) fn error(&self) -> Option<Status> {
         let trailers = self.first.as_ref().and_then(Frame::trailers_ref);
         let status = Status::from_header_map(trailers.unwrap_or(self.response.headers()));
@@ -58,12 +59,13 @@ impl Reply {
     ) -> Response<Body> {
         let (endpoints, endpoint) = (Arc::clone(endpoints), Arc::clone(endpoint));
         let (first, abort) = (self.first, abort.map(Box::pin));
-        self.response.map(|rest| Body::new(Monitored { first, rest, abort, endpoints, endpoint }))
+        self.response
+            .map(|rest| Body::new(MonitoredBody { first, rest, abort, endpoints, endpoint }))
     }
 }
 
-/// A response body that makes the client leave its endpoint if it ends with a failure of that.
-struct Monitored {
+/// A response body that triggers failover for later calls if it ends with an endpoint failure.
+struct MonitoredBody {
     first: Option<Frame<Bytes>>,
     rest: Incoming,
     abort: Option<Pin<Box<OwnedNotified>>>,
@@ -71,7 +73,7 @@ struct Monitored {
     endpoint: Arc<Endpoint>,
 }
 
-impl Monitored {
+impl MonitoredBody {
     fn poll_rest(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.rest).poll_frame(cx) {
             let status = |error| Status::from_error(Box::new(error));
@@ -84,7 +86,7 @@ impl Monitored {
     }
 }
 
-impl HttpBody for Monitored {
+impl HttpBody for MonitoredBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -99,13 +101,13 @@ impl HttpBody for Monitored {
         let has_failed = match &frame {
             Some(Ok(frame)) => {
                 let end = frame.trailers_ref().and_then(Status::from_header_map);
-                end.is_some_and(|status| is_down(&status))
+                end.is_some_and(|status| is_endpoint_failure(&status))
             }
             Some(Err(_)) => true,
             None => false,
         };
         if has_failed {
-            self.endpoints.leave(&self.endpoint);
+            self.endpoints.fail_over_from(&self.endpoint);
         }
         Poll::Ready(frame)
     }

@@ -1,3 +1,5 @@
+//! Tests of connections: retries, failover, logins and invalid options.
+
 use std::path::Path;
 
 use http_body::Frame;
@@ -20,7 +22,7 @@ use crate::scripted::{self, Reply};
 
 mod failures;
 
-/// A server at a Unix socket, on a disk of its own.
+/// Starts a server on a Unix socket and a simulated disk.
 async fn serve(socket: &Path) -> Server {
     let mut config = Config::new("n1", "data");
     config.listen_client_urls = Urls::parse(&url(socket)).unwrap();
@@ -49,7 +51,7 @@ async fn a_call_that_was_not_sent_goes_to_the_next_server() {
     let status = kv.put(put()).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable);
     let names = [&first, &second].map(|socket| status.message().contains(&url(socket)));
-    assert_eq!(names, [true; 2], "it says where it has looked: {status}");
+    assert_eq!(names, [true; 2], "the error names both endpoints: {status}");
 
     let server = serve(&second).await;
     kv.put(put()).await.unwrap();
@@ -61,10 +63,10 @@ async fn a_call_that_was_not_sent_goes_to_the_next_server() {
     server.stop().await;
 }
 
-/// A body that breaks off at once.
-struct Broken;
+/// A body that fails immediately.
+struct BrokenBody;
 
-impl http_body::Body for Broken {
+impl http_body::Body for BrokenBody {
     type Data = bytes::Bytes;
     type Error = io::Error;
 
@@ -76,7 +78,7 @@ impl http_body::Body for Broken {
     }
 }
 
-/// Reads a request to its end, notes where it was sent, and breaks the connection.
+/// Reads a request to its end, and then fails without a response.
 async fn fail(mut request: hyper::Request<Incoming>, path: String) -> Result<(), io::Error> {
     let mut body = std::pin::pin!(request.body_mut());
     while std::future::poll_fn(|cx| http_body::Body::poll_frame(body.as_mut(), cx)).await.is_some()
@@ -86,9 +88,9 @@ async fn fail(mut request: hyper::Request<Incoming>, path: String) -> Result<(),
 }
 
 #[tokio::test]
-async fn a_read_is_asked_again_and_a_write_is_not() {
-    let asked = Arc::new(Mutex::new(Vec::new()));
-    let seen = Arc::clone(&asked);
+async fn a_read_is_retried_and_a_write_is_not() {
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&calls);
     let dial = move |url: String| {
         let seen = Arc::clone(&seen);
         async move {
@@ -97,7 +99,7 @@ async fn a_read_is_asked_again_and_a_write_is_not() {
                 let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
                 seen.lock().push(format!("{method} {url}"));
                 let failed = fail(request, method);
-                async move { failed.await.map(|()| Response::new(Broken)) }
+                async move { failed.await.map(|()| Response::new(BrokenBody)) }
             });
             let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
             tokio::spawn(server.serve_connection(TokioIo::new(far), service));
@@ -107,13 +109,13 @@ async fn a_read_is_asked_again_and_a_write_is_not() {
     let options = Options::new(["http://a", "https://b"]);
     let mut kv = KvClient::new(Connection::open_with(options, dial).await.unwrap());
     kv.put(put()).await.unwrap_err();
-    assert_eq!(std::mem::take(&mut *asked.lock()), ["Put http://a"]);
+    assert_eq!(std::mem::take(&mut *calls.lock()), ["Put http://a"]);
     kv.range(get()).await.unwrap_err();
-    assert_eq!(*asked.lock(), ["Range https://b", "Range http://a", "Range https://b"]);
+    assert_eq!(*calls.lock(), ["Range https://b", "Range http://a", "Range https://b"]);
 }
 
 #[tokio::test]
-async fn rule_27_1_a_user_whose_token_is_refused_logs_in_anew() {
+async fn rule_27_1_a_user_whose_token_is_rejected_logs_in_again() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("socket");
     let server = serve(&socket).await;
@@ -132,20 +134,20 @@ async fn rule_27_1_a_user_whose_token_is_refused_logs_in_anew() {
     kv.put(put()).await.expect("users need no token while authentication is off");
     for _ in 0..2 {
         auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
-        kv.put(put()).await.expect("the token is a new one");
+        kv.put(put()).await.expect("the client logs in again");
         auth.auth_disable(pb::AuthDisableRequest {}).await.unwrap();
     }
     auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
 
     options.user = Some(("root".to_owned(), "wrong".to_owned()));
-    let refused = Connection::open(options).await.unwrap_err();
-    let text = refused.to_string();
+    let error = Connection::open(options).await.unwrap_err();
+    let text = error.to_string();
     assert!(text.contains("\"root\"") && text.contains("authentication failed"), "{text}");
     server.stop().await;
 }
 
 #[tokio::test]
-async fn options_that_cannot_be_used_are_told_and_secrets_are_not() {
+async fn invalid_options_are_reported_without_secrets() {
     let none: [&str; 0] = [];
     let error = Connection::open(Options::new(none)).await.unwrap_err();
     assert!(matches!(error, ConnectError::NoEndpoint));
@@ -161,61 +163,61 @@ async fn options_that_cannot_be_used_are_told_and_secrets_are_not() {
     assert!(matches!(error, ConnectError::Tls { .. }), "{error}");
 }
 
-/// A client of two servers, and the calls that they have got since somebody looked.
+/// Returns a client of two scripted servers, and a function that drains the calls they received.
 async fn two_servers(
     reply: impl Fn(&str, &str) -> Reply + Clone + Send + Sync + 'static,
 ) -> (Client<Connection>, impl Fn() -> Vec<String>) {
-    let asked = Arc::new(Mutex::new(Vec::new()));
-    let seen = Arc::clone(&asked);
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let seen = Arc::clone(&calls);
     let client = scripted::client(&["http://a", "http://b"], move |url, method| {
         seen.lock().push(format!("{method} {url}"));
         reply(url, method)
     });
-    (client.await, move || std::mem::take(&mut *asked.lock()))
+    (client.await, move || std::mem::take(&mut *calls.lock()))
 }
 
 #[tokio::test]
-async fn a_server_that_answers_too_late_is_left() {
-    let (client, asked) = two_servers(|url, _| match url {
-        "http://a" => Reply::Refusal(Status::deadline_exceeded("context deadline exceeded")),
+async fn a_server_side_timeout_causes_failover() {
+    let (client, calls) = two_servers(|url, _| match url {
+        "http://a" => Reply::Error(Status::deadline_exceeded("context deadline exceeded")),
         _ => Reply::message(&[]),
     })
     .await;
     let status = client.put("key", "1").await.unwrap_err();
     assert!(status.is_uncertain(), "{status}");
     client.put("key", "2").await.unwrap();
-    assert_eq!(asked(), ["Put http://a", "Put http://b"]);
+    assert_eq!(calls(), ["Put http://a", "Put http://b"]);
 }
 
 #[tokio::test]
-async fn a_server_whose_answer_breaks_off_is_left() {
-    let (client, asked) = two_servers(|url, _| match url {
-        "http://a" => Reply::Answer(Vec::new(), Some(Status::unavailable("no leader"))),
+async fn an_error_in_the_trailers_causes_failover() {
+    let (client, calls) = two_servers(|url, _| match url {
+        "http://a" => Reply::Stream(Vec::new(), Some(Status::unavailable("no leader"))),
         _ => Reply::message(&[]),
     })
     .await;
     client.put("key", "1").await.unwrap_err();
     client.put("key", "2").await.unwrap();
-    assert_eq!(asked(), ["Put http://a", "Put http://b"]);
+    assert_eq!(calls(), ["Put http://a", "Put http://b"]);
 }
 
 #[tokio::test]
-async fn what_a_learner_refuses_goes_to_the_next_server() {
-    let learner = || Reply::Refusal(Status::failed_precondition(LEARNER));
-    let (client, asked) = two_servers(move |url, _| match url {
+async fn a_call_that_a_learner_rejects_goes_to_the_next_server() {
+    let learner = || Reply::Error(Status::failed_precondition(LEARNER));
+    let (client, calls) = two_servers(move |url, _| match url {
         "http://a" => learner(),
         _ => Reply::message(&[]),
     })
     .await;
     client.put("key", "value").await.unwrap();
-    assert_eq!(asked(), ["Put http://a", "Put http://b"]);
+    assert_eq!(calls(), ["Put http://a", "Put http://b"]);
 
     let (client, _) = two_servers(move |_, _| learner()).await;
     let error = client.put("key", "value").await.unwrap_err();
-    assert_eq!(error.status().unwrap().message(), LEARNER, "there is nobody else");
+    assert_eq!(error.status().unwrap().message(), LEARNER, "all endpoints are learners");
     let (client, _) = two_servers(move |url, _| match url {
         "http://a" => learner(),
-        _ => Reply::Refusal(Status::unavailable("it stops")),
+        _ => Reply::Error(Status::unavailable("the server is stopping")),
     })
     .await;
     let error = client.get("key").await.unwrap_err();

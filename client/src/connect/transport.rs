@@ -1,4 +1,5 @@
-//! One HTTP/2 connection: its handshake, and the probe that tells a slow call from a dead server.
+//! One HTTP/2 connection: its handshake, and the health probe that distinguishes a slow call from a
+//! dead server.
 
 use std::io;
 use std::pin::Pin;
@@ -26,7 +27,7 @@ use crate::call::HAS_LEADER;
 use crate::failure::{FailureKind, NO_LEADER};
 use crate::planted::{Bug, planted};
 
-/// The receive window of a connection is unlimited, and only each stream has one. Otherwise a few
+/// The connection window is the maximum, so flow control applies only per stream. Otherwise a few
 /// unread responses would block all others.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
@@ -53,9 +54,9 @@ pub(super) struct Settings {
 pub(super) struct Transport {
     sender: SendRequest<Body>,
     origin: Uri,
-    /// Both the wait before a probe and its timeout: half of the connect timeout.
+    /// Both the delay before a probe and its timeout: half of the connect timeout.
     probe_interval: Duration,
-    /// When the last probe ended, and what it found. All waiting calls share one probe.
+    /// The end time and result of the last probe. All waiting calls share one probe.
     last_probe: Mutex<Option<(Instant, Result<(), Diagnosis>)>>,
     unhealthy: Arc<Notify>,
 }
@@ -91,7 +92,8 @@ impl Transport {
     ) -> Result<Reply, Diagnosis> {
         let mut uri = self.origin.clone().into_parts();
         uri.path_and_query = request.uri().path_and_query().cloned().or(uri.path_and_query);
-        *request.uri_mut() = Uri::from_parts(uri).expect("the origin has all parts of a URI");
+        *request.uri_mut() =
+            Uri::from_parts(uri).expect("the endpoint URI has a scheme, an authority and a path");
         let agent = HeaderValue::from_static(concat!("revd-client/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().entry(USER_AGENT).or_insert(agent);
         let lost = |error: hyper::Error| (FailureKind::ConnectionLost, causes(&error));
@@ -100,8 +102,8 @@ impl Transport {
         Reply::read(response, awaits_first_frame).await.map_err(lost)
     }
 
-    /// Probes the server periodically, and resolves when it does not respond or, if that matters,
-    /// has no leader.
+    /// Probes the server periodically. Resolves when it does not respond, or when it has no leader
+    /// and `needs_leader` is set.
     pub(super) async fn until_unhealthy(&self, needs_leader: bool) -> Diagnosis {
         loop {
             sleep(self.probe_interval).await;
@@ -144,7 +146,7 @@ impl Transport {
             Ok(Ok(reply)) if reply.error().is_some_and(|error| error.message() == NO_LEADER) => {
                 Err((FailureKind::NoLeader, NO_LEADER.to_owned()))
             }
-            // If the connection broke, the waiting calls learn it themselves.
+            // If the connection broke, the waiting calls fail by themselves.
             Ok(_) => Ok(()),
             Err(_) => Err((FailureKind::Timeout, "the server has stopped responding".to_owned())),
         }
@@ -171,15 +173,15 @@ async fn handshake(address: &Address, settings: &Settings) -> Result<SendRequest
         Ok(Err(found)) => found,
         _ => (FailureKind::ConnectionLost, causes(&error)),
     })?;
-    // It ends with the last sender and stream. Its errors reach the calls.
+    // The task exits when the last sender and stream are dropped. The calls receive its errors.
     tokio::spawn(connection);
     let closed = || (FailureKind::ConnectionLost, "the connection was closed".to_owned());
     preface.await.map_err(|_| closed())??;
     Ok(sender)
 }
 
-/// Reports how the server's side of the connection begins. hyper would reduce each failure at this
-/// point to "connection closed".
+/// A stream wrapper that reports the server's first byte, or the error in its place. hyper would
+/// reduce every failure at this point to "connection closed".
 struct PrefaceCheck {
     io: Box<dyn Io>,
     has_tls: bool,
@@ -199,7 +201,7 @@ impl PrefaceCheck {
         });
     }
 
-    /// After a failed write, the server's reason may still be in the receive buffer.
+    /// After a failed write, the server's TLS alert may still be in the receive buffer.
     fn written<T>(&mut self, cx: &mut Context<'_>, result: io::Result<T>) -> Poll<io::Result<T>> {
         if let (Err(error), Some(_)) = (&result, &self.report) {
             let _ = Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut [0]));

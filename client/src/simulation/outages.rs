@@ -1,14 +1,17 @@
-//! Clients of three real members, over sockets, while a member is frozen or partitioned, the
-//! cluster is restored from a backup, or a client's runtime stalls. Each seed runs with and without
-//! TLS and users, and chooses the order and time of the faults, their victims and the connectors.
-//! Threads and sockets are real, so a seed does not fix the interleaving.
+//! Fault injection for clients of three real members over sockets: a member is frozen or
+//! partitioned, the cluster is restored from a backup, or a client's runtime stalls.
 //!
-//! Workers compete for one lock throughout. It is checked that
+//! Each seed runs with and without TLS and authentication. The seed determines the order and timing
+//! of the faults, the members that they affect, and how the clients connect. Threads and sockets
+//! are real, so a seed does not fix the interleaving.
+//!
+//! Workers compete for one lock throughout. The simulation checks that:
 //!
 //! - no operation hangs;
-//! - a session acquires the lock only when no other holder's session claims to be alive;
-//! - logins, reads, watches and waits for the lock move from the victim to a healthy member;
-//! - a watch delivers each write once and in order, and reports a restore.
+//! - a session acquires the lock only when no other session that holds it still reports its lease
+//!   as alive;
+//! - logins, reads, watches and lock waits fail over from the affected member to a healthy member;
+//! - a watch delivers each write once and in order, and returns an error after a restore.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,13 +24,13 @@ use tokio::task::{LocalSet, spawn_blocking, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::planted::{Bug, plant};
-use crate::testbed::{Cluster, Connector, SOON, backup, retry};
+use crate::testbed::{Cluster, Connector, TEST_TIMEOUT, backup, retry};
 use crate::{Client, Connection, Error, FailureKind, Lock, Session, Txn, Watch, request};
 
 const TTL: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The limit for an operation while a planted bug is searched, which may make it hang.
+/// The timeout of an operation while searching for a planted bug, which may cause a hang.
 const SEARCH_LIMIT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +45,7 @@ type Checked<T = ()> = Result<T, String>;
 
 /// What the tasks of a run share.
 struct Observer {
-    /// An operation that takes longer hangs.
+    /// An operation that takes longer counts as a hang.
     limit: Duration,
     holders: RefCell<Vec<Rc<Session<Connection>>>>,
     acquisitions: Cell<u64>,
@@ -56,7 +59,7 @@ struct Held {
     observer: Rc<Observer>,
 }
 
-/// Runs before the lock is dropped, so the holder gives up its claim first.
+/// Runs before the lock is dropped, so the holder is unregistered before the lock is released.
 impl Drop for Held {
     fn drop(&mut self) {
         self.observer.holders.borrow_mut().retain(|holder| !Rc::ptr_eq(holder, &self.session));
@@ -123,32 +126,32 @@ impl Observer {
         self.within("a wait for the lock", attempts).await?
     }
 
-    /// Takes turns with the lock until a check fails.
-    async fn work(self: Rc<Self>, client: Client<Connection>, mut chance: Chance) -> Checked {
+    /// Acquires and releases the lock repeatedly, until a check fails.
+    async fn work(self: Rc<Self>, client: Client<Connection>, mut rng: Chance) -> Checked {
         loop {
-            sleep(Duration::from_millis(chance.between(50, 250))).await;
+            sleep(Duration::from_millis(rng.between(50, 250))).await;
             if self.is_paused.get() {
                 continue;
             }
             let Some(held) = self.try_hold(&client).await? else { continue };
             let write = Txn::new().when(held.lock.is_held()).then(request::put("log", "worker"));
             drop(self.within("a write", client.txn(write)).await?);
-            sleep(Duration::from_millis(chance.below(50))).await;
+            sleep(Duration::from_millis(rng.below(50))).await;
         }
     }
 }
 
 struct Run {
     cluster: Cluster,
-    chance: Chance,
+    rng: Chance,
     observer: Rc<Observer>,
 }
 
 impl Run {
-    /// A client of these members that has made a successful read. No attempt at that may run into
-    /// its deadline, because dead endpoints are to be left much earlier.
+    /// Returns a client of these members after a successful read. No attempt may reach its
+    /// deadline, because failover from a dead endpoint must happen much earlier.
     async fn client(&mut self, members: std::ops::Range<usize>) -> Checked<Client<Connection>> {
-        let connector = self.chance.pick(&[Connector::BuiltIn, Connector::Custom]);
+        let connector = self.rng.pick(&[Connector::BuiltIn, Connector::Custom]);
         let mut options = self.cluster.options(members);
         options.connect_timeout = CONNECT_TIMEOUT;
         let open = async {
@@ -181,8 +184,8 @@ impl Run {
         self.observer.within("a read", attempts).await?
     }
 
-    /// Follows a watch of "log" to a revision, or to its error.
-    async fn follow(&self, watch: &mut Watch<Connection>, last: i64) -> Checked<Option<Error>> {
+    /// Reads a watch of the key "log" up to revision `last`. Returns its error, if it fails first.
+    async fn read_watch(&self, watch: &mut Watch<Connection>, last: i64) -> Checked<Option<Error>> {
         let mut version = None;
         loop {
             let changes = match self.observer.within("a watch", watch.next()).await? {
@@ -202,7 +205,7 @@ impl Run {
 
     /// Freezes or partitions a member on which a watch, a lock holder and a waiter depend.
     async fn lose_member(&mut self, fault: fn(&Cluster, usize)) -> Checked {
-        let victim = self.chance.place(3);
+        let victim = self.rng.place(3);
         let healthy = self.client(victim + 1..victim + 3).await?;
         let trapped = self.client(victim..victim + 1).await?;
         // Separate connections, so that none of them learns of the fault from another.
@@ -214,13 +217,13 @@ impl Run {
         let held = self.observer.hold(&trapped).await?;
         let observer = Rc::clone(&self.observer);
         let waiting = spawn_local(async move { observer.hold(&waiter).await.map(drop) });
-        sleep(Duration::from_millis(self.chance.below(300))).await;
+        sleep(Duration::from_millis(self.rng.below(300))).await;
 
         fault(&self.cluster, victim);
         self.client(victim..victim + 3).await?;
         self.read(&reader).await?;
         let revision = retry(async || healthy.put("log", "during").await).await;
-        if let Some(error) = self.follow(&mut watch, revision).await? {
+        if let Some(error) = self.read_watch(&mut watch, revision).await? {
             return Err(format!("a watch fails: {error}"));
         }
         waiting.await.unwrap()?;
@@ -234,22 +237,22 @@ impl Run {
     }
 
     async fn restore(&mut self) -> Checked {
-        let first = self.chance.place(3);
+        let first = self.rng.place(3);
         let client = self.client(first..first + 3).await?;
         let snapshot = retry(async || backup(&client).await).await;
         let mut watch = retry(async || client.watch("log").await).await;
         let held = self.observer.hold(&client).await?;
         for _ in 0..20 {
             let revision = retry(async || client.put("log", "lost").await).await;
-            self.follow(&mut watch, revision).await?;
+            self.read_watch(&mut watch, revision).await?;
         }
-        // A watch can tell only while the revision is still lower.
+        // A watch can detect the restore only while the revision is still lower.
         self.observer.is_paused.set(true);
         self.cluster.stop().await;
         // No client can know of a restore at once, so the operator waits for the longest TTL.
         sleep(TTL).await;
         self.cluster.restore(&snapshot).await;
-        match self.follow(&mut watch, i64::MAX).await? {
+        match self.read_watch(&mut watch, i64::MAX).await? {
             Some(Error::RevisionWentBack { .. }) => self.observer.is_paused.set(false),
             other => return Err(format!("a watch ends with {other:?} after a restore")),
         }
@@ -271,12 +274,12 @@ impl Run {
                     }
                 }
             });
-            (runtime, acquired)
+            (StalledRuntime(Some(runtime)), acquired)
         });
         let (runtime, acquired) = self.observer.within("a second runtime", stalled).await?.unwrap();
         let held = self.observer.register(acquired);
         let taken_over = self.observer.hold(&rival).await;
-        runtime.shutdown_background();
+        drop(runtime);
         held.and(taken_over).map(drop)
     }
 
@@ -294,6 +297,16 @@ impl Run {
     }
 }
 
+/// A runtime that no thread drives. Unlike a plain one, it may be dropped in async code, which
+/// happens when an observer ends the run first.
+struct StalledRuntime(Option<Runtime>);
+
+impl Drop for StalledRuntime {
+    fn drop(&mut self) {
+        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
@@ -307,15 +320,15 @@ fn run(seed: u64, (tls, users): (bool, bool), faults: &[Fault], bug: Option<Bug>
             cluster.add_root().await;
         }
         let observer = Rc::new(Observer {
-            limit: if bug.is_some() { SEARCH_LIMIT } else { SOON },
+            limit: if bug.is_some() { SEARCH_LIMIT } else { TEST_TIMEOUT },
             holders: RefCell::default(),
             acquisitions: Cell::default(),
             is_paused: Cell::default(),
         });
-        let mut run = Run { cluster, chance: Chance::new(seed), observer: Rc::clone(&observer) };
+        let mut run = Run { cluster, rng: Chance::new(seed), observer: Rc::clone(&observer) };
         let mut worker = async |first| {
             let client = run.client(first..first + 3).await?;
-            Checked::Ok(Rc::clone(&observer).work(client, Chance::new(run.chance.next())))
+            Checked::Ok(Rc::clone(&observer).work(client, Chance::new(run.rng.next())))
         };
         let workers = (worker(0).await?, worker(1).await?);
         tokio::select! {
@@ -332,12 +345,12 @@ const SECURITY: [(bool, bool); 4] = [(false, false), (true, false), (false, true
 #[test]
 fn no_operation_hangs_and_no_lock_has_two_holders() {
     let all = runs::each(Seeds::wanted(8 / revd_sim::sample(8)), |seed| {
-        let mut chance = Chance::new(seed);
+        let mut rng = Chance::new(seed);
         let runs = SECURITY.map(|security| {
             let mut faults =
                 [Fault::Freeze, Fault::Partition, Fault::Restore, Fault::StalledClient];
-            faults.sort_by_cached_key(|_| chance.next());
-            let seed = chance.next();
+            faults.sort_by_cached_key(|_| rng.next());
+            let seed = rng.next();
             std::thread::spawn(move || {
                 let failed = |what| panic!("(TLS, users) = {security:?}, {faults:?}: {what}");
                 run(seed, security, &faults, None).unwrap_or_else(failed)

@@ -1,4 +1,4 @@
-//! The typed calls.
+//! Tests of the typed calls.
 
 use super::*;
 use crate::authpb::permission;
@@ -57,7 +57,7 @@ async fn only_a_transaction_without_writes_is_repeated() {
         [(Txn::new().then(get("k")), true), (Txn::new().otherwise(delete("k")), false)]
     {
         let client = scripted::client(&["http://a", "http://b"], |url, _| match url {
-            "http://a" => Reply::Refusal(Status::unavailable("etcdserver: request timed out")),
+            "http://a" => Reply::Error(Status::unavailable("etcdserver: request timed out")),
             _ => Reply::message(&[]),
         });
         assert_eq!(client.await.txn(Txn::new().then(nested)).await.is_ok(), is_repeated);
@@ -143,7 +143,7 @@ async fn members_and_maintenance_have_typed_calls() {
 async fn a_snapshot_that_is_corrupt_or_stalls_is_an_error() {
     let download = async |end: Option<Status>| {
         let part = [&[0x1a, 40][..], &[7; 40]].concat();
-        let reply = move |_: &str, _: &str| Reply::Answer(vec![part.clone()], end.clone());
+        let reply = move |_: &str, _: &str| Reply::Stream(vec![part.clone()], end.clone());
         backup(&scripted::client(&["http://a"], reply).await).await.unwrap_err()
     };
     assert!(matches!(download(Some(Status::ok(""))).await, Error::SnapshotChecksum));

@@ -1,11 +1,11 @@
-//! What sessions, locks and watches promise.
+//! Tests of the guarantees of sessions, locks and watches.
 
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 
 use super::*;
 use crate::scripted::{self, Reply};
-use crate::testbed::{Cluster, SOON, backup, retry};
+use crate::testbed::{Cluster, TEST_TIMEOUT, backup, retry};
 use crate::{Txn, Watch, request};
 
 const TTL: Duration = Duration::from_secs(600);
@@ -32,7 +32,7 @@ async fn a_lock_that_is_dropped_outside_of_a_runtime_is_released() {
     let (first, second) = (client.session(TTL).await.unwrap(), client.session(TTL).await.unwrap());
     let lock = first.lock("lock").await.unwrap();
     std::thread::spawn(move || drop(lock)).join().unwrap();
-    timeout(SOON, second.lock("lock")).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, second.lock("lock")).await.unwrap().unwrap();
     server.stop().await;
 }
 
@@ -59,7 +59,7 @@ async fn a_watch_starts_when_it_is_created() {
     let (server, client) = start().await;
     let mut watch = client.watch_from("key", 0);
     let revision = client.put("key", "value").await.unwrap();
-    let changes = timeout(SOON, watch.next()).await.unwrap().unwrap();
+    let changes = timeout(TEST_TIMEOUT, watch.next()).await.unwrap().unwrap();
     assert_eq!(changes.events[0].kv.as_ref().unwrap().mod_revision, revision);
     server.stop().await;
 }
@@ -72,10 +72,10 @@ async fn an_error_ends_a_watch_and_its_stream() {
     client.compact(revision, true).await.unwrap();
     let mut watch = client.watch_from("key", 1);
     for _ in 0..2 {
-        let error = timeout(SOON, Watch::next(&mut watch)).await.unwrap().unwrap_err();
+        let error = timeout(TEST_TIMEOUT, Watch::next(&mut watch)).await.unwrap().unwrap_err();
         assert!(matches!(error, Error::Compacted { .. }) && watch.has_ended(), "{error}");
     }
-    let items: Vec<_> = timeout(SOON, client.watch_from("key", 1).collect()).await.unwrap();
+    let items: Vec<_> = timeout(TEST_TIMEOUT, client.watch_from("key", 1).collect()).await.unwrap();
     assert!(matches!(items[..], [Err(Error::Compacted { .. })]), "{items:?}");
     server.stop().await;
 }
@@ -96,19 +96,19 @@ async fn notifications_name_their_range_and_show_progress() {
             }
         }
     };
-    let progress = timeout(SOON, progress).await.unwrap();
+    let progress = timeout(TEST_TIMEOUT, progress).await.unwrap();
     assert_eq!((progress.range, progress.changes.header.revision), (None, revision));
     server.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_lags_is_not_taken_for_a_restore() {
+async fn a_lagging_member_is_not_mistaken_for_a_restore() {
     let at = |revision: u8| vec![0x0a, 2, 0x18, revision];
     let client = scripted::client(&["http://a"], move |_, method| match method {
         "Range" => Reply::message(&at(9)),
         _ => {
-            let created = [&at(3)[..], &scripted::WATCH_BEGINS].concat();
-            Reply::Answer(vec![created, scripted::changes(&[10], false)], None)
+            let created = [&at(3)[..], &scripted::WATCH_CREATED].concat();
+            Reply::Stream(vec![created, scripted::changes(&[10], false)], None)
         }
     });
     let client = client.await;
@@ -127,22 +127,22 @@ async fn a_restore_ends_watches_and_a_session_whose_lock_it_has_lost() {
     cluster.stop().await;
     cluster.restore(&snapshot).await;
 
-    let error = timeout(SOON, client.watch_from("key", revision + 1).next()).await.unwrap();
+    let error = timeout(TEST_TIMEOUT, client.watch_from("key", revision + 1).next()).await.unwrap();
     let Err(Error::RevisionWentBack { seen, current, .. }) = error else { panic!("{error:?}") };
     assert_eq!((seen, current), (revision, 1));
-    timeout(SOON, session.ended()).await.unwrap();
-    // What begins after the restore is not affected.
+    timeout(TEST_TIMEOUT, session.ended()).await.unwrap();
+    // A watch that starts after the restore is not affected.
     let listed = retry(async || client.list("key").await).await;
     let mut watch = client.watch_from("key", listed.revision + 1);
     client.put("key", "new").await.unwrap();
-    timeout(SOON, watch.next()).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, watch.next()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn mistakes_are_permanent_errors_of_bounded_length() {
+async fn invalid_requests_cause_permanent_errors_of_bounded_length() {
     let (server, client) = start().await;
     for mut watch in [client.watch_from(Keys::between("b", "a"), 1), client.watch_from("a", -1)] {
-        let error = timeout(SOON, watch.next()).await.unwrap().unwrap_err();
+        let error = timeout(TEST_TIMEOUT, watch.next()).await.unwrap().unwrap_err();
         assert!(!error.is_transient() && !error.is_uncertain(), "{error}");
     }
     let error = client.put("k".repeat(3 << 20), "").await.unwrap_err();

@@ -1,4 +1,5 @@
-//! Watches. `subscription` has the protocol; this file starts it early, and makes it cancel safe.
+//! Resumable watches. This module starts a watch in the background and makes it cancel safe;
+//! `subscription` implements the protocol.
 
 mod subscription;
 
@@ -28,8 +29,8 @@ pub(crate) use subscription::Subscription;
 /// A watch that survives the loss of its server: it resumes at the next revision on a member that
 /// has a leader, with no change missing or repeated. Fragments are joined into whole revisions.
 ///
-/// Its first error ends it. From then on [`Watch::next`] returns that error, and the [`Stream`]
-/// returns `None`. Dropping it cancels it.
+/// The first error ends the watch. From then on [`Watch::next`] returns that error, and the
+/// [`Stream`] returns `None`. Dropping the watch cancels it.
 pub struct Watch<C> {
     state: State<C>,
     progress_requests: Arc<Notify>,
@@ -69,14 +70,15 @@ pub struct Notification {
     pub changes: Changes,
 }
 
-/// With progress notifications, an idle watch resumes after the revisions that get compacted.
+/// Requests progress notifications, which advance an idle watch's resume revision. Otherwise that
+/// revision would eventually be compacted.
 fn from_revision(keys: impl Into<Keys>, start_revision: i64) -> Vec<pb::WatchCreateRequest> {
     vec![pb::WatchCreateRequest { start_revision, progress_notify: true, ..request::watch(keys) }]
 }
 
 impl<C: Channel> Client<C> {
-    /// Watches keys from now on, and waits until a server has confirmed it: every change after this
-    /// has returned is delivered.
+    /// Watches keys from now on, and waits for the server's confirmation. Every change after this
+    /// returns is delivered.
     ///
     /// # Errors
     /// [`Error::Call`].
@@ -84,7 +86,7 @@ impl<C: Channel> Client<C> {
         self.watch_with(from_revision(keys, 0)).await
     }
 
-    /// As [`Client::watch_all`], and waits until a server has confirmed each range.
+    /// Like [`Client::watch_all`], but waits until a server has confirmed each range.
     ///
     /// # Errors
     /// [`Error::Call`].
@@ -96,20 +98,20 @@ impl<C: Channel> Client<C> {
         }
     }
 
-    /// Watches keys from a past or future revision on; 0 means from now on.
+    /// Watches keys from a past or future revision. Revision 0 means from now on.
     pub fn watch_from(&self, keys: impl Into<Keys>, revision: i64) -> Watch<C> {
         self.watch_all(from_revision(keys, revision))
     }
 
-    /// Watches several ranges, each with all options of a watch. The order of changes is kept
+    /// Watches several ranges, each with all options of a `WatchCreateRequest`. Changes are ordered
     /// within each range.
     ///
-    /// The watch starts in the background. A range without a start revision gets every later write
-    /// of this client and its clones, because these wait for it, for at most the call timeout.
-    /// Outside of a tokio runtime, the watch starts when it is first polled.
-    pub fn watch_all(&self, asked: Vec<pb::WatchCreateRequest>) -> Watch<C> {
-        let is_from_now = asked.iter().any(|range| range.start_revision == 0);
-        let mut subscription = Box::new(Subscription::new(self.clone(), asked));
+    /// The watch starts in the background. A range without a start revision sees every later write
+    /// of this client and its clones, because those writes wait for the watch to start, for at most
+    /// the call timeout. Outside a tokio runtime, the watch starts when it is first polled.
+    pub fn watch_all(&self, ranges: Vec<pb::WatchCreateRequest>) -> Watch<C> {
+        let is_from_now = ranges.iter().any(|range| range.start_revision == 0);
+        let mut subscription = Box::new(Subscription::new(self.clone(), ranges));
         let Ok(runtime) = Handle::try_current() else { return Watch::idle(subscription) };
         let progress_requests = subscription.progress_requests();
         let (barrier, limit) = (is_from_now.then(|| self.starting.register()), self.call_timeout());
@@ -132,7 +134,7 @@ impl<C: Channel> Client<C> {
         Watch { state: State::Busy(Mutex::new(Box::pin(started))), progress_requests }
     }
 
-    /// As [`Client::watch_from`] without a task, for a caller that polls the watch next.
+    /// Like [`Client::watch_from`] without a background task, for a caller that polls immediately.
     pub(crate) fn watch_lazily(&self, keys: impl Into<Keys>, revision: i64) -> Watch<C> {
         Watch::idle(Box::new(Subscription::new(self.clone(), from_revision(keys, revision))))
     }
@@ -164,7 +166,8 @@ impl<C: Channel> Watch<C> {
         poll_fn(|cx| self.poll_notification(cx)).await
     }
 
-    /// Requests a progress notification. A server ignores the request while the watch lags.
+    /// Requests a progress notification. The server ignores the request while the watch is catching
+    /// up.
     pub fn request_progress(&self) {
         self.progress_requests.notify_one();
     }
@@ -198,7 +201,9 @@ impl<C: Channel> Watch<C> {
                     }
                     Some((_, Err(error))) => self.state = State::Ended(error),
                     None => {
-                        let status = Status::cancelled("the runtime that created it has shut down");
+                        let status = Status::cancelled(
+                            "the tokio runtime that created the watch has shut down",
+                        );
                         let error = Error::of_call("start a watch".to_owned())(status);
                         self.state = State::Ended(error);
                     }
@@ -244,20 +249,20 @@ mod tests {
 
     use super::subscription::revision;
     use super::*;
-    use crate::scripted::{self, Reply, WATCH_BEGINS, changes};
+    use crate::scripted::{self, Reply, WATCH_CREATED, changes};
 
     #[tokio::test(start_paused = true)]
-    async fn a_watch_beside_a_ticker_goes_on_after_an_outage() {
-        let begun = Instant::now();
+    async fn a_watch_that_is_polled_in_a_select_resumes_after_an_outage() {
+        let started = Instant::now();
         let client = scripted::client(&["http://a"], move |_, _| {
-            match begun.elapsed() < Duration::from_secs(2) {
-                true => Reply::Refusal(Status::unavailable("an outage")),
-                false => Reply::Answer(vec![WATCH_BEGINS.to_vec(), changes(&[7], false)], None),
+            match started.elapsed() < Duration::from_secs(2) {
+                true => Reply::Error(Status::unavailable("an outage")),
+                false => Reply::Stream(vec![WATCH_CREATED.to_vec(), changes(&[7], false)], None),
             }
         });
         let mut watch = client.await.watch_from("key", 7);
         let mut ticks = interval(Duration::from_millis(300));
-        let heard = async {
+        let received = async {
             loop {
                 tokio::select! {
                     changes = watch.next() => return changes,
@@ -265,31 +270,34 @@ mod tests {
                 }
             }
         };
-        let heard = timeout(Duration::from_secs(60), heard).await;
-        assert_eq!(heard.expect("the ticks do not hold it up").unwrap().events.len(), 1);
+        let received = timeout(Duration::from_secs(60), received).await;
+        assert_eq!(received.expect("the ticks do not delay it").unwrap().events.len(), 1);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_revision_that_breaks_off_between_fragments_is_told_once_and_whole() {
+    async fn a_revision_interrupted_between_fragments_is_delivered_once_and_whole() {
         let calls = Arc::new(AtomicUsize::new(0));
         let client = scripted::client(&["http://a"], move |_, _| {
-            let (told, end) = match calls.fetch_add(1, Ordering::Relaxed) {
-                0 => (vec![changes(&[7, 8], true)], Some(Status::unavailable("it stops"))),
+            let (delivered, end) = match calls.fetch_add(1, Ordering::Relaxed) {
+                0 => (
+                    vec![changes(&[7, 8], true)],
+                    Some(Status::unavailable("the server is stopping")),
+                ),
                 _ => (vec![changes(&[8], true), changes(&[8, 8, 9], false)], None),
             };
-            Reply::Answer([vec![WATCH_BEGINS.to_vec()], told].concat(), end)
+            Reply::Stream([vec![WATCH_CREATED.to_vec()], delivered].concat(), end)
         });
         let mut watch = client.await.watch_from("key", 7);
-        let mut told = Vec::new();
-        while told.last() != Some(&9) {
-            told.extend(watch.next().await.unwrap().events.iter().map(revision));
-            let next = told.last().unwrap() + 1;
+        let mut delivered = Vec::new();
+        while delivered.last() != Some(&9) {
+            delivered.extend(watch.next().await.unwrap().events.iter().map(revision));
+            let next = delivered.last().unwrap() + 1;
             let State::Idle(subscription) = &watch.state else { panic!("{watch:?} is not idle") };
             assert_eq!(
                 subscription.ranges[0].start_revision, next,
-                "it resumes behind what was told"
+                "it resumes after the delivered revisions"
             );
         }
-        assert_eq!(told, [7, 8, 8, 8, 9]);
+        assert_eq!(delivered, [7, 8, 8, 8, 9]);
     }
 }

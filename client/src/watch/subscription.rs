@@ -50,21 +50,23 @@ pub(crate) struct Subscription<C> {
 
 struct OpenStream {
     responses: Streaming<pb::WatchResponse>,
-    /// How many ranges the server has created or rejected. It does so in their order, and a
-    /// rejected one has no id.
+    /// How many ranges the server has created or rejected. Responses are matched by their order,
+    /// because a rejection has no watch id.
     created: usize,
     /// The events of a fragment's last revision, which may continue in the next fragment.
     partial: Vec<Event>,
-    /// Dropping it ends the requests. HTTP/2 frees a stream only after both directions have ended.
+    /// Dropping this closes the request stream. HTTP/2 frees a stream only after both directions
+    /// are closed.
     _requests: oneshot::Sender<()>,
 }
 
-/// The create requests, and then progress requests. Some servers end a watch with its requests.
+/// The request stream: create requests, and then progress requests. It stays open, because some
+/// servers cancel a watch when its request stream closes.
 struct Requests {
     creates: std::vec::IntoIter<pb::WatchCreateRequest>,
     progress_requests: Arc<Notify>,
     next_progress: Pin<Box<OwnedNotified>>,
-    /// `None` after the end.
+    /// `None` once the stream is closed.
     closed: Option<oneshot::Receiver<()>>,
 }
 
@@ -104,7 +106,8 @@ pub(super) fn revision(event: &Event) -> i64 {
 impl<C: Channel> Subscription<C> {
     pub(crate) fn new(client: Client<C>, mut ranges: Vec<pb::WatchCreateRequest>) -> Self {
         (1..).zip(&mut ranges).for_each(|(id, range)| range.watch_id = id);
-        // A start revision may be in the future, unless the client has seen the one before it.
+        // A start revision may be in the future, so only a revision that the client has seen counts
+        // as reached.
         let start = ranges.iter().map(|range| range.start_revision).max().unwrap_or(0);
         Self {
             seen: client.seen().min(start.saturating_sub(1)),
@@ -151,7 +154,7 @@ impl<C: Channel> Subscription<C> {
         }
     }
 
-    /// Waits for a notification, or until the watch has started on a later stream than its first.
+    /// Waits for a notification, or until the watch has resumed on a new stream.
     pub(crate) async fn change_or_reconnect(mut self) -> Result<(), Error> {
         while self.received.is_empty() && !(self.streams > 1 && self.is_started()) {
             self.step().await?;
@@ -168,13 +171,14 @@ impl<C: Channel> Subscription<C> {
         };
         match result {
             Ok(stream) => self.stream = stream,
-            // Later, a certificate error may be a step of a rotation. Now it is a wrong setting.
+            // Before the first stream, a certificate error means a misconfiguration. Later, it may
+            // be a passing state of a certificate rotation.
             Err(Failure::Call(error))
                 if self.streams == 0 && error.kind().is_some_and(FailureKind::is_certificate) =>
             {
                 return Err(error);
             }
-            Err(Failure::Call(error)) if error.is_transient() && !self.client.is_end(&error) => {
+            Err(Failure::Call(error)) if error.is_transient() && !self.client.is_final(&error) => {
                 self.last_failure = Some(error);
             }
             Err(Failure::Call(error) | Failure::Final(error)) => return Err(error),
@@ -185,8 +189,8 @@ impl<C: Channel> Subscription<C> {
     async fn open(&mut self) -> Result<OpenStream, Failure> {
         self.backoff.next().await;
         if let Some(index) = self.rejected {
-            // A rejected watch has only a text. A read of the same keys fails with a status, and
-            // makes the connection renew an expired token.
+            // A rejected watch has only a reason text, no status code. A read of the same keys
+            // fails with a proper status, and makes the connection renew an expired token.
             let read = request::get(keys(&self.ranges[index]));
             self.client.range(pb::RangeRequest { count_only: true, ..read }).await?;
         }
@@ -204,7 +208,7 @@ impl<C: Channel> Subscription<C> {
         Ok(OpenStream { responses, created: 0, partial: Vec::new(), _requests })
     }
 
-    /// Handles one response. Returns the stream if it is still of use.
+    /// Handles one response. Returns the stream unless it must be reopened.
     async fn receive(&mut self, mut stream: OpenStream) -> Result<Option<OpenStream>, Failure> {
         let limit = self.client.call_timeout();
         let response = match stream.created < self.ranges.len() {
@@ -271,7 +275,7 @@ impl<C: Channel> Subscription<C> {
     ) -> Result<(), Error> {
         let mut events = std::mem::take(partial);
         events.extend(response.decode_events().map_err(|why| Error::Answer {
-            attempt: "read changes".to_owned(),
+            attempt: "decode watch events".to_owned(),
             why: why.to_string(),
         })?);
         if response.fragment {
@@ -293,7 +297,8 @@ impl<C: Channel> Subscription<C> {
         Ok(())
     }
 
-    /// The server has cancelled a range. Unless the reason is a compaction, it gets one more try.
+    /// Handles the server's cancellation of a range. A compaction or an invalid range is final; any
+    /// other reason is retried once.
     fn cancelled(&mut self, index: usize, response: &pb::WatchResponse) -> Result<(), Error> {
         if response.compact_revision > 0 {
             let keys = keys(&self.ranges[index]).to_string();

@@ -1,8 +1,8 @@
-//! Names the file when a mapped page cannot be read, before the process dies.
+//! A SIGBUS handler that reports which mapped file could not be read before the process dies.
 //!
-//! A mapped page cannot be read if the medium failed or if somebody truncated the file. No call
-//! could return an error then: the kernel sends the thread a SIGBUS, and by default the process
-//! dies without naming the file. The signal handler of this module writes the name, and then lets
+//! A mapped page is unreadable after a device error, or if the file was truncated. Reading mapped
+//! memory cannot return an error. Instead the kernel sends the thread a SIGBUS, and by default the
+//! process dies without naming the file. This handler prints the path and the offset, and then lets
 //! the process die.
 
 use std::mem;
@@ -14,15 +14,16 @@ use libc::{c_int, c_void, siginfo_t};
 use super::registry::{self, Found};
 
 /// The action for SIGBUS before [`install`].
-static EARLIER: OnceLock<libc::sigaction> = OnceLock::new();
+static PREVIOUS_ACTION: OnceLock<libc::sigaction> = OnceLock::new();
 
-/// Makes the process name a mapped file that cannot be read. From now on, a SIGBUS in a
-/// [`Mapping`](crate::Mapping) of a real file writes one line with the file and the offset to
-/// standard error, before the process dies of the signal. Call this at the start of a program;
-/// later calls do nothing.
+/// Installs a SIGBUS handler that names the mapped file that could not be read. From now on, a
+/// SIGBUS in a [`Mapping`](crate::Mapping) of a real file writes one line with the path and the
+/// offset to standard error, before the signal kills the process. Call this at startup; later calls
+/// do nothing.
 ///
-/// A SIGBUS at any other address goes to the earlier handler, or kills the process if there was
-/// none. At most 64 mappings at a time can be named, and of a long path only the last 256 bytes.
+/// A SIGBUS at any other address goes to the previous handler, or kills the process if there was
+/// none. At most 64 mappings are tracked at a time, and only the last 256 bytes of a path are
+/// printed.
 pub fn report_bus_errors() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(install);
@@ -39,7 +40,7 @@ fn install() {
             return;
         }
         // Stored before the handler is installed, so that the handler always finds it.
-        let _ = EARLIER.set(earlier);
+        let _ = PREVIOUS_ACTION.set(earlier);
         let mut ours: libc::sigaction = mem::zeroed();
         let handler: extern "C" fn(c_int, *mut siginfo_t, *mut c_void) = on_bus_error;
         ours.sa_sigaction = handler as libc::sighandler_t;
@@ -60,21 +61,21 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut siginfo_t, context: *mut c_
     let found = if is_fault { registry::find(address) } else { None };
     match found {
         Some(found) => {
-            say(&found);
+            report(&found);
             die(signal, is_fault);
         }
         None => pass_on(signal, info, context, is_fault),
     }
 }
 
-/// Passes the signal to the earlier action.
+/// Passes the signal to the previous action.
 fn pass_on(signal: c_int, info: *mut siginfo_t, context: *mut c_void, is_fault: bool) {
-    let Some(earlier) = EARLIER.get() else {
+    let Some(earlier) = PREVIOUS_ACTION.get() else {
         return die(signal, is_fault);
     };
     match earlier.sa_sigaction {
         libc::SIG_DFL => die(signal, is_fault),
-        // A fault cannot be ignored: the thread would repeat it for ever.
+        // A fault cannot be ignored: the thread would repeat it forever.
         libc::SIG_IGN if is_fault => die(signal, is_fault),
         libc::SIG_IGN => {}
         handler if earlier.sa_flags & libc::SA_SIGINFO != 0 => {
@@ -112,13 +113,13 @@ fn die(signal: c_int, is_fault: bool) {
 }
 
 /// Writes one line with the file and the offset to standard error.
-fn say(found: &Found) {
+fn report(found: &Found) {
     let mut line = Line::new();
     line.push(b"cannot read ");
     line.push(found.path());
     line.push(b" at offset ");
     line.push_number(found.offset);
-    line.push(b" through its mapping: the medium failed, or the file was cut\n");
+    line.push(b" through its mapping: I/O error, or the file was truncated\n");
     let mut rest = line.bytes();
     while !rest.is_empty() {
         // SAFETY: the bytes are borrowed for the call. A closed descriptor only causes an error.

@@ -1,4 +1,4 @@
-//! The memory behind the mappings of a simulated file, under Miri.
+//! Heap memory that backs the mappings of a simulated file under Miri.
 //!
 //! Miri sees every write to this memory. It reports a write to bytes that a slice still borrows,
 //! and a write that races with a reader on another thread. In both cases the holder of the slice
@@ -65,7 +65,7 @@ impl Memory {
             return Ok(());
         }
         let start = self.mapping.check(offset, bytes.len());
-        // SAFETY: the range lies within the memory, and `bytes` lies outside it. The contract of
+        // SAFETY: the range is within the memory, and `bytes` is outside it. The contract of
         // `Mapping::slice` excludes slices of the range; Miri reports a violation.
         unsafe { heap.start.add(start).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
         Ok(())

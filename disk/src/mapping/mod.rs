@@ -1,11 +1,11 @@
-//! Memory maps of files.
+//! Read-only memory mappings of files.
 //!
-//! The holder of a [`Mapping`] can only read it, but others write to the file behind it. A
-//! reference promises that its bytes do not change, so a `&[u8]` is sound only while nobody
-//! rewrites those bytes. Only the crate that decides which pages are reused can know that. Hence
-//! [`Mapping::slice`] is an `unsafe fn`, and that crate has to keep its contract.
+//! A [`Mapping`] is read-only, but the underlying file can still be written. Rust requires that the
+//! bytes of a `&[u8]` do not change, so a slice is sound only while those bytes are not rewritten.
+//! Only the crate that decides which pages are reused can guarantee that. Hence [`Mapping::slice`]
+//! is an `unsafe fn`, and the calling crate must meet its safety requirements.
 
-#![expect(unsafe_code, reason = "slices of mapped files and signal handlers need it")]
+#![expect(unsafe_code, reason = "mapped slices and the signal handler require unsafe code")]
 
 mod bus;
 #[cfg(miri)]
@@ -74,7 +74,7 @@ impl Mapping {
         Ok(Mapping { memory: Arc::new(Mapped { _entry: entry, raw: Raw::Map(raw) }) })
     }
 
-    /// The length in bytes, also beyond the end of the file.
+    /// The length in bytes, including any part past the end of the file.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.memory.raw.len() as u64
@@ -90,8 +90,9 @@ impl Mapping {
     ///
     /// # Safety
     ///
-    /// While the slice lives, nobody may write to these bytes of the file, punch a hole into them,
-    /// or truncate the file below their end. All bytes must lie within the file when they are read.
+    /// While the slice lives, no thread or process may write to these bytes of the file, punch a
+    /// hole in them, or truncate the file below their end. All bytes must be within the file when
+    /// they are read.
     ///
     /// # Panics
     ///
@@ -123,8 +124,8 @@ impl fmt::Debug for Mapping {
     }
 }
 
-/// The memory behind the mappings of one simulated file: a file in memory without a name (`memfd`).
-/// It has a stable address, takes memory only where it is written, and can be written without
+/// The memory that backs the mappings of one simulated file: an anonymous in-memory file (`memfd`).
+/// It has a stable address, uses memory only where it is written, and can be written without
 /// `unsafe`. Miri does not support such files; there the memory comes from the heap.
 #[derive(Debug)]
 pub(crate) struct Memory {
@@ -198,18 +199,18 @@ mod tests {
         let mapping = memory.mapping();
         assert!(memory.is_mapped());
         memory.write(1 << 39, b"far out").unwrap();
-        // SAFETY: nobody writes these bytes any more.
+        // SAFETY: these bytes are not written again.
         assert_eq!(unsafe { mapping.slice(1 << 39, 7) }, b"far out");
         memory.write((1 << 40) - 3, b"cut off").unwrap();
-        // SAFETY: nobody writes these bytes any more.
+        // SAFETY: these bytes are not written again.
         assert_eq!(unsafe { mapping.slice((1 << 40) - 3, 3) }, b"cut");
     }
 
     #[test]
     #[should_panic(expected = "not within a mapping of 4096 bytes")]
-    fn a_range_beyond_the_mapping_is_refused() {
+    fn a_range_beyond_the_mapping_panics() {
         let mapping = Memory::reserve(4096).unwrap().mapping();
-        // SAFETY: nobody writes; the range is refused before it is read.
+        // SAFETY: there is no writer, and the range check panics before anything is read.
         let _ = unsafe { mapping.slice(u64::MAX, 2) };
     }
 }

@@ -1,4 +1,5 @@
-//! Finds the mapped file at an address. Made for a signal handler: no locks, no allocation.
+//! A registry that translates an address in a memory mapping to the mapped file and offset. The
+//! SIGBUS handler reads the registry, so lookups take no locks and do not allocate.
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering, fence};
 /// them does not name the file.
 const MAPPINGS_MAX: usize = 64;
 
-/// The number of bytes that are kept of a path: the last ones.
+/// The maximum stored length of a path. Longer paths keep their last bytes.
 const PATH_MAX: usize = 256;
 
 static SLOTS: [Slot; MAPPINGS_MAX] = [const { Slot::new() }; MAPPINGS_MAX];
@@ -40,7 +41,7 @@ pub(super) struct Entry {
     slot: &'static Slot,
 }
 
-/// The file and offset behind an address.
+/// The file and offset that an address maps to.
 pub(super) struct Found {
     path: [u8; PATH_MAX],
     path_len: usize,
@@ -124,8 +125,8 @@ impl Found {
     }
 }
 
-/// The file and offset behind an address, if its mapping is registered. Safe to call in a signal
-/// handler.
+/// The file and offset that an address maps to, if its mapping is registered. Safe to call in a
+/// signal handler.
 pub(super) fn find(address: usize) -> Option<Found> {
     SLOTS.iter().find_map(|slot| slot.find(address))
 }
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_path_the_end_is_kept() {
+    fn a_long_path_is_truncated_to_its_end() {
         let path = format!("/{}/end", "x".repeat(2 * PATH_MAX));
         let _entry = Entry::enter(2 * NOWHERE, 1, Path::new(&path)).unwrap();
         let (name, _) = name_of(2 * NOWHERE).unwrap();

@@ -1,4 +1,5 @@
-//! The bytes of a simulated file, in pages, and the sectors of a page that a range touches.
+//! Stores the content of a simulated file as a sparse set of pages. Also has helpers that convert
+//! byte ranges to pages and sectors.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -92,7 +93,7 @@ pub(super) fn sectors_of(within: Range<usize>) -> Sectors {
     sectors
 }
 
-/// The sectors of a page that lie completely beyond the end of a file of `len` bytes.
+/// The sectors of a page that are entirely past the end of a file of `len` bytes.
 pub(super) fn beyond(number: u64, len: u64) -> Sectors {
     let within = len.saturating_sub(number * BLOCK as u64).min(BLOCK as u64) as usize;
     match within.div_ceil(SECTOR) {

@@ -1,10 +1,10 @@
-//! Injected faults.
+//! Targeted fault injection: which operations a [`Fault`] matches, and its [`Effect`].
 
 use std::path::Path;
 
 use crate::Operation;
 
-/// A fault that strikes some operations: see [`Sim::inject`](super::Sim::inject).
+/// A fault to inject into matching operations: see [`Sim::inject`](super::Sim::inject).
 ///
 /// ```
 /// use revd_disk::{Effect, Fault, Operation};
@@ -23,13 +23,13 @@ pub struct Fault {
     times: u64,
 }
 
-/// The effect of a fault on the operation that it strikes.
+/// What a fault does to the operation that it hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Effect {
-    /// The operation fails with an input/output error and does nothing. A failed sync loses an
-    /// arbitrary subset of the pending sectors for good: reads still show them, as a page cache
-    /// does, but no later sync writes them.
+    /// The operation fails with an I/O error and does nothing. A failed sync permanently loses an
+    /// arbitrary subset of the pending sectors: reads still return them, as from a page cache, but
+    /// no later sync writes them.
     Io,
     /// The operation fails because the disk is full.
     Full,
@@ -53,20 +53,20 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// True if the effect does not decide how the operation ends, so that other faults may strike
-    /// too.
-    pub(super) fn is_beside(self) -> bool {
+    /// True if the effect does not determine the result of the operation, so that other faults can
+    /// apply too.
+    pub(super) fn is_additional(self) -> bool {
         matches!(self, Effect::Rot | Effect::Slow(_))
     }
 }
 
 impl Fault {
-    /// Strikes the next `operation`, once.
+    /// A fault that hits the next `operation`, once.
     pub fn new(operation: Operation, effect: Effect) -> Fault {
         Fault { operation, effect, path: String::new(), skip: 0, times: 1 }
     }
 
-    /// Strikes only paths that contain `part`.
+    /// Restricts the fault to paths that contain `part`.
     pub fn on(mut self, part: &str) -> Fault {
         self.path = part.to_owned();
         self
@@ -78,13 +78,13 @@ impl Fault {
         self
     }
 
-    /// Strikes `times` times instead of once.
+    /// Applies the fault `times` times instead of once.
     pub fn times(mut self, times: u64) -> Fault {
         self.times = times;
         self
     }
 
-    /// Strikes until [`Sim::heal`](super::Sim::heal) or the next power loss.
+    /// Applies the fault until [`Sim::heal`](super::Sim::heal) or the next power loss.
     pub fn forever(self) -> Fault {
         self.times(u64::MAX)
     }
@@ -93,7 +93,7 @@ impl Fault {
         self.effect
     }
 
-    /// Counts a matching operation. Returns the effect if the fault strikes it.
+    /// Counts a matching operation. Returns the effect if the fault applies to it.
     pub(super) fn strike(&mut self, operation: Operation, path: &Path) -> Option<Effect> {
         if self.operation != operation || !path.to_string_lossy().contains(&self.path) {
             return None;

@@ -1,4 +1,4 @@
-//! A handle of a simulated file.
+//! The implementation of [`File`] for the simulated disk.
 
 use std::fmt;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 
 use super::fault::Effect;
-use super::state::{Asked, Course, InodeId, State, survived};
+use super::state::{InodeId, Progress, Request, State, survived};
 use super::survival::Survival;
 use crate::file::MARK_MAX;
 use crate::real::assert_aligned;
@@ -54,23 +54,23 @@ impl SimFile {
     fn live(&self, operation: Operation) -> Result<MutexGuard<'_, State>, Error> {
         let state = self.state.lock();
         if state.epoch != self.epoch {
-            Err(self.asked(operation).fails(Kind::Crashed))
+            Err(self.request(operation).fails(Kind::Crashed))
         } else {
             Ok(state)
         }
     }
 
-    fn asked(&self, operation: Operation) -> Asked<'_> {
-        Asked { file: Some(self.inode), ..Asked::new(operation, &self.path) }
+    fn request(&self, operation: Operation) -> Request<'_> {
+        Request { file: Some(self.inode), ..Request::new(operation, &self.path) }
     }
 
     fn read<T>(
         &self,
-        asked: &Asked<'_>,
+        request: &Request<'_>,
         work: impl FnOnce(&mut State) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let mut state = self.live(asked.operation)?;
-        state.begin_read(asked)?;
+        let mut state = self.live(request.operation)?;
+        state.begin_read(request)?;
         work(&mut state)
     }
 
@@ -78,26 +78,26 @@ impl SimFile {
     /// changes then.
     fn change(
         &self,
-        asked: &Asked<'_>,
+        request: &Request<'_>,
         grows: bool,
         work: impl FnOnce(&mut State, u64),
     ) -> Result<(), Error> {
-        self.check_writable(asked)?;
-        let mut state = self.live(asked.operation)?;
-        let course = state.begin_plain_change(asked)?;
+        self.check_writable(request)?;
+        let mut state = self.live(request.operation)?;
+        let progress = state.begin_plain_change(request)?;
         if grows {
-            self.check_room(&mut state, asked)?;
+            self.check_space(&mut state, request)?;
         }
         let order = state.next_order();
         work(&mut state, order);
-        survived(course, asked)
+        survived(progress, request)
     }
 
-    fn check_room(&self, state: &mut State, asked: &Asked<'_>) -> Result<(), Error> {
-        let missing = state.inode(self.inode).missing(asked.offset, asked.bytes);
+    fn check_space(&self, state: &mut State, request: &Request<'_>) -> Result<(), Error> {
+        let missing = state.inode(self.inode).missing(request.offset, request.bytes);
         let taken = if state.capacity == u64::MAX { 0 } else { state.allocated() };
         if missing > state.capacity.saturating_sub(taken) {
-            return Err(asked.fails_with(Errno::NOSPC));
+            return Err(request.fails_with(Errno::NOSPC));
         }
         Ok(())
     }
@@ -108,72 +108,74 @@ impl SimFile {
             assert_aligned(buf, offset);
         }
         let bytes = buf.len() as u64;
-        let asked = Asked { offset, bytes, synced, ..self.asked(Operation::Write) };
-        let written = self.check_writable(&asked).and_then(|()| {
+        let request = Request { offset, bytes, synced, ..self.request(Operation::Write) };
+        let written = self.check_writable(&request).and_then(|()| {
             let mut state = self.live(Operation::Write)?;
-            let course = state.begin_change(&asked)?;
-            self.check_room(&mut state, &asked)?;
-            match course {
-                Course::Struck(effect) => self.write_struck(&mut state, buf, &asked, effect),
+            let progress = state.begin_change(&request)?;
+            self.check_space(&mut state, &request)?;
+            match progress {
+                Progress::Faulted(effect) => {
+                    self.write_with_fault(&mut state, buf, &request, effect)
+                }
                 _ => {
                     let order = state.next_order();
-                    let durable = synced && course == Course::Normal;
+                    let durable = synced && progress == Progress::Normal;
                     state.inode(self.inode).write(buf, offset, order, durable);
-                    survived(course, &asked)
+                    survived(progress, &request)
                 }
             }
         });
         written.map_err(|error| error.at(offset))
     }
 
-    /// Carries out a write that a fault strikes.
-    fn write_struck(
+    /// Performs a write with an injected fault.
+    fn write_with_fault(
         &self,
         state: &mut State,
         buf: &[u8],
-        asked: &Asked<'_>,
+        request: &Request<'_>,
         effect: Effect,
     ) -> Result<(), Error> {
-        let (offset, order) = (asked.offset, state.next_order());
+        let (offset, order) = (request.offset, state.next_order());
         let (inode, random) = state.inode_and_random(self.inode);
         match effect {
             Effect::Lost => return Ok(()),
             Effect::Misdirected(target) => {
-                if is_within(target, asked.bytes) {
-                    inode.write(buf, target, order, asked.synced);
+                if is_within(target, request.bytes) {
+                    inode.write(buf, target, order, request.synced);
                 }
                 return Ok(());
             }
             Effect::Swapped => {
-                inode.write(&swapped(buf), offset, order, asked.synced);
+                inode.write(&swapped(buf), offset, order, request.synced);
                 return Ok(());
             }
             Effect::Torn => inode.write_torn(buf, offset, order, random),
             Effect::Short(bytes) => {
                 let unit = if self.access == Access::Direct { BLOCK } else { 1 };
                 let bytes = usize::try_from(bytes).map_or(buf.len(), |bytes| bytes.min(buf.len()));
-                inode.write(&buf[..bytes - bytes % unit], offset, order, asked.synced);
+                inode.write(&buf[..bytes - bytes % unit], offset, order, request.synced);
             }
             _ => {}
         }
-        let error = asked.struck_by(effect);
+        let error = request.fault_error(effect);
         if self.is_direct() && !error.is_full() {
             self.poison();
         }
         Err(error)
     }
 
-    /// Refuses what the operating system would refuse: a change through a handle that was opened
-    /// for reading or is poisoned, and a range beyond the largest possible offset.
-    fn check_writable(&self, asked: &Asked<'_>) -> Result<(), Error> {
+    /// Rejects what the operating system would reject: a change through a read-only or poisoned
+    /// handle, and a range past the largest possible offset.
+    fn check_writable(&self, request: &Request<'_>) -> Result<(), Error> {
         if self.access == Access::Read {
-            return Err(asked.fails_with(Errno::BADF));
+            return Err(request.fails_with(Errno::BADF));
         }
         if self.poisoned.load(Ordering::Acquire) {
-            return Err(asked.fails(Kind::Poisoned));
+            return Err(request.fails(Kind::Poisoned));
         }
-        if !is_within(asked.offset, asked.bytes) {
-            return Err(asked.fails_with(Errno::INVAL));
+        if !is_within(request.offset, request.bytes) {
+            return Err(request.fails_with(Errno::INVAL));
         }
         Ok(())
     }
@@ -185,15 +187,15 @@ impl SimFile {
 
 impl File for SimFile {
     fn len(&self) -> Result<u64, Error> {
-        self.read(&self.asked(Operation::Length), |state| Ok(state.inode(self.inode).len()))
+        self.read(&self.request(Operation::Length), |state| Ok(state.inode(self.inode).len()))
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize, Error> {
         let bytes = buf.len() as u64;
-        let asked = Asked { offset, bytes, ..self.asked(Operation::Read) };
-        let read = self.read(&asked, |state| {
+        let request = Request { offset, bytes, ..self.request(Operation::Read) };
+        let read = self.read(&request, |state| {
             if !is_within(offset, bytes) {
-                return Err(asked.fails_with(Errno::INVAL));
+                return Err(request.fails_with(Errno::INVAL));
             }
             Ok(state.inode(self.inode).read(buf, offset))
         });
@@ -201,7 +203,7 @@ impl File for SimFile {
     }
 
     fn unexpected_end(&self, offset: u64) -> Error {
-        self.asked(Operation::Read).fails(Kind::UnexpectedEnd).at(offset)
+        self.request(Operation::Read).fails(Kind::UnexpectedEnd).at(offset)
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> Result<(), Error> {
@@ -217,68 +219,68 @@ impl File for SimFile {
     }
 
     fn sync_data(&self) -> Result<(), Error> {
-        let asked = self.asked(Operation::Sync);
+        let request = self.request(Operation::Sync);
         if self.poisoned.load(Ordering::Acquire) {
-            return Err(asked.fails(Kind::Poisoned));
+            return Err(request.fails(Kind::Poisoned));
         }
         let mut state = self.live(Operation::Sync)?;
-        let course = state.begin_change(&asked)?;
-        match course {
-            Course::Normal => state.inode(self.inode).sync(),
-            Course::Dying | Course::Struck(Effect::Lost) => {}
-            Course::Struck(effect) => {
+        let progress = state.begin_change(&request)?;
+        match progress {
+            Progress::Normal => state.inode(self.inode).sync(),
+            Progress::PowerFails | Progress::Faulted(Effect::Lost) => {}
+            Progress::Faulted(effect) => {
                 let (inode, random) = state.inode_and_random(self.inode);
                 let survival = Survival::Each(random.below(256) as u8);
                 inode.sync_failed(&survival, random);
                 self.poison();
-                return Err(asked.struck_by(effect));
+                return Err(request.fault_error(effect));
             }
         }
-        survived(course, &asked)
+        survived(progress, &request)
     }
 
     fn allocate(&self, offset: u64, len: u64) -> Result<(), Error> {
-        let asked = Asked { offset, bytes: len, ..self.asked(Operation::Allocate) };
-        let allocated = self.change(&asked, true, |state, order| {
+        let request = Request { offset, bytes: len, ..self.request(Operation::Allocate) };
+        let allocated = self.change(&request, true, |state, order| {
             state.inode(self.inode).allocate(offset, len, order);
         });
         allocated.map_err(|error| error.at(offset))
     }
 
     fn punch_hole(&self, offset: u64, len: u64) -> Result<(), Error> {
-        let asked = Asked { offset, bytes: len, ..self.asked(Operation::PunchHole) };
-        let punched = self.change(&asked, false, |state, order| {
+        let request = Request { offset, bytes: len, ..self.request(Operation::PunchHole) };
+        let punched = self.change(&request, false, |state, order| {
             state.inode(self.inode).punch_hole(offset, len, order);
         });
         punched.map_err(|error| error.at(offset))
     }
 
     fn truncate(&self, len: u64) -> Result<(), Error> {
-        let asked = Asked { offset: len, ..self.asked(Operation::Truncate) };
-        let truncated = self.change(&asked, false, |state, order| {
+        let request = Request { offset: len, ..self.request(Operation::Truncate) };
+        let truncated = self.change(&request, false, |state, order| {
             state.inode(self.inode).truncate(len, order);
         });
         truncated.map_err(|error| error.at(len))
     }
 
     fn allocated(&self) -> Result<u64, Error> {
-        self.read(&self.asked(Operation::Allocated), |state| {
+        self.read(&self.request(Operation::Allocated), |state| {
             Ok(state.inode(self.inode).allocated())
         })
     }
 
     fn map(&self, len: u64) -> Result<Mapping, Error> {
-        self.read(&self.asked(Operation::Map), |state| {
+        self.read(&self.request(Operation::Map), |state| {
             let mapped = state.inode(self.inode).map(len);
             mapped.map_err(|source| Error::from_io(Operation::Map, &self.path, source))
         })
     }
 
     fn mark(&self, at: u64) -> Result<(), Error> {
-        let asked = Asked { offset: at, ..self.asked(Operation::Mark) };
-        let marked = self.read(&asked, |state| {
+        let request = Request { offset: at, ..self.request(Operation::Mark) };
+        let marked = self.read(&request, |state| {
             if at > MARK_MAX {
-                return Err(asked.fails_with(Errno::INVAL));
+                return Err(request.fails_with(Errno::INVAL));
             }
             state.inode(self.inode).mark(self.handle, at);
             Ok(())
@@ -287,9 +289,9 @@ impl File for SimFile {
     }
 
     fn is_marked(&self, range: Range<u64>) -> Result<bool, Error> {
-        let asked = Asked { offset: range.start, ..self.asked(Operation::Mark) };
+        let request = Request { offset: range.start, ..self.request(Operation::Mark) };
         let is_marked =
-            self.read(&asked, |state| Ok(state.inode(self.inode).is_marked(&range, self.handle)));
+            self.read(&request, |state| Ok(state.inode(self.inode).is_marked(&range, self.handle)));
         is_marked.map_err(|error| error.at(range.start))
     }
 }

@@ -1,4 +1,5 @@
-//! The content of a simulated file: what reads return, what is durable, and what is pending.
+//! The state of a simulated file: what reads return, what is durable, and which changes are
+//! pending.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,13 +18,13 @@ pub(super) struct Inode {
     now: Content,
     durable: Content,
     pending: BTreeMap<u64, Vec<Version>>,
-    /// The lengths since the last sync: for each the number of the change, and the length.
+    /// The length changes since the last sync, as (change number, length).
     lengths: Vec<(u64, u64)>,
-    /// The memory behind the mappings of this file.
+    /// The memory that backs the mappings of this file.
     memories: Vec<Memory>,
     /// The number of open handles. The file outlives its last name while there is one.
     pub(super) handles: usize,
-    /// The marked byte number of each handle.
+    /// The marked offset of each handle.
     marks: BTreeMap<u64, u64>,
 }
 
@@ -35,8 +36,8 @@ struct Version {
     page: Option<Page>,
 }
 
-/// The number of versions that are kept of a page. When there is one more, the two oldest are
-/// merged, and survive a power loss together.
+/// The maximum number of pending versions of a page. Beyond it, the two oldest are merged, and
+/// survive a power loss together.
 const VERSIONS_MAX: usize = 16;
 
 impl Inode {
@@ -53,7 +54,7 @@ impl Inode {
         }
     }
 
-    /// Moves the mark of a handle to this byte number.
+    /// Moves the mark of a handle to this offset.
     pub(super) fn mark(&mut self, handle: u64, at: u64) {
         self.marks.insert(handle, at);
     }
@@ -68,8 +69,8 @@ impl Inode {
         self.marks.remove(&handle);
     }
 
-    /// Drops all handles, because their process has ended.
-    pub(super) fn let_go(&mut self) {
+    /// Drops all handles, because their process has exited.
+    pub(super) fn close_all(&mut self) {
         self.handles = 0;
         self.marks.clear();
     }
@@ -126,7 +127,7 @@ impl Inode {
             self.lengths.clear();
         } else if end > self.durable.len && self.lengths.is_empty() {
             // A failed sync has lost the length. The next sync has to make it durable, or the bytes
-            // written now would lie beyond the end of the file.
+            // written now would be past the end of the file.
             self.lengths.push((order, self.now.len));
         }
     }
@@ -177,7 +178,7 @@ impl Inode {
         self.set_len(len, order, false);
     }
 
-    /// Zeroes `[from, to)`, and frees the pages that lie completely within it.
+    /// Zeroes `[from, to)`, and frees the pages that it covers completely.
     fn erase(&mut self, from: u64, to: u64, order: u64) {
         let numbers: Vec<u64> = self
             .now
@@ -283,7 +284,9 @@ impl Inode {
     fn mirror(&mut self, bytes: &[u8], offset: u64) {
         self.memories.retain(Memory::is_mapped);
         for memory in &self.memories {
-            memory.write(offset, bytes).expect("the memory behind a simulated file can be written");
+            memory
+                .write(offset, bytes)
+                .expect("the backing memory of a simulated file is writable");
         }
     }
 
@@ -331,7 +334,7 @@ impl Inode {
         let mut len = self.durable.len;
         let mut decisive = 0;
         for (order, length) in std::mem::take(&mut self.lengths) {
-            let spared = survival.spares(order, random);
+            let spared = survival.survives(order, random);
             survivors.count(1, u64::from(spared));
             if spared {
                 (decisive, len) = (order, length);
@@ -361,6 +364,6 @@ impl Inode {
 fn spare(version: &Version, survival: &Survival, random: &mut Random) -> Sectors {
     let touched = (0..8).filter(|bit| version.sectors & (1 << bit) != 0);
     touched
-        .filter(|_| survival.spares(version.order, random))
+        .filter(|_| survival.survives(version.order, random))
         .fold(0, |sectors, bit| sectors | 1 << bit)
 }

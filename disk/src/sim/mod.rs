@@ -1,17 +1,17 @@
-//! A simulated file system in memory, with faults.
+//! A simulated in-memory disk with fault injection, for deterministic simulation tests.
 //!
-//! It keeps the contract of [`Disk`] and nothing beyond it: a crash may lose whatever a program
-//! forgot to sync, in whole or in part, in any order. The calls and the seeds determine everything
-//! that happens.
+//! It guarantees the contract of [`Disk`] and nothing more: a crash may lose any unsynced change,
+//! wholly or partly, in any order. The sequence of calls and the seeds determine everything that
+//! happens.
 
-mod chance;
 mod content;
 mod directory;
 mod fault;
 mod file;
 mod inode;
+mod latency;
 mod names;
-mod pace;
+mod random_faults;
 mod state;
 mod survival;
 
@@ -21,15 +21,15 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-pub use chance::Chances;
 pub use fault::{Effect, Fault};
+pub use random_faults::Chances;
 pub use survival::Survivors;
 
 use crate::{BLOCK, Disk, Error, File, Kind, Lock, Open, Operation};
-use chance::Lottery;
 use file::SimFile;
 use inode::Inode;
 use names::Found;
+use random_faults::FaultPicker;
 use state::{Locked, State};
 
 /// A simulated disk. A clone is another handle of the same disk; [`Sim::fork`] makes a separate
@@ -69,14 +69,15 @@ pub struct Sim {
 }
 
 impl Sim {
-    /// An empty disk without a size limit. The seed decides what faults leave behind.
+    /// An empty disk without a size limit. The seed determines the outcome of faults, such as which
+    /// sectors a torn write keeps.
     #[must_use]
     pub fn new(seed: u64) -> Sim {
         Sim { state: Arc::new(Mutex::new(State::new(seed))) }
     }
 
-    /// A separate disk in the same state, pending changes included, without the locks. With forks a
-    /// test can look at several outcomes of one crash.
+    /// An independent copy of the disk, with its pending changes but without its locks. Forks let a
+    /// test examine several outcomes of one crash.
     #[must_use]
     pub fn fork(&self) -> Sim {
         Sim { state: Arc::new(Mutex::new(self.state.lock().fork())) }
@@ -119,19 +120,19 @@ impl Sim {
         self.recover(seed)
     }
 
-    /// Kills the process while the machine keeps running. Handles and locks are gone. Pending
-    /// changes stay pending, and are visible to whoever opens the files next.
+    /// Kills the process while the machine keeps running. Handles and locks are invalidated.
+    /// Pending changes stay pending, and are visible when the files are opened again.
     pub fn kill(&self) {
         self.state.lock().kill();
     }
 
-    /// Adds a fault. If several faults match an operation, the oldest strikes.
+    /// Injects a fault. If several faults match an operation, the one injected first applies.
     pub fn inject(&self, fault: Fault) {
         self.state.lock().faults.push(fault);
     }
 
-    /// Lets faults strike at random, as the seed decides, until [`Sim::heal`] or the next power
-    /// loss. Replaces the chances of an earlier call. Faults added with [`Sim::inject`] take
+    /// Injects faults at random, determined by the seed, until [`Sim::heal`] or the next power
+    /// loss. Replaces the rates of an earlier call. Faults added with [`Sim::inject`] take
     /// precedence.
     ///
     /// ```
@@ -148,30 +149,31 @@ impl Sim {
     /// # }
     /// ```
     pub fn fail_by_chance(&self, seed: u64, chances: Chances) {
-        self.state.lock().lottery = Some(Lottery::new(seed, chances));
+        self.state.lock().fault_picker = Some(FaultPicker::new(seed, chances));
     }
 
-    /// Removes all faults and chances of faults, and the limit of [`Sim::set_capacity`].
+    /// Removes all targeted and random faults, and the limit of [`Sim::set_capacity`].
     pub fn heal(&self) {
         let mut state = self.state.lock();
         state.faults.clear();
-        state.lottery = None;
+        state.fault_picker = None;
         state.capacity = u64::MAX;
     }
 
-    /// The time that all operations so far would have taken on a real disk, in nanoseconds, the
-    /// delays of [`Effect::Slow`] included. The simulated disk itself never waits. A simulator
-    /// takes the difference before and after a piece of work, and so knows when to report it done.
+    /// The time that all operations so far would have taken on a real disk, in nanoseconds,
+    /// including the delays of [`Effect::Slow`]. The simulated disk itself never blocks. A
+    /// simulator reads this before and after a piece of work to decide when the work completes in
+    /// virtual time.
     ///
     /// A read counts 50 µs, a sync or synchronous write 100 µs, any other change 5 µs, and anything
-    /// else 1 µs. Each two bytes that are read or written add 1 ns.
+    /// else 1 µs. Reads and writes add 1 ns for every 2 bytes.
     #[must_use]
     pub fn busy(&self) -> u64 {
         self.state.lock().busy
     }
 
-    /// Limits the disk space that all files together may take, in bytes. Files take whole blocks.
-    /// Whatever needs more space fails with [`Kind::Full`].
+    /// Limits the total disk space of all files, in bytes. Files use whole blocks. An operation
+    /// that needs more space fails with [`Kind::Full`].
     pub fn set_capacity(&self, bytes: u64) {
         self.state.lock().capacity = bytes;
     }
@@ -182,7 +184,7 @@ impl Sim {
         self.state.lock().refuses_direct = true;
     }
 
-    /// The disk space that all files together take, in bytes.
+    /// The total disk space of all files, in bytes.
     #[must_use]
     pub fn allocated(&self) -> u64 {
         self.state.lock().allocated()
@@ -197,8 +199,8 @@ impl Sim {
         self.tamper(path, offset, 1, |inode| inode.damage(offset, mask))
     }
 
-    /// Replaces the stored bytes at `offset`. With earlier bytes of the same place this simulates a
-    /// lost write, with bytes of another place a misdirected one.
+    /// Replaces the stored bytes at `offset`. Earlier bytes from the same offset simulate a lost
+    /// write, and bytes from another offset a misdirected one.
     ///
     /// # Errors
     ///
@@ -223,7 +225,7 @@ impl Sim {
         })
     }
 
-    /// Changes stored bytes without an operation: nothing is counted, and no fault can strike.
+    /// Changes stored bytes directly: this does not count as an operation, and no fault applies.
     fn tamper(
         &self,
         path: &Path,

@@ -1,4 +1,4 @@
-//! The file names on a simulated disk, and the pending changes of names.
+//! The namespace of a simulated disk: its directory entries, and their unsynced changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 use super::state::InodeId;
 use super::survival::{Random, Survival, Survivors, number_of};
 
-/// All directories, and the file behind each name.
+/// All directories, and the inode of each file name.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
     directories: BTreeSet<PathBuf>,
-    /// The file behind each name now.
+    /// The current inode of each name.
     now: BTreeMap<PathBuf, InodeId>,
-    /// The file behind each name after a power loss that no pending change survives.
+    /// The inode of each name after a power loss that no pending change survives.
     durable: BTreeMap<PathBuf, InodeId>,
     /// The pending changes, in the order in which they were made.
     pending: Vec<Step>,
 }
 
-/// A change of names that survives as a whole or not at all.
+/// A namespace change that survives a power loss atomically or not at all.
 #[derive(Clone, Debug)]
 struct Step {
     order: u64,
@@ -84,7 +84,7 @@ impl Names {
         names
     }
 
-    /// The path itself and its ancestors, as far as they do not exist, outermost first.
+    /// The path itself and those of its ancestors that do not exist, outermost first.
     pub(super) fn missing_directories(&self, path: &Path) -> Vec<PathBuf> {
         let missing = path.ancestors().take_while(|dir| !self.directories.contains(*dir));
         let mut missing: Vec<PathBuf> = missing.map(Path::to_owned).collect();
@@ -177,7 +177,7 @@ impl Names {
         let mut survivors = Survivors::default();
         let mut decisive = BTreeMap::new();
         for step in std::mem::take(&mut self.pending) {
-            let spared = survival.spares(step.order, random);
+            let spared = survival.survives(step.order, random);
             survivors.count(1, u64::from(spared));
             match step.change {
                 _ if !spared => {}
@@ -202,7 +202,7 @@ impl Names {
         survivors
     }
 
-    /// True if a name leads to this file now, or may lead to it after a power loss.
+    /// True if a name refers to this file now, or may refer to it after a power loss.
     pub(super) fn lead_to(&self, id: InodeId) -> bool {
         let pending = self.pending.iter().any(|step| match &step.change {
             Change::Names(names) => names.iter().any(|(_, other)| *other == Some(id)),
@@ -212,11 +212,11 @@ impl Names {
     }
 }
 
-fn apply(meanings: &mut BTreeMap<PathBuf, InodeId>, names: &[(PathBuf, Option<InodeId>)]) {
+fn apply(entries: &mut BTreeMap<PathBuf, InodeId>, names: &[(PathBuf, Option<InodeId>)]) {
     for (name, id) in names {
         match id {
-            Some(id) => drop(meanings.insert(name.clone(), *id)),
-            None => drop(meanings.remove(name)),
+            Some(id) => drop(entries.insert(name.clone(), *id)),
+            None => drop(entries.remove(name)),
         }
     }
 }

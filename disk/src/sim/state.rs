@@ -1,4 +1,4 @@
-//! The state of a simulated disk: files, names, faults, and the moment of the crash.
+//! The shared state of a simulated disk: files, names, injected faults and the scheduled crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use super::chance::Lottery;
 use super::fault::{Effect, Fault};
 use super::inode::Inode;
+use super::latency;
 use super::names::Names;
-use super::pace;
+use super::random_faults::FaultPicker;
 use super::survival::{Random, Survival, Survivors};
 use crate::{Error, Kind, Operation};
 
@@ -19,7 +19,8 @@ pub(super) type InodeId = u64;
 
 #[derive(Debug)]
 pub(super) struct State {
-    /// Increases with each power loss and each killed process. Handles of earlier epochs are dead.
+    /// Incremented by each power loss and each killed process. Handles of earlier epochs are
+    /// invalid.
     pub(super) epoch: u64,
     pub(super) operations: u64,
     /// The time that all operations so far would have taken, in nanoseconds.
@@ -29,13 +30,13 @@ pub(super) struct State {
     /// The change during which `crash_at` cut the power.
     pub(super) crashed_in: Option<(Operation, PathBuf)>,
     pub(super) faults: Vec<Fault>,
-    pub(super) lottery: Option<Lottery>,
-    /// The disk space that all files together may take, in bytes.
+    pub(super) fault_picker: Option<FaultPicker>,
+    /// The limit on the total disk space of all files, in bytes.
     pub(super) capacity: u64,
     pub(super) refuses_direct: bool,
     pub(super) random: Random,
-    /// The number of changes so far. It orders the pending changes, so that a crash can keep all
-    /// before a moment.
+    /// The number of changes so far. It orders the pending changes, so that a crash can keep a
+    /// prefix of them.
     order: u64,
     next_inode: InodeId,
     /// The number of handles opened so far.
@@ -45,7 +46,7 @@ pub(super) struct State {
     pub(super) locks: BTreeSet<Locked>,
 }
 
-/// The target of a lock. A path identifies a directory, because directories are never renamed.
+/// The target of a lock. A directory is identified by its path: its lock does not follow a rename.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Locked {
     File(InodeId),
@@ -54,10 +55,10 @@ pub(super) enum Locked {
 
 /// An operation as the caller requested it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked<'a> {
+pub(super) struct Request<'a> {
     pub(super) operation: Operation,
     pub(super) path: &'a Path,
-    /// The file that the operation is about, if it exists.
+    /// The file that the operation acts on, if it exists.
     pub(super) file: Option<InodeId>,
     pub(super) offset: u64,
     /// The number of bytes that the operation reads, writes or covers.
@@ -68,23 +69,23 @@ pub(super) struct Asked<'a> {
     pub(super) creates: bool,
 }
 
-impl Asked<'_> {
-    pub(super) fn new(operation: Operation, path: &Path) -> Asked<'_> {
-        Asked { operation, path, file: None, offset: 0, bytes: 0, synced: false, creates: false }
+impl Request<'_> {
+    pub(super) fn new(operation: Operation, path: &Path) -> Request<'_> {
+        Request { operation, path, file: None, offset: 0, bytes: 0, synced: false, creates: false }
     }
 
     pub(super) fn fails(&self, kind: Kind) -> Error {
         Error::new(self.operation, self.path, kind)
     }
 
-    /// The error for a call that the operating system refuses with `errno`.
+    /// The error for a system call that fails with `errno`.
     pub(super) fn fails_with(&self, errno: Errno) -> Error {
         let source = io::Error::from_raw_os_error(errno.raw_os_error());
         Error::from_io(self.operation, self.path, source)
     }
 
     /// The error that a fault with this effect causes.
-    pub(super) fn struck_by(&self, effect: Effect) -> Error {
+    pub(super) fn fault_error(&self, effect: Effect) -> Error {
         match effect {
             Effect::Full | Effect::Short(_) => self.fails_with(Errno::NOSPC),
             _ => self.fails_with(Errno::IO),
@@ -92,15 +93,15 @@ impl Asked<'_> {
     }
 }
 
-/// How an operation continues after it has started.
+/// What happens to an operation after it has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Course {
+pub(super) enum Progress {
     /// Nothing interferes.
     Normal,
     /// The power fails during the operation: its change is pending, and the caller gets an error.
-    Dying,
-    /// A fault strikes.
-    Struck(Effect),
+    PowerFails,
+    /// An injected fault applies.
+    Faulted(Effect),
 }
 
 impl State {
@@ -113,7 +114,7 @@ impl State {
             crashed: false,
             crashed_in: None,
             faults: Vec::new(),
-            lottery: None,
+            fault_picker: None,
             capacity: u64::MAX,
             refuses_direct: false,
             random: Random::new(seed),
@@ -135,7 +136,7 @@ impl State {
             crashed: self.crashed,
             crashed_in: self.crashed_in.clone(),
             faults: self.faults.clone(),
-            lottery: self.lottery.clone(),
+            fault_picker: self.fault_picker.clone(),
             capacity: self.capacity,
             refuses_direct: self.refuses_direct,
             random: self.random.clone(),
@@ -149,70 +150,70 @@ impl State {
     }
 
     /// Starts an operation that changes nothing.
-    pub(super) fn begin_read(&mut self, asked: &Asked<'_>) -> Result<(), Error> {
+    pub(super) fn begin_read(&mut self, request: &Request<'_>) -> Result<(), Error> {
         if self.crashed {
-            return Err(asked.fails(Kind::Crashed));
+            return Err(request.fails(Kind::Crashed));
         }
-        match self.strike(asked) {
-            Some(effect) => Err(asked.struck_by(effect)),
+        match self.strike(request) {
+            Some(effect) => Err(request.fault_error(effect)),
             None => Ok(()),
         }
     }
 
     /// Starts an operation that changes something, and counts it.
-    pub(super) fn begin_change(&mut self, asked: &Asked<'_>) -> Result<Course, Error> {
+    pub(super) fn begin_change(&mut self, request: &Request<'_>) -> Result<Progress, Error> {
         if self.crashed {
-            return Err(asked.fails(Kind::Crashed));
+            return Err(request.fails(Kind::Crashed));
         }
         if self.crash_at.is_some_and(|moment| moment <= self.operations) {
             self.crashed = true;
-            self.crashed_in = Some((asked.operation, asked.path.to_owned()));
-            return Ok(Course::Dying);
+            self.crashed_in = Some((request.operation, request.path.to_owned()));
+            return Ok(Progress::PowerFails);
         }
         self.operations += 1;
-        Ok(self.strike(asked).map_or(Course::Normal, Course::Struck))
+        Ok(self.strike(request).map_or(Progress::Normal, Progress::Faulted))
     }
 
     /// Starts a change that a fault can only make fail.
-    pub(super) fn begin_plain_change(&mut self, asked: &Asked<'_>) -> Result<Course, Error> {
-        match self.begin_change(asked)? {
-            Course::Struck(effect) => Err(asked.struck_by(effect)),
-            course => Ok(course),
+    pub(super) fn begin_plain_change(&mut self, request: &Request<'_>) -> Result<Progress, Error> {
+        match self.begin_change(request)? {
+            Progress::Faulted(effect) => Err(request.fault_error(effect)),
+            progress => Ok(progress),
         }
     }
 
-    /// Adds the duration of an operation, and applies the faults that strike it. Returns the effect
-    /// that decides how the operation ends. Other effects (see `Effect::is_beside`) are applied in
-    /// addition.
-    fn strike(&mut self, asked: &Asked<'_>) -> Option<Effect> {
-        self.busy = self.busy.saturating_add(pace::duration(asked));
+    /// Accounts for the duration of an operation, and applies the faults that hit it. Returns the
+    /// effect that determines its result. Other effects (see `Effect::is_additional`) are applied
+    /// in addition.
+    fn strike(&mut self, request: &Request<'_>) -> Option<Effect> {
+        self.busy = self.busy.saturating_add(latency::duration(request));
         let (mut beside, mut end) = (Vec::new(), None);
         for fault in &mut self.faults {
-            // Only the oldest matching fault decides how the operation ends. Later ones do not
-            // count it.
-            if end.is_some() && !fault.effect().is_beside() {
+            // Only the oldest matching fault determines the result. Later ones do not count the
+            // operation.
+            if end.is_some() && !fault.effect().is_additional() {
                 continue;
             }
-            match fault.strike(asked.operation, asked.path) {
-                Some(effect) if effect.is_beside() => beside.push(effect),
+            match fault.strike(request.operation, request.path) {
+                Some(effect) if effect.is_additional() => beside.push(effect),
                 Some(effect) => end = Some(effect),
                 None => {}
             }
         }
-        if let Some(lottery) = &mut self.lottery {
-            let file = asked.file.and_then(|id| self.inodes.get(&id));
-            let (more, drawn) = lottery.draw(asked, file.map_or(0, Inode::len));
+        if let Some(fault_picker) = &mut self.fault_picker {
+            let file = request.file.and_then(|id| self.inodes.get(&id));
+            let (more, drawn) = fault_picker.draw(request, file.map_or(0, Inode::len));
             beside.extend(more);
             end = end.or(drawn);
         }
         for effect in beside {
-            self.suffer(effect, asked.file);
+            self.apply_additional(effect, request.file);
         }
         end
     }
 
-    /// Applies an effect that does not change how the operation ends.
-    fn suffer(&mut self, effect: Effect, file: Option<InodeId>) {
+    /// Applies an effect that does not change the result of the operation.
+    fn apply_additional(&mut self, effect: Effect, file: Option<InodeId>) {
         match effect {
             Effect::Slow(nanoseconds) => self.busy = self.busy.saturating_add(nanoseconds),
             Effect::Rot => {
@@ -242,23 +243,23 @@ impl State {
         self.next_inode
     }
 
-    /// The file behind a handle of this epoch. The handle keeps the file alive.
+    /// The file of a handle of this epoch. The handle keeps the file alive.
     pub(super) fn inode(&mut self, id: InodeId) -> &mut Inode {
-        self.inodes.get_mut(&id).expect("a file lives as long as a handle of its epoch")
+        self.inodes.get_mut(&id).expect("an open handle keeps its simulated file alive")
     }
 
-    /// The file behind a handle, and the random numbers for what a fault leaves of a write or sync.
+    /// The file of a handle, and the RNG that decides what survives a faulty write or sync.
     pub(super) fn inode_and_random(&mut self, id: InodeId) -> (&mut Inode, &mut Random) {
         let inode = self.inodes.get_mut(&id);
-        (inode.expect("a file lives as long as a handle of its epoch"), &mut self.random)
+        (inode.expect("an open handle keeps its simulated file alive"), &mut self.random)
     }
 
-    /// The disk space that all files together take, in bytes.
+    /// The total disk space of all files, in bytes.
     pub(super) fn allocated(&self) -> u64 {
         self.inodes.values().map(Inode::allocated).sum()
     }
 
-    /// Drops a file if no name and no handle leads to it.
+    /// Drops a file if no name and no handle refers to it.
     pub(super) fn collect(&mut self, id: InodeId) {
         let held = self.inodes.get(&id).is_some_and(|inode| inode.handles > 0);
         if !held && !self.names.lead_to(id) {
@@ -284,7 +285,7 @@ impl State {
         }
         self.random = random;
         self.faults.clear();
-        self.lottery = None;
+        self.fault_picker = None;
         self.kill();
         for (id, content) in contents {
             survivors.count(content.pending, content.kept);
@@ -295,7 +296,7 @@ impl State {
         survivors
     }
 
-    /// Ends the process: drops all handles and locks, so that another process may start.
+    /// Simulates a killed process: drops all handles and locks, so that another process can start.
     pub(super) fn kill(&mut self) {
         self.epoch += 1;
         self.crashed = false;
@@ -303,15 +304,15 @@ impl State {
         self.crash_at = None;
         self.locks.clear();
         self.names.forget_directories();
-        self.inodes.values_mut().for_each(Inode::let_go);
+        self.inodes.values_mut().for_each(Inode::close_all);
         self.collect_all();
     }
 }
 
 /// Ends a change: returns an error if the power failed during it.
-pub(super) fn survived(course: Course, asked: &Asked<'_>) -> Result<(), Error> {
-    match course {
-        Course::Dying => Err(asked.fails(Kind::Crashed)),
-        Course::Normal | Course::Struck(_) => Ok(()),
+pub(super) fn survived(progress: Progress, request: &Request<'_>) -> Result<(), Error> {
+    match progress {
+        Progress::PowerFails => Err(request.fails(Kind::Crashed)),
+        Progress::Normal | Progress::Faulted(_) => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! The choice of the pending changes that survive a power loss.
+//! Chooses which unsynced changes survive a simulated power loss.
 
 use std::path::Path;
 
@@ -15,10 +15,10 @@ pub struct Survivors {
     pub pending: u64,
     /// The number of pending changes that survived.
     pub kept: u64,
-    /// A hash of the survivors that determine the content of the disk. Survivors do not count if a
-    /// later one overwrites them, or if they lie in a file without a name or beyond its end. So two
-    /// outcomes of one crash with equal digests left the same disk, except for a collision in 64
-    /// bits.
+    /// A hash of the surviving changes that determine the content of the disk. A change does not
+    /// count if a later one overwrites it, or if it is in an unlinked file or past the end of its
+    /// file. So two outcomes of one crash with equal digests left the same disk, barring a 64-bit
+    /// collision.
     pub digest: u64,
 }
 
@@ -52,7 +52,7 @@ fn mix(number: u64) -> u64 {
 /// The increment of SplitMix64.
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// A small random number generator (SplitMix64). Its seed alone repeats a run.
+/// A small, deterministic random number generator (SplitMix64).
 #[derive(Clone, Debug)]
 pub(super) struct Random(u64);
 
@@ -69,26 +69,26 @@ impl Random {
 
     /// A number below `bound`.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "there is no number below zero");
+        assert!(bound > 0, "the bound must be positive");
         self.next() % bound
     }
 }
 
-/// How a power loss chooses the survivors. Independent coin tosses would hardly ever produce the
-/// plain cases (nothing survives, everything, or all up to some moment), which show most mistakes.
+/// How a power loss chooses the surviving changes. Independent coin tosses would hardly ever
+/// produce the simple cases (nothing survives, everything, or a prefix), which expose most bugs.
 #[derive(Clone, Debug)]
 pub(super) enum Survival {
     Nothing,
     Everything,
     /// All changes before this moment.
     Before(u64),
-    /// Each change independently, with this chance in 256.
+    /// Each change survives independently, with this probability out of 256.
     Each(u8),
 }
 
 impl Survival {
-    /// Chooses one of these ways. `oldest` is the number of the first pending change, `now` the
-    /// number of the next change.
+    /// Chooses one of these strategies. `oldest` is the number of the first pending change, `now`
+    /// the number of the next change.
     pub(super) fn choose(random: &mut Random, oldest: u64, now: u64) -> Survival {
         match random.below(8) {
             0 => Survival::Nothing,
@@ -101,7 +101,7 @@ impl Survival {
     }
 
     /// Decides whether one change, or one sector of it, survives.
-    pub(super) fn spares(&self, order: u64, random: &mut Random) -> bool {
+    pub(super) fn survives(&self, order: u64, random: &mut Random) -> bool {
         match self {
             Survival::Nothing => false,
             Survival::Everything => true,

@@ -1,4 +1,4 @@
-//! Calls of Linux for files.
+//! Linux-specific file operations: direct I/O, synchronous writes, `fallocate` and `memfd`.
 
 use std::fs::{File, OpenOptions, read_to_string};
 use std::io;
@@ -14,24 +14,25 @@ use rustix::io::{Errno, ReadWriteFlags, pwritev2};
 
 use crate::BLOCK;
 
-/// The codes of a SIGBUS that the kernel sends to a thread for what it has read or written.
+/// The `si_code` values of a SIGBUS that was caused by the thread's own memory access.
 pub(crate) const BUS_FAULTS: [libc::c_int; 3] =
     [libc::BUS_ADRALN, libc::BUS_ADRERR, libc::BUS_MCEERR_AR];
 
 const BTRFS: u64 = 0x9123_683e;
 
-/// The file systems that are known to have written a direct, synchronous write to the medium when
-/// it returns: ext2 to ext4, XFS, btrfs and F2FS. Others take such writes and leave them in a cache
-/// of their own, as 9p and some FUSE file systems do. An overlay may lie on any of them.
+/// The file systems on which a direct, synchronous write is known to be durable when it returns:
+/// ext2 to ext4, XFS, btrfs and F2FS. Others, such as 9p and some FUSE file systems, accept such
+/// writes but keep them in a cache of their own. overlayfs is excluded because it can be stacked on
+/// any of them.
 const DURABLE: [u64; 4] = [0xef53, 0x5846_5342, BTRFS, 0xf2f5_2010];
 
-/// The number by which Linux tells file systems apart.
+/// The magic number of the file system that holds `file`.
 fn kind_of(file: &File) -> Option<u64> {
     fstatfs(file).ok().map(|stat| stat.f_type as u64 & 0xffff_ffff)
 }
 
-/// Opens a file for writes past the page cache. `None` if the file system has none, or if it is not
-/// known whether they are durable. `file` is an open handle of the same file.
+/// Opens a file with `O_DIRECT`. `None` if the file system does not support direct writes, or if
+/// they are not known to be durable. `file` is an open handle of the same file.
 pub(crate) fn open_direct(path: &Path, file: &File) -> io::Result<Option<File>> {
     if !kind_of(file).is_some_and(|kind| DURABLE.contains(&kind)) || !can_be_direct(file) {
         return Ok(None);
@@ -43,8 +44,8 @@ pub(crate) fn open_direct(path: &Path, file: &File) -> io::Result<Option<File>> 
     }
 }
 
-/// False if the file system reports that it cannot write whole blocks past the page cache. Before
-/// Linux 6.1 file systems report nothing; then opening the file with `O_DIRECT` decides.
+/// False if the file system reports that it cannot do block-aligned direct writes. Before Linux 6.1
+/// file systems report nothing; then opening the file with `O_DIRECT` decides.
 fn can_be_direct(file: &File) -> bool {
     match statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN) {
         Ok(stat) if stat.stx_mask & StatxFlags::DIOALIGN.bits() != 0 => {
@@ -55,10 +56,10 @@ fn can_be_direct(file: &File) -> bool {
     }
 }
 
-/// Writes all of `buf`, and syncs its bytes with the same call. It does not sync the file's
+/// Writes all of `buf` and syncs it in the same system call. It does not sync the file's
 /// modification time, which would have to wait for the journal.
 ///
-/// `Unsupported` if the kernel refuses to do both at once, as gVisor does, and Linux before 4.7.
+/// Returns `Unsupported` if the kernel rejects `RWF_DSYNC`, as gVisor and Linux before 4.7 do.
 pub(crate) fn write_durably(file: &File, mut buf: &[u8], mut offset: u64) -> io::Result<()> {
     while !buf.is_empty() {
         match pwritev2(file, &[io::IoSlice::new(buf)], offset, ReadWriteFlags::DSYNC) {
@@ -68,7 +69,7 @@ pub(crate) fn write_durably(file: &File, mut buf: &[u8], mut offset: u64) -> io:
                 offset += written as u64;
             }
             Err(Errno::INTR) => {}
-            // If it is the write itself that is refused, the plain write is refused as well.
+            // If the write itself is invalid, the caller's fallback write fails as well.
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
                 return Err(io::ErrorKind::Unsupported.into());
             }
@@ -83,15 +84,15 @@ pub(crate) fn allocate(file: &File, offset: u64, len: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), offset, len)?)
 }
 
-/// Gives disk space back.
+/// Frees the disk space of a range.
 pub(crate) fn punch_hole(file: &File, offset: u64, len: u64) -> io::Result<()> {
     let how = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
     Ok(fallocate(file, how, offset, len)?)
 }
 
-/// Makes btrfs write an empty file in place from now on. By itself it writes changed blocks
-/// elsewhere, so that reserved space would not help on a full disk. With that, btrfs gives up its
-/// checksums for this file, as it does for databases.
+/// Disables copy-on-write for an empty file on btrfs. With copy-on-write, changed blocks are
+/// written elsewhere, so reserved space would not help on a full disk. This also disables btrfs's
+/// checksums for the file, as is usual for databases.
 pub(crate) fn keep_in_place(file: &File) {
     if kind_of(file) == Some(BTRFS)
         && let Ok(flags) = ioctl_getflags(file)
@@ -101,8 +102,8 @@ pub(crate) fn keep_in_place(file: &File) {
     }
 }
 
-/// The process that holds the lock of a file, as the kernel lists it. `None` if the process has
-/// ended, if this process may not see it, or if `stat` and `/proc/locks` number the device
+/// The process that holds the lock of a file, according to `/proc/locks`. `None` if the process has
+/// exited or is not visible to this one, or if `stat` and `/proc/locks` number the device
 /// differently.
 pub(crate) fn lock_holder(file: &File) -> Option<u32> {
     let metadata = file.metadata().ok()?;
@@ -116,12 +117,12 @@ pub(crate) fn lock_holder(file: &File) -> Option<u32> {
     })
 }
 
-/// A file in memory without a name.
+/// An anonymous in-memory file.
 pub(crate) fn memory_file() -> io::Result<File> {
     Ok(memfd_create("revd-disk-sim", MemfdFlags::CLOEXEC)?.into())
 }
 
-/// Asks for huge pages behind a mapping. Without them it has ordinary ones.
+/// Requests huge pages for a mapping. If that fails, it uses ordinary pages.
 pub(crate) fn use_huge_pages(map: &MmapMut) {
     let _ = map.advise(Advice::HugePage);
 }
@@ -132,16 +133,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn direct_writes_are_not_asked_of_a_file_system_that_is_not_known() {
+    fn direct_writes_are_not_used_on_an_unknown_file_system() {
         // Every machine has `/proc`.
         let path = Path::new("/proc/self/comm");
         assert!(open_direct(path, &File::open(path).unwrap()).unwrap().is_none());
     }
 
     #[test]
-    fn a_call_that_does_two_things_is_refused_as_a_whole() {
+    fn a_rejected_synchronous_write_is_reported_as_unsupported() {
         let file = tempfile::tempfile().unwrap();
-        let refused = write_durably(&file, b"x", u64::MAX - 1).unwrap_err();
-        assert_eq!(refused.kind(), io::ErrorKind::Unsupported);
+        let error = write_durably(&file, b"x", u64::MAX - 1).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::Unsupported);
     }
 }

@@ -1,14 +1,14 @@
-//! Marks on byte numbers of a file, visible to other processes.
+//! Marks: advisory locks on single file offsets, visible to other processes.
 //!
 //! A mark is a shared byte-range lock of an open file description (`F_OFD_SETLK`, Linux 3.15). Such
-//! a lock belongs to the descriptor. An older POSIX lock belongs to the process, and vanishes when
-//! the process closes *any* descriptor of the file. Nobody takes exclusive locks, so no mark is
-//! ever refused or has to wait. To find marks, [`Mark::is_marked`] asks the kernel whether an
-//! exclusive lock would be refused.
+//! a lock belongs to the descriptor, whereas a traditional POSIX lock belongs to the process and is
+//! released when the process closes *any* descriptor of the file. Exclusive locks are never taken,
+//! so setting a mark never conflicts or blocks. To find marks, [`Mark::is_marked`] queries whether
+//! an exclusive lock would conflict.
 //!
-//! Some kernels and file systems have no such locks. All calls answer `Unsupported` then.
+//! Where the kernel or the file system lacks these locks, all calls return `Unsupported`.
 
-#![expect(unsafe_code, reason = "no crate that this one uses wraps locks of descriptions")]
+#![expect(unsafe_code, reason = "no dependency has a safe API for F_OFD_SETLK locks")]
 
 use std::fs::File;
 use std::io;
@@ -24,15 +24,15 @@ use crate::file::MARK_MAX;
 #[derive(Debug, Default)]
 pub(crate) struct Mark {
     at: Mutex<Option<u64>>,
-    /// Whether the file system has answered such a call before. If it fails to later, it has these
-    /// locks all the same.
+    /// Whether such a call has succeeded before. If so, a later failure does not mean that the
+    /// locks are unsupported.
     has_worked: AtomicBool,
 }
 
 impl Mark {
     /// Sets the mark, and then removes the earlier one. `at` must be at most [`MARK_MAX`].
     pub(crate) fn set(&self, file: &File, at: u64) -> io::Result<()> {
-        // This lock is held to the end, so that two threads set their marks one after the other.
+        // Held until the function returns, to serialize concurrent calls.
         let mut held = self.at.lock();
         if *held == Some(at) {
             return Ok(());
@@ -50,9 +50,9 @@ impl Mark {
         if range.start >= end {
             return Ok(false);
         }
-        let mut asked = range_of(libc::F_WRLCK, range.start, end - range.start);
-        self.lock(file, libc::F_OFD_GETLK, &mut asked)?;
-        Ok(asked.l_type != libc::F_UNLCK as libc::c_short)
+        let mut query = range_of(libc::F_WRLCK, range.start, end - range.start);
+        self.lock(file, libc::F_OFD_GETLK, &mut query)?;
+        Ok(query.l_type != libc::F_UNLCK as libc::c_short)
     }
 
     fn lock(&self, file: &File, command: libc::c_int, range: &mut libc::flock) -> io::Result<()> {

@@ -1,10 +1,9 @@
-//! What only Linux can do, each call with a plain twin.
+//! Linux-specific system calls, with stubs for other platforms.
 //!
-//! The twins in `other.rs` answer [`Unsupported`](std::io::ErrorKind::Unsupported), as Linux does
-//! for a file system that lacks something. In both cases [`Real`](crate::Real) takes the plain way:
-//! the calls of the standard library, and what this process can remember by itself
-//! ([`within`](crate::within)). So everything works everywhere, only slower, or for this process
-//! alone.
+//! The stubs in `other.rs` return [`Unsupported`](std::io::ErrorKind::Unsupported), as Linux does
+//! when a file system lacks a feature. In both cases [`Real`](crate::Real) falls back to the
+//! standard library and to the locks in [`in_process`](crate::in_process). So every operation works
+//! on every platform, but it may be slower, and a lock may be visible only to this process.
 
 #[cfg(target_os = "linux")]
 mod linux;
@@ -13,7 +12,7 @@ mod marks;
 #[cfg(not(target_os = "linux"))]
 mod other;
 #[cfg(target_os = "linux")]
-mod turns;
+mod time_slice;
 
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
@@ -23,11 +22,11 @@ pub(crate) use linux::{
 #[cfg(target_os = "linux")]
 pub(crate) use marks::Mark;
 #[cfg(not(target_os = "linux"))]
-pub use other::take_short_turns;
+pub use other::request_short_time_slices;
 #[cfg(not(target_os = "linux"))]
 pub(crate) use other::{
     BUS_FAULTS, Mark, allocate, keep_in_place, lock_holder, memory_file, open_direct, punch_hole,
     use_huge_pages, write_durably,
 };
 #[cfg(target_os = "linux")]
-pub use turns::take_short_turns;
+pub use time_slice::request_short_time_slices;

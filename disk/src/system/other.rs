@@ -1,4 +1,4 @@
-//! The plain twins of the calls of Linux, for all other systems.
+//! Stubs and portable replacements for the Linux-specific calls, used on all other platforms.
 
 use std::fs::File;
 use std::io;
@@ -35,7 +35,7 @@ pub(crate) fn lock_holder(_file: &File) -> Option<u32> {
     None
 }
 
-/// A file that has lost its name. Its bytes may reach a disk, which does no harm.
+/// An unlinked temporary file. Its bytes may reach a disk, which is harmless.
 pub(crate) fn memory_file() -> io::Result<File> {
     static COUNT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     let number = COUNT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -48,7 +48,7 @@ pub(crate) fn memory_file() -> io::Result<File> {
 
 pub(crate) fn use_huge_pages(_map: &MmapMut) {}
 
-/// See the twin in `marks.rs`.
+/// The stub for `Mark` in `marks.rs`.
 #[derive(Debug, Default)]
 pub(crate) struct Mark;
 
@@ -62,10 +62,10 @@ impl Mark {
     }
 }
 
-/// Asks for shorter time slices for the calling thread, on Linux. Does nothing elsewhere.
+/// Requests shorter time slices for the calling thread on Linux. Does nothing on this platform.
 ///
 /// # Errors
 /// None.
-pub fn take_short_turns() -> io::Result<()> {
+pub fn request_short_time_slices() -> io::Result<()> {
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The effects of injected and random faults on a simulated disk.
+//! Tests of fault injection on the simulated disk, both targeted and random.
 
 #![expect(unsafe_code, reason = "looks at slices of mappings")]
 
@@ -80,7 +80,7 @@ fn writes_can_be_lost_misdirected_and_torn() {
 }
 
 #[test]
-fn a_full_disk_refuses_growth_and_nothing_else() {
+fn a_full_disk_rejects_growth_and_nothing_else() {
     let (disk, file) = disk_with_file(Access::Buffered);
     disk.set_capacity(10 * BLOCK as u64);
     file.write_at(&[1; 8 * BLOCK], 0).unwrap();
@@ -104,7 +104,7 @@ fn rot_is_seen_by_reads_and_mappings() {
     let mapping = file.map(4096).unwrap();
     disk.damage(Path::new(PATH), 40, 0b1000).unwrap();
     assert_eq!(content(&disk)[40], 8);
-    // SAFETY: nobody writes these bytes any more.
+    // SAFETY: these bytes are not written again.
     assert_eq!(unsafe { mapping.slice(40, 1) }, [8]);
     disk.crash(1);
     assert!(disk.damage(Path::new(PATH), 100, 1).is_err());
@@ -282,10 +282,10 @@ fn faults_by_chance_are_repeatable_and_end_when_healed() {
     }
 }
 
-/// Each chance alone causes only its own fault, about as often as it says.
+/// Each rate, set on its own, causes only its own fault, at about that rate.
 #[test]
 #[cfg_attr(miri, ignore = "thousands of operations take miri minutes")]
-fn each_chance_strikes_alone() {
+fn each_rate_causes_only_its_own_fault() {
     const OFTEN: u32 = 250_000;
     let (none, healthy, busy) = struck(3, Chances::default());
     assert_eq!(none, []);

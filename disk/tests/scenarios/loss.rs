@@ -1,4 +1,5 @@
-//! A power loss may leave every outcome that the contract allows, and no other.
+//! Tests that a simulated power loss can produce every outcome that the durability contract allows,
+//! and no other.
 
 // Miri would take hours for thousands of crashes.
 #![cfg(not(miri))]

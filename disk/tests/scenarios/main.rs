@@ -1,4 +1,5 @@
-//! Short tests of the public API. They are part of the quick tier.
+//! Short tests of revd-disk's public API. They run in the quick test tier, the fastest set of
+//! tests.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

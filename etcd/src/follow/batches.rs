@@ -1,40 +1,40 @@
-//! Packs changes into batches of a limited length.
+//! Packs the changes of a live migration into batches of bounded size.
 
 use std::collections::VecDeque;
 
 use revd_mvcc::{Change, LeaseId};
-use revd_replica::follow::Batch;
+use revd_replica::migration::step::Batch;
 
-/// The most bytes of a batch, unless it has a single longer change.
+/// The maximum size of a batch, unless it consists of a single larger change.
 pub const BATCH_BYTES: usize = 1 << 20;
 
-/// The most bytes that a change takes besides its key and value, or a lease.
-const OVERHEAD: usize = 64;
+/// An upper bound on the encoded size of a lease, or of a change without its key and value.
+const OVERHEAD_BYTES: usize = 64;
 
-/// The batches that are ready, and the one that is being filled.
+/// The batches that are ready, and the open one that is being filled.
 ///
-/// Leases come in batches of their own before the open one. They change no revision, so the open
-/// one still follows on the same state.
+/// Leases get separate batches, which are queued in front of the open one. They do not change the
+/// revision, so the open batch still applies to the same state.
 #[derive(Debug)]
 pub(super) struct Batches {
     ready: VecDeque<Batch>,
     open: Batch,
-    /// The length of the open batch.
+    /// The size of the open batch.
     bytes: usize,
     /// The revision of the last change.
     newest: i64,
-    /// The compaction floor of the source, and the one after all batches so far. A compaction comes
-    /// as soon as its revision is there.
+    /// The source's compacted revision (`floor`), and the local one after all batches so far. A
+    /// compaction is emitted as soon as the batches reach its revision.
     floor: i64,
     compacted: i64,
 }
 
 fn len(change: &Change) -> usize {
-    OVERHEAD + change.kv.key.len() + change.kv.value.len()
+    OVERHEAD_BYTES + change.kv.key.len() + change.kv.value.len()
 }
 
 impl Batches {
-    /// Batches for a store at this revision, with this compaction floor.
+    /// Starts batching for a store with this revision and this compacted revision.
     pub(super) fn new(revision: i64, compacted: i64) -> Self {
         let open = Batch { after: revision, ..Batch::default() };
         let ready = VecDeque::new();
@@ -53,27 +53,28 @@ impl Batches {
     pub(super) fn push(&mut self, change: Change) {
         let (revision, len) = (change.kv.mod_revision, len(&change));
         if self.open.parts > 0 && revision > self.newest {
-            // A long revision is complete, and need not wait for this one.
+            // A revision that spans several batches is complete, and need not wait for this one.
             self.finish();
         }
         if self.bytes + len > BATCH_BYTES {
-            self.make_room(revision, len);
+            self.split(revision, len);
         }
         self.newest = revision;
         self.bytes += len;
         self.open.changes.push(change);
     }
 
-    /// Ends the batch before a change of this revision. Earlier revisions are complete.
-    fn make_room(&mut self, revision: i64, needed: usize) {
+    /// Closes the open batch to free `needed` bytes for a change at `revision`. Earlier revisions
+    /// are complete. A revision that is too large for one batch is split into parts.
+    fn split(&mut self, revision: i64, needed: usize) {
         let complete = self.open.changes.partition_point(|c| c.kv.mod_revision < revision);
-        let begun = self.open.changes.split_off(complete);
+        let incomplete = self.open.changes.split_off(complete);
         if revision != self.newest || complete > 0 {
             self.newest = self.open.changes.last().map_or(self.newest, |c| c.kv.mod_revision);
             self.finish();
         }
-        self.bytes = begun.iter().map(len).sum();
-        self.open.changes = begun;
+        self.bytes = incomplete.iter().map(len).sum();
+        self.open.changes = incomplete;
         if self.bytes + needed > BATCH_BYTES && !self.open.changes.is_empty() {
             let Batch { after, parts, .. } = self.open;
             let next = Batch { after, parts: parts + 1, ..Batch::default() };
@@ -83,7 +84,7 @@ impl Batches {
         }
     }
 
-    /// Ends the batch. All its revisions are complete.
+    /// Closes the open batch. All its revisions must be complete.
     pub(super) fn finish(&mut self) {
         if self.compacted < self.floor && self.floor <= self.newest {
             self.open.compacted = Some(self.floor);
@@ -95,9 +96,9 @@ impl Batches {
         self.ready.extend((!whole.is_empty()).then_some(whole));
     }
 
-    /// Adds new leases with their seconds.
+    /// Adds new leases with their TTLs.
     pub(super) fn grant(&mut self, leases: &[(LeaseId, i64)]) {
-        let batches = leases.chunks(BATCH_BYTES / OVERHEAD).map(|granted| Batch {
+        let batches = leases.chunks(BATCH_BYTES / OVERHEAD_BYTES).map(|granted| Batch {
             after: self.open.after,
             granted: granted.to_vec(),
             ..Batch::default()
@@ -107,7 +108,7 @@ impl Batches {
 
     /// Drops leases.
     pub(super) fn drop_leases(&mut self, leases: &[LeaseId]) {
-        let batches = leases.chunks(BATCH_BYTES / OVERHEAD).map(|gone| Batch {
+        let batches = leases.chunks(BATCH_BYTES / OVERHEAD_BYTES).map(|gone| Batch {
             after: self.open.after,
             gone: gone.to_vec(),
             ..Batch::default()
@@ -115,13 +116,13 @@ impl Batches {
         self.ready.extend(batches);
     }
 
-    /// Compacts up to a revision, when that is there.
+    /// Schedules a compaction, which is emitted once the batches reach its revision.
     pub(super) fn compact(&mut self, revision: i64) {
         self.floor = self.floor.max(revision);
     }
 
-    /// Ends the last batch of a snapshot. If compaction has left nothing of its last revisions,
-    /// they come with the compaction.
+    /// Closes the last batch of a snapshot, and returns the final revision. If the last revisions
+    /// were compacted away entirely, the compaction advances the revision to them.
     pub(super) fn finish_at(&mut self, compacted: Option<i64>) -> i64 {
         self.floor = self.floor.max(compacted.unwrap_or(-1));
         self.newest = self.newest.max(self.floor);

@@ -1,15 +1,16 @@
-//! Follows a running etcd: turns what it says into steps that a cluster of revd replicates.
+//! Live migration from a running etcd: turns the source cluster's responses into steps that revd
+//! replicates through its Raft log. This module is sans-I/O; the caller makes the requests.
 //!
 //! ```text
 //!  Snapshot ──────────► load ─┐
-//!  Watch ─────────► watched ──┤              ┌──► Propose: a step for the log
-//!  LeaseLeases ────► listed ──┼─► Follower ──┤
-//!  LeaseTimeToLive ─► lease ──┘              └──► Ask: for how long a lease was granted
+//!  Watch ─────────► watched ──┤                ┌──► Propose: a step for the Raft log
+//!  LeaseLeases ────► listed ──┼─► Replicator ──┤
+//!  LeaseTimeToLive ─► lease ──┘                └──► Ask: query a lease's granted TTL
 //! ```
 //!
-//! A follower knows no more than what the cluster has, so it can be dropped at any time. After
-//! every break (a lost connection, another leader, a step that was refused) wait until nothing is
-//! under way, and make a new one.
+//! A [`Replicator`] has no state that cannot be rebuilt from the cluster, so it can be dropped at
+//! any time. After a lost connection, a leader change or a rejected step, wait until no proposal is
+//! in flight, and create a new one.
 
 mod accounts;
 mod batches;
@@ -30,96 +31,101 @@ pub use accounts::{account_difference, account_steps};
 pub use batches::BATCH_BYTES;
 pub use snapshot::Snapshot;
 
-/// What a [`Follower`] needs done.
+/// The next action that a [`Replicator`] needs from its caller.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Next {
-    /// Propose this step. If it is refused, make a new follower.
+    /// Propose this step. If it is rejected, create a new replicator.
     Propose(Follow),
-    /// Ask the source for how long this lease was granted, and tell [`Follower::lease`].
+    /// Query the source for this lease's granted TTL, and pass it to [`Replicator::lease`].
     Ask(i64),
 }
 
-/// A follower of an etcd cluster, on the leader of the cluster that follows.
+/// Replicates a source etcd cluster into this one during a live migration. It runs on the leader.
 #[derive(Debug)]
-pub struct Follower {
-    /// The cluster has everything up to this revision.
+pub struct Replicator {
+    /// This cluster has everything up to this revision.
     since: i64,
     batches: Batches,
-    /// The last change, main and sub.
+    /// The main and sub revision of the last change.
     last: (i64, u64),
-    /// The leases with their granted seconds, after all steps so far.
+    /// The leases and their granted TTLs, after all steps so far.
     leases: BTreeMap<i64, i64>,
-    /// Leases to ask for, and those that were asked for.
-    asking: VecDeque<i64>,
-    asked: BTreeSet<i64>,
-    /// Changes that wait for their leases.
+    /// The leases that the caller has yet to query, and all whose TTL has not arrived yet.
+    leases_to_query: VecDeque<i64>,
+    pending_leases: BTreeSet<i64>,
+    /// Changes that wait for the TTL of a lease.
     waiting: VecDeque<Change>,
-    /// Whether the last response has ended, so that its last revision is complete.
+    /// Whether the last response was not a fragment, so that its last revision is complete.
     is_complete: bool,
     bumped: Option<i64>,
 }
 
-impl Follower {
-    /// Goes on where the cluster is. `here` is its published state.
+/// The former name of [`Replicator`].
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Replicator`")]
+pub type Follower = Replicator;
+
+impl Replicator {
+    /// Resumes from `local`, this cluster's published state.
     #[must_use]
-    pub fn new(here: &View) -> Self {
-        let since = here.revision().0;
-        let ids = here.lease_ids().into_iter();
-        let leases = ids.filter_map(|id| Some((id.0, here.lease(id)?.ttl))).collect();
+    pub fn new(local: &View) -> Self {
+        let since = local.revision().0;
+        let ids = local.lease_ids().into_iter();
+        let leases = ids.filter_map(|id| Some((id.0, local.lease(id)?.ttl))).collect();
         Self {
             since,
-            batches: Batches::new(since, here.compacted()),
+            batches: Batches::new(since, local.compacted()),
             last: (since, 0),
             leases,
-            asking: VecDeque::new(),
-            asked: BTreeSet::new(),
+            leases_to_query: VecDeque::new(),
+            pending_leases: BTreeSet::new(),
             waiting: VecDeque::new(),
             is_complete: true,
             bumped: None,
         }
     }
 
-    /// The revision from which all keys are to be watched. The cluster has it already: if etcd has
-    /// compacted it, the revision behind it may lack deletions.
+    /// The revision from which to watch all keys. This cluster already has it. Watching it again
+    /// detects a compaction at the next revision, which may have removed that revision's deletions.
     #[must_use]
     pub const fn watch_from(&self) -> i64 {
         self.since
     }
 
-    /// The revision after all steps so far. A source at a later one is ahead.
+    /// The revision after all steps so far. If the source's is higher, this cluster is behind.
     #[must_use]
     pub const fn revision(&self) -> i64 {
         self.last.0
     }
 
-    /// After [`Follower::load`]: the revision to which `--bump-revision` has raised the source's,
-    /// for [`View::hash_kv_after_bump`].
+    /// After [`Replicator::load`], the revision to which `--bump-revision` raised the source's, if
+    /// any. [`View::hash_kv_after_bump`] needs it.
     #[must_use]
     pub const fn bumped_revision(&self) -> Option<i64> {
         self.bumped
     }
 
-    /// Whether changes wait for an answer about a lease. Do not read on from the watch until then.
+    /// Whether changes are waiting for a lease's TTL. Stop reading the watch while this is true.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// What is to be done next; `None` if the source has to say something first. To get fewer and
-    /// larger steps, give all responses that are there before you ask.
+    /// Returns the next action, or `None` if more input from the source is needed. For fewer and
+    /// larger steps, pass in all available responses before calling this.
     pub fn next_step(&mut self) -> Option<Next> {
         if self.is_complete && self.waiting.is_empty() && self.batches.is_drained() {
             self.batches.finish();
         }
         let batch = self.batches.next_batch().map(|batch| Next::Propose(Follow::Batch(batch)));
-        batch.or_else(|| self.asking.pop_front().map(Next::Ask))
+        batch.or_else(|| self.leases_to_query.pop_front().map(Next::Ask))
     }
 
-    /// Takes a response of the watch.
+    /// Handles a watch response.
     ///
     /// # Errors
-    /// [`Error::Behind`]: take a snapshot, and [`Follower::load`] it. [`Error::Watch`]: watch
-    /// again, with a new follower.
+    /// After [`Error::Behind`], download a snapshot and pass it to [`Replicator::load`]. After
+    /// [`Error::Watch`], watch again with a new replicator.
     pub fn watched(&mut self, response: &WatchResponse) -> Result<(), Error> {
         if response.compact_revision > 0 {
             let (has, compacted) = (self.since, response.compact_revision);
@@ -137,58 +143,59 @@ impl Follower {
             let sub = self.next_sub(kv.mod_revision);
             let is_put = r#type == mvccpb::event::EventType::Put as i32;
             let change = change(is_put, sub, kv);
-            self.ask_for(change.kv.lease);
+            self.query_lease(change.kv.lease);
             self.waiting.push_back(change);
         }
         self.is_complete = !response.fragment;
-        self.go_on();
+        self.flush_waiting();
         Ok(())
     }
 
-    /// The number of the next change in a revision.
+    /// Returns the sub revision of the next change at revision `main`.
     fn next_sub(&mut self, main: i64) -> u64 {
         let sub = if self.last.0 == main { self.last.1 + 1 } else { 0 };
         self.last = (main, sub);
         sub
     }
 
-    /// Asks for a lease that the cluster does not have.
-    fn ask_for(&mut self, lease: i64) {
-        if lease != 0 && !self.leases.contains_key(&lease) && self.asked.insert(lease) {
-            self.asking.push_back(lease);
+    /// Queues a TTL query for a lease that this cluster does not have.
+    fn query_lease(&mut self, lease: i64) {
+        if lease != 0 && !self.leases.contains_key(&lease) && self.pending_leases.insert(lease) {
+            self.leases_to_query.push_back(lease);
         }
     }
 
-    /// Takes changes up to the first one whose lease is unknown.
-    fn go_on(&mut self) {
+    /// Batches the waiting changes, up to the first one whose lease is unknown.
+    fn flush_waiting(&mut self) {
         while let Some(change) = self.waiting.pop_front() {
             let lease = change.kv.lease;
             if lease != 0 && !self.leases.contains_key(&lease) {
                 self.waiting.push_front(change);
-                return self.ask_for(lease);
+                return self.query_lease(lease);
             }
             self.batches.push(change);
         }
     }
 
-    /// Takes the granted seconds of a lease; `None` if the source does not have it any more.
+    /// Handles the granted TTL of a lease, which is `None` if the source no longer has the lease.
     pub fn lease(&mut self, id: i64, ttl: Option<i64>) {
         self.leases(&[(id, ttl)]);
     }
 
-    /// As [`Follower::lease`] for several leases, which then share their steps.
+    /// Like [`Replicator::lease`] for several leases, which are batched together.
     pub fn leases(&mut self, leases: &[(i64, Option<i64>)]) {
         let used: BTreeSet<i64> = self.waiting.iter().map(|change| change.kv.lease).collect();
         for (id, ttl) in leases {
-            self.asked.remove(id);
-            // The source has deleted its keys with it, and will tell. Until then they have a lease
-            // here that does not run out: a put brings it.
+            self.pending_leases.remove(id);
+            // The source has revoked the lease, and the watch will deliver the deletion of its
+            // keys. Until then they are attached to a lease that does not expire, which the put
+            // creates.
             if ttl.is_none() && used.contains(id) {
                 self.leases.insert(*id, LEASE_TTL_MAX);
             }
         }
         self.grant(leases.iter().filter_map(|(id, ttl)| Some((*id, (*ttl)?))));
-        self.go_on();
+        self.flush_waiting();
     }
 
     fn grant(&mut self, leases: impl IntoIterator<Item = (i64, i64)>) {
@@ -197,18 +204,18 @@ impl Follower {
         self.batches.grant(&new);
     }
 
-    /// Takes all leases that the source has, with their granted seconds as far as somebody has
-    /// asked. `here` is the published state of the cluster, which drops the others as soon as they
-    /// have no keys.
+    /// Handles the list of all the source's leases, each with its granted TTL if that was queried.
+    /// `local` is this cluster's published state. Its other leases are dropped once they have no
+    /// keys.
     ///
-    /// The list may be older than the events. What is dropped too early comes back with the next
-    /// list. A lease that was revoked and granted again for another time shows only if that is
-    /// given. So before the cluster goes on alone, take one more list with all times, when nobody
-    /// writes to the source.
-    pub fn listed(&mut self, leases: &BTreeMap<i64, Option<i64>>, here: &View) {
+    /// The list may be older than the watch events. A lease that is dropped too early is restored
+    /// by the next list. A lease that was revoked and granted again with another TTL is noticed
+    /// only if that TTL is given. So before cutover, pass one more list with all TTLs, after writes
+    /// to the source have stopped.
+    pub fn listed(&mut self, leases: &BTreeMap<i64, Option<i64>>, local: &View) {
         self.grant(leases.iter().filter_map(|(id, ttl)| Some((*id, (*ttl)?))));
-        leases.keys().for_each(|id| self.ask_for(*id));
-        let gone = here.lease_ids().into_iter().filter(|id| !leases.contains_key(&id.0));
+        leases.keys().for_each(|id| self.query_lease(*id));
+        let gone = local.lease_ids().into_iter().filter(|id| !leases.contains_key(&id.0));
         let gone: Vec<LeaseId> = gone.collect();
         for id in &gone {
             self.leases.remove(&id.0);
@@ -216,13 +223,13 @@ impl Follower {
         self.batches.drop_leases(&gone);
     }
 
-    /// Takes the revision up to which the source has compacted its history.
+    /// Handles the source's compacted revision.
     pub fn compacted(&mut self, revision: i64) {
         self.batches.compact(revision);
     }
 }
 
-/// A version that etcd has sent or stored.
+/// Converts a key version from an etcd watch event or database record.
 pub(crate) fn change(is_put: bool, sub: u64, kv: mvccpb::KeyValue) -> Change {
     let mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease } = kv;
     let kv = match is_put {

@@ -1,4 +1,5 @@
-//! The whole state of the source, for a cluster that has nothing or has fallen behind.
+//! Loads a snapshot of the source cluster during a live migration, either for the initial copy, or
+//! because the source has compacted revisions that were not yet replicated.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,24 +13,24 @@ use revd_replica::auth::Accounts;
 use revd_replica::{Auth, Follow};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Follower, account_steps, deletion};
+use super::{Replicator, account_steps, deletion};
 use crate::Error;
-use crate::database::Source;
+use crate::database::EtcdDatabase;
 
-/// How many bytes of keys are read at a time.
-const PIECE: usize = 1 << 20;
+/// How many bytes of local keys are read at a time.
+const READ_BYTES: usize = 1 << 20;
 
-/// What etcd's `Snapshot` call has sent, in a file.
+/// A file downloaded with etcd's `Snapshot` call.
 #[derive(Debug)]
-pub struct Snapshot(Source);
+pub struct Snapshot(EtcdDatabase);
 
 impl Snapshot {
-    /// Opens the file, and compares it with the hash at its end.
+    /// Opens the file, and verifies it against its trailing SHA-256 hash.
     ///
     /// # Errors
     /// [`Error`]
     pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, Error> {
-        let source = Source::open(disk, path)?;
+        let source = EtcdDatabase::open(disk, path)?;
         source.verify()?;
         Ok(Self(source))
     }
@@ -42,9 +43,9 @@ impl Snapshot {
         Ok(self.0.accounts()?.unwrap_or_default())
     }
 
-    /// The keys that exist `here`, and of which the snapshot has no trace up to its compaction
-    /// floor. So they were deleted up to there, even if they were created again later.
-    fn lost_keys(&self, here: &View, floor: i64) -> Result<Vec<Bytes>, Error> {
+    /// The `local` keys that have no record in the snapshot at or before its compacted revision
+    /// `floor`. They were deleted by then, even if they were created again later.
+    fn deleted_keys(&self, local: &View, floor: i64) -> Result<Vec<Bytes>, Error> {
         let mut known = Vec::new();
         self.0.changes(&mut |_, change| {
             if change.kv.mod_revision <= floor {
@@ -58,9 +59,12 @@ impl Snapshot {
         let mut range = Range { key: from, range_end, keys_only: true, ..Range::default() };
         let mut lost = Vec::new();
         loop {
-            let piece = here.piece(&range, PIECE, false)?;
+            let piece = local.piece(&range, READ_BYTES, false)?;
             let records = RangeResponse::decode(piece.kvs).and_then(|piece| piece.kvs.decode());
-            let keys = records.expect("the key space encodes records").into_iter().map(|kv| kv.key);
+            let keys = records
+                .expect("the store returns valid protobuf key-value records")
+                .into_iter()
+                .map(|kv| kv.key);
             let keys: Vec<Bytes> = keys.collect();
             if let Some(last) = keys.last() {
                 range.key = [&last[..], b"\0"].concat().into();
@@ -73,24 +77,25 @@ impl Snapshot {
     }
 }
 
-impl Follower {
-    /// Takes the whole state, and gives its steps to `propose`, which may wait until each is
-    /// applied. `here` and `auth` are what the cluster has.
+impl Replicator {
+    /// Loads a snapshot, and passes the resulting steps to `propose`, which may wait until each is
+    /// applied. `local` and `auth` are this cluster's current state.
     ///
-    /// A cluster that has a part of the history already only gets the rest. This happens after a
-    /// change of leader during the first load, or if the source has compacted what a follower still
-    /// needed. Then keys may be gone whose deletions are compacted. They are deleted at the first
-    /// revision that the cluster lacks, which is compacted here, too, when everything has come.
+    /// If this cluster already has part of the history, it gets only the rest. That happens after a
+    /// leader change during the first load, or if the source compacted revisions that were not
+    /// replicated yet. The compaction may have removed deletions. Those keys are deleted at the
+    /// first revision that this cluster lacks, and that revision is compacted here, too, by the end
+    /// of the load.
     ///
     /// # Errors
-    /// [`Error`], also those of `propose`.
+    /// [`Error`], including those of `propose`.
     pub fn load(
         &mut self,
         snapshot: &Snapshot,
-        (here, auth): (&View, &Auth),
+        (local, auth): (&View, &Auth),
         propose: &mut dyn FnMut(Follow) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        // They come first, so that nobody reads keys here that are closed at the source.
+        // Users and roles come first, so that keys protected at the source are never exposed here.
         account_steps(auth, &snapshot.accounts()?).into_iter().try_for_each(&mut *propose)?;
         let Snapshot(source) = snapshot;
         let compactions = source.meta.compactions;
@@ -99,12 +104,12 @@ impl Follower {
         self.grant(leases.iter().map(|&(id, lease)| (id.0, lease.ttl)));
         let mut lost = match compacted {
             Some(floor) if 1 < self.since && self.since < floor => {
-                snapshot.lost_keys(here, floor)?
+                snapshot.deleted_keys(local, floor)?
             }
             _ => Vec::new(),
         };
         compacted.into_iter().for_each(|floor| self.batches.compact(floor));
-        let emptied = source.changes(&mut |_, change| {
+        let bumped = source.changes(&mut |_, change| {
             if change.kv.mod_revision > next {
                 self.delete(&mut lost, next);
             }
@@ -112,14 +117,14 @@ impl Follower {
                 self.last = (change.kv.mod_revision, change.sub);
                 self.batches.push(change);
             }
-            self.hand_over(propose)
+            self.propose_ready(propose)
         })?;
         self.delete(&mut lost, next);
-        (self.since, self.bumped) = (self.batches.finish_at(emptied), emptied);
+        (self.since, self.bumped) = (self.batches.finish_at(bumped), bumped);
         self.last = (self.since, 0);
         let leases = leases.iter().map(|(id, lease)| (id.0, Some(lease.ttl))).collect();
-        self.listed(&leases, here);
-        self.hand_over(propose)
+        self.listed(&leases, local);
+        self.propose_ready(propose)
     }
 
     fn delete(&mut self, keys: &mut Vec<Bytes>, revision: i64) {
@@ -129,7 +134,7 @@ impl Follower {
         }
     }
 
-    fn hand_over(
+    fn propose_ready(
         &mut self,
         propose: &mut dyn FnMut(Follow) -> Result<(), Error>,
     ) -> Result<(), Error> {

@@ -1,5 +1,5 @@
-//! A cluster follows another one, which makes random changes: afterwards both have the same
-//! revisions, history, leases, users and hashes.
+//! Live migration from a source cluster that makes random changes. Afterwards, both clusters must
+//! have the same revisions, history, leases, users and hashes.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use revd_api::etcdserverpb::WatchResponse;
 use revd_disk::{Access, Disk, Open, Sim};
 use revd_etcd::Error;
-use revd_etcd::follow::{Follower, Next, Snapshot, account_steps};
+use revd_etcd::follow::{Next, Replicator, Snapshot, account_steps};
 use revd_mvcc::{
     DeleteRange, LeaseId, Op, Put, Range, Txn, View, Watch, WatchOptions, WatchStream,
 };
@@ -46,7 +46,7 @@ impl Cluster {
         let member = recover::open(Arc::clone(&disk), Path::new("data"), settings).unwrap();
         let mut cluster = Self { disk, member, requests: 0 };
         cluster.member.consensus.step(Input::Campaign).unwrap();
-        cluster.turn();
+        cluster.run_until_idle();
         cluster
     }
 
@@ -54,18 +54,18 @@ impl Cluster {
         self.member.machine.view()
     }
 
-    fn carry_out(&mut self, command: Command) -> Result<Answer, Rejected> {
+    fn execute(&mut self, command: Command) -> Result<Answer, Rejected> {
         self.requests += 1;
         let (request, author) = (RequestId(self.requests), Author::from(&Caller::Internal));
         let bytes = entry::encode(&command, request, &author);
         let decoded = Decoded { request, author, command };
         self.member.consensus.propose(bytes, decoded).unwrap();
-        self.turn().pop().expect("an answer")
+        self.run_until_idle().pop().expect("the command has a response")
     }
 
-    fn turn(&mut self) -> Vec<Result<Answer, Rejected>> {
+    fn run_until_idle(&mut self) -> Vec<Result<Answer, Rejected>> {
         let recover::Opened { consensus, machine, .. } = &mut self.member;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         loop {
             let output = consensus.take();
             let idle = output.persist.is_none() && output.committed.is_empty();
@@ -75,10 +75,10 @@ impl Cluster {
             if !output.committed.is_empty() {
                 let application = machine.apply(output.committed).unwrap();
                 consensus.applied(machine.applied().index, application.reconfigured).unwrap();
-                answers.extend(application.answers.into_iter().map(|(_, a)| a.map(|a| a.answer)));
+                responses.extend(application.answers.into_iter().map(|(_, a)| a.map(|a| a.answer)));
             }
             if idle {
-                return answers;
+                return responses;
             }
         }
     }
@@ -86,12 +86,14 @@ impl Cluster {
     /// Removes all compacted history.
     fn sweep(&mut self) {
         while let Some(job) = self.member.machine.sweep().unwrap() {
-            let JobDone::Tree(done) = job.run().unwrap() else { unreachable!("a sweep's") };
+            let JobDone::Tree(done) = job.run().unwrap() else {
+                unreachable!("a sweep is a tree job")
+            };
             self.member.machine.done(done).unwrap();
         }
     }
 
-    /// What etcd's `Snapshot` call sends.
+    /// A snapshot as etcd's `Snapshot` call would send it.
     fn snapshot(&mut self) -> Snapshot {
         let mut backup = self.member.machine.backup().unwrap().unwrap().measure().unwrap();
         let file = self.disk.open(Path::new(SNAPSHOT), Open::either(Access::Buffered)).unwrap();
@@ -135,33 +137,33 @@ fn response(stream: &WatchStream) -> Option<WatchResponse> {
 }
 
 /// A random change of the source.
-fn step(chance: &mut Chance) -> Command {
-    let key = |chance: &mut Chance| Bytes::from(format!("key {:02}", chance.below(30)));
-    let put = |chance: &mut Chance| {
-        let len = match chance.below(60) {
+fn step(rng: &mut Chance) -> Command {
+    let key = |rng: &mut Chance| Bytes::from(format!("key {:02}", rng.below(30)));
+    let put = |rng: &mut Chance| {
+        let len = match rng.below(60) {
             0 => 1_300_000,
             1..4 => 400_000,
-            _ => chance.below(50) as usize,
+            _ => rng.below(50) as usize,
         };
-        let (key, lease) = (key(chance), chance.pick(&[0, 0, 1, 2, -3]));
+        let (key, lease) = (key(rng), rng.pick(&[0, 0, 1, 2, -3]));
         Put { key, value: vec![b'v'; len].into(), lease, ..Put::default() }
     };
-    let (from, range_end) = (key(chance), key(chance));
+    let (from, range_end) = (key(rng), key(rng));
     let delete = DeleteRange { key: from, range_end, prev_kv: false };
-    match chance.below(20) {
-        0..10 => Command::Put(put(chance)),
+    match rng.below(20) {
+        0..10 => Command::Put(put(rng)),
         10..12 => Command::DeleteRange(delete),
         12..15 => {
             let mut success = vec![Op::DeleteRange(delete)];
-            success.extend((0..chance.below(9)).map(|_| Op::Put(put(chance))));
+            success.extend((0..rng.below(9)).map(|_| Op::Put(put(rng))));
             Command::Txn(Txn { success, ..Txn::default() })
         }
-        15..18 => Command::LeaseGrant { id: chance.pick(&[1, 2, -3]), ttl: chance.pick(&[5, 60]) },
-        18 => Command::LeaseRevoke { id: chance.pick(&[1, 2, -3]) },
+        15..18 => Command::LeaseGrant { id: rng.pick(&[1, 2, -3]), ttl: rng.pick(&[5, 60]) },
+        18 => Command::LeaseRevoke { id: rng.pick(&[1, 2, -3]) },
         _ => {
-            let name = format!("user {}", chance.below(3));
-            let (hash, no_password) = (PasswordHash("hash".to_owned()), chance.permille(300));
-            Command::Auth(match chance.permille(500) {
+            let name = format!("user {}", rng.below(3));
+            let (hash, no_password) = (PasswordHash("hash".to_owned()), rng.permille(300));
+            Command::Auth(match rng.permille(500) {
                 true => Change::AddUser { name, hash, no_password },
                 false => Change::DeleteUser { name },
             })
@@ -172,73 +174,74 @@ fn step(chance: &mut Chance) -> Command {
 struct Pair {
     source: Cluster,
     copy: Cluster,
-    /// How many parts of long revisions there were.
+    /// The number of batches that held part of a large revision.
     parts: u64,
 }
 
 impl Pair {
     fn propose(&mut self, step: Follow) {
         self.parts += u64::from(matches!(&step, Follow::Batch(batch) if batch.is_part));
-        let done = self.copy.carry_out(Command::Follow(Box::new(step.clone())));
+        let done = self.copy.execute(Command::Follow(Box::new(step.clone())));
         assert!(done.is_ok(), "{done:?} at {}: {step:?}", self.copy.view().revision());
     }
 
-    fn load(&mut self) -> Follower {
+    fn load(&mut self) -> Replicator {
         let snapshot = self.source.snapshot();
-        let (view, auth) = (self.copy.view(), self.copy.member.machine.rights().auth());
-        let mut follower = Follower::new(&view);
+        let (view, auth) = (self.copy.view(), self.copy.member.machine.permissions().auth());
+        let mut replicator = Replicator::new(&view);
         let propose = &mut |step| {
             self.propose(step);
             Ok(())
         };
-        follower.load(&snapshot, (&view, &auth), propose).unwrap();
-        follower
+        replicator.load(&snapshot, (&view, &auth), propose).unwrap();
+        replicator
     }
 
-    fn carry_out(&mut self, follower: &mut Follower) {
-        while let Some(next) = follower.next_step() {
+    fn execute(&mut self, replicator: &mut Replicator) {
+        while let Some(next) = replicator.next_step() {
             match next {
                 Next::Propose(step) => self.propose(step),
                 Next::Ask(id) => {
                     let lease = self.source.view().lease(LeaseId(id));
-                    follower.lease(id, lease.map(|lease| lease.ttl));
+                    replicator.lease(id, lease.map(|lease| lease.ttl));
                 }
             }
         }
     }
 
-    /// Takes everything that the watch has.
+    /// Passes all available watch responses to the replicator.
     fn relay(
         &mut self,
-        follower: &mut Follower,
+        replicator: &mut Replicator,
         stream: &WatchStream,
-        chance: &mut Chance,
+        rng: &mut Chance,
     ) -> Result<(), Error> {
         while let Some(response) = response(stream) {
-            follower.watched(&response)?;
-            if follower.is_waiting() || chance.permille(500) {
-                self.carry_out(follower);
+            replicator.watched(&response)?;
+            if replicator.is_waiting() || rng.permille(500) {
+                self.execute(replicator);
             }
         }
-        self.carry_out(follower);
+        self.execute(replicator);
         Ok(())
     }
 
-    /// Takes the leases of the source, perhaps without their times.
-    fn list(&mut self, follower: &mut Follower, has_times: bool) {
+    /// Passes the source's leases to the replicator, with or without their TTLs.
+    fn list(&mut self, replicator: &mut Replicator, has_times: bool) {
         let source = self.source.view();
         let ttl = |id| source.lease(id).map(|lease| lease.ttl).filter(|_| has_times);
         let leases = source.lease_ids().into_iter().map(|id| (id.0, ttl(id))).collect();
-        follower.listed(&leases, &self.copy.view());
+        replicator.listed(&leases, &self.copy.view());
     }
 
-    /// Takes what no watch tells, and ends.
-    fn end(&mut self, follower: &mut Follower) {
-        self.list(follower, true);
-        follower.compacted(self.source.view().compacted());
-        self.carry_out(follower);
-        let (there, auth) = (self.source.snapshot(), self.copy.member.machine.rights().auth());
-        let steps = account_steps(&auth, &there.accounts().unwrap());
+    /// Copies the state that a watch does not deliver, and ends the migration.
+    fn end(&mut self, replicator: &mut Replicator) {
+        self.list(replicator, true);
+        replicator.compacted(self.source.view().compacted());
+        self.execute(replicator);
+        let (snapshot, auth) =
+            (self.source.snapshot(), self.copy.member.machine.permissions().auth());
+        let steps = account_steps(&auth, &snapshot.accounts().unwrap());
         steps.into_iter().for_each(|step| self.propose(step));
         self.propose(Follow::End);
     }
@@ -259,7 +262,7 @@ impl Pair {
             assert_eq!(copy.lease_keys(id).unwrap(), source.lease_keys(id).unwrap(), "lease {id}");
         }
         let users = |cluster: &Cluster| {
-            let auth = cluster.member.machine.rights().auth();
+            let auth = cluster.member.machine.permissions().auth();
             let users = auth
                 .users()
                 .map(|name| (name.to_owned(), auth.user(name).unwrap().has_no_password()));
@@ -271,51 +274,51 @@ impl Pair {
 }
 
 #[test]
-fn a_cluster_that_has_followed_has_the_same_history() {
+fn live_migration_reproduces_the_history_of_the_source() {
     let (mut behind, mut parts) = (0, 0);
     for seed in 0..60 {
-        let chance = &mut Chance::new(seed);
+        let rng = &mut Chance::new(seed);
         let mut pair = Pair { source: Cluster::new(), copy: Cluster::new(), parts: 0 };
         pair.propose(Follow::Begin { source: "source".to_owned() });
         let put = Command::Put(Put { key: "key".into(), ..Put::default() });
-        assert_eq!(pair.copy.carry_out(put).unwrap_err(), Rejected::Following);
-        (0..chance.below(60)).for_each(|_| drop(pair.source.carry_out(step(chance))));
-        let mut follower = pair.load();
-        let mut stream = pair.source.watch(follower.watch_from());
+        assert_eq!(pair.copy.execute(put).unwrap_err(), Rejected::Following);
+        (0..rng.below(60)).for_each(|_| drop(pair.source.execute(step(rng))));
+        let mut replicator = pair.load();
+        let mut stream = pair.source.watch(replicator.watch_from());
         for _ in 0..8 {
-            for _ in 0..chance.below(20) {
-                drop(pair.source.carry_out(step(chance)));
+            for _ in 0..rng.below(20) {
+                drop(pair.source.execute(step(rng)));
             }
-            if chance.permille(300) {
-                let revision = pair.source.view().revision().0 - chance.below(9) as i64;
-                drop(pair.source.carry_out(Command::Compact { revision, physical: false }));
+            if rng.permille(300) {
+                let revision = pair.source.view().revision().0 - rng.below(9) as i64;
+                drop(pair.source.execute(Command::Compact { revision, physical: false }));
                 pair.source.sweep();
             }
-            if chance.permille(300) {
-                // Another leader goes on.
-                follower = Follower::new(&pair.copy.view());
-                stream = pair.source.watch(follower.watch_from());
+            if rng.permille(300) {
+                // A new leader resumes the migration.
+                replicator = Replicator::new(&pair.copy.view());
+                stream = pair.source.watch(replicator.watch_from());
             }
-            match pair.relay(&mut follower, &stream, chance) {
+            match pair.relay(&mut replicator, &stream, rng) {
                 Ok(()) => {}
                 Err(Error::Behind { .. }) => {
                     behind += 1;
-                    follower = pair.load();
-                    stream = pair.source.watch(follower.watch_from());
+                    replicator = pair.load();
+                    stream = pair.source.watch(replicator.watch_from());
                 }
                 Err(error) => panic!("seed {seed}: {error}"),
             }
-            pair.list(&mut follower, chance.permille(500));
-            follower.compacted(pair.source.view().compacted());
+            pair.list(&mut replicator, rng.permille(500));
+            replicator.compacted(pair.source.view().compacted());
         }
-        pair.relay(&mut follower, &stream, chance).unwrap();
-        pair.end(&mut follower);
+        pair.relay(&mut replicator, &stream, rng).unwrap();
+        pair.end(&mut replicator);
         pair.assert_same();
-        let late = Follow::Batch(revd_replica::follow::Batch::default());
-        let late = pair.copy.carry_out(Command::Follow(Box::new(late)));
+        let late = Follow::Batch(revd_replica::migration::step::Batch::default());
+        let late = pair.copy.execute(Command::Follow(Box::new(late)));
         assert_eq!(late.unwrap_err(), Rejected::NotFollowing);
         let put = Command::Put(Put { key: "key".into(), ..Put::default() });
-        pair.copy.carry_out(put).unwrap();
+        pair.copy.execute(put).unwrap();
         parts += pair.parts;
     }
     assert!(behind > 0 && parts > 0, "{behind} times behind, {parts} parts");

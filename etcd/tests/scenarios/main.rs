@@ -1,4 +1,4 @@
-//! Short tests of the public API. They are part of the quick tier.
+//! Short tests of the public API. They are fast enough to run after every change.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,5 @@
-//! See `frames::attack`.
+//! Fuzzes a connection with generated client frames. The checks are in the function `attack` in
+//! `tests/scenarios/hostile/frames.rs`.
 
 #![no_main]
 

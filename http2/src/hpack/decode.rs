@@ -1,13 +1,13 @@
-//! Reads blocks of header fields.
+//! The HPACK decoder for request header blocks.
 
 use super::table::Table;
 use super::{Malformed, TABLE_BYTES, huffman};
 use crate::fields::Fields;
 
-/// Numbers have at most this many bytes behind the first. All that are in use are far smaller.
-const NUMBER_BYTES: u32 = 4;
+/// The maximum number of bytes after an integer's prefix. Legitimate values need far fewer.
+const INTEGER_CONTINUATION_BYTES_MAX: u32 = 4;
 
-/// Reads the blocks of one connection, in their order.
+/// Decodes the header blocks of one connection. They must be passed in order.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     table: Table,
@@ -19,12 +19,13 @@ impl Decoder {
         Self { table: Table::new(TABLE_BYTES), changes: 0 }
     }
 
-    /// How often the table has changed. As long as it has not, a block means what it meant before.
+    /// The number of changes to the dynamic table. While it stays the same, equal blocks decode to
+    /// equal fields.
     pub(crate) const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Reads a block into `fields`, which keeps what its limit allows.
+    /// Decodes a block into `fields`, which discards anything over its limit.
     pub(crate) fn decode(&mut self, block: &[u8], fields: &mut Fields) -> Result<(), Malformed> {
         fields.clear();
         let mut rest = block;
@@ -42,7 +43,8 @@ impl Decoder {
                     self.changes += 1;
                 }
                 0x20..0x40 => {
-                    // The size changes between two blocks, and never beyond what was announced.
+                    // A size update must precede all fields, and must not exceed the advertised
+                    // size.
                     let size = integer(&mut rest, 5)?;
                     if size > TABLE_BYTES || !fields.is_empty() {
                         return Err(Malformed);
@@ -52,15 +54,15 @@ impl Decoder {
                 }
                 _ => self.literal(&mut rest, 4, fields)?,
             }
-            fields.settle();
-            if fields.is_endless() {
+            fields.enforce_limit();
+            if fields.exceeds_hard_limit() {
                 return Err(Malformed);
             }
         }
         Ok(())
     }
 
-    /// Reads a field whose value is written out, and possibly its name, too.
+    /// Decodes a field with a literal value. Its name is either indexed or literal.
     fn literal(&self, rest: &mut &[u8], bits: u32, fields: &mut Fields) -> Result<(), Malformed> {
         match integer(rest, bits)? {
             0 => text(rest, fields.text())?,
@@ -69,26 +71,26 @@ impl Decoder {
                 fields.text().extend_from_slice(name);
             }
         }
-        fields.name_ends();
+        fields.finish_name();
         text(rest, fields.text())?;
-        fields.value_ends();
+        fields.finish_value();
         Ok(())
     }
 }
 
-/// Reads a number that begins with the last `bits` bits of the first byte.
+/// Decodes an integer whose prefix is the low `bits` bits of the first byte.
 fn integer(rest: &mut &[u8], bits: u32) -> Result<usize, Malformed> {
     let full = (1 << bits) - 1;
     let (first, mut left) = rest.split_first().ok_or(Malformed)?;
     let mut number = usize::from(*first) & full;
     if number == full {
-        for place in 0..=NUMBER_BYTES {
-            let (byte, behind) = left.split_first().ok_or(Malformed)?;
-            if place == NUMBER_BYTES {
+        for position in 0..=INTEGER_CONTINUATION_BYTES_MAX {
+            let (byte, tail) = left.split_first().ok_or(Malformed)?;
+            if position == INTEGER_CONTINUATION_BYTES_MAX {
                 return Err(Malformed);
             }
-            left = behind;
-            number += usize::from(byte & 0x7f) << (7 * place);
+            left = tail;
+            number += usize::from(byte & 0x7f) << (7 * position);
             if byte & 0x80 == 0 {
                 break;
             }
@@ -98,12 +100,12 @@ fn integer(rest: &mut &[u8], bits: u32) -> Result<usize, Malformed> {
     Ok(number)
 }
 
-/// Reads a string.
+/// Decodes a string literal and appends it to `text`.
 fn text(rest: &mut &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
     let is_huffman = rest.first().ok_or(Malformed)? & 0x80 != 0;
     let length = integer(rest, 7)?;
-    let (bytes, behind) = rest.split_at_checked(length).ok_or(Malformed)?;
-    *rest = behind;
+    let (bytes, tail) = rest.split_at_checked(length).ok_or(Malformed)?;
+    *rest = tail;
     if is_huffman {
         return huffman::decode(bytes, text);
     }
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_blocks_are_refused() {
+    fn malformed_blocks_are_rejected() {
         for block in [
             &b"\x80"[..],
             b"\xbe",
@@ -160,11 +162,11 @@ mod tests {
     }
 
     #[test]
-    fn fields_beyond_the_limit_are_read_but_not_kept() {
+    fn fields_over_the_limit_are_decoded_but_discarded() {
         let mut decoder = Decoder::new();
         let mut fields = Fields::new(70);
         decoder.decode(b"\x40\x01a\x011\x40\x01b\x012\x40\x01c\x013", &mut fields).unwrap();
-        assert!(fields.is_cut());
+        assert!(fields.is_truncated());
         assert_eq!(fields.iter().count(), 2);
         assert_eq!(read(&mut decoder, b"\xbe"), Ok(pairs(&[("c", "3")])));
     }

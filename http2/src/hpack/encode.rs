@@ -1,15 +1,15 @@
-//! Writes blocks of header fields.
+//! The HPACK encoder for response header blocks.
 
 use super::TABLE_BYTES;
 use super::table::Table;
 use crate::fields::Field;
 
-/// Writes the blocks of one connection, in their order.
+/// Encodes the header blocks of one connection. They must be sent in order.
 #[derive(Debug)]
 pub(crate) struct Encoder {
     table: Table,
-    /// What the next block has to say about the size of the table: the smallest since the last
-    /// block, and the present one.
+    /// The table size updates that the next block must start with: the smallest size since the last
+    /// block, and the current size.
     resized: Option<(usize, usize)>,
 }
 
@@ -18,9 +18,9 @@ impl Encoder {
         Self { table: Table::new(TABLE_BYTES), resized: None }
     }
 
-    /// Takes note of how large a table the other side allows.
+    /// Applies the client's `SETTINGS_HEADER_TABLE_SIZE`.
     pub(crate) fn resize(&mut self, bytes: usize) {
-        // A larger table would only take memory.
+        // A larger table would only waste memory.
         let bytes = bytes.min(TABLE_BYTES);
         let smallest = self.resized.map_or(bytes, |(smallest, _)| smallest.min(bytes));
         self.resized = Some((smallest, bytes));
@@ -28,7 +28,7 @@ impl Encoder {
         self.table.resize(bytes);
     }
 
-    /// Begins a block.
+    /// Starts a block with any pending table size updates.
     pub(crate) fn begin(&mut self, block: &mut Vec<u8>) {
         let Some((smallest, present)) = self.resized.take() else { return };
         if smallest < present {
@@ -37,15 +37,15 @@ impl Encoder {
         integer(block, 0x20, 5, present);
     }
 
-    /// Writes a field.
+    /// Encodes a field.
     pub(crate) fn put(&mut self, block: &mut Vec<u8>, field: &Field<'_>) {
-        let Field { name, value, is_usual } = *field;
+        let Field { name, value, is_indexed } = *field;
         let found = self.table.find(name, value);
         if let Some((number, true)) = found {
             return integer(block, 0x80, 7, number);
         }
         let number = found.map_or(0, |(number, _)| number);
-        if is_usual {
+        if is_indexed {
             integer(block, 0x40, 6, number);
             self.table.add(name, value);
         } else {
@@ -58,13 +58,13 @@ impl Encoder {
     }
 }
 
-/// Writes a number behind the marks in the first bits of its first byte.
-fn integer(block: &mut Vec<u8>, marks: u8, bits: u32, number: usize) {
+/// Encodes an integer, starting in the low `bits` bits of a byte whose high bits are `prefix`.
+fn integer(block: &mut Vec<u8>, prefix: u8, bits: u32, number: usize) {
     let full = (1 << bits) - 1;
     if number < full {
-        return block.push(marks | number as u8);
+        return block.push(prefix | number as u8);
     }
-    block.push(marks | full as u8);
+    block.push(prefix | full as u8);
     let mut rest = number - full;
     while rest >= 0x80 {
         block.push(rest as u8 | 0x80);
@@ -73,7 +73,7 @@ fn integer(block: &mut Vec<u8>, marks: u8, bits: u32, number: usize) {
     block.push(rest as u8);
 }
 
-/// Writes a string as it is: answers have few, and short ones.
+/// Encodes a string without Huffman coding, because responses have only a few short ones.
 fn text(block: &mut Vec<u8>, text: &[u8]) {
     integer(block, 0, 7, text.len());
     block.extend_from_slice(text);
@@ -86,14 +86,14 @@ mod tests {
     use crate::fields::Fields;
 
     #[test]
-    fn what_is_written_is_read_whatever_the_size_of_the_table() {
+    fn blocks_round_trip_at_any_table_size() {
         let (mut encoder, mut decoder) = (Encoder::new(), Decoder::new());
         let long = "x".repeat(300);
         let fields = [
-            Field::usual(":status", "200"),
-            Field::usual("content-type", "application/grpc"),
+            Field::indexed(":status", "200"),
+            Field::indexed("content-type", "application/grpc"),
             Field::new("grpc-message", &long),
-            Field::usual("grpc-status", "0"),
+            Field::indexed("grpc-status", "0"),
         ];
         let mut lengths = Vec::new();
         for size in [None, None, Some(0), None, Some(200), Some(100_000), None] {
@@ -109,7 +109,7 @@ mod tests {
             assert_eq!(found.iter().collect::<Vec<_>>(), expected);
             lengths.push(block.len());
         }
-        assert!(lengths[1] < lengths[0], "known fields take a byte each: {lengths:?}");
-        assert!(lengths[3] > lengths[1], "without a table they are written out: {lengths:?}");
+        assert!(lengths[1] < lengths[0], "indexed fields take one byte each: {lengths:?}");
+        assert!(lengths[3] > lengths[1], "without a table they are literals: {lengths:?}");
     }
 }

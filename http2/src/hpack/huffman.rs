@@ -1,20 +1,20 @@
-//! The Huffman code of header fields (RFC 7541, appendix B).
+//! The decoder for HPACK's Huffman code (RFC 7541, appendix B).
 //!
-//! The code is canonical: codes of one length follow each other in the order of their bytes. So the
-//! lengths alone say everything, and the compiler computes the tables from them.
+//! The code is canonical: codes of equal length are consecutive, in symbol order. The code lengths
+//! therefore determine it, and the decoding tables are computed from them at compile time.
 
 use super::Malformed;
 
 /// The longest code, in bits.
-const LONGEST: usize = 30;
+const CODE_BITS_MAX: usize = 30;
 
-/// How many bytes have a code, and the mark for the end of a text.
+/// The number of symbols: 256 byte values and EOS.
 const SYMBOLS: usize = 257;
 
-/// The mark for the end. No text has it.
-const END: u16 = 256;
+/// The end-of-string symbol, which must not occur in a string.
+const EOS: u16 = 256;
 
-/// The length of each byte's code, in bits.
+/// The code length of each symbol, in bits.
 const LENGTHS: [u8; SYMBOLS] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
     28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5,
@@ -29,15 +29,15 @@ const LENGTHS: [u8; SYMBOLS] = [
 ];
 
 struct Tables {
-    /// The bytes in the order of their codes.
+    /// The symbols, sorted by code.
     symbols: [u16; SYMBOLS],
-    /// For each length: the first code of that length, the place of its byte in `symbols`, and the
-    /// first code that is longer. The codes fill 32 bits from the left.
-    first: [u32; LONGEST + 1],
-    place: [u16; LONGEST + 1],
-    beyond: [u64; LONGEST + 1],
-    /// For each byte of input that begins with a whole code: the code's byte and length. The length
-    /// is 0 if the code is longer.
+    /// For each code length: the first code, the position of its symbol in `symbols`, and the first
+    /// longer code. Codes are left-aligned in 32 bits.
+    first: [u32; CODE_BITS_MAX + 1],
+    position: [u16; CODE_BITS_MAX + 1],
+    limit: [u64; CODE_BITS_MAX + 1],
+    /// The symbol and code length for each 8-bit prefix. The length is 0 if the code has more than
+    /// 8 bits.
     short: [(u8, u8); 256],
 }
 
@@ -46,21 +46,21 @@ static TABLES: Tables = tables();
 const fn tables() -> Tables {
     let mut tables = Tables {
         symbols: [0; SYMBOLS],
-        first: [0; LONGEST + 1],
-        place: [0; LONGEST + 1],
-        beyond: [0; LONGEST + 1],
+        first: [0; CODE_BITS_MAX + 1],
+        position: [0; CODE_BITS_MAX + 1],
+        limit: [0; CODE_BITS_MAX + 1],
         short: [(0, 0); 256],
     };
-    let (mut code, mut place, mut length) = (0_u64, 0, 1);
-    while length <= LONGEST {
+    let (mut code, mut position, mut length) = (0_u64, 0, 1);
+    while length <= CODE_BITS_MAX {
         tables.first[length] = code as u32;
-        tables.place[length] = place as u16;
+        tables.position[length] = position as u16;
         let step = 1_u64 << (32 - length);
         let mut symbol = 0;
         while symbol < SYMBOLS {
             if LENGTHS[symbol] as usize == length {
-                tables.symbols[place] = symbol as u16;
-                place += 1;
+                tables.symbols[position] = symbol as u16;
+                position += 1;
                 let mut byte = code >> 24;
                 code += step;
                 while length <= 8 && byte < code >> 24 {
@@ -70,23 +70,23 @@ const fn tables() -> Tables {
             }
             symbol += 1;
         }
-        tables.beyond[length] = code;
+        tables.limit[length] = code;
         length += 1;
     }
     tables
 }
 
-/// Appends the text of an encoded string.
+/// Decodes a string and appends it to `text`.
 pub(super) fn decode(bytes: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
-    // The bits that are not decoded yet stand at the right end of `held`.
-    let (mut held, mut count) = (0_u64, 0_u32);
+    // The low `count` bits of `bits` are not decoded yet.
+    let (mut bits, mut count) = (0_u64, 0_u32);
     for byte in bytes {
-        held = held << 8 | u64::from(*byte);
+        bits = bits << 8 | u64::from(*byte);
         count += 8;
         while count >= 5 {
-            // Zeros stand in for the bits that are still to come. A code that is found without them
-            // is the right one, since no code is the beginning of another.
-            let window = ((held << (64 - count)) >> 32) as u32;
+            // Missing bits are filled with zeros. A match that does not use them is correct,
+            // because no code is a prefix of another.
+            let window = ((bits << (64 - count)) >> 32) as u32;
             let (symbol, length) = match TABLES.short[(window >> 24) as usize] {
                 (_, 0) => long(window),
                 (symbol, length) => (u16::from(symbol), u32::from(length)),
@@ -94,28 +94,28 @@ pub(super) fn decode(bytes: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> 
             if length > count {
                 break;
             }
-            if symbol == END {
+            if symbol == EOS {
                 return Err(Malformed);
             }
             text.push(symbol as u8);
             count -= length;
         }
     }
-    // At most seven ones fill the last byte.
-    let is_filled = held.trailing_ones() >= count;
+    // Valid padding is at most seven 1 bits.
+    let is_filled = bits.trailing_ones() >= count;
     if count < 8 && is_filled { Ok(()) } else { Err(Malformed) }
 }
 
-/// The byte and the length of a code with more than eight bits.
+/// The symbol and length of a code with more than 8 bits.
 fn long(window: u32) -> (u16, u32) {
-    for length in 9..=LONGEST {
-        if u64::from(window) < TABLES.beyond[length] {
+    for length in 9..=CODE_BITS_MAX {
+        if u64::from(window) < TABLES.limit[length] {
             let number = (window - TABLES.first[length]) >> (32 - length);
-            let place = usize::from(TABLES.place[length]) + number as usize;
-            return (TABLES.symbols[place], length as u32);
+            let position = usize::from(TABLES.position[length]) + number as usize;
+            return (TABLES.symbols[position], length as u32);
         }
     }
-    unreachable!("the codes of 30 bits end with the last number")
+    unreachable!("every bit pattern matches a Huffman code of at most 30 bits")
 }
 
 #[cfg(test)]
@@ -128,7 +128,7 @@ mod tests {
         Ok(String::from_utf8(text).unwrap())
     }
 
-    /// The code of a byte, by the rule that codes of one length follow each other.
+    /// Derives a symbol's code and length from the canonical ordering.
     fn code(symbol: usize) -> (u32, u32) {
         let length = u32::from(LENGTHS[symbol]);
         let before = LENGTHS[..symbol].iter().filter(|other| u32::from(**other) == length).count();
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_of_the_rfc_are_read() {
+    fn the_rfc_examples_are_decoded() {
         let host = [0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab, 0x90, 0xf4, 0xff];
         assert_eq!(decoded(&host).as_deref(), Ok("www.example.com"));
         assert_eq!(decoded(&[0xa8, 0xeb, 0x10, 0x64, 0x9c, 0xbf]).as_deref(), Ok("no-cache"));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_comes_back() {
+    fn every_byte_round_trips() {
         let all: Vec<u8> = (0..=255).collect();
         for text in [&all[..], b"grpc-timeout", b"/etcdserverpb.KV/Put", &[10, 13, 22]] {
             let mut found = Vec::new();
@@ -164,8 +164,8 @@ mod tests {
     }
 
     #[test]
-    fn wrong_endings_are_refused() {
-        // Eight ones or more; zeros; the mark for the end.
+    fn invalid_padding_is_rejected() {
+        // Padding of 8 bits or more (twice), padding with zeros, and EOS.
         for bytes in [&[0xff][..], &[0x1f, 0xff], &[0x30], &[0xff, 0xff, 0xff, 0xff]] {
             assert!(decoded(bytes).is_err(), "{bytes:x?}");
         }

@@ -1,4 +1,4 @@
-//! The compression of header fields (RFC 7541).
+//! HPACK header compression (RFC 7541).
 
 mod decode;
 mod encode;
@@ -8,10 +8,10 @@ mod table;
 pub(crate) use decode::Decoder;
 pub(crate) use encode::Encoder;
 
-/// The size of a table of fields that both sides begin with.
+/// The initial size of the dynamic table, which is also the largest that this crate uses.
 pub(crate) const TABLE_BYTES: usize = 4096;
 
-/// A block of header fields cannot be read. The connection cannot go on, because the tables of both
-/// sides are no longer the same.
+/// A header block cannot be decoded. This is a connection error, because the dynamic tables of
+/// client and server are no longer in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;

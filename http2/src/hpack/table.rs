@@ -1,11 +1,11 @@
-//! The fields that can be named by a number (RFC 7541, sections 2.3 and 4).
+//! The HPACK static and dynamic tables (RFC 7541, sections 2.3 and 4).
 
 use std::collections::VecDeque;
 
-/// What each field in the table counts beside its own bytes.
-const OVERHEAD: usize = 32;
+/// The overhead that each entry adds to the table size.
+const FIELD_OVERHEAD_BYTES: usize = 32;
 
-/// The fields that both sides know from the start. The first has the number 1.
+/// The static table. Indexes start at 1.
 const STATIC: [(&[u8], &[u8]); 61] = [
     (b":authority", b""),
     (b":method", b"GET"),
@@ -70,72 +70,72 @@ const STATIC: [(&[u8], &[u8]); 61] = [
     (b"www-authenticate", b""),
 ];
 
-/// A field that was added.
+/// An entry of the dynamic table.
 #[derive(Debug, Default)]
 struct Entry {
-    /// The name, and the value behind it.
+    /// The name, followed by the value. `name` is the length of the name.
     text: Vec<u8>,
     name: usize,
 }
 
-/// The table of one direction. Its oldest fields leave when it is full.
+/// The table for one direction of a connection. When it is full, the oldest entries are evicted.
 #[derive(Debug)]
 pub(super) struct Table {
-    /// The newest first.
-    added: VecDeque<Entry>,
+    /// Newest first.
+    dynamic: VecDeque<Entry>,
     size: usize,
     limit: usize,
-    /// An entry that has left, whose memory the next one takes.
+    /// An evicted entry whose allocation can be reused.
     spare: Option<Entry>,
 }
 
 impl Table {
     pub(super) fn new(limit: usize) -> Self {
-        Self { added: VecDeque::new(), size: 0, limit, spare: None }
+        Self { dynamic: VecDeque::new(), size: 0, limit, spare: None }
     }
 
-    /// The name and the value of the field with this number.
-    pub(super) fn get(&self, number: usize) -> Option<(&[u8], &[u8])> {
-        let number = number.checked_sub(1)?;
-        if let Some(field) = STATIC.get(number) {
+    /// The name and value at an index.
+    pub(super) fn get(&self, index: usize) -> Option<(&[u8], &[u8])> {
+        let index = index.checked_sub(1)?;
+        if let Some(field) = STATIC.get(index) {
             return Some(*field);
         }
-        let entry = self.added.get(number - STATIC.len())?;
+        let entry = self.dynamic.get(index - STATIC.len())?;
         Some(entry.text.split_at(entry.name))
     }
 
-    /// The number of a field, and whether its value is the same, too.
+    /// The index of an entry with this name, and whether its value matches too.
     pub(super) fn find(&self, name: &[u8], value: &[u8]) -> Option<(usize, bool)> {
         let is_same = |entry: &Entry| entry.text.split_at(entry.name) == (name, value);
-        if let Some(place) = self.added.iter().position(is_same) {
-            return Some((STATIC.len() + place + 1, true));
+        if let Some(position) = self.dynamic.iter().position(is_same) {
+            return Some((STATIC.len() + position + 1, true));
         }
         let named = STATIC.iter().position(|field| field.0 == name)?;
         let same = STATIC[named..].iter().take_while(|field| field.0 == name);
         let same = same.map(|field| field.1).position(|other| other == value);
-        Some(same.map_or((named + 1, false), |place| (named + place + 1, true)))
+        Some(same.map_or((named + 1, false), |position| (named + position + 1, true)))
     }
 
-    /// Adds a field. A field that is larger than the table only empties it.
+    /// Adds an entry. One that is larger than the table empties the table and is not added.
     pub(super) fn add(&mut self, name: &[u8], value: &[u8]) {
-        let size = name.len() + value.len() + OVERHEAD;
+        let size = name.len() + value.len() + FIELD_OVERHEAD_BYTES;
         self.shrink(self.limit.saturating_sub(size));
         if size > self.limit {
             return;
         }
-        // No field takes more memory than it counts for.
+        // An entry must not allocate more than its accounted size.
         let spare = self.spare.take().filter(|spare| spare.text.capacity() <= size);
         let mut entry = spare.unwrap_or_default();
         entry.text.clear();
-        entry.text.reserve_exact(size - OVERHEAD);
+        entry.text.reserve_exact(size - FIELD_OVERHEAD_BYTES);
         entry.text.extend_from_slice(name);
         entry.text.extend_from_slice(value);
         entry.name = name.len();
-        self.added.push_front(entry);
+        self.dynamic.push_front(entry);
         self.size += size;
     }
 
-    /// Sets how many bytes the table may have.
+    /// Sets the maximum table size in bytes.
     pub(super) fn resize(&mut self, limit: usize) {
         self.limit = limit;
         self.shrink(limit);
@@ -143,8 +143,8 @@ impl Table {
 
     fn shrink(&mut self, size: usize) {
         while self.size > size {
-            let entry = self.added.pop_back().expect("a table with a size has a field");
-            self.size -= entry.text.len() + OVERHEAD;
+            let entry = self.dynamic.pop_back().expect("a table of nonzero size has an entry");
+            self.size -= entry.text.len() + FIELD_OVERHEAD_BYTES;
             self.spare = Some(entry);
         }
     }
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_field_has_the_lowest_number_and_the_oldest_leave() {
+    fn the_newest_entry_has_the_lowest_index_and_the_oldest_is_evicted() {
         let mut table = Table::new(100);
         table.add(b"a", b"1");
         table.add(b"b", b"2");
@@ -172,12 +172,12 @@ mod tests {
         let mut table = Table::new(4096);
         table.add(b"a", &[7; 4_050]);
         table.add(b"b", b"2");
-        let memory: usize = table.added.iter().map(|entry| entry.text.capacity()).sum();
+        let memory: usize = table.dynamic.iter().map(|entry| entry.text.capacity()).sum();
         assert!(memory <= table.size, "{memory} bytes for a table of {}", table.size);
     }
 
     #[test]
-    fn fields_that_are_always_known_are_found() {
+    fn static_entries_are_found() {
         let table = Table::new(0);
         assert_eq!(table.get(8), Some((&b":status"[..], &b"200"[..])));
         assert_eq!(table.find(b":status", b"404"), Some((13, true)));

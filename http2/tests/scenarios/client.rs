@@ -1,4 +1,4 @@
-//! A real client, that of the crate `h2`, makes calls of all sizes at once.
+//! Interoperability with the `h2` crate's client, using concurrent requests of many sizes.
 
 use bytes::Bytes;
 use revd_http2::{Connection, Event, Field, Limits};
@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use crate::support::Path;
 
-/// Answers each call with what it has sent, piece by piece.
+/// Echoes each request body, chunk by chunk.
 async fn serve(mut socket: DuplexStream, limits: Limits) -> Connection<Path> {
     let mut connection = Connection::<Path>::new(limits);
     let mut buffer = vec![0; 10_000];
@@ -14,7 +14,7 @@ async fn serve(mut socket: DuplexStream, limits: Limits) -> Connection<Path> {
         while let Some(event) = connection.next_event().unwrap() {
             match event {
                 Event::Call { call, ends, .. } => {
-                    connection.answer(call, 200, &[Field::usual("a", "b")], false);
+                    connection.send_response(call, 200, &[Field::indexed("a", "b")], false);
                     if ends {
                         connection.end(call, &[]);
                     }
@@ -23,7 +23,7 @@ async fn serve(mut socket: DuplexStream, limits: Limits) -> Connection<Path> {
                     connection.release(call, data.len());
                     connection.send(call, data);
                     if ends {
-                        connection.end(call, &[Field::usual("grpc-status", "0")]);
+                        connection.end(call, &[Field::indexed("grpc-status", "0")]);
                     }
                 }
                 _ => {}
@@ -45,19 +45,20 @@ async fn serve(mut socket: DuplexStream, limits: Limits) -> Connection<Path> {
 async fn echo(mut client: h2::client::SendRequest<Bytes>, size: usize) {
     let request = http::Request::post("http://a/echo").body(()).unwrap();
     std::future::poll_fn(|cx| client.poll_ready(cx)).await.unwrap();
-    let (answer, mut body) = client.send_request(request, size == 0).unwrap();
+    let (response, mut body) = client.send_request(request, size == 0).unwrap();
     let data = Bytes::from((0..size).map(|n| (n * size) as u8).collect::<Vec<u8>>());
     let sending = async {
         let mut rest = data.clone();
         while !rest.is_empty() {
             body.reserve_capacity(rest.len());
-            let room = std::future::poll_fn(|cx| body.poll_capacity(cx)).await.unwrap().unwrap();
-            let part = rest.split_to(room.min(rest.len()));
+            let capacity =
+                std::future::poll_fn(|cx| body.poll_capacity(cx)).await.unwrap().unwrap();
+            let part = rest.split_to(capacity.min(rest.len()));
             body.send_data(part, rest.is_empty()).unwrap();
         }
     };
     let receiving = async {
-        let (head, mut body) = answer.await.unwrap().into_parts();
+        let (head, mut body) = response.await.unwrap().into_parts();
         assert_eq!(head.headers["a"], "b");
         let mut found = Vec::new();
         while let Some(part) = body.data().await {
@@ -67,13 +68,13 @@ async fn echo(mut client: h2::client::SendRequest<Bytes>, size: usize) {
         }
         let trailers = body.trailers().await.unwrap();
         assert_eq!(trailers.is_some(), size > 0);
-        assert!(found == data, "{size} bytes came back otherwise");
+        assert!(found == data, "{size} bytes were not echoed intact");
     };
     tokio::join!(sending, receiving);
 }
 
 #[tokio::test]
-async fn calls_of_all_sizes_come_back() {
+async fn bodies_of_all_sizes_are_echoed() {
     for window in [65_535, 1 << 20] {
         let limits = Limits { call_window: window, connection_window: window, ..Limits::default() };
         let (near, far) = tokio::io::duplex(5_000);

@@ -1,4 +1,4 @@
-//! Short tests of the public API. They are part of the quick tier.
+//! Short tests of the public API. `cargo quick` runs them.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,15 +1,15 @@
-//! The rules of HTTP/2 for a server, and the limits: what a client sends, and what happens then.
+//! Protocol conformance and limits: each test sends frames and checks the server's reaction.
 
 use bytes::Bytes;
 use revd_http2::{Code, Connection, Event, Field, Fields, Head, Limits, PREFACE};
 
 use crate::support::{POST, Path, call, drain, events, frame, open};
 
-/// How a connection or a call ends after these frames.
+/// The error that a sequence of frames causes, if any.
 #[derive(Debug, PartialEq)]
 enum End {
     Connection(Code),
-    Call(u32, Code),
+    Stream(u32, Code),
     No,
 }
 
@@ -18,21 +18,21 @@ fn end_after(connection: &mut Connection<Path>, frames: &[Vec<u8>]) -> End {
     let fatal = events(connection).err().map(|fatal| fatal.code);
     let sent = drain(connection);
     if let Some(code) = fatal {
-        let told = sent.iter().find(|frame| frame.0 == 7).unwrap();
-        assert_eq!(told.3[4..8], code.0.to_be_bytes());
+        let announced = sent.iter().find(|frame| frame.0 == 7).unwrap();
+        assert_eq!(announced.3[4..8], code.0.to_be_bytes());
         assert!(connection.is_over() && !connection.wants_input());
         return End::Connection(code);
     }
     let reset = sent.iter().find(|frame| frame.0 == 3);
     reset.map_or(End::No, |(_, _, call, code)| {
-        End::Call(*call, Code(u32::from_be_bytes(code[..].try_into().unwrap())))
+        End::Stream(*call, Code(u32::from_be_bytes(code[..].try_into().unwrap())))
     })
 }
 
 #[test]
-fn frames_that_break_a_rule_end_the_call_or_the_connection() {
+fn protocol_violations_reset_the_stream_or_close_the_connection() {
     let connection = End::Connection;
-    let call_ends = |code| End::Call(1, code);
+    let stream_error = |code| End::Stream(1, code);
     let window = |stream, more: u32| frame(8, 0, stream, &more.to_be_bytes());
     let setting =
         |name: u8, value: u32| frame(4, 0, 0, &[&[0, name][..], &value.to_be_bytes()].concat());
@@ -41,24 +41,24 @@ fn frames_that_break_a_rule_end_the_call_or_the_connection() {
     let long = frame(0, 0, 1, &[0; 16_385]);
     let cases: Vec<(&str, Vec<Vec<u8>>, End)> = vec![
         ("nothing wrong", vec![call(1, true)], End::No),
-        ("data for all", vec![frame(0, 0, 0, b"a")], connection(Code::PROTOCOL_ERROR)),
-        ("data before a call", vec![frame(0, 0, 1, b"a")], connection(Code::PROTOCOL_ERROR)),
-        ("an even number", vec![call(2, true)], connection(Code::PROTOCOL_ERROR)),
-        ("a lower number", vec![call(5, true), call(3, true)], connection(Code::PROTOCOL_ERROR)),
+        ("DATA on stream 0", vec![frame(0, 0, 0, b"a")], connection(Code::PROTOCOL_ERROR)),
+        ("DATA on an idle stream", vec![frame(0, 0, 1, b"a")], connection(Code::PROTOCOL_ERROR)),
+        ("an even stream ID", vec![call(2, true)], connection(Code::PROTOCOL_ERROR)),
+        ("a lower stream ID", vec![call(5, true), call(3, true)], connection(Code::PROTOCOL_ERROR)),
         (
             "data after the end",
             vec![call(1, true), frame(0, 0, 1, b"a")],
-            call_ends(Code::STREAM_CLOSED),
+            stream_error(Code::STREAM_CLOSED),
         ),
         (
             "fields after the end",
             vec![call(1, true), call(1, true)],
-            call_ends(Code::STREAM_CLOSED),
+            stream_error(Code::STREAM_CLOSED),
         ),
         (
             "fields in the middle",
             vec![call(1, false), call(1, false)],
-            call_ends(Code::PROTOCOL_ERROR),
+            stream_error(Code::PROTOCOL_ERROR),
         ),
         ("a frame too long", vec![call(1, false), long], connection(Code::FRAME_SIZE_ERROR)),
         (
@@ -76,47 +76,55 @@ fn frames_that_break_a_rule_end_the_call_or_the_connection() {
             vec![frame(1, 0, 1, POST), frame(9, 4, 3, &[])],
             connection(Code::PROTOCOL_ERROR),
         ),
-        ("fields go on", vec![frame(9, 4, 1, POST)], connection(Code::PROTOCOL_ERROR)),
+        ("stray CONTINUATION", vec![frame(9, 4, 1, POST)], connection(Code::PROTOCOL_ERROR)),
         ("unreadable fields", vec![frame(1, 5, 1, &[0x80])], connection(Code::COMPRESSION_ERROR)),
-        ("no path", vec![frame(1, 5, 1, &[0x83, 0x86])], call_ends(Code::PROTOCOL_ERROR)),
+        ("no path", vec![frame(1, 5, 1, &[0x83, 0x86])], stream_error(Code::PROTOCOL_ERROR)),
         ("a push", vec![frame(5, 4, 1, &[0; 4])], connection(Code::PROTOCOL_ERROR)),
         ("a short ping", vec![frame(6, 0, 0, &[0; 7])], connection(Code::FRAME_SIZE_ERROR)),
-        ("a ping for a call", vec![frame(6, 0, 1, &[0; 8])], connection(Code::PROTOCOL_ERROR)),
-        ("settings for a call", vec![frame(4, 0, 1, &[])], connection(Code::PROTOCOL_ERROR)),
-        ("cut settings", vec![frame(4, 0, 0, &[0; 5])], connection(Code::FRAME_SIZE_ERROR)),
+        ("PING on a stream", vec![frame(6, 0, 1, &[0; 8])], connection(Code::PROTOCOL_ERROR)),
+        ("SETTINGS on a stream", vec![frame(4, 0, 1, &[])], connection(Code::PROTOCOL_ERROR)),
+        ("short SETTINGS", vec![frame(4, 0, 0, &[0; 5])], connection(Code::FRAME_SIZE_ERROR)),
         (
-            "an answer with settings",
+            "SETTINGS ACK with a payload",
             vec![frame(4, 1, 0, &[0; 6])],
             connection(Code::FRAME_SIZE_ERROR),
         ),
-        ("half a push", vec![setting(2, 2)], connection(Code::PROTOCOL_ERROR)),
+        ("invalid ENABLE_PUSH", vec![setting(2, 2)], connection(Code::PROTOCOL_ERROR)),
         ("a huge window", vec![setting(4, 1 << 31)], connection(Code::FLOW_CONTROL_ERROR)),
         ("a tiny frame", vec![setting(5, 16_383)], connection(Code::PROTOCOL_ERROR)),
         ("an unknown setting", vec![setting(77, 1)], End::No),
         ("an unknown frame", vec![frame(77, 9, 5, b"abc")], End::No),
-        ("a window of nothing", vec![window(0, 0)], connection(Code::PROTOCOL_ERROR)),
+        ("a zero increment", vec![window(0, 0)], connection(Code::PROTOCOL_ERROR)),
         (
-            "a call's window of nothing",
+            "a zero increment on a stream",
             vec![call(1, false), window(1, 0)],
-            call_ends(Code::PROTOCOL_ERROR),
+            stream_error(Code::PROTOCOL_ERROR),
         ),
         ("an overflow", vec![window(0, u32::MAX >> 1)], connection(Code::FLOW_CONTROL_ERROR)),
         (
-            "a call's overflow",
+            "a stream window overflow",
             vec![call(1, false), window(1, u32::MAX >> 1)],
-            call_ends(Code::FLOW_CONTROL_ERROR),
+            stream_error(Code::FLOW_CONTROL_ERROR),
         ),
-        ("a window before a call", vec![window(1, 1)], connection(Code::PROTOCOL_ERROR)),
-        ("an end before a call", vec![frame(3, 0, 1, &[0; 4])], connection(Code::PROTOCOL_ERROR)),
+        ("an idle stream's window", vec![window(1, 1)], connection(Code::PROTOCOL_ERROR)),
         (
-            "a short end",
+            "reset of an idle stream",
+            vec![frame(3, 0, 1, &[0; 4])],
+            connection(Code::PROTOCOL_ERROR),
+        ),
+        (
+            "short RST_STREAM",
             vec![call(1, false), frame(3, 0, 1, &[0; 3])],
             connection(Code::FRAME_SIZE_ERROR),
         ),
-        ("a circle", vec![call(1, false), priority(1, 1)], call_ends(Code::PROTOCOL_ERROR)),
-        ("a short priority", vec![frame(2, 0, 1, &[0; 4])], call_ends(Code::FRAME_SIZE_ERROR)),
-        ("a priority for all", vec![priority(0, 1)], connection(Code::PROTOCOL_ERROR)),
-        ("a priority before its call", vec![priority(1, 0)], End::No),
+        (
+            "a self-dependency",
+            vec![call(1, false), priority(1, 1)],
+            stream_error(Code::PROTOCOL_ERROR),
+        ),
+        ("a short priority", vec![frame(2, 0, 1, &[0; 4])], stream_error(Code::FRAME_SIZE_ERROR)),
+        ("PRIORITY on stream 0", vec![priority(0, 1)], connection(Code::PROTOCOL_ERROR)),
+        ("PRIORITY on an idle stream", vec![priority(1, 0)], End::No),
     ];
     for (what, frames, expected) in cases {
         let found = end_after(&mut open(Limits::default()), &frames);
@@ -125,7 +133,7 @@ fn frames_that_break_a_rule_end_the_call_or_the_connection() {
 }
 
 #[test]
-fn a_client_that_speaks_another_protocol_is_told() {
+fn an_invalid_preface_is_a_protocol_error() {
     for first in [&b"GET / HTTP/1.1\r\n"[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\rx"] {
         let mut connection = Connection::<Path>::new(Limits::default());
         connection.receive(first);
@@ -135,11 +143,14 @@ fn a_client_that_speaks_another_protocol_is_told() {
     let mut connection = Connection::<Path>::new(Limits::default());
     connection.receive(PREFACE);
     connection.receive(&frame(6, 0, 0, &[0; 8]));
-    assert_eq!(connection.next_event().unwrap_err().reason, "the first frame has no settings");
+    assert_eq!(
+        connection.next_event().unwrap_err().reason,
+        "the first frame must be SETTINGS without ACK"
+    );
 }
 
 #[test]
-fn a_body_is_as_long_as_announced() {
+fn a_body_must_match_its_content_length() {
     // POST / with "content-length: 3".
     let fields = [POST, b"\x0f\x0d\x013"].concat();
     let with = |data: &[u8]| {
@@ -147,13 +158,13 @@ fn a_body_is_as_long_as_announced() {
         end_after(&mut connection, &[frame(1, 4, 1, &fields), frame(0, 1, 1, data)])
     };
     assert_eq!(with(b"abc"), End::No);
-    assert_eq!(with(b"abcd"), End::Call(1, Code::PROTOCOL_ERROR));
+    assert_eq!(with(b"abcd"), End::Stream(1, Code::PROTOCOL_ERROR));
     let none = end_after(&mut open(Limits::default()), &[frame(1, 5, 1, &fields)]);
-    assert_eq!(none, End::Call(1, Code::PROTOCOL_ERROR));
+    assert_eq!(none, End::Stream(1, Code::PROTOCOL_ERROR));
 }
 
 #[test]
-fn padding_priorities_and_pieces_change_nothing() {
+fn padding_priorities_and_continuations_are_transparent() {
     let mut connection = open(Limits::default());
     let padded = [&[2, 0, 0, 0, 9, 1][..], POST, &[0, 0]].concat();
     connection.receive(&frame(1, 4 | 8 | 0x20, 1, &padded));
@@ -167,19 +178,19 @@ fn padding_priorities_and_pieces_change_nothing() {
 }
 
 #[test]
-fn each_limit_has_its_end() {
+fn each_limit_is_enforced() {
     let calm = End::Connection(Code::ENHANCE_YOUR_CALM);
     let limits = Limits { calls: Some(2), cancelled: 3, idle_frames: 5, ..Limits::default() };
     let calls = [call(1, true), call(3, true), call(5, true)];
-    assert_eq!(end_after(&mut open(limits), &calls), End::Call(5, Code::REFUSED_STREAM));
+    assert_eq!(end_after(&mut open(limits), &calls), End::Stream(5, Code::REFUSED_STREAM));
     let cancel = |n: u32| [call(n, false), frame(3, 0, n, &[0, 0, 0, 8])].concat();
     let cancelled: Vec<_> = (0..4).map(|n| cancel(2 * n + 1)).collect();
     assert_eq!(end_after(&mut open(limits), &cancelled[..3]), End::No);
     assert_eq!(end_after(&mut open(limits), &cancelled), calm);
-    // Calls that end by a mistake have cost as much.
+    // Streams that fail with a stream error count as cancelled.
     let wrong = |n: u32| [call(n, false), frame(8, 0, n, &[0; 4])].concat();
     let wrong: Vec<_> = (0..4).map(|n| wrong(2 * n + 1)).collect();
-    assert_eq!(end_after(&mut open(limits), &wrong[..3]), End::Call(1, Code::PROTOCOL_ERROR));
+    assert_eq!(end_after(&mut open(limits), &wrong[..3]), End::Stream(1, Code::PROTOCOL_ERROR));
     assert_eq!(end_after(&mut open(limits), &wrong), calm);
     for idle in
         [frame(0, 0, 1, &[]), frame(2, 0, 1, &[0; 5]), frame(77, 0, 0, &[]), frame(4, 1, 0, &[])]
@@ -193,7 +204,7 @@ fn each_limit_has_its_end() {
 }
 
 #[test]
-fn too_many_header_fields_are_answered_with_431() {
+fn oversized_headers_get_status_431() {
     let limits = Limits { header_bytes: 300, ..Limits::default() };
     let mut connection = open(limits);
     let field = [b"\x00\x01a\x7f\x01".as_slice(), &[b'x'; 128]].concat();
@@ -206,7 +217,7 @@ fn too_many_header_fields_are_answered_with_431() {
 }
 
 #[test]
-fn a_client_that_takes_no_answers_is_not_read() {
+fn unread_control_frames_apply_backpressure() {
     let limits = Limits { owed_frames: 10, ..Limits::default() };
     let mut connection = open(limits);
     let ping = frame(6, 0, 0, &[1; 8]);
@@ -218,17 +229,17 @@ fn a_client_that_takes_no_answers_is_not_read() {
     assert_eq!(taken, 11);
     assert!(connection.unsent() < 1_000);
     drain(&mut connection);
-    assert_eq!(events(&mut connection).unwrap().len(), 11, "it goes on when answers are taken");
+    assert_eq!(events(&mut connection).unwrap().len(), 11, "input resumes once the client reads");
 }
 
 #[test]
-fn a_client_that_reads_slowly_is_read_as_long_as_it_takes_its_answers() {
+fn a_slow_reader_is_not_backpressured_while_it_makes_progress() {
     let mut connection = open(Limits { owed_frames: 10, ..Limits::default() });
     connection.receive(&[call(1, true), frame(8, 0, 0, &[1, 0, 0, 0])].concat());
     events(&mut connection).unwrap();
-    connection.answer(1, 200, &[], false);
+    connection.send_response(1, 200, &[], false);
     for _ in 0..100 {
-        // There is always something more to send.
+        // The output never becomes empty.
         connection.receive(&[frame(8, 0, 1, &[0, 0, 4, 0]), frame(6, 0, 0, &[1; 8])].concat());
         connection.send(1, Bytes::from_static(&[7; 1_000]));
         assert_eq!(events(&mut connection), Ok(vec![Event::Ping]));
@@ -237,8 +248,8 @@ fn a_client_that_reads_slowly_is_read_as_long_as_it_takes_its_answers() {
 }
 
 #[test]
-fn new_windows_count_for_more_while_many_calls_are_open() {
-    let answered = |calls: u32| {
+fn initial_window_changes_weigh_more_with_many_open_streams() {
+    let acknowledged = |calls: u32| {
         let mut connection = open(Limits::default());
         (0..calls).for_each(|n| connection.receive(&call(2 * n + 1, true)));
         events(&mut connection).unwrap();
@@ -247,16 +258,16 @@ fn new_windows_count_for_more_while_many_calls_are_open() {
         events(&mut connection).unwrap();
         drain(&mut connection).len()
     };
-    assert_eq!((answered(1), answered(800)), (1_001, 10));
+    assert_eq!((acknowledged(1), acknowledged(800)), (1_001, 10));
 }
 
 #[test]
-fn more_data_than_the_window_ends_the_call_and_released_data_open_it() {
+fn exceeding_the_window_resets_the_stream_and_releasing_data_reopens_it() {
     let limits = Limits { call_window: 65_535, connection_window: 200_000, ..Limits::default() };
     let piece = frame(0, 0, 1, &[0; 16_000]);
     let frames = [vec![call(1, false)], vec![piece.clone(); 5]].concat();
     assert_eq!(end_after(&mut open(limits), &frames[..5]), End::No);
-    assert_eq!(end_after(&mut open(limits), &frames), End::Call(1, Code::FLOW_CONTROL_ERROR));
+    assert_eq!(end_after(&mut open(limits), &frames), End::Stream(1, Code::FLOW_CONTROL_ERROR));
     let mut connection = open(limits);
     connection.receive(&call(1, false));
     for _ in 0..50 {
@@ -267,15 +278,15 @@ fn more_data_than_the_window_ends_the_call_and_released_data_open_it() {
             }
         }
     }
-    let told = |stream| {
+    let announced = |stream| {
         let sent = drain_windows(&mut connection.output().flatten().copied().collect::<Vec<_>>());
         sent.iter().filter(|window| window.0 == stream).map(|window| window.1).sum::<u32>()
     };
-    assert!((800_000 - 65_535..=800_000).contains(&told(1)), "{}", told(1));
-    assert!((800_000 - 200_000..=800_000).contains(&told(0)), "{}", told(0));
+    assert!((800_000 - 65_535..=800_000).contains(&announced(1)), "{}", announced(1));
+    assert!((800_000 - 200_000..=800_000).contains(&announced(0)), "{}", announced(0));
 }
 
-/// The windows that the client is told of: stream and bytes.
+/// Parses `WINDOW_UPDATE` frames into stream IDs and increments.
 fn drain_windows(bytes: &mut [u8]) -> Vec<(u32, u32)> {
     let number = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap());
     let windows = bytes.chunks_exact(13);
@@ -284,26 +295,26 @@ fn drain_windows(bytes: &mut [u8]) -> Vec<(u32, u32)> {
 }
 
 #[test]
-fn answers_wait_for_the_client_and_take_turns() {
+fn responses_obey_flow_control_and_are_sent_round_robin() {
     let mut connection = open(Limits::default());
     for number in [1, 3] {
         connection.receive(&call(number, true));
     }
     events(&mut connection).unwrap();
     for number in [1, 3] {
-        assert!(connection.answer(number, 200, &[], false));
+        assert!(connection.send_response(number, 200, &[], false));
         assert!(connection.send(number, Bytes::from(vec![number as u8; 100_000])));
     }
-    assert!(connection.end(1, &[Field::usual("grpc-status", "0")]));
+    assert!(connection.end(1, &[Field::indexed("grpc-status", "0")]));
     let sent = |frames: &[(u8, u8, u32, Vec<u8>)], call| -> usize {
         frames.iter().filter(|f| f.0 == 0 && f.2 == call).map(|f| f.3.len()).sum()
     };
     let first = drain(&mut connection);
     assert_eq!((sent(&first, 1), sent(&first, 3)), (65_535, 0));
-    // Each call counts for 512 bytes.
+    // Each stream counts as 512 bytes.
     assert_eq!((connection.held(), connection.is_waiting(3)), (200_000 - 65_535 + 1_024, true));
-    assert!(connection.take_answered() && !connection.take_answered());
-    // Both get more room, and the connection some.
+    assert!(connection.take_has_responded() && !connection.take_has_responded());
+    // Enlarge both stream windows, and the connection's window by less.
     for (stream, more) in [(1, 100_000_u32), (3, 100_000), (0, 60_000)] {
         connection.receive(&frame(8, 0, stream, &more.to_be_bytes()));
     }
@@ -316,9 +327,9 @@ fn answers_wait_for_the_client_and_take_turns() {
     let total = |call| sent(&first, call) + sent(&second, call) + sent(&third, call);
     assert_eq!((total(1), total(3)), (100_000, 100_000));
     let end = third.iter().position(|f| f.0 == 1).unwrap();
-    assert_eq!((third[end].1, third[end].2), (5, 1), "the trailers come behind the data");
-    assert!(connection.take_answered() && !connection.is_waiting(3));
-    assert!(!connection.send(1, Bytes::from("late")), "the call is over");
+    assert_eq!((third[end].1, third[end].2), (5, 1), "the trailers follow the data");
+    assert!(connection.take_has_responded() && !connection.is_waiting(3));
+    assert!(!connection.send(1, Bytes::from("late")), "the stream is closed");
     assert!(connection.send(3, Bytes::from(vec![3; 200_000])) && connection.held() > 0);
     connection.receive(&frame(3, 0, 3, &[0; 4]));
     assert_eq!(events(&mut connection), Ok(vec![Event::Cancelled { call: 3 }]));
@@ -327,14 +338,14 @@ fn answers_wait_for_the_client_and_take_turns() {
 }
 
 #[test]
-fn an_answer_before_the_end_of_the_question_spares_the_rest() {
+fn an_early_response_resets_the_stream_with_no_error() {
     let mut connection = open(Limits::default());
     connection.receive(&call(1, false));
     events(&mut connection).unwrap();
-    connection.answer(1, 200, &[Field::new("grpc-status", "8")], true);
+    connection.send_response(1, 200, &[Field::new("grpc-status", "8")], true);
     let sent = drain(&mut connection);
     assert_eq!((sent[0].0, sent[1].0, &sent[1].3[..]), (1, 3, &[0; 4][..]));
-    // What was under way is no mistake.
+    // Frames that were already in flight are not an error.
     let late = [frame(0, 0, 1, b"late"), frame(0, 1, 1, b"r")];
     assert_eq!(end_after(&mut connection, &late), End::No);
 }
@@ -346,7 +357,7 @@ fn draining(streams: u32) -> (Connection<Path>, End) {
     for stream in (1..2 * streams).step_by(2) {
         connection.receive(&call(stream, false));
         events(&mut connection).unwrap();
-        connection.answer(stream, 401, &[], true);
+        connection.send_response(stream, 401, &[], true);
     }
     let end = end_after(&mut connection, &[]);
     (connection, end)
@@ -368,7 +379,7 @@ fn a_drained_request_ends_without_a_reset() {
 
 #[test]
 fn draining_is_limited_in_bytes_time_and_streams() {
-    let stopped = |stream| End::Call(stream, Code::NO_ERROR);
+    let stopped = |stream| End::Stream(stream, Code::NO_ERROR);
     let (mut connection, _) = draining(1);
     let data = vec![frame(0, 0, 1, &[0; 10_000]); 9];
     assert_eq!(end_after(&mut connection, &data), End::No, "the window is refilled");
@@ -385,14 +396,14 @@ fn draining_is_limited_in_bytes_time_and_streams() {
 }
 
 #[test]
-fn a_connection_is_left_without_losing_a_call() {
+fn graceful_shutdown_loses_no_request() {
     let mut connection = open(Limits::default());
     connection.receive(&call(1, true));
     events(&mut connection).unwrap();
-    connection.leave();
+    connection.graceful_shutdown();
     let sent = drain(&mut connection);
     assert_eq!((sent[0].0, &sent[0].3[..4]), (7, &[0x7f, 0xff, 0xff, 0xff][..]));
-    // This call was made before the client heard of it.
+    // The client opened this stream before it received the GOAWAY.
     connection.receive(&call(3, true));
     connection.receive(&frame(6, 1, 0, &sent[1].3));
     connection.receive(&call(5, true));
@@ -401,15 +412,15 @@ fn a_connection_is_left_without_losing_a_call() {
     assert_eq!(drain(&mut connection)[0].3[..4], [0, 0, 0, 3]);
     for number in [1, 3] {
         assert!(!connection.is_over());
-        connection.answer(number, 204, &[], true);
+        connection.send_response(number, 204, &[], true);
     }
     assert!(connection.is_over());
 }
 
 #[test]
-fn repeated_fields_take_few_bytes_and_mean_the_same() {
+fn repeated_fields_are_indexed_in_both_directions() {
     let mut connection = open(Limits::default());
-    // POST with a path that goes into the table, then the same by its number.
+    // A POST whose path is added to the dynamic table, then the same path by index.
     let first = b"\x83\x86\x44\x02/a";
     let again = b"\x83\x86\xbe";
     for (number, block) in
@@ -427,8 +438,8 @@ fn repeated_fields_take_few_bytes_and_mean_the_same() {
         .collect();
     assert_eq!(paths, ["/a", "/a", "/a", "/b", "/b"]);
     let size = |connection: &mut Connection<Path>, number| {
-        let fields = [Field::usual("content-type", "application/grpc")];
-        connection.answer(number, 200, &fields, true);
+        let fields = [Field::indexed("content-type", "application/grpc")];
+        connection.send_response(number, 200, &fields, true);
         drain(connection)[0].3.len()
     };
     assert!(size(&mut connection, 1) > 15);
@@ -436,7 +447,7 @@ fn repeated_fields_take_few_bytes_and_mean_the_same() {
 }
 
 #[test]
-fn a_head_may_be_made_from_the_last_one() {
+fn a_head_can_be_derived_from_the_previous_one() {
     /// Counts the heads of a connection.
     #[derive(Clone, Debug, PartialEq, Eq)]
     struct Nth(u32);
@@ -453,7 +464,7 @@ fn a_head_may_be_made_from_the_last_one() {
 
     let mut connection = Connection::<Nth>::new(Limits::default());
     connection.receive(&[PREFACE, &frame(4, 0, 0, &[])].concat());
-    // The last call repeats the fields of the first, which are known.
+    // The last request repeats the first one's header block, which is cached.
     for (call, value, head) in [(1, b'a', 0), (3, b'b', 1), (5, b'c', 2), (7, b'a', 0)] {
         let field = [0, 1, b'n', 1, value];
         connection.receive(&frame(1, 5, call, &[POST, &field].concat()));
@@ -468,11 +479,11 @@ fn a_buffer_counts_in_full_until_its_last_byte_is_sent() {
     let mut connection = open(Limits::default());
     connection.receive(&call(1, true));
     events(&mut connection).unwrap();
-    assert!(connection.answer(1, 200, &[], false));
+    assert!(connection.send_response(1, 200, &[], false));
     assert!(connection.send(1, Bytes::from(vec![7; BUFFER])) && connection.end(1, &[]));
     drain(&mut connection);
     assert_eq!((connection.held(), connection.retained()), (5_000 + 512, BUFFER + 512));
-    // The rest goes to the output, where it still is a part of the buffer.
+    // The rest moves to the output, where it still keeps the whole buffer allocated.
     for stream in [0, 1] {
         connection.receive(&frame(8, 0, stream, &5_000_u32.to_be_bytes()));
     }

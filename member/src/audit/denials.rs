@@ -1,4 +1,5 @@
-//! Aggregates the denials of one time window in bounded memory, without losing any from the count.
+//! Aggregates the denied requests of one time window for the audit log. Memory use is bounded, but
+//! every denied request is still counted.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ const DISTINCT_MAX: usize = 100;
 /// The user and the error of denials that are counted by method only.
 const VARIOUS: &str = "(various)";
 
-/// What makes two denials the same.
+/// The key by which denials are aggregated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Denial {
     pub(super) user: String,

@@ -1,10 +1,10 @@
-//! The audit log: changes of users, roles, members and alarms, and denied requests.
+//! The audit log, which records denied requests and changes to users, roles, members and alarms.
 //!
-//! Every line has the message `audit` and the same fields. Each change gets its own line. Denials
-//! cost a client nothing, so repeated ones are aggregated (see `denials`), and their lines also
-//! have a `count`.
+//! Every line has the message `audit` and the same fields. Each change gets its own line. A client
+//! can cause denials at any rate, so repeated ones are aggregated (see `denials`), and their lines
+//! also have a `count` field.
 //!
-//! The client port of `revd-server` and the peer port share this. It is not part of the stable API.
+//! Both the peer port and the client port of `revd-server` use this module. It is not a stable API.
 
 mod denials;
 
@@ -27,7 +27,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// Shared by all servers in the process, like the log output whose volume it bounds.
 static DENIALS: LazyLock<Mutex<Denials>> = LazyLock::new(Mutex::default);
 
-/// The name of a caller for the log.
+/// Returns the name under which a caller is logged.
 #[must_use]
 pub fn name(caller: &Caller) -> &str {
     match caller {
@@ -79,7 +79,7 @@ fn log_change(caller: &Caller, method: &str, subject: &str, outcome: &str, error
     }
 }
 
-/// Counts a denial. Returns whether it was logged at once.
+/// Records a denial. Returns true if it was logged immediately, and false if it was only counted.
 pub fn deny(user: &str, method: &'static str, error: &str) -> bool {
     let denial = Denial {
         user: truncated(user, USER_BYTES_MAX).into_owned(),

@@ -1,5 +1,11 @@
-//! What the core does because there are other members: it takes their messages, waits for a leader,
-//! hands leadership over, and completes changes of members.
+//! The cluster logic of the core thread (the member's event loop): peer events, proposal queueing,
+//! leadership transfer and membership changes.
+//!
+//! After each change to the set of voters, the leader appends a second, empty configuration change,
+//! called the *seal*. Raft's commit index is not stored on disk, so after a restart the seal in a
+//! member's log is the proof that the first change was committed. Without that proof, the member
+//! may count votes by the old set of voters, and so need the vote of a removed member. A removed
+//! member therefore keeps running until it learns that the seal is committed, but for at most 10 s.
 
 use std::time::{Duration, Instant};
 
@@ -10,44 +16,46 @@ use revd_replica::{
     reads::ASK_AGAIN,
 };
 
-use super::core::{Core, answer, refusal};
-use super::handle::{CallError, PendingCall, Proposal, Slot, WAITING_BOUND};
-use super::report;
+use super::core::{Core, respond, to_call_error};
+use super::logging;
+use crate::error::CallError;
+use crate::handle::{PendingCall, Proposal, Responder, WAITING_BOUND};
 use crate::peer::Event;
 
-/// How often the core looks for callers that have given up.
-const FORGET_AFTER: Duration = Duration::from_secs(1);
+/// How often pending calls are scanned for cancelled ones.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a removed member goes on, so that the remaining members can finish the change (etcd's
-/// figure).
-const LEAVE_AFTER: Duration = Duration::from_secs(1);
+/// How long a removed member keeps running, so that the remaining members can complete the change.
+/// etcd uses the same delay.
+const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 
-/// How long a removed member goes on if it does not hear of the seal. Until the seal, the remaining
-/// members may need its vote. Leaders of earlier releases do not tell it of the seal.
-const LEAVE_UNSEALED_AFTER: Duration = Duration::from_secs(10);
+/// How long a removed member keeps running if it does not learn of the seal. The remaining members
+/// may need its vote until then, and leaders of earlier releases do not send it the seal.
+const UNSEALED_REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
-/// How often the leader looks for learners that have caught up.
-const PROMOTE_AFTER: Duration = Duration::from_secs(1);
+/// How often the leader checks for learners that have caught up.
+const AUTO_PROMOTE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A change of voters that is applied but not sealed yet. A removed voter is needed until the seal:
-/// it is not told of its removal, keeps its streams, and the call that removed it gets no answer
-/// yet. The call that promoted a learner gets none either, because the next change would still be
-/// refused (`revd_raft`, membership).
+/// A change of voters that is applied but not yet sealed.
+///
+/// A removed voter is needed until the seal, so it is not told of its removal and keeps its
+/// streams, and the response to the removal is deferred. The response to a promotion is deferred as
+/// well, because Raft would still reject the caller's next change.
 #[derive(Default)]
-pub(super) struct Unsealed(Option<Held>);
+pub(super) struct UnsealedChange(Option<DeferredResponse>);
 
-/// A call whose change is made, and that is answered later.
-pub(super) struct Held {
+/// The response to an applied membership change, held back until the seal.
+pub(super) struct DeferredResponse {
     call: PendingCall,
     result: Result<Applied, Rejected>,
 }
 
 impl Core {
-    /// Takes an event from the streams between members.
+    /// Handles an event from the peer transport.
     ///
     /// # Errors
-    /// [`Fatal`]: the disk has lost something that this member had promised to the others.
-    pub(super) fn peer(&mut self, event: Event, now: Instant) -> Result<(), Fatal> {
+    /// [`Fatal`] if a message shows that this member has lost state that it had acknowledged.
+    pub(super) fn on_peer_event(&mut self, event: Event, now: Instant) -> Result<(), Fatal> {
         if let Event::Message(message) = &event {
             self.shared.statistics.received(message);
         }
@@ -56,79 +64,86 @@ impl Core {
                 Err(lost @ Refused::Forgotten { .. }) => {
                     return Err(Fatal::Consensus(lost.to_string()));
                 }
-                Err(refused) => tracing::debug!(error = %refused, "consensus refused a message"),
+                Err(error) => tracing::debug!(error = %error, "Raft rejected a message"),
                 Ok(()) => {}
             },
             Event::Unreachable(id) => self.input(Input::Unreachable(id)),
-            Event::Gone(id) => self.gone(id),
-            Event::Snapshot { received, message } => self.received(*received, message),
+            Event::Gone(id) => self.on_peer_disconnected(id),
+            Event::Snapshot { received, message } => self.on_snapshot_received(*received, message),
             Event::SnapshotSent { to, outcome } => self.snapshot_sent(to, outcome),
             Event::Met { id, urls } => self.peers.meet(id.0, urls, self.machine.members()),
             Event::Removed => {
-                self.removed_at.get_or_insert(now);
+                self.stop_at.get_or_insert(now);
             }
         }
         Ok(())
     }
 
-    /// The last stream from a member has ended, so its process has ended or is cut off.
-    fn gone(&mut self, id: NodeId) {
-        for (_, slot) in self.waiting.transfers.extract_if(.., |(to, _)| *to == id) {
-            answer(slot, Err(CallError::TransferTimeout));
+    /// Handles the loss of the last stream from a peer, which has exited or is partitioned.
+    fn on_peer_disconnected(&mut self, id: NodeId) {
+        for (_, responder) in self.pending.transfers.extract_if(.., |(to, _)| *to == id) {
+            respond(responder, Err(CallError::TransferTimeout));
         }
         let is_leader = self.role.leader == Some(id);
         self.input(if is_leader { Input::LeaderLost(id) } else { Input::Unreachable(id) });
     }
 
-    /// The voter that should take over the leadership, among those that are connected.
+    /// Returns the connected voter that is best suited to become the leader.
     fn successor(&self) -> Option<NodeId> {
-        self.consensus.successor_among(|id| self.shared.presence.of(id.0).is_some())
+        self.consensus.successor_among(|id| self.shared.connected_peers.of(id.0).is_some())
     }
 
-    /// Proposes a command, if there is room for it. Without a leader, or while this one hands over,
-    /// the command waits as long as its caller does.
+    /// Proposes a command if there is space for it. While there is no leader, or during a
+    /// leadership transfer, the command is queued until it can be proposed or its call is
+    /// cancelled.
     ///
     /// # Errors
-    /// [`Fatal`]: the member must stop.
+    /// [`Fatal`] if the member must stop.
     pub(super) fn propose(&mut self, proposal: Proposal) -> Result<(), Fatal> {
         if !self.consensus.is_led() {
-            self.too_early(proposal);
+            self.queue_proposal(proposal);
             return Ok(());
         }
-        let Proposal { entry, decoded, slot, memory } = proposal;
+        let Proposal { entry, decoded, responder, memory } = proposal;
         if let Command::Membership(change) = &decoded.command
-            && let Err(refused) = self.check_change(change)
+            && let Err(error) = self.check_change(change)
         {
-            answer(slot, Err(refused));
+            respond(responder, Err(error));
             return Ok(());
         }
         let demand = Demand::of(&decoded.command);
-        if !self.let_in(demand)? {
-            answer(slot, Err(CallError::Rejected(Rejected::NoSpace)));
+        if !self.admit(demand)? {
+            respond(responder, Err(CallError::Rejected(Rejected::NoSpace)));
             return Ok(());
         }
         let is_change = matches!(decoded.command, Command::Membership(_));
-        let again = is_change.then(|| (entry.clone(), decoded.clone()));
-        let (proposals, entry) = (&mut self.waiting.proposals, (entry, decoded));
+        let retry = is_change.then(|| (entry.clone(), decoded.clone()));
+        let (proposals, entry) = (&mut self.pending.proposals, (entry, decoded));
         let is_in_log = self.consensus.status().role == Role::Leader;
-        let call = PendingCall { slot, demand, memory, is_in_log };
-        match (proposals.propose(&mut self.consensus, entry, call), again) {
+        let call = PendingCall { responder, demand, memory, is_in_log };
+        match (proposals.propose(&mut self.consensus, entry, call), retry) {
             (Ok(()), _) => {}
             (Err((Refused::ConfigurationPending { .. }, call)), Some((entry, decoded))) => {
-                self.too_early(Proposal { entry, decoded, slot: call.slot, memory: call.memory });
+                self.queue_proposal(Proposal {
+                    entry,
+                    decoded,
+                    responder: call.responder,
+                    memory: call.memory,
+                });
             }
-            (Err((refused, call)), _) => {
-                self.let_out(demand);
-                answer(call.slot, Err(refusal(&refused)));
+            (Err((error, call)), _) => {
+                self.release_demand(demand);
+                respond(call.responder, Err(to_call_error(&error)));
             }
         }
         Ok(())
     }
 
-    /// Whether a change of members may be proposed here. Only the leader proposes changes, because
-    /// only there can the learners be counted: it proposes one change after another, and consensus
-    /// takes none before the last one is applied. A change from a follower would reach the leader
-    /// uncounted.
+    /// Checks that a membership change may be proposed on this member.
+    ///
+    /// Only the leader proposes changes, because only it can enforce the learner limit: Raft
+    /// accepts no change until the previous one is applied, so the leader's count is current. A
+    /// proposal forwarded by a follower would bypass this check.
     fn check_change(&self, change: &Membership) -> Result<(), CallError> {
         if self.consensus.status().role != Role::Leader {
             return Err(CallError::NotLeader);
@@ -147,55 +162,55 @@ impl Core {
         }
     }
 
-    fn too_early(&mut self, proposal: Proposal) {
-        if self.waiting.early.len() < WAITING_BOUND {
-            self.waiting.early.push_back(proposal);
+    fn queue_proposal(&mut self, proposal: Proposal) {
+        if self.pending.queued.len() < WAITING_BOUND {
+            self.pending.queued.push_back(proposal);
         } else {
-            answer(proposal.slot, Err(CallError::TooManyRequests));
+            respond(proposal.responder, Err(CallError::TooManyRequests));
         }
     }
 
-    /// Proposes the commands that came too early, in their order.
+    /// Retries the queued proposals in order, if there is a leader to accept them.
     ///
     /// # Errors
-    /// [`Fatal`]: the member must stop.
-    pub(super) fn propose_early(&mut self) -> Result<(), Fatal> {
-        self.waiting.early.retain(|proposal| !proposal.slot.is_closed());
-        if !self.waiting.early.is_empty() && self.consensus.is_led() {
-            for proposal in std::mem::take(&mut self.waiting.early) {
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn propose_queued(&mut self) -> Result<(), Fatal> {
+        self.pending.queued.retain(|proposal| !proposal.responder.is_closed());
+        if !self.pending.queued.is_empty() && self.consensus.is_led() {
+            for proposal in std::mem::take(&mut self.pending.queued) {
                 self.propose(proposal)?;
             }
         }
         Ok(())
     }
 
-    /// Forgets calls whose callers have given up. Without a leader, or behind a full disk, they
-    /// would wait here for as long as that lasts.
-    pub(super) fn forget_given_up(&mut self, now: Instant) {
-        if self.waiting.forget_at.is_some_and(|at| now < at) {
+    /// Drops pending calls that were cancelled. Without this, they would accumulate for as long as
+    /// there is no leader or the disk is full.
+    pub(super) fn drop_cancelled_calls(&mut self, now: Instant) {
+        if self.pending.next_cleanup.is_some_and(|at| now < at) {
             return;
         }
-        self.waiting.forget_at = Some(now + FORGET_AFTER);
-        let mut given_up = Demand::default();
-        for call in self.waiting.proposals.forget(PendingCall::is_obsolete) {
-            given_up.add(call.demand);
+        self.pending.next_cleanup = Some(now + CLEANUP_INTERVAL);
+        let mut cancelled = Demand::default();
+        for call in self.pending.proposals.forget(PendingCall::is_obsolete) {
+            cancelled.add(call.demand);
         }
-        self.let_out(given_up);
-        self.reads.forget(Slot::is_closed);
-        self.waiting.compactions.retain(|(slot, _)| !slot.is_closed());
+        self.release_demand(cancelled);
+        self.reads.forget(Responder::is_closed);
+        self.pending.compactions.retain(|(responder, _)| !responder.is_closed());
     }
 
-    /// Asks again for read indexes that have taken too long.
-    pub(super) fn ask_again(&mut self, now: Instant) {
+    /// Retries read index requests that have timed out.
+    pub(super) fn retry_read_indexes(&mut self, now: Instant) {
         for id in self.reads.overdue(self.clock.at(now)) {
-            report::slow_read_index(id.0, Duration::from_nanos(ASK_AGAIN));
+            logging::slow_read_index(id.0, Duration::from_nanos(ASK_AGAIN));
             self.shared.meters.slow_read_indexes.add(1);
         }
     }
 
-    /// Warns if this leader looked at its clock so late that heartbeats went out late. `tick` is
-    /// when it should have looked.
-    pub(super) fn look_after_heartbeats(&self, tick: Instant, now: Instant) {
+    /// Warns if this leader's tick, which was due at `tick`, ran so late that it delayed
+    /// heartbeats.
+    pub(super) fn check_heartbeat_delay(&self, tick: Instant, now: Instant) {
         if self.role.role != Role::Leader {
             return;
         }
@@ -203,87 +218,89 @@ impl Core {
         let expected = 2 * interval;
         let exceeded = now.saturating_duration_since(tick).saturating_sub(expected);
         if !exceeded.is_zero() {
-            report::late_heartbeat(interval, expected, exceeded);
+            logging::late_heartbeat(interval, expected, exceeded);
             self.shared.meters.late_heartbeats.add(1);
         }
     }
 
-    /// Hands leadership to a member.
-    pub(super) fn transfer(&mut self, to: NodeId, slot: Slot<()>) {
+    /// Starts a leadership transfer to `to`.
+    pub(super) fn transfer(&mut self, to: NodeId, responder: Responder<()>) {
         if self.role.role != Role::Leader {
-            return answer(slot, Err(CallError::NotLeader));
+            return respond(responder, Err(CallError::NotLeader));
         }
         if self.role.leader == Some(to) {
-            return answer(slot, Ok(()));
+            return respond(responder, Ok(()));
         }
         match self.consensus.step(Input::Transfer(to)) {
-            Ok(()) => self.waiting.transfers.push((to, slot)),
-            Err(Refused::NotVoter { .. }) => answer(slot, Err(CallError::BadTransferee)),
-            Err(refused) => answer(slot, Err(refusal(&refused))),
+            Ok(()) => self.pending.transfers.push((to, responder)),
+            Err(Refused::NotVoter { .. }) => respond(responder, Err(CallError::BadTransferee)),
+            Err(error) => respond(responder, Err(to_call_error(&error))),
         }
     }
 
-    /// Hands leadership to the voter that holds most of the log, if there is one.
-    pub(super) fn hand_over(&mut self, slot: Slot<()>) {
+    /// Starts a leadership transfer to the most up-to-date connected voter, if there is one.
+    pub(super) fn transfer_to_best_voter(&mut self, responder: Responder<()>) {
         match self.successor().filter(|_| self.role.role == Role::Leader) {
-            Some(to) => self.transfer(to, slot),
-            None => answer(slot, Err(CallError::NotLeader)),
+            Some(to) => self.transfer(to, responder),
+            None => respond(responder, Err(CallError::NotLeader)),
         }
     }
 
-    /// Hands leadership over if this member's disk has long been slower than the other members'
-    /// disks.
-    pub(super) fn look_after_disk(&mut self, now: Instant) {
+    /// Transfers leadership if this member's disk has been persistently slower than those of its
+    /// peers.
+    pub(super) fn transfer_if_disk_is_slow(&mut self, now: Instant) {
         if !self.shared.options.hand_over_if_slow {
             return;
         }
         let (at, status) = (self.clock.at(now), self.consensus.status());
-        if let Some(slow) = self.upkeep.slow_disk.look(at, &status, self.successor()) {
-            report::slow_disk(status.id.0, &slow);
+        if let Some(slow) = self.maintenance.slow_disk.look(at, &status, self.successor()) {
+            logging::slow_disk(status.id.0, &slow);
             self.input(Input::Transfer(slow.to));
         }
     }
 
-    /// Answers the calls that wait for a transfer to the member that leads now.
-    pub(super) fn transferred(&mut self) {
+    /// Responds to the calls that are waiting for a transfer to the current leader.
+    pub(super) fn complete_transfers(&mut self) {
         let Some(leader) = self.role.leader else { return };
-        for (to, slot) in self.waiting.transfers.extract_if(.., |(to, _)| *to == leader) {
+        for (to, responder) in self.pending.transfers.extract_if(.., |(to, _)| *to == leader) {
             tracing::info!(
                 "current-leader-member-id" = %format_args!("{:x}", to.0),
                 "leadership has been transferred"
             );
-            answer(slot, Ok(()));
+            respond(responder, Ok(()));
         }
     }
 
-    /// Handles a change of configuration that was applied or rejected, and was the last entry of
-    /// its batch. Either way it seals the change before it, whose call can be answered now. If it
-    /// has changed the voters, it must be sealed itself.
+    /// Handles a configuration change that was applied or rejected as the last entry of a batch.
+    ///
+    /// In both cases it seals the previous change, whose deferred response is returned. If it
+    /// changed the voters, it needs a seal of its own.
     pub(super) fn reconfigured(
         &mut self,
         application: &mut Application,
         now: Instant,
-    ) -> Option<Held> {
+    ) -> Option<DeferredResponse> {
         let before = self.consensus.configuration();
-        let (mut is_unsealed, mut waits) = (false, false);
+        let (mut is_unsealed, mut awaits_seal) = (false, false);
         if let Reconfigured::To(after) = application.reconfigured.as_ref()? {
             is_unsealed = before.voters() != after.voters();
-            // An added voter may be needed for the seal, and is started only after the call is
-            // answered. So only removals and promotions wait.
+            // An added voter may be needed to commit the seal, but the operator starts it only
+            // after the response. So only removals and promotions wait for the seal.
             let is_promotion = before.learners().len() > after.learners().len();
-            waits = is_unsealed && (is_promotion || before.voters().len() > after.voters().len());
+            awaits_seal =
+                is_unsealed && (is_promotion || before.voters().len() > after.voters().len());
         }
-        // A removed member that does not lead never hears of the seal.
-        let hears = self.role.role == Role::Leader
+        // A removed follower never learns of the seal.
+        let learns_of_seal = self.role.role == Role::Leader
             || !self.machine.members().was_removed(self.consensus.status().id.0);
-        let is_held = waits && hears && application.is_change_answered;
-        let answer = if is_held { application.answers.pop() } else { None };
-        // A call that is still among the proposals would be proposed again after a change of
-        // leaders.
-        let held = answer.and_then(|(id, result)| {
-            self.waiting.proposals.applied(id).map(|call| Held { call, result })
+        let is_deferred = awaits_seal && learns_of_seal && application.is_change_answered;
+        let response = if is_deferred { application.answers.pop() } else { None };
+        // Remove the call from the pending proposals, or a leader change would propose it again.
+        let deferred = response.and_then(|(id, result)| {
+            self.pending.proposals.applied(id).map(|call| DeferredResponse { call, result })
         });
-        let sealed = std::mem::replace(&mut self.unsealed, is_unsealed.then_some(Unsealed(held)));
+        let sealed =
+            std::mem::replace(&mut self.unsealed, is_unsealed.then_some(UnsealedChange(deferred)));
         if !is_unsealed {
             self.members_changed(now);
             self.peers.part();
@@ -291,80 +308,82 @@ impl Core {
         sealed?.0
     }
 
-    /// A snapshot has brought another configuration, and perhaps the seal that a call waits for.
+    /// Handles the configuration of an installed snapshot, which may include the seal that a
+    /// deferred response is waiting for.
     pub(super) fn reconfigured_by_snapshot(&mut self) {
         let is_unsealed = !self.consensus.status().sealed;
-        let before = std::mem::replace(&mut self.unsealed, is_unsealed.then(Unsealed::default));
-        if let Some(held) = before.and_then(|Unsealed(held)| held) {
-            self.answer_held(held);
+        let before =
+            std::mem::replace(&mut self.unsealed, is_unsealed.then(UnsealedChange::default));
+        if let Some(deferred) = before.and_then(|UnsealedChange(deferred)| deferred) {
+            self.respond_deferred(deferred);
         }
     }
 
-    /// Answers a call whose change is made and sealed.
-    pub(super) fn answer_held(&mut self, Held { call, result }: Held) {
-        self.let_out(call.demand);
-        answer(call.slot, result.map(|applied| (applied, None)).map_err(CallError::Rejected));
+    /// Sends the response to a membership change that is now sealed.
+    pub(super) fn respond_deferred(&mut self, DeferredResponse { call, result }: DeferredResponse) {
+        self.release_demand(call.demand);
+        respond(call.responder, result.map(|applied| (applied, None)).map_err(CallError::Rejected));
     }
 
-    /// When this member ends, if it was removed. A leader goes on until its removal is sealed, even
-    /// if other members have applied the removal before, and then leads no more.
-    pub(super) fn leaves_at(&self) -> Option<Instant> {
-        self.removed_at.filter(|_| self.role.role != Role::Leader)
+    /// Returns when this member must stop, if it was removed. A leader keeps running until its
+    /// removal is sealed and it steps down, even if other members have already applied the removal.
+    pub(super) fn removal_deadline(&self) -> Option<Instant> {
+        self.stop_at.filter(|_| self.role.role != Role::Leader)
     }
 
-    /// Answers whether a learner has caught up.
-    pub(super) fn check_promotion(&self, id: NodeId, slot: Slot<()>) {
+    /// Responds with whether a learner has caught up.
+    pub(super) fn check_promotion(&self, id: NodeId, responder: Responder<()>) {
         let outcome = match self.consensus.check_promotion(id) {
             Err(Refused::NotLeader { .. }) => Err(CallError::NotLeader),
-            outcome => outcome.map_err(|refused| refusal(&refused)),
+            outcome => outcome.map_err(|error| to_call_error(&error)),
         };
-        answer(slot, outcome);
+        respond(responder, outcome);
     }
 
-    /// Whether this member leads and has learners.
+    /// Returns whether this member is the leader of a cluster with learners.
     pub(super) fn has_learners(&self) -> bool {
         let learners = self.consensus.configuration().learners();
         self.role.role == Role::Leader && !learners.is_empty()
     }
 
-    /// Promotes a learner that has caught up, if the settings ask for that.
-    pub(super) fn promote_by_itself(&mut self, now: Instant) {
+    /// Promotes a learner that has caught up, if automatic promotion is enabled.
+    pub(super) fn auto_promote(&mut self, now: Instant) {
         if !self.has_learners() || self.promote_at.is_none_or(|at| now < at) {
             return;
         }
-        self.promote_at = Some(now + PROMOTE_AFTER);
+        self.promote_at = Some(now + AUTO_PROMOTE_INTERVAL);
         let learners = self.consensus.configuration().learners().iter().copied();
-        let able: Vec<NodeId> =
+        let ready: Vec<NodeId> =
             learners.filter(|id| self.consensus.check_promotion(*id).is_ok()).collect();
-        // One learner at a time. The next one follows a second later.
-        if let Some(id) = able.first() {
-            report::promoting(id.0);
-            self.propose_unasked(Command::Membership(Membership::Promote(id.0)));
+        // Raft allows one change at a time. The next learner is promoted at the next check.
+        if let Some(id) = ready.first() {
+            logging::promoting(id.0);
+            self.propose_internal(Command::Membership(Membership::Promote(id.0)));
         }
     }
 
-    /// Takes over changed members, alarms or cluster version.
+    /// Handles a change to the members, the alarms or the cluster version.
     pub(super) fn members_changed(&mut self, now: Instant) {
         let identity = self.consensus.log().identity();
-        report::members(identity, &self.shared.facts.read().members, self.machine.members());
+        logging::members(identity, &self.shared.cluster.read().members, self.machine.members());
         let version = self.machine.members().version();
-        if version != self.shared.facts.read().cluster_version.as_deref() {
-            version.into_iter().for_each(report::capabilities);
+        if version != self.shared.cluster.read().cluster_version.as_deref() {
+            version.into_iter().for_each(logging::capabilities);
         }
-        self.publish_facts();
+        self.publish_cluster_state();
         let members = self.machine.members();
         self.peers.set(members);
         let own = identity.member;
         if members.was_removed(own) {
-            if self.removed_at.is_none() {
+            if self.stop_at.is_none() {
                 tracing::warn!(
                     "local-member-id" = %format_args!("{own:x}"),
-                    "this member was removed from its cluster, and ends"
+                    "this member was removed from its cluster; shutting down"
                 );
             }
-            let wait = if self.unsealed.is_none() { LEAVE_AFTER } else { LEAVE_UNSEALED_AFTER };
+            let wait = if self.unsealed.is_none() { REMOVAL_GRACE } else { UNSEALED_REMOVAL_GRACE };
             let at = now + wait;
-            self.removed_at = Some(self.removed_at.map_or(at, |before| before.min(at)));
+            self.stop_at = Some(self.stop_at.map_or(at, |before| before.min(at)));
         }
     }
 }

@@ -1,10 +1,10 @@
-//! The core thread: one loop drives consensus, the state machine and the Lessor.
+//! The core thread: a single event loop that drives Raft, the state machine and lease expiry.
 //!
-//! Each turn takes everything that waits in the inbox as one batch, makes it durable with one sync,
-//! applies it, publishes it, and answers. As long as this member is the only voter, the sync
-//! happens on this thread. A put then crosses threads only twice: from its task to the core, and
-//! back. All other work on the disk (checkpoints, sweeps, preparing the log) goes to the thread of
-//! [`super::jobs`], so that no write waits for it.
+//! Each iteration takes all queued requests as one batch, writes their entries to the WAL with one
+//! sync, applies the committed entries, makes the changes visible to readers, and responds. In a
+//! single-member cluster the sync runs on this thread, so a put crosses threads only twice: from
+//! the caller's task to the core thread and back. All other disk work (checkpoints, removal of
+//! compacted records, WAL preallocation) runs in [`super::jobs`], so that it does not block writes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,265 +15,278 @@ use revd_mvcc::DeferredReads;
 use revd_raft::{ChangeError, Input, NodeId, ReadId, Refused, Role, RoleChange, Term};
 use revd_replica::v2::Expiry;
 use revd_replica::{
-    Alone, Application, Applied, BatchReads, Command, Committed, Consensus, Fatal, Job, JobDone,
-    LostProposal, Machine, NotLeader, Proposals, Reads, Received, Rejected, RequestId, refill,
+    Application, Applied, BatchReads, Command, Committed, Consensus, Fatal, Job, JobDone,
+    LostProposal, Machine, NotLeader, Proposals, Reads, Received, Rejected, RequestId,
+    SingleMemberReads, refill,
 };
 
-use super::clock::Clock;
-use super::cluster::Unsealed;
-use super::handle::{CallError, PendingCall, Proposal, Request, Shared, Slot, Status};
+use super::admission::{Admission, Shortage};
+use super::cluster::UnsealedChange;
 use super::jobs::Jobs;
-use super::report;
-use super::room::{Room, Shortage};
-use super::snapshot::Measured;
-use super::trails::Trails;
-use super::upkeep::{CHECKPOINT_AFTER, Upkeep};
+use super::logging;
+use super::maintenance::{CHECKPOINT_INTERVAL, Maintenance};
+use super::snapshot::CommitProbe;
+use super::traces::ProposalTraces;
+use crate::error::CallError;
+use crate::handle::{Clock, PendingCall, Proposal, Request, Responder, Shared, Status};
 use crate::outage::Outage;
 use crate::peer::Peers;
 
-/// The tick of raft's clock.
+/// The duration of one Raft tick.
 pub(super) const TICK: Duration = Duration::from_millis(10);
 
-/// From so many linearizable reads under way on, the core lets more of them gather before it asks
-/// for a read index. Otherwise it wakes for every two or three of them, and each time exchanges
-/// messages with the other members. Writes gather by themselves, because a write to the log takes
-/// longer.
-const GATHERS_FROM: usize = 16;
+/// With more linearizable reads in flight than this, the core thread lingers to batch further reads
+/// before it requests a read index. Otherwise it would wake up and exchange messages with its peers
+/// for every two or three reads. Writes batch naturally, because a WAL write takes longer.
+const LINGER_READS_THRESHOLD: usize = 16;
 
-/// How long they gather for each read under way. So a read that has to wait for many others waits a
-/// little longer, and one among few does not.
-const GATHERS_PER_READ: Duration = Duration::from_micros(3);
+/// The linger time per read in flight, so that the added latency is proportional to the load.
+const LINGER_PER_READ: Duration = Duration::from_micros(3);
 
-/// How long they gather at most.
-const GATHERS_FOR: Duration = Duration::from_millis(1);
+/// The maximum linger time.
+const LINGER_MAX: Duration = Duration::from_millis(1);
 
-/// Everything that the core thread owns.
+/// The state that the core thread owns.
 pub(super) struct Core {
     pub(super) shared: Arc<Shared>,
     pub(super) consensus: Consensus,
     pub(super) machine: Machine,
-    pub(super) reads: Reads<Slot<()>>,
-    pub(super) alone: Alone,
+    pub(super) reads: Reads<Responder<()>>,
+    pub(super) single_member: SingleMemberReads,
     pub(super) jobs: Jobs,
     pub(super) peers: Peers,
     pub(super) clock: Clock,
-    pub(super) waiting: Waiting,
+    pub(super) pending: PendingRequests,
     pub(super) role: RoleChange,
-    /// The time without a leader; `None` while there is one.
+    /// The current period without a leader, if there is no leader.
     pub(super) leaderless: Option<Outage>,
     pub(super) next_tick: Instant,
-    /// When the next checkpoint is due; `None` while nothing is new.
+    /// When the next checkpoint is due. `None` while there is nothing new to write.
     pub(super) checkpoint_at: Option<Instant>,
-    pub(super) room: Room,
-    pub(super) upkeep: Upkeep,
-    /// A change of voters that is applied but not sealed yet.
-    pub(super) unsealed: Option<Unsealed>,
-    /// When to look for learners that have caught up, if this member promotes them by itself.
+    pub(super) admission: Admission,
+    pub(super) maintenance: Maintenance,
+    /// A change of voters that is applied but not yet sealed.
+    pub(super) unsealed: Option<UnsealedChange>,
+    /// When to check for learners that have caught up. `None` if automatic promotion is disabled.
     pub(super) promote_at: Option<Instant>,
-    /// When to compare the peer URLs of the settings with those that the cluster has for this
-    /// member; `None` once that is settled.
+    /// When to compare this member's configured peer URLs with its registered ones. `None` once no
+    /// further check is needed.
     pub(super) own_urls_at: Option<Instant>,
-    /// When this member ends, if it was removed from its cluster.
-    pub(super) removed_at: Option<Instant>,
-    /// A received snapshot, until consensus has it installed.
-    pub(super) received: Option<Received>,
-    /// Snapshots on their way to other members, and since when.
-    pub(super) sending: Vec<(NodeId, Instant)>,
-    pub(super) measured: Measured,
-    pub(super) trails: Trails,
-    /// What has run out in the store of the v2 API.
+    /// When this member stops, if it was removed from its cluster.
+    pub(super) stop_at: Option<Instant>,
+    /// A received snapshot that is waiting for Raft to request its installation.
+    pub(super) received_snapshot: Option<Received>,
+    /// The recipient and the start time of each snapshot that is being sent.
+    pub(super) outgoing_snapshots: Vec<(NodeId, Instant)>,
+    pub(super) commit_probe: CommitProbe,
+    pub(super) traces: ProposalTraces,
+    /// Schedules the expiry of v2 nodes.
     pub(super) expiry: Expiry,
 }
 
-/// How the core has ended.
+/// Why a member stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The core was told to stop.
+    /// The application stopped it.
     Stopped,
-    /// The cluster has removed the member.
+    /// It was removed from its cluster.
     Removed,
-    /// The member has lost data. After its next start, the other members refill it.
+    /// It has lost data. When it is started again, it recovers the data from its peers.
     Lost,
 }
 
-/// Calls that wait in the core.
+/// The calls that the core thread has received but not yet responded to.
 #[derive(Default)]
-pub(super) struct Waiting {
-    /// Calls whose entry is not applied yet. Two bounds limit their number: the inbox's, between
-    /// two batches, and consensus's, on uncommitted bytes.
+pub(super) struct PendingRequests {
+    /// Calls whose entry is not yet applied. Their number is bounded by the inbox capacity per
+    /// batch, and by Raft's limit on uncommitted bytes.
     pub(super) proposals: Proposals<PendingCall>,
-    /// When to look for callers that have given up.
-    pub(super) forget_at: Option<Instant>,
-    /// Proposals that wait for a leader that takes them, or for the end of an earlier change of
-    /// members. At most as many as the inbox holds.
-    pub(super) early: VecDeque<Proposal>,
-    /// Calls that wait until compaction has nothing left to do, and how many checkpoints have begun
-    /// since then.
-    pub(super) compactions: Vec<(Slot<()>, u32)>,
-    /// Calls that wait until another member has taken over leadership.
-    pub(super) transfers: Vec<(NodeId, Slot<()>)>,
+    /// When to scan for cancelled calls.
+    pub(super) next_cleanup: Option<Instant>,
+    /// Proposals that are waiting for a leader to accept them, or for an earlier membership change
+    /// to complete. Limited to the capacity of the inbox.
+    pub(super) queued: VecDeque<Proposal>,
+    /// Calls that are waiting for physical compaction, each with the number of checkpoints that
+    /// have started since the compaction finished.
+    pub(super) compactions: Vec<(Responder<()>, u32)>,
+    /// Calls that are waiting for a leadership transfer, each with its target.
+    pub(super) transfers: Vec<(NodeId, Responder<()>)>,
 }
 
 impl Core {
-    /// Runs until it is told to stop.
+    /// Runs the event loop until the member is stopped or removed.
     ///
     /// # Errors
-    /// [`Fatal`]: the member must stop. What was not acknowledged may or may not have happened.
+    /// [`Fatal`] if the member must stop. Unacknowledged writes may or may not have taken effect.
     pub(super) fn run(&mut self) -> Result<Ended, Fatal> {
         let mut batch = Vec::new();
         loop {
-            if let Some(time) = self.gathering() {
-                self.shared.inbox.gather(time);
+            if let Some(time) = self.linger_duration() {
+                self.shared.inbox.linger(time);
             }
-            self.shared.inbox.take_until(&mut batch, self.deadline());
+            self.shared.inbox.recv_batch(&mut batch, self.deadline());
             let now = Instant::now();
             self.tick(now);
             let mut stop = false;
             for request in batch.drain(..) {
-                stop |= self.take(request, now)?;
+                stop |= self.handle_request(request, now)?;
             }
-            self.prepare_log(now)?;
-            self.turn(now)?;
+            self.preallocate_wal(now)?;
+            self.process_ready(now)?;
             let (store, at) = (self.machine.store(), self.clock.at(now));
             self.shared.leases.lock().expire_by_keys(&mut self.consensus, store, at);
             self.expire_v2();
-            self.compact_by_itself(now);
-            self.promote_by_itself(now);
-            self.turn(now)?;
-            self.measure_entries(now);
-            self.look_after_room(now)?;
-            self.start_work(now)?;
+            self.auto_compact(now);
+            self.auto_promote(now);
+            self.process_ready(now)?;
+            self.sample_commit_latency(now);
+            self.check_space(now)?;
+            self.start_due_jobs(now)?;
             if stop {
-                self.finish()?;
+                self.shut_down()?;
                 return Ok(Ended::Stopped);
             }
-            if self.leaves_at().is_some_and(|at| at <= now) {
-                self.finish()?;
+            if self.removal_deadline().is_some_and(|at| at <= now) {
+                self.shut_down()?;
                 return Ok(Ended::Removed);
             }
         }
     }
 
-    /// How long reads may gather, if many are under way and no writes, which would have to wait.
-    fn gathering(&self) -> Option<Duration> {
+    /// Returns how long to linger for more reads. Returns `None` if few reads are in flight, or if
+    /// lingering would delay a write.
+    fn linger_duration(&self) -> Option<Duration> {
         let reads = self.reads.held();
-        let gathers = reads > GATHERS_FROM && self.waiting.proposals.is_empty();
-        gathers.then(|| GATHERS_FOR.min(GATHERS_PER_READ * reads as u32))
+        let should_linger = reads > LINGER_READS_THRESHOLD && self.pending.proposals.is_empty();
+        should_linger.then(|| LINGER_MAX.min(LINGER_PER_READ * reads as u32))
     }
 
-    /// When the core must wake even if nothing has arrived.
+    /// Returns when the core thread must wake up even if no request arrives.
     fn deadline(&self) -> Option<Instant> {
-        let tick = (!self.leads_alone()).then_some(self.next_tick);
+        let tick = (!self.is_sole_leader()).then_some(self.next_tick);
         let lease = self.shared.leases.lock().next_deadline();
         let lease = lease.map(|at| self.clock.instant(at));
         let checkpoint = self.checkpoint_at.filter(|_| self.can_checkpoint());
-        let (room, upkeep) = (self.room_deadline(), self.upkeep_deadline());
+        let (admission, maintenance) = (self.space_deadline(), self.maintenance_deadline());
         let promotion = self.promote_at.filter(|_| self.has_learners());
         let expiry = self.expiry_deadline();
-        [tick, lease, expiry, checkpoint, room, upkeep, promotion, self.leaves_at()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            tick,
+            lease,
+            expiry,
+            checkpoint,
+            admission,
+            maintenance,
+            promotion,
+            self.removal_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
-    /// Whether this member leads a cluster of one. Then it has nobody to send heartbeats to, and
-    /// nobody can depose it. So it needs no ticks, and does not wake at all while it is idle.
-    fn leads_alone(&self) -> bool {
+    /// Returns whether this member leads a single-member cluster. Such a leader sends no heartbeats
+    /// and cannot be deposed, so it needs no ticks and does not wake up for them while idle.
+    fn is_sole_leader(&self) -> bool {
         self.role.role == Role::Leader && self.consensus.is_lone()
     }
 
     fn tick(&mut self, now: Instant) {
-        if self.leads_alone() {
+        if self.is_sole_leader() {
             self.next_tick = now + TICK;
             return;
         }
-        // Ticks that were missed in a pause are not made up for. Time stood still for this member,
-        // and it must not start an election because of that.
+        // Do not replay the ticks missed during a pause: a member that was suspended must not start
+        // an election because of that.
         if now >= self.next_tick {
-            self.look_after_heartbeats(self.next_tick, now);
+            self.check_heartbeat_delay(self.next_tick, now);
             self.next_tick = now + TICK;
             self.input(Input::Tick);
             self.report_quorum(now);
             self.advance_first_election(now);
-            self.look_after_disk(now);
-            self.look_after_own_urls(now);
-            self.ask_again(now);
-            self.forget_given_up(now);
+            self.transfer_if_disk_is_slow(now);
+            self.check_own_urls(now);
+            self.retry_read_indexes(now);
+            self.drop_cancelled_calls(now);
         }
     }
 
     pub(super) fn input(&mut self, input: Input) {
-        if let Err(refused) = self.consensus.step(input) {
-            tracing::debug!(error = %refused, "consensus refused an input");
+        if let Err(error) = self.consensus.step(input) {
+            tracing::debug!(error = %error, "Raft rejected an input");
         }
     }
 
-    /// Takes one request. Returns true if it is the one to stop.
-    fn take(&mut self, request: Request, now: Instant) -> Result<bool, Fatal> {
+    /// Handles one request. Returns true if it is [`Request::Stop`].
+    fn handle_request(&mut self, request: Request, now: Instant) -> Result<bool, Fatal> {
         match request {
-            Request::Follow { request, trail } => self.trails.follow(request, trail, now),
+            Request::Trace { request, trace } => self.traces.register(request, trace, now),
             Request::Propose(proposal) => {
                 let request = proposal.decoded.request;
                 self.propose(proposal)?;
                 if self.role.role == Role::Leader {
-                    self.trails.proposed(request, || self.consensus.status().last.index);
+                    self.traces.proposed(request, || self.consensus.status().last.index);
                 }
             }
-            Request::RefusedRoom { is_over_quota } => {
-                self.refused_room(is_over_quota.then_some(Shortage::Quota));
-                // Before the caller's next question, which may be about the alarms.
-                self.look_after_room(now)?;
+            Request::OutOfSpace { is_over_quota } => {
+                self.record_shortage(is_over_quota.then_some(Shortage::Quota));
+                // Propose the alarm now, because the caller's next request may list the alarms.
+                self.check_space(now)?;
             }
-            Request::Peer(event) => self.peer(event, now)?,
-            Request::CheckPromotion { id, slot } => self.check_promotion(id, slot),
-            Request::Transfer { to, slot } => self.transfer(to, slot),
-            Request::HandOver(slot) => self.hand_over(slot),
-            Request::Barrier(slot) => self.reads.push(slot),
-            Request::KeepAlive { id, slot } => {
+            Request::Peer(event) => self.on_peer_event(event, now)?,
+            Request::CheckPromotion { id, responder } => self.check_promotion(id, responder),
+            Request::Transfer { to, responder } => self.transfer(to, responder),
+            Request::TransferToBestVoter(responder) => self.transfer_to_best_voter(responder),
+            Request::Barrier(responder) => self.reads.push(responder),
+            Request::KeepAlive { id, responder } => {
                 let at = self.clock.at(now);
-                self.shared.leases.lock().renew(&mut self.consensus, id, slot, at);
+                self.shared.leases.lock().renew(&mut self.consensus, id, responder, at);
             }
-            Request::TimeToLive { id, slot } => {
+            Request::TimeToLive { id, responder } => {
                 let at = self.clock.at(now);
-                // Before the first entry of its term is applied, a leader has the deadlines of a
-                // follower.
+                // A new leader still has a follower's deadlines until the first entry of its term
+                // is applied.
                 let leases = self.shared.leases.lock();
                 let lessor = Some(leases.lessor()).filter(|lessor| lessor.is_leading());
                 let remaining = lessor.map(|lessor| lessor.remaining(id, at));
                 drop(leases);
-                answer(slot, remaining.ok_or(CallError::NotPrimary));
+                respond(responder, remaining.ok_or(CallError::NotPrimary));
             }
-            Request::LeaseIds(slot) => {
+            Request::LeaseIds(responder) => {
                 let ids = self.shared.leases.lock().lessor().ids();
-                answer(slot, Ok(ids));
+                respond(responder, Ok(ids));
             }
-            Request::Backup(slot) => {
+            Request::Backup(responder) => {
                 let source = self.machine.backup()?;
-                answer(slot, source.ok_or(CallError::TooManyRequests));
+                respond(responder, source.ok_or(CallError::TooManyRequests));
             }
-            Request::Hashes(slot) => answer(slot, Ok(self.machine.trail().hashes())),
+            Request::Hashes(responder) => {
+                respond(responder, Ok(self.machine.hash_history().hashes()))
+            }
             Request::Failed(fatal) => return Err(fatal),
-            Request::Damaged(what) if self.is_spare() => return Err(what.into()),
-            // The other members cannot refill this one, so it goes on. The reader has got the
-            // error, and it is in the log output.
-            Request::Damaged(_) => {}
-            Request::PhysicallyCompacted(slot) => self.waiting.compactions.push((slot, 0)),
+            Request::Corrupted(error) if self.is_spare() => return Err(error.into()),
+            // This member cannot recover from its peers, so it keeps running. The error was already
+            // returned to the reader and logged.
+            Request::Corrupted(_) => {}
+            Request::PhysicallyCompacted(responder) => {
+                self.pending.compactions.push((responder, 0))
+            }
             Request::Persisted(written) => self.persisted(written)?,
-            Request::Done(done) => self.done(done?, now)?,
+            Request::JobDone(done) => self.on_job_done(done?, now)?,
             Request::Stop => return Ok(true),
         }
         Ok(false)
     }
 
-    /// Whether the other members can refill this one.
+    /// Returns whether the other voters form a majority, so that this member can recover from them.
     fn is_spare(&self) -> bool {
         refill::is_spare(self.machine.configuration(), self.consensus.status().id)
     }
 
-    fn done(&mut self, done: JobDone, now: Instant) -> Result<(), Fatal> {
+    fn on_job_done(&mut self, done: JobDone, now: Instant) -> Result<(), Fatal> {
         match done {
-            JobDone::Log(done) => self.log_done(done, now),
-            JobDone::Tree(done) => match self.tree_done(done, now)? {
+            JobDone::Log(done) => self.on_wal_job_done(done, now),
+            JobDone::Tree(done) => match self.on_tree_job_done(done, now)? {
                 Some(index) => self.consensus.checkpointed(index),
                 None => Ok(()),
             },
@@ -281,24 +294,24 @@ impl Core {
         }
     }
 
-    /// Carries out all work that consensus has ready, until there is none.
-    pub(super) fn turn(&mut self, now: Instant) -> Result<(), Fatal> {
-        self.propose_early()?;
-        self.ask_read_index(now);
-        let mut moved = false;
+    /// Processes Raft's output until there is none left.
+    pub(super) fn process_ready(&mut self, now: Instant) -> Result<(), Fatal> {
+        self.propose_queued()?;
+        self.request_read_index(now);
+        let mut role_changed = false;
         loop {
             let output = self.consensus.take();
-            // Readers use this flag without asking the core. So it must be right before any message
-            // is sent, see [`revd_replica::alone`].
-            let is_alone = self.alone.look(&self.consensus, self.machine.applied());
-            self.shared.is_alone.store(is_alone, Release);
-            // A read index may let the renewal of a lease go on, which may propose an entry. So
-            // another round is needed.
-            let is_written_here = output.persist.is_some() && self.consensus.is_lone();
-            let idle = !is_written_here && output.committed.is_empty() && output.reads.is_empty();
+            // Readers check this flag without involving the core thread, so it must be updated
+            // before any message is sent. See [`revd_replica::consensus::single_member`].
+            let is_single_member = self.single_member.look(&self.consensus, self.machine.applied());
+            self.shared.is_single_member.store(is_single_member, Release);
+            // A read index may unblock a lease renewal, which may propose an entry, so it also
+            // requires another iteration.
+            let is_written_inline = output.persist.is_some() && self.consensus.is_lone();
+            let idle = !is_written_inline && output.committed.is_empty() && output.reads.is_empty();
             if let Some(role) = output.role {
-                self.changed_role(role);
-                moved = true;
+                self.on_role_change(role);
+                role_changed = true;
             }
             for read in output.reads {
                 let at = self.clock.at(now);
@@ -310,13 +323,13 @@ impl Core {
             }
             for job in output.jobs {
                 if let Job::Release(release) = &job {
-                    report::compacted_log(release.before());
+                    logging::compacted_log(release.before());
                 }
                 self.jobs.start(job);
             }
             self.shared.statistics.sent(&output.messages);
             self.peers.send(output.messages);
-            self.snapshots_wanted(&output.snapshots)?;
+            self.send_snapshots(&output.snapshots)?;
             if let Some(install) = output.install {
                 self.install(install.position);
             }
@@ -326,56 +339,56 @@ impl Core {
             if !output.committed.is_empty() {
                 self.apply(output.committed, now)?;
             }
-            for slot in self.reads.ready(self.machine.applied().index) {
-                answer(slot, Ok(()));
+            for responder in self.reads.ready(self.machine.applied().index) {
+                respond(responder, Ok(()));
             }
             if idle {
                 break;
             }
         }
-        for (slot, renewed) in self.shared.leases.lock().answers() {
+        for (responder, renewed) in self.shared.leases.lock().answers() {
             self.shared.meters.leases_renewed.add(u64::from(matches!(renewed, Ok(Some(_)))));
-            answer(slot, renewed.map_err(|NotLeader| CallError::NotPrimary));
+            respond(responder, renewed.map_err(|NotLeader| CallError::NotPrimary));
         }
-        if moved {
+        if role_changed {
             self.publish_status();
         }
         Ok(())
     }
 
-    /// Applies entries, as far as there is room for them.
+    /// Applies committed entries, stopping early if the disk is full.
     pub(super) fn apply(&mut self, committed: Vec<Committed>, now: Instant) -> Result<(), Fatal> {
         let (begun, before) = (Instant::now(), self.machine.applied().index.0);
-        let proposals = &self.waiting.proposals;
-        let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.slot.is_closed());
+        let proposals = &self.pending.proposals;
+        let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.responder.is_closed());
         let (mut application, reads) = self.machine.apply_deferred(committed, &is_awaited)?;
         let stalled_by = application.stalled_by.take();
         let applied = self.machine.applied().index;
         let (took, limit) = (begun.elapsed(), self.shared.options.warning_apply);
-        if report::applied(took, limit, applied.0 - before, applied.0) {
+        if logging::applied(took, limit, applied.0 - before, applied.0) {
             self.shared.meters.slow_applies.add(1);
         }
         self.shared.durations.applied(&application.commands, took);
         self.shared.meters.applied(&application);
-        self.trails.applied(&application, begun, took);
+        self.traces.applied(&application, begun, took);
         let sealed = self.reconfigured(&mut application, now);
         self.consensus.applied(applied, application.reconfigured.take())?;
-        // A caller that gets an answer must find its effect in the published status.
+        // Publish before responding, so that a caller sees its write reflected in the status.
         self.publish_status();
         self.applied(application, reads, now)?;
-        if let Some(held) = sealed {
-            self.answer_held(held);
+        if let Some(deferred) = sealed {
+            self.respond_deferred(deferred);
         }
         if let Some(full) = stalled_by {
-            self.found_full(now, &full);
+            self.on_disk_full(now, &full);
         }
         Ok(())
     }
 
-    /// Passes on the results of a batch of applied entries.
+    /// Distributes the results of an applied batch to the lessor and the waiting calls.
     ///
     /// # Errors
-    /// [`Fatal`]: the member must stop.
+    /// [`Fatal`] if the member must stop.
     fn applied(
         &mut self,
         application: Application,
@@ -399,80 +412,83 @@ impl Core {
         let mut reads = reads.into_iter().peekable();
         for (id, result) in application.answers {
             let reads = reads.next_if(|(request, _)| *request == id).map(|(_, reads)| reads);
-            self.answer_proposal(id, result, reads, now);
+            self.respond_to_proposal(id, result, reads, now);
         }
         if self.checkpoint_at.is_none() {
-            self.checkpoint_at = Some(now + CHECKPOINT_AFTER);
+            self.checkpoint_at = Some(now + CHECKPOINT_INTERVAL);
         }
         begun.map_or(Ok(()), |begun| self.propose_lost(begun.term))
     }
 
-    /// Proposes again what the change of leaders to this term has lost.
+    /// Retries the proposals that were lost in the leader change to `term`.
     fn propose_lost(&mut self, term: Term) -> Result<(), Fatal> {
-        let lost: Vec<_> = self.waiting.proposals.lost(term).collect();
+        let lost: Vec<_> = self.pending.proposals.lost(term).collect();
         for LostProposal { entry, decoded, call } in lost {
-            let PendingCall { slot, demand, memory, .. } = call;
-            self.let_out(demand);
-            if !slot.is_closed() {
-                self.propose(Proposal { entry, decoded, slot, memory })?;
+            let PendingCall { responder, demand, memory, .. } = call;
+            self.release_demand(demand);
+            if !responder.is_closed() {
+                self.propose(Proposal { entry, decoded, responder, memory })?;
             }
         }
         Ok(())
     }
 
-    fn answer_proposal(
+    fn respond_to_proposal(
         &mut self,
         id: RequestId,
         result: Result<Applied, Rejected>,
         reads: Option<DeferredReads>,
         now: Instant,
     ) {
-        match self.waiting.proposals.applied(id) {
-            Some(PendingCall { slot, demand, .. }) => {
-                self.let_out(demand);
-                answer(slot, result.map(|applied| (applied, reads)).map_err(CallError::Rejected));
+        match self.pending.proposals.applied(id) {
+            Some(PendingCall { responder, demand, .. }) => {
+                self.release_demand(demand);
+                respond(
+                    responder,
+                    result.map(|applied| (applied, reads)).map_err(CallError::Rejected),
+                );
             }
-            None => self.answered_unasked(id, &result, now),
+            None => self.on_internal_proposal_applied(id, &result, now),
         }
     }
 
-    /// Asks for one read index for all barriers that wait.
-    fn ask_read_index(&mut self, now: Instant) {
-        if let Err((refused, slots)) = self.reads.ask(&mut self.consensus, self.clock.at(now)) {
-            for slot in slots {
-                answer(slot, Err(refusal(&refused)));
+    /// Requests a single read index for all waiting reads.
+    fn request_read_index(&mut self, now: Instant) {
+        if let Err((error, responders)) = self.reads.ask(&mut self.consensus, self.clock.at(now)) {
+            for responder in responders {
+                respond(responder, Err(to_call_error(&error)));
             }
         }
     }
 
     fn read_failed(&mut self, id: ReadId) {
         self.shared.leases.lock().read_failed(id);
-        let slots = self.reads.failed(id);
-        if !slots.is_empty() {
+        let responders = self.reads.failed(id);
+        if !responders.is_empty() {
             self.shared.meters.failed_read_indexes.add(1);
         }
-        for slot in slots {
-            answer(slot, Err(CallError::LeaderChanged));
+        for responder in responders {
+            respond(responder, Err(CallError::LeaderChanged));
         }
     }
 
-    /// Proposes a command that no call waits for. If it is refused or lost, the part of the member
-    /// that wanted it proposes it again later.
-    pub(super) fn propose_unasked(&mut self, command: Command) {
-        if let Err(refused) = self.consensus.propose_own(command) {
-            tracing::debug!(error = %refused, "a proposal of the member's own was refused");
+    /// Proposes a command on the member's own behalf, with no call waiting for it. If it is
+    /// rejected or lost, the component that issued it is responsible for retrying.
+    pub(super) fn propose_internal(&mut self, command: Command) {
+        if let Err(error) = self.consensus.propose_own(command) {
+            tracing::debug!(error = %error, "Raft rejected an internal proposal");
         }
     }
 
-    fn changed_role(&mut self, role: RoleChange) {
+    fn on_role_change(&mut self, role: RoleChange) {
         let member = self.consensus.status().id.0;
         if role.leader != self.role.leader {
             if role.leader.is_some() {
                 self.shared.has_had_leader.store(true, Relaxed);
                 self.shared.meters.leader_changes.add(1);
-                self.shared.statistics.has_new_leader();
+                self.shared.statistics.record_leader_change();
             }
-            report::leader(member, self.role, role);
+            logging::leader(member, self.role, role);
         }
         if role.role != Role::Leader {
             self.shared.leases.lock().follow();
@@ -480,31 +496,31 @@ impl Core {
         }
         self.role = role;
         self.report_quorum(Instant::now());
-        self.transferred();
+        self.complete_transfers();
     }
 
-    /// Ends the core: refuses the waiting calls, waits for jobs under way, and writes a last
-    /// checkpoint, which makes the next start short.
-    fn finish(&mut self) -> Result<(), Fatal> {
+    /// Shuts down gracefully: fails newly arriving calls, waits for the running jobs, and writes a
+    /// final checkpoint so that the next start has little to replay.
+    fn shut_down(&mut self) -> Result<(), Fatal> {
         while self.machine.is_checkpointing()
             || self.machine.is_sweeping()
             || self.machine.is_installing()
         {
             let mut batch = Vec::new();
-            self.shared.inbox.take_until(&mut batch, None);
+            self.shared.inbox.recv_batch(&mut batch, None);
             for request in batch {
-                if let Request::Done(done) = request {
-                    self.done(done?, Instant::now())?;
+                if let Request::JobDone(done) = request {
+                    self.on_job_done(done?, Instant::now())?;
                 }
             }
         }
         match self.machine.checkpoint(self.consensus.status().persisted) {
             Ok(Some(checkpoint)) => {
                 let done = checkpoint.run()?;
-                self.done(done, Instant::now())
+                self.on_job_done(done, Instant::now())
             }
             Ok(None) => Ok(()),
-            // The log still has everything that the checkpoint would have.
+            // The checkpoint is optional: the WAL still has all of its entries.
             Err(fatal) if fatal.is_full() => Ok(()),
             Err(fatal) => Err(fatal),
         }
@@ -514,61 +530,61 @@ impl Core {
         let raft = self.consensus.status();
         let applied = self.machine.applied();
         let is_learner = self.machine.configuration().is_learner(raft.id);
-        let mut facts = self.shared.facts.write();
-        facts.status = Status {
+        let mut cluster = self.shared.cluster.write();
+        cluster.status = Status {
             leader: raft.leader.map_or(0, |id| id.0),
             term: applied.term.0,
             raft_term: raft.term.0,
             commit: raft.commit.0,
             applied: applied.index.0,
             is_learner,
-            ..facts.status
+            ..cluster.status
         };
-        facts.has_own_data = self.machine.has_own_data();
-        drop(facts);
-        self.shared.used.store(self.machine.store().bytes_in_use(), Relaxed);
+        cluster.has_own_data = self.machine.has_own_data();
+        drop(cluster);
+        self.shared.bytes_in_use.store(self.machine.store().bytes_in_use(), Relaxed);
         self.shared.meters.operations(self.machine.counted());
     }
 
-    pub(super) fn publish_facts(&self) {
+    pub(super) fn publish_cluster_state(&self) {
         let members = self.machine.members();
-        let mut facts = self.shared.facts.write();
-        facts.members = Arc::new(members.iter().cloned().collect());
-        facts.generation = members.generation();
+        let mut cluster = self.shared.cluster.write();
+        cluster.members = Arc::new(members.iter().cloned().collect());
+        cluster.generation = members.generation();
         if self.unsealed.is_none() {
-            facts.removed = Arc::new(members.removed().collect());
+            cluster.removed = Arc::new(members.removed().collect());
         }
-        facts.alarms = Arc::new(self.machine.alarms().collect());
-        facts.cluster_version = members.version().map(Arc::from);
-        facts.is_following = members.source().is_some();
-        facts.has_followed = members.has_followed();
-        facts.migration = members.migration().cloned().map(Arc::new);
+        cluster.alarms = Arc::new(self.machine.alarms().collect());
+        cluster.cluster_version = members.version().map(Arc::from);
+        cluster.is_following = members.source().is_some();
+        cluster.has_followed = members.has_followed();
+        cluster.migration = members.migration().cloned().map(Arc::new);
     }
 
     pub(super) fn publish_sizes(&self) {
         let stats = self.machine.store().stats();
-        // The reserve for a full disk and the holes that were given back to the file system hold no
-        // data. As part of the size, they would only puzzle operators.
+        // Exclude the full-disk reserve and the punched holes. They hold no data, so including them
+        // would mislead operators.
         let free = stats.tree.reserve_bytes + stats.tree.hole_bytes;
         let size = stats.tree.file_bytes.saturating_sub(free).max(stats.tree.used_bytes);
         self.shared.db_size.store(size as i64, Relaxed);
         self.shared.db_in_use.store(stats.tree.used_bytes as i64, Relaxed);
-        self.shared.used.store(self.machine.store().bytes_in_use(), Relaxed);
+        self.shared.bytes_in_use.store(self.machine.store().bytes_in_use(), Relaxed);
     }
 }
 
-/// Answers a call.
-pub(super) fn answer<T>(slot: Slot<T>, result: Result<T, CallError>) {
-    // Sending fails if the caller has given up, and then it wants no answer.
-    let _ = slot.send(result);
+/// Sends the response to a call.
+pub(super) fn respond<T>(responder: Responder<T>, result: Result<T, CallError>) {
+    // Fails if the call was cancelled.
+    let _ = responder.send(result);
 }
 
-pub(super) fn refusal(refused: &Refused) -> CallError {
-    match refused {
+pub(super) fn to_call_error(error: &Refused) -> CallError {
+    match error {
         Refused::Transferring { .. } => CallError::Dropped,
         Refused::NotCaughtUp { .. } => CallError::NotCaughtUp,
         Refused::NoQuorumLeft { .. } => CallError::Unhealthy,
-        // The state machine would give the same answers to these changes.
+        // The state machine would reject these changes with the same errors.
         Refused::Change(ChangeError::NoMember { .. }) => {
             CallError::Rejected(Rejected::MemberNotFound)
         }

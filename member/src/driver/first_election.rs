@@ -6,26 +6,27 @@ use std::time::{Duration, Instant};
 use revd_raft::Input;
 
 use super::core::{Core, TICK};
-use super::handle::Handle;
+use crate::handle::Handle;
 
 impl Handle {
     /// Fast-forwards the first election timeout as soon as a quorum is connected, unless a leader
     /// is known by then. Two heartbeat intervals remain for an existing leader to make contact.
     pub fn advance_first_election(&self) {
-        self.shared.advances_election.store(true, Relaxed);
+        self.shared.fast_forward_election.store(true, Relaxed);
     }
 }
 
 impl Core {
-    /// Does what [`Handle::advance_first_election`] has requested, at most once.
+    /// Fast-forwards the election ticks, at most once, if [`Handle::advance_first_election`] was
+    /// called.
     pub(super) fn advance_first_election(&mut self, now: Instant) {
-        if !self.shared.advances_election.load(Relaxed) {
+        if !self.shared.fast_forward_election.load(Relaxed) {
             return;
         }
         let handle = Handle { shared: self.shared.clone() };
         let options = &self.shared.options;
         let skipped = options.election_timeout.saturating_sub(2 * options.heartbeat_interval);
-        let elapsed = now.saturating_duration_since(self.shared.opened);
+        let elapsed = now.saturating_duration_since(self.shared.opened_at);
         let skipped = Duration::from_millis(skipped.into()).saturating_sub(elapsed);
         if !skipped.is_zero() && !self.shared.has_had_leader.load(Relaxed) {
             let members = handle.members();
@@ -41,6 +42,6 @@ impl Core {
             );
             (0..ticks).for_each(|_| self.input(Input::Tick));
         }
-        self.shared.advances_election.store(false, Relaxed);
+        self.shared.fast_forward_election.store(false, Relaxed);
     }
 }

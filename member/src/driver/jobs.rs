@@ -1,48 +1,47 @@
-//! Threads for work on the disk, so that the core need not wait for it.
+//! Worker threads for disk I/O, so that the core thread (the member's event loop) does not block on
+//! it.
 //!
-//! `revd-jobs` runs checkpoints and sweeps, and prepares or releases log segments. Each job is a
-//! bounded step. Jobs run in the order in which they became due, and send their results to the
-//! core. `revd-log` makes entries durable if there are other members, so that neither a slow disk
-//! nor a long checkpoint delays a heartbeat. At most one job of each kind is under way, which
-//! bounds the queues.
+//! - `revd-jobs` writes checkpoints (which make the database durable), removes compacted records,
+//!   scans the database for checksum errors, and preallocates or releases WAL segments. It runs one
+//!   job at a time, in FIFO order, and sends each result to the core thread. Record removal and
+//!   checksum scans are split into many jobs of limited size, so that other jobs can run in
+//!   between.
+//! - `revd-log` writes the WAL if the cluster has other members, so that the core thread can keep
+//!   sending Raft heartbeats while the disk is slow. It is a separate thread so that WAL writes do
+//!   not queue behind a long checkpoint. In a single-member cluster, the core thread writes the WAL
+//!   itself.
+//!
+//! At most one job of each kind is in flight, which bounds the queues of both threads.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crossbeam::channel::{Receiver, Sender, bounded};
+use revd_replica::Job;
 use revd_replica::job::PersistJob;
-use revd_replica::{Fatal, Job, LogDone};
 
-use super::handle::{Request, Shared};
-use super::inbox::Inbox;
+use crate::handle::{Inbox, PersistResult, Request, Shared};
 
-/// More jobs than can ever wait. If a bug filled the queue, the sender would block.
-const BOUND: usize = 64;
+/// More jobs than can ever be queued. If a bug filled the queue, the sender would block.
+const QUEUE_CAPACITY: usize = 64;
 
-/// The sending sides of the two queues. The threads end when this is dropped.
+/// The worker threads and their queues. Dropping this stops and joins the threads.
 pub(super) struct Jobs {
-    upkeep: Option<Sender<Job>>,
-    /// Not a channel, because a channel's receiver yields a few times before it sleeps. This thread
-    /// sleeps twice for each batch of entries.
+    maintenance: Option<Sender<Job>>,
+    /// An [`Inbox`] rather than a channel, because a channel receiver yields several times before
+    /// it sleeps, and this thread sleeps twice per batch of entries.
     log: Arc<Inbox<PersistJob>>,
     threads: Vec<JoinHandle<()>>,
-}
-
-/// The result of making entries durable.
-pub(super) struct Persisted {
-    /// The job, which is tried again if the disk was full.
-    pub(super) job: PersistJob,
-    pub(super) outcome: Result<LogDone, Fatal>,
-    pub(super) took: Duration,
 }
 
 impl Jobs {
     /// Starts the threads.
     pub(super) fn new(shared: &Arc<Shared>) -> std::io::Result<Self> {
-        let (sender, receiver) = bounded(BOUND);
-        let log = Arc::new(Inbox::new(BOUND));
-        let mut jobs = Self { upkeep: Some(sender), log: Arc::clone(&log), threads: Vec::new() };
+        let (sender, receiver) = bounded(QUEUE_CAPACITY);
+        let log = Arc::new(Inbox::new(QUEUE_CAPACITY));
+        let mut jobs =
+            Self { maintenance: Some(sender), log: Arc::clone(&log), threads: Vec::new() };
         let core = Arc::clone(shared);
         jobs.spawn("revd-jobs", move || run(&receiver, &core))?;
         let core = Arc::clone(shared);
@@ -55,24 +54,24 @@ impl Jobs {
         Ok(())
     }
 
-    /// Runs slow work whose result the core does not need, on a thread that ends before the member
-    /// does. If the system refuses a thread, the work is dropped.
-    pub(super) fn run_aside(&mut self, work: impl FnOnce() + Send + 'static) {
+    /// Runs slow work whose result is not needed on a new thread, which is joined at shutdown. If
+    /// the thread cannot be spawned, `work` is dropped without running.
+    pub(super) fn spawn_background(&mut self, work: impl FnOnce() + Send + 'static) {
         self.threads.retain(|thread| !thread.is_finished());
         drop(self.spawn("revd-aside", work));
     }
 
-    /// Runs a job after all jobs that were started before it.
+    /// Queues a job for the job thread.
     pub(super) fn start(&self, job: Job) {
-        let sender = self.upkeep.as_ref().expect("taken only by drop");
-        // Sending fails only if the thread has panicked, and joining the thread reports that.
+        let sender = self.maintenance.as_ref().expect("the sender is taken only on drop");
+        // Fails only if the thread has panicked, which is logged when it is joined.
         let _ = sender.send(job);
     }
 
-    /// Makes entries durable on the log's thread. One such job is under way at a time.
+    /// Queues a write for the WAL thread. Only one write is in flight at a time.
     pub(super) fn persist(&self, job: PersistJob) {
-        // Fails only as in `start`.
-        let _ = self.log.push_always(job);
+        // Fails only after the inbox is closed at shutdown.
+        let _ = self.log.push_urgent(job);
     }
 }
 
@@ -85,34 +84,34 @@ fn run(jobs: &Receiver<Job>, core: &Shared) {
         if is_checkpoint {
             core.meters.checkpoint.record(start.elapsed());
         }
-        if core.inbox.push_always(Request::Done(done)).is_err() {
+        if core.inbox.push_urgent(Request::JobDone(done)).is_err() {
             return;
         }
     }
 }
 
-/// Makes entries durable until the inbox is closed.
+/// Runs WAL writes until the inbox is closed.
 fn persist(waiting: &Inbox<PersistJob>, core: &Shared) {
     let mut batch = Vec::new();
-    while waiting.take_until(&mut batch, None) {
+    while waiting.recv_batch(&mut batch, None) {
         for job in batch.drain(..) {
-            if core.inbox.push_always(Request::Persisted(write(job))).is_err() {
+            if core.inbox.push_urgent(Request::Persisted(write(job))).is_err() {
                 return;
             }
         }
     }
 }
 
-/// Makes entries durable on this thread.
-pub(super) fn write(job: PersistJob) -> Persisted {
+/// Runs a WAL write on the calling thread.
+pub(super) fn write(job: PersistJob) -> PersistResult {
     let start = Instant::now();
     let outcome = job.run();
-    Persisted { job, outcome, took: start.elapsed() }
+    PersistResult { job, outcome, took: start.elapsed() }
 }
 
 impl Drop for Jobs {
     fn drop(&mut self) {
-        self.upkeep = None;
+        self.maintenance = None;
         drop(self.log.close());
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {

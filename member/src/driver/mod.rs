@@ -1,36 +1,29 @@
-//! The driver: runs the values of `revd_replica` on threads, with a clock and a disk.
+//! The driver: starts a member, and runs the sans-I/O state machines of `revd_replica` with
+//! threads, a clock and a disk.
 //!
 //! | thread | owns | waits for |
 //! |---|---|---|
-//! | `revd-core` | consensus, state machine, Lessor | its inbox, a deadline, the log's sync |
-//! | `revd-log` | nothing | entries to make durable, if there are other members |
-//! | `revd-jobs` | nothing | jobs of the core |
-//! | the runtime's workers | connections and calls | the network, answers of the core |
+//! | `revd-core` | Raft, the state machine, the lessor | its inbox, timers, an inline WAL write |
+//! | `revd-log` | nothing | entries to write to the WAL, if there are other members |
+//! | `revd-jobs` | nothing | jobs from the core thread |
+//! | tokio workers | connections and calls | the network, responses from the core thread |
 //!
-//! gRPC and HTTP hold a [`Handle`]. A call goes to the core through the bounded inbox, and its
-//! answer comes back through a slot of its own. Reads do not go to the core: they use the published
-//! view on their own thread.
+//! A call on a [`Handle`] reaches the core thread through a bounded queue (the *inbox*), and its
+//! response returns on a oneshot channel. Reads bypass the core thread: they run on the caller's
+//! thread, against the latest state that the core thread has made visible.
 
-mod clock;
+mod admission;
 mod cluster;
 mod core;
 mod first_election;
-mod handle;
-mod inbox;
 mod jobs;
-mod known;
-mod leader;
-mod meters;
+mod logging;
+mod maintenance;
 mod own_urls;
-mod patience;
-mod propose;
+mod publish;
 mod quorum;
-mod report;
-mod room;
 mod snapshot;
-mod statistics;
-mod trails;
-mod upkeep;
+mod traces;
 pub mod v2;
 
 use std::path::Path;
@@ -40,38 +33,34 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use revd_disk::Disk;
+use revd_net::fields::causes;
 use revd_raft::{Input, NodeId, RoleChange};
 use revd_replica::v2::Expiry;
 use revd_replica::{
-    Alone, AutoCompaction, Fatal, Identity, Leases, Member, Now, OpenError, Reads, Report,
-    Retention, Settings, lessor, recover, survivor,
+    AutoCompaction, Fatal, Identity, Leases, Member, Now, OpenError, Reads, Report, Retention,
+    Settings, SingleMemberReads, lessor, recover, survivor,
 };
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 
 pub use self::core::Ended;
-pub use handle::{CallError, Handle, Sizes, Status, WAITING_BOUND};
-pub use leader::{Leader, Search};
-pub use meters::{BOUNDS, Counter, Held, Meters};
-pub use statistics::Statistics;
+pub use crate::error::CallError;
+pub use crate::handle::{Handle, Leader, Search, Sizes, Statistics, Status, WAITING_BOUND};
+pub use crate::metric::{BOUNDS, Counter, Held, Histogram, Meters};
 
-use self::clock::Clock;
-use self::cluster::Unsealed;
-use self::core::{Core, TICK, Waiting};
-use crate::fields::causes;
-#[doc(no_inline)]
-pub use crate::metric::Histogram;
+use self::admission::Admission;
+use self::cluster::UnsealedChange;
+use self::core::{Core, PendingRequests, TICK};
+use self::maintenance::Maintenance;
+use self::traces::ProposalTraces;
+use crate::handle::{Clock, Request, Shared};
 use crate::options::Options;
-use crate::peer::{Incarnations, Origin, Peers};
+use crate::peer::{Incarnations, Origin, PeerServices, Peers};
 use crate::port::Port;
-use handle::{Request, Shared};
-use room::Room;
-use trails::Trails;
-use upkeep::Upkeep;
 
-/// A received snapshot is written in steps of this many bytes, each with a sync of its own. So the
-/// log, and other users of the disk, wait for one step at a time.
-const IMPORT_BYTES: usize = 1 << 20;
+/// A received snapshot is written and synced in steps of this size, so that the WAL and other users
+/// of the disk wait for at most one step.
+const IMPORT_STEP_BYTES: usize = 1 << 20;
 
 /// Why a member could not start.
 #[derive(Debug, thiserror::Error)]
@@ -80,105 +69,115 @@ pub enum DriverError {
     /// The member's files could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The system refused to start a thread.
-    #[error("cannot start a thread: {0}")]
+    /// A thread could not be spawned.
+    #[error("cannot spawn a thread: {0}")]
     Thread(#[from] std::io::Error),
 }
 
-/// The threads of a running member. Stopping or dropping this ends them.
+/// Owns the threads of a running member. Stopping or dropping it shuts the member down.
 pub struct Driver {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
     ended: oneshot::Receiver<Result<Ended, String>>,
 }
 
-/// What a member has to know at its first start.
+/// The identity and the cluster configuration that a member needs at its first start.
 #[derive(Clone, Debug)]
-pub struct Birth {
-    /// The ids of the cluster and of the member.
+pub struct Bootstrap {
+    /// The cluster ID and the member ID.
     pub identity: Identity,
-    /// The founders of a new cluster, this member included; empty if it joins a cluster.
+    /// The initial members of a new cluster, including this one. Empty when joining an existing
+    /// cluster.
     pub founders: Vec<Member>,
-    /// The members of the cluster that this member joins. It connects to them until its own data
-    /// names the members.
+    /// When joining an existing cluster, its current members. This member connects to them until it
+    /// has replicated the member list.
     pub met: Vec<Member>,
-    /// How often that cluster has gone on with a single survivor.
+    /// When joining an existing cluster, its [generation](Handle::generation).
     pub generation: u64,
 }
 
-impl Default for Birth {
-    /// Only for a member that has run before: its files say who it is.
+/// The former name of [`Bootstrap`].
+#[deprecated(note = "renamed to `Bootstrap`")]
+#[doc(hidden)]
+pub type Birth = Bootstrap;
+
+impl Default for Bootstrap {
+    /// Suitable only for a restart, where the data directory provides the identity.
     fn default() -> Self {
         let identity = Identity { cluster: 0, member: 0 };
         Self { identity, founders: Vec::new(), met: Vec::new(), generation: 0 }
     }
 }
 
-/// Opens the member in the data directory and starts its threads.
+/// Opens or creates the member in `dir` and starts its threads. Blocks while it opens the files.
 ///
-/// `birth` counts only if the directory has no member yet. The streams to other members run on the
-/// current tokio runtime; consensus and its clock have threads of their own.
+/// `bootstrap` initializes an empty directory; a member that already exists keeps its identity. The
+/// peer transport runs on the current tokio runtime, and Raft runs on dedicated threads.
 ///
 /// # Errors
-/// [`DriverError`]. Nothing is left running.
+/// [`DriverError`] if the files cannot be opened or a thread cannot be spawned. Nothing is left
+/// running.
+///
+/// # Panics
+/// If it is called outside a tokio runtime.
 pub fn start(
     options: impl Into<Options>,
     disk: Arc<dyn Disk>,
     dir: &Path,
-    birth: Birth,
+    bootstrap: Bootstrap,
 ) -> Result<(Handle, Driver, Report), DriverError> {
     let (options, opening) = (options.into(), Instant::now());
-    let Birth { identity, founders, met, generation } = birth;
+    let Bootstrap { identity, founders, met, generation } = bootstrap;
     let settings = settings(&options, identity, founders);
     if options.force_new_cluster {
-        survive(&options, &disk, dir, &settings)?;
+        force_new_cluster(&options, &disk, dir, &settings)?;
     }
     let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
     let incarnations = Incarnations::open(&disk, dir, origin).map_err(OpenError::from)?;
-    let room = Room::new(&*disk, dir);
+    let admission = Admission::new(&*disk, dir);
     let opened = recover::open(disk, dir, settings)?;
     let (report, machine) = (opened.report, opened.machine);
-    report::opened(&options, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
-    report::starting(report.identity, &options.version, machine.members().version());
+    logging::opened(&options, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
+    logging::starting(report.identity, &options.version, machine.members().version());
     let now = Instant::now();
     let shared = Arc::new(Shared::new(
         options.clone(),
         &machine,
-        (Clock::starting(now), Leases::new(lessor_options(&options), opened.leases)),
-        first_request(report.identity.member, unix_milliseconds()),
+        (Clock::new(now), Leases::new(lessor_options(&options), opened.leases)),
+        first_request_id(report.identity.member, unix_milliseconds()),
         Runtime::current(),
     ));
-    let unsealed = (!opened.consensus.status().sealed).then(Unsealed::default);
+    let unsealed = (!opened.consensus.status().sealed).then(UnsealedChange::default);
     let auto = options.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
     let mut core = Core {
         shared: Arc::clone(&shared),
         consensus: opened.consensus,
         machine,
         reads: Reads::default(),
-        alone: Alone::default(),
+        single_member: SingleMemberReads::default(),
         jobs: jobs::Jobs::new(&shared)?,
         peers: peers(report.identity, (met, generation), Handle { shared: Arc::clone(&shared) }),
         clock: shared.clock,
-        waiting: Waiting::default(),
+        pending: PendingRequests::default(),
         role: RoleChange::default(),
         leaderless: None,
         next_tick: now,
         checkpoint_at: None,
-        room,
-        upkeep: Upkeep::new(auto, now),
+        admission,
+        maintenance: Maintenance::new(auto, now),
         unsealed,
         promote_at: shared.options.promote_learners.then_some(now),
-        own_urls_at: Some(now + own_urls::LOOK_AFTER),
-        removed_at: None,
-        received: None,
-        sending: Vec::new(),
-        measured: snapshot::Measured::default(),
-        trails: Trails::default(),
+        own_urls_at: Some(now + own_urls::CHECK_INTERVAL),
+        stop_at: None,
+        received_snapshot: None,
+        outgoing_snapshots: Vec::new(),
+        commit_probe: snapshot::CommitProbe::default(),
+        traces: ProposalTraces::default(),
         expiry: Expiry::default(),
     };
-    shared.ways.set_origin(origin);
-    *shared.ways.incarnations.lock() = incarnations;
-    core.begin(&report, now)?;
+    shared.routes.set_origin(origin);
+    *shared.routes.incarnations.lock() = incarnations;
+    core.initialize(&report, now)?;
     let (sender, ended) = oneshot::channel();
     let thread = std::thread::Builder::new().name("revd-core".into()).spawn(move || {
         let _ = sender.send(run(core));
@@ -188,33 +187,33 @@ pub fn start(
 }
 
 impl Core {
-    /// Publishes the state that the files had, and starts the streams to the peers.
-    fn begin(&mut self, report: &Report, now: Instant) -> std::io::Result<()> {
-        self.shared.facts.write().status = first_status(report);
+    /// Publishes the recovered state, and starts the peer streams.
+    fn initialize(&mut self, report: &Report, now: Instant) -> std::io::Result<()> {
+        self.shared.cluster.write().status = initial_status(report);
         if !report.is_new {
-            // Members that are known from the files are no news for the log. Scripts wait for the
-            // line about the version at every start.
-            self.publish_facts();
-            self.machine.members().version().into_iter().for_each(report::capabilities);
+            // Publish first, so that the recovered members are not logged as newly added. Scripts
+            // wait for the line about the cluster version at every start.
+            self.publish_cluster_state();
+            self.machine.members().version().into_iter().for_each(logging::capabilities);
         }
         self.members_changed(now);
         self.publish_sizes();
-        self.lead_if_lone()
+        self.campaign_if_single_member()
     }
 
-    /// A lone member has nobody to wait for.
-    fn lead_if_lone(&mut self) -> std::io::Result<()> {
+    /// The only member of a cluster need not wait for an election timeout.
+    fn campaign_if_single_member(&mut self) -> std::io::Result<()> {
         if self.consensus.is_lone() {
-            self.consensus.step(Input::Campaign).map_err(|refused| {
-                std::io::Error::other(format!("the member cannot stand for election: {refused}"))
+            self.consensus.step(Input::Campaign).map_err(|error| {
+                std::io::Error::other(format!("the member cannot start an election: {error}"))
             })?;
         }
         Ok(())
     }
 }
 
-/// The status before the member has heard from any other member.
-fn first_status(report: &Report) -> Status {
+/// Returns the status of a member that has not yet heard from any peer.
+fn initial_status(report: &Report) -> Status {
     Status {
         cluster_id: report.identity.cluster,
         member_id: report.identity.member,
@@ -225,73 +224,78 @@ fn first_status(report: &Report) -> Status {
     }
 }
 
-/// The streams to other members. Their events go into the inbox.
+/// Creates the peer transport, which delivers its events to the inbox.
 fn peers(identity: Identity, met: (Vec<Member>, u64), handle: Handle) -> Peers {
     met.0.iter().for_each(crate::names::record_member);
     let urls = handle.options().peer_urls.clone();
-    let (traffic, ways) = (handle.peer_traffic().clone(), handle.ways().clone());
-    let port = Port::new(handle.clone());
+    let (traffic, routes) = (handle.peer_traffic().clone(), handle.routes().clone());
+    let services = PeerServices {
+        handler: Port::new(handle.clone()).into_handler(),
+        client: handle.calls().clone(),
+        connected: handle.connected_peers().clone(),
+    };
     let listener = Arc::new(move |event| handle.peer_event(event));
     let runtime = Runtime::current();
-    Peers::new(identity, urls, met, runtime, (listener, traffic)).lending(ways, port)
+    Peers::new(identity, urls, met, runtime, (listener, traffic)).with_services(routes, services)
 }
 
-/// Runs the core to its end, and returns how it ended.
+/// The body of the core thread. Returns why the member stopped.
 fn run(mut core: Core) -> Result<Ended, String> {
     let shared = Arc::clone(&core.shared);
-    let ended = core.run().or_else(|fatal| core.lost(&fatal));
+    let ended = core.run().or_else(|fatal| core.begin_recovery(&fatal));
     let failure = match &ended {
         Ok(Ended::Stopped) => None,
         Ok(Ended::Removed) => Some("it was removed from its cluster"),
-        Ok(Ended::Lost) => Some("it has lost data and starts again"),
+        Ok(Ended::Lost) => Some("it has lost data and is restarting"),
         Err(failure) => Some(failure.as_str()),
     };
-    shared.facts.write().failure = failure.map(Arc::from);
-    shared.is_alone.store(false, Release);
-    // Dropping the waiting requests tells their callers that the member stops.
+    shared.cluster.write().failure = failure.map(Arc::from);
+    shared.is_single_member.store(false, Release);
+    // Dropping the queued requests makes their calls fail with `CallError::Stopped`.
     drop(shared.inbox.close());
     ended
 }
 
 impl Core {
-    /// The member cannot go on. If the other members can replace what it has lost, it is refilled
-    /// after its next start.
+    /// Handles a fatal error. If it is a data loss that the peers can repair, marks the member for
+    /// recovery at its next start.
     ///
     /// # Errors
-    /// Why the member must stay down, as text.
-    fn lost(&self, fatal: &Fatal) -> Result<Ended, String> {
+    /// A message that explains why the member cannot be restarted.
+    fn begin_recovery(&self, fatal: &Fatal) -> Result<Ended, String> {
         let Some(lost) = fatal.lost() else { return Err(causes(fatal)) };
         match self.machine.begin_refill(self.consensus.status().id, lost) {
             Ok(true) => {
-                report::lost(lost, fatal);
+                logging::lost(lost, fatal);
                 Ok(Ended::Lost)
             }
-            Ok(false) => Err(format!("{}; {}", causes(fatal), report::CANNOT_REFILL)),
+            Ok(false) => Err(format!("{}; {}", causes(fatal), logging::CANNOT_RECOVER)),
             Err(error) => {
                 let (fatal, error) = (causes(fatal), causes(&error));
-                Err(format!("{fatal}; and its refill cannot be prepared: {error}"))
+                Err(format!("{fatal}; preparing the recovery from peers also failed: {error}"))
             }
         }
     }
 }
 
 impl Driver {
-    /// Resolves when the core has ended.
+    /// Resolves when the member has stopped, with the reason.
     ///
     /// # Errors
-    /// Why the core could not go on, as text.
+    /// The message of the fatal error that stopped the member.
     pub async fn ended(&mut self) -> Result<Ended, String> {
         (&mut self.ended).await.unwrap_or_else(|_| Err("the core thread has panicked".to_owned()))
     }
 
-    /// Writes a last checkpoint and ends the threads. Blocks until they have ended.
+    /// Shuts the member down gracefully: writes a final checkpoint, and blocks until the threads
+    /// have exited.
     pub fn stop(mut self) {
-        self.end();
+        self.stop_and_join();
     }
 
-    fn end(&mut self) {
-        // The inbox is closed if the core has ended already.
-        let _ = self.shared.inbox.push_always(Request::Stop);
+    fn stop_and_join(&mut self) {
+        // The inbox is closed if the core thread has already exited.
+        let _ = self.shared.inbox.push_urgent(Request::Stop);
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
@@ -302,19 +306,28 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.end();
+        self.stop_and_join();
     }
 }
 
-/// Removes all other members from the cluster before the start (`--force-new-cluster`).
-fn survive(
+/// Removes all other members from the cluster before startup (`--force-new-cluster`).
+fn force_new_cluster(
     options: &Options,
     disk: &Arc<dyn Disk>,
     dir: &Path,
     settings: &Settings,
 ) -> Result<(), OpenError> {
-    let survived = survivor::survive(Arc::clone(disk), dir, settings, &options.peer_urls)?;
-    report::survived(survived.as_ref());
+    if !disk.exists(&dir.join(revd_replica::raft_log::vote::FILE_NAME))? {
+        tracing::warn!(
+            path = %dir.display(),
+            "--force-new-cluster has no effect, because the data directory is empty; check \
+             --data-dir"
+        );
+        return Ok(());
+    }
+    let forced_new_cluster =
+        survivor::survive(Arc::clone(disk), dir, settings, &options.peer_urls)?;
+    logging::forced_new_cluster(forced_new_cluster.as_ref());
     Ok(())
 }
 
@@ -330,9 +343,9 @@ fn lessor_options(options: &Options) -> lessor::Options {
 fn settings(options: &Options, identity: Identity, founders: Vec<Member>) -> Settings {
     let mut raft = revd_raft::Config::new(NodeId(identity.member));
     let tick = TICK.as_millis() as u32;
-    // etcd counts an election timeout in heartbeats, and a part of the first one has already passed
-    // when it begins to count. So with a timeout of 1 s, an etcd member waits for 0.9 to 1.9 s.
-    // With one heartbeat less, the members here are no slower.
+    // etcd counts the election timeout in heartbeat ticks, and part of the first tick has already
+    // passed when it starts counting. With a 1 s timeout, it therefore waits 0.9 to 1.9 s. Subtract
+    // one heartbeat interval so that revd fails over no more slowly.
     let election = options.election_timeout.saturating_sub(options.heartbeat_interval);
     raft.election_ticks = (election / tick).max(2);
     raft.heartbeat_ticks = (options.heartbeat_interval / tick).max(1);
@@ -343,12 +356,12 @@ fn settings(options: &Options, identity: Identity, founders: Vec<Member>) -> Set
             ^ identity.member;
     let mut log = revd_wal::Options::default();
     log.salt_seed = seed;
-    // A new log needs two segments before it can use its first one again. Both are filled soon
-    // after the start. Otherwise each appended block would have another block filled, and these
-    // writes would compete with the syncs of a server under load.
+    // A new WAL needs two segments before it can recycle the first. Preallocate both soon after
+    // startup. Otherwise every appended block would trigger the preallocation of another, and those
+    // writes would compete with the syncs of a loaded server.
     log.fill_ahead_bytes = if options.without_sync { 0 } else { 2 * log.segment_bytes };
     let mut store = revd_mvcc::Options::new(identity.owner());
-    store.import_bytes = IMPORT_BYTES;
+    store.import_bytes = IMPORT_STEP_BYTES;
     if options.compaction_batch > 0 {
         store.sweep_revisions = u64::from(options.compaction_batch);
         store.sweep_keys = store.sweep_keys.min(options.compaction_batch as usize);
@@ -367,10 +380,10 @@ fn settings(options: &Options, identity: Identity, founders: Vec<Member>) -> Set
     }
 }
 
-/// The first request id of a run. It has two bytes of the member's id, five of the time in
-/// milliseconds, and one to count on from. So neither another member nor an earlier run of this one
-/// has used these ids.
-const fn first_request(member: u64, unix_ms: u64) -> u64 {
+/// Returns the first request ID after a start: 2 bytes of the member ID, 5 bytes of the time in
+/// milliseconds, and a 1-byte counter. This keeps the IDs distinct from those of other members and
+/// of earlier runs.
+const fn first_request_id(member: u64, unix_ms: u64) -> u64 {
     (member << 48) | ((unix_ms & 0xff_ffff_ffff) << 8)
 }
 
@@ -396,11 +409,11 @@ mod tests {
     }
 
     #[test]
-    fn rule_1_24_request_ids_begin_with_member_and_time() {
-        let first = first_request(0x8e9e_05c5_2164_694d, 0x0198_d5a1_c0fe);
+    fn rule_1_24_request_ids_start_with_member_id_and_time() {
+        let first = first_request_id(0x8e9e_05c5_2164_694d, 0x0198_d5a1_c0fe);
         assert_eq!(first, 0x694d_98d5_a1c0_fe00);
-        // A later start of the same member begins with higher ids, as long as the member has used
-        // fewer than 256 ids a millisecond.
-        assert_eq!(first_request(0x694d, 0x0198_d5a1_c0ff), first + 256);
+        // A restarted member starts with higher IDs, provided that it used fewer than 256 IDs per
+        // millisecond.
+        assert_eq!(first_request_id(0x694d, 0x0198_d5a1_c0ff), first + 256);
     }
 }

@@ -1,25 +1,28 @@
-//! Logs periodically that there is no leader, with the voters that are missing, and logs the end.
+//! Warns periodically while the cluster has no leader, naming the unreachable voters, and logs when
+//! a leader is elected again.
 
 use std::time::{Duration, Instant};
 
+use revd_net::fields::list;
+
 use super::core::Core;
-use crate::fields::list;
 use crate::names;
 use crate::outage::{Outage, START_GRACE};
 
-/// An election may take this many election timeouts, and at least [`ELECTION_GRACE_MIN`].
-const ELECTION_TIMEOUTS: u32 = 3;
+/// The first warning comes after this many election timeouts, but not before
+/// [`ELECTION_GRACE_MIN`].
+const GRACE_ELECTION_TIMEOUTS: u32 = 3;
 const ELECTION_GRACE_MIN: Duration = Duration::from_secs(5);
 
 /// The time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A connected peer is missing if it has not responded to a round-trip probe for this long: the
-/// connections of a frozen process stay open.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// A connected peer counts as missing if it has not responded to a round-trip probe for this long.
+/// The connection state is not enough, because a frozen process keeps its connections open.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(5);
 
 impl Core {
-    /// Call at each tick and at each change of leader.
+    /// Logs the loss or the return of the leader. Call it at every tick and every leader change.
     pub(super) fn report_quorum(&mut self, now: Instant) {
         if let Some(leader) = self.role.leader {
             if let Some(outage) = self.leaderless.take().filter(Outage::has_warned) {
@@ -33,7 +36,7 @@ impl Core {
         }
         let grace = self.leaderless_grace();
         let outage = self.leaderless.get_or_insert(Outage::new(now));
-        if outage.warns(now, grace, WARNING_INTERVAL) {
+        if outage.should_warn(now, grace, WARNING_INTERVAL) {
             let duration = outage.duration(now);
             self.warn_of_no_leader(&duration);
         }
@@ -43,7 +46,7 @@ impl Core {
         let timeout = Duration::from_millis(u64::from(self.shared.options.election_timeout));
         let is_starting = self.shared.meters.leader_changes.get() == 0;
         let least = if is_starting { START_GRACE } else { ELECTION_GRACE_MIN };
-        least.max(ELECTION_TIMEOUTS * timeout)
+        least.max(GRACE_ELECTION_TIMEOUTS * timeout)
     }
 
     fn warn_of_no_leader(&self, duration: &str) {
@@ -71,8 +74,8 @@ impl Core {
     }
 
     fn is_responsive(&self, id: u64) -> bool {
-        let Some(connected) = self.shared.presence.of(id) else { return false };
+        let Some(connected) = self.shared.connected_peers.of(id) else { return false };
         let silent = self.shared.peer_traffic.since_last_response(id);
-        silent.map_or(connected, |silent| silent.min(connected)) < SILENCE_MAX
+        silent.map_or(connected, |silent| silent.min(connected)) < UNRESPONSIVE_AFTER
     }
 }

@@ -1,37 +1,39 @@
-//! Snapshots between members: sending them to members that lack entries which have left the log,
-//! and installing received ones.
+//! Handles Raft snapshots in the member's event loop. A leader starts sending a snapshot when a
+//! follower needs entries that are no longer in the log. A follower installs the snapshots that it
+//! receives.
 
 use std::time::Instant;
 
 use revd_raft::{Index, Input, Message, NodeId, Position, SnapshotOutcome, SnapshotRequest};
 use revd_replica::{Fatal, Incoming, Installation, Installed, Received};
 
-use super::core::{Core, answer};
-use super::handle::{CallError, PendingCall};
-use super::report;
-use super::upkeep::CHECKPOINT_AFTER;
+use super::core::{Core, respond};
+use super::logging;
+use super::maintenance::CHECKPOINT_INTERVAL;
+use crate::error::CallError;
+use crate::handle::PendingCall;
 
-/// An entry whose way to its commit is measured.
+/// Measures the commit latency of one entry at a time.
 #[derive(Default)]
-pub(super) struct Measured {
-    /// The last entry so far.
+pub(super) struct CommitProbe {
+    /// The last log index seen so far.
     last: Option<Index>,
-    /// The measured entry, and since when it is under way.
+    /// The index of the entry that is being measured, and when it was proposed.
     entry: Option<(Index, Instant)>,
 }
 
 impl Core {
-    /// Sends snapshots to members that lack entries which have left the log. A member that gets
-    /// none now asks again.
+    /// Starts sending the snapshots that Raft has requested. If one cannot be started now, Raft
+    /// requests it again later.
     ///
     /// # Errors
-    /// [`Fatal`]: the member must stop.
-    pub(super) fn snapshots_wanted(&mut self, wanted: &[SnapshotRequest]) -> Result<(), Fatal> {
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn send_snapshots(&mut self, wanted: &[SnapshotRequest]) -> Result<(), Fatal> {
         for request in wanted {
             match self.machine.export(request)? {
                 Some(outgoing) => {
                     self.consensus.sending(&outgoing);
-                    self.sending.push((request.to, Instant::now()));
+                    self.outgoing_snapshots.push((request.to, Instant::now()));
                     self.peers.send_snapshot(outgoing);
                 }
                 None => self.consensus.sent(request.to, SnapshotOutcome::Failed),
@@ -40,61 +42,62 @@ impl Core {
         Ok(())
     }
 
-    /// Measures how long entries take, one at a time, while snapshots are on their way. They are
-    /// sent as fast as the entries allow. `now` is when the core took the newest ones.
-    pub(super) fn measure_entries(&mut self, now: Instant) {
-        if self.sending.is_empty() {
-            self.measured = Measured::default();
+    /// Samples the commit latency while snapshots are being sent, as feedback for their throttle.
+    /// `now` is when the core thread received the current batch.
+    pub(super) fn sample_commit_latency(&mut self, now: Instant) {
+        if self.outgoing_snapshots.is_empty() {
+            self.commit_probe = CommitProbe::default();
             return;
         }
-        let (status, measured) = (self.consensus.status(), &mut self.measured);
+        let (status, commit_probe) = (self.consensus.status(), &mut self.commit_probe);
         let last = status.last.index;
-        if measured.last.replace(last).is_some_and(|before| before < last) {
-            measured.entry.get_or_insert((last, now));
+        if commit_probe.last.replace(last).is_some_and(|before| before < last) {
+            commit_probe.entry.get_or_insert((last, now));
         }
-        if let Some((_, since)) = measured.entry.take_if(|(index, _)| *index <= status.commit) {
+        if let Some((_, since)) = commit_probe.entry.take_if(|(index, _)| *index <= status.commit) {
             self.peers.committed(since.elapsed());
         }
     }
 
-    /// Takes the outcome of a snapshot that was sent to a member.
+    /// Handles the outcome of an outgoing snapshot.
     pub(super) fn snapshot_sent(&mut self, to: NodeId, outcome: SnapshotOutcome) {
-        for (_, since) in self.sending.extract_if(.., |(member, _)| *member == to) {
+        for (_, since) in self.outgoing_snapshots.extract_if(.., |(member, _)| *member == to) {
             self.shared.meters.snapshot.record(since.elapsed());
         }
         self.consensus.sent(to, outcome);
     }
 
-    /// Passes a received snapshot to consensus, which decides whether and when to install it.
-    pub(super) fn received(&mut self, received: Received, message: Message) {
+    /// Passes a received snapshot to Raft, which decides whether and when to install it.
+    pub(super) fn on_snapshot_received(&mut self, received: Received, message: Message) {
         let position = received.position();
-        self.received = Some(received);
+        self.received_snapshot = Some(received);
         self.input(Input::Message(message));
         if self.consensus.status().installing != Some(position) {
             tracing::info!(
                 "incoming-snapshot-index" = position.index.0,
-                "ignored snapshot; current is newer, or its leader leads no more"
+                "ignored snapshot; the local state is newer, or the sender is no longer the \
+                 leader"
             );
-            self.throw_away_received();
+            self.discard_received_snapshot();
         }
     }
 
-    fn throw_away_received(&mut self) {
-        let (received, file) = (self.received.take(), self.machine.file().clone());
-        self.jobs.run_aside(move || {
+    fn discard_received_snapshot(&mut self) {
+        let (received, file) = (self.received_snapshot.take(), self.machine.file().clone());
+        self.jobs.spawn_background(move || {
             drop(received);
             if let Err(error) = Incoming::clear(&file) {
-                tracing::warn!(error = %error, "an unused snapshot could not be removed");
+                tracing::warn!(error = %error, "failed to remove an unused snapshot");
             }
         });
     }
 
-    /// Installs the received snapshot with this position. Consensus has nothing under way that
-    /// could get in its way.
+    /// Starts installing the received snapshot at `position`. Raft requests this only when it has
+    /// no conflicting work in flight.
     pub(super) fn install(&mut self, position: Position) {
-        match self.received.take_if(|received| received.position() == position) {
+        match self.received_snapshot.take_if(|received| received.position() == position) {
             Some(received) => {
-                report::applying_snapshot(self.machine.applied(), position);
+                logging::applying_snapshot(self.machine.applied(), position);
                 self.machine.install(received, self.consensus.log());
                 self.shared.meters.installations.set(1);
             }
@@ -102,11 +105,11 @@ impl Core {
         }
     }
 
-    /// Takes over an installed snapshot. It has replaced the tree and the log, so everything that
-    /// was derived from them is derived again.
+    /// Completes the installation of a snapshot. It has replaced the tree and the log, so all state
+    /// derived from them is rebuilt.
     ///
     /// # Errors
-    /// [`Fatal`]: the member must stop.
+    /// [`Fatal`] if the member must stop.
     pub(super) fn installed(
         &mut self,
         installation: Installation,
@@ -117,18 +120,19 @@ impl Core {
         self.shared.meters.installations.set(0);
         self.shared.leases.lock().replace(leases);
         // The snapshot may contain the effects of these proposals, but not their results.
-        for PendingCall { slot, demand, .. } in self.waiting.proposals.take_all() {
-            self.let_out(demand);
-            answer(slot, Err(CallError::Timeout));
+        for PendingCall { responder, demand, .. } in self.pending.proposals.take_all() {
+            self.release_demand(demand);
+            respond(responder, Err(CallError::Timeout));
         }
         self.reconfigured_by_snapshot();
-        // Dropping a large index takes longer than a leader waits for an answer.
-        self.jobs.run_aside(move || drop(retired));
-        report::applied_snapshot(position, self.machine.store().revision());
+        // Dropping a large index here would block the core thread for longer than the leader waits
+        // for a response.
+        self.jobs.spawn_background(move || drop(retired));
+        logging::applied_snapshot(position, self.machine.store().revision());
         self.members_changed(now);
         self.publish_status();
         self.publish_sizes();
-        self.checkpoint_at.get_or_insert(now + CHECKPOINT_AFTER);
+        self.checkpoint_at.get_or_insert(now + CHECKPOINT_INTERVAL);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! How long operations take, by what they are and whether they succeed.
+//! Latency histograms by operation and outcome.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use revd_replica::CommandKind;
 
 use super::{Family, Histogram, Value};
 
-/// How many operations there are: the commands, and the two kinds of reads.
-const OPERATIONS: usize = CommandKind::COUNT + 2;
+/// One operation per command kind, plus the two kinds of reads.
+const OPERATION_COUNT: usize = CommandKind::COUNT + 2;
 
-/// The names of all operations. Those of the commands come first, in the order of [`CommandKind`].
-/// They are etcd's, as far as etcd has the operation.
-const NAMES: [&str; OPERATIONS] = [
+/// The label value of each operation, using etcd's name where etcd has the operation. Commands come
+/// first, in the order of [`CommandKind`].
+const NAMES: [&str; OPERATION_COUNT] = [
     "Put",
     "DeleteRange",
     "Txn",
@@ -32,14 +32,14 @@ const NAMES: [&str; OPERATIONS] = [
     "ReadonlyTxn",
 ];
 
-/// What a client can ask of the key space.
+/// The kind of a client request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// A change that goes through the log.
+    /// A write, which goes through the Raft log.
     Command(CommandKind),
-    /// A range.
+    /// A range read.
     Range,
-    /// A transaction that only reads.
+    /// A read-only transaction.
     ReadOnlyTxn,
 }
 
@@ -56,27 +56,27 @@ impl Operation {
 /// A histogram for failures, and one for successes.
 type Outcomes<const FIRST: u64, const BOUNDS: usize> = [Histogram<FIRST, BOUNDS>; 2];
 
-/// The durations of a member's operations.
+/// A member's latency histograms.
 #[derive(Debug, Default)]
 pub struct Durations {
-    requests: [Outcomes<1_000_000, 14>; OPERATIONS],
+    requests: [Outcomes<1_000_000, 14>; OPERATION_COUNT],
     applies: [Outcomes<100_000, 20>; CommandKind::COUNT],
     ranges: Outcomes<100_000, 20>,
 }
 
 impl Durations {
-    /// Records how long a request took, with everything that it waited for.
+    /// Records the total latency of a request, including all waiting.
     pub fn requested(&self, operation: Operation, success: bool, took: Duration) {
         self.requests[operation.row()][usize::from(success)].record(took);
     }
 
-    /// Records how long it took to read a range, when there was nothing to wait for any more.
+    /// Records the time spent reading a range, excluding any waiting before the read.
     pub fn ranged(&self, success: bool, took: Duration) {
         self.ranges[usize::from(success)].record(took);
     }
 
-    /// Records how long it took to apply a batch of commands. They become visible together, so each
-    /// gets an equal share of the time.
+    /// Records the time spent applying a batch of commands. They become visible together, so each
+    /// is charged an equal share.
     pub(crate) fn applied(&self, commands: &[[u64; 2]; CommandKind::COUNT], took: Duration) {
         let total = commands.iter().flatten().sum::<u64>();
         let Some(share) = (took.as_nanos() as u64).checked_div(total) else { return };
@@ -88,36 +88,37 @@ impl Durations {
         }
     }
 
-    pub(super) fn families(&self) -> Vec<Family> {
+    pub(crate) fn families(&self) -> Vec<Family> {
         vec![
             Family {
                 name: "etcd_server_request_duration_seconds",
-                help: "How long requests took, with everything that they waited for.",
+                help: "Total request latency, including time spent waiting.",
                 rows: rows(&self.requests, |name| format!("type=\"{name}\",")),
             },
             Family {
                 name: "etcd_server_apply_duration_seconds",
-                help: "How long it took to apply commands; those of a batch share its time.",
+                help: "Apply latency per command: a batch's apply time divided by its size.",
                 rows: rows(&self.applies, |name| format!("version=\"v3\",op=\"{name}\",")),
             },
             Family {
                 name: "etcd_server_range_duration_seconds",
-                help: "How long it took to read ranges.",
+                help: "Range read latency.",
                 rows: rows(std::slice::from_ref(&self.ranges), |_| String::new()),
             },
         ]
     }
 }
 
-/// The histograms that were used, with their labels. `named` makes those that tell the operation.
+/// Returns the non-empty histograms with their labels. `operation_labels` formats the labels that
+/// identify an operation.
 fn rows<const FIRST: u64, const BOUNDS: usize>(
     all: &[Outcomes<FIRST, BOUNDS>],
-    named: impl Fn(&str) -> String,
+    operation_labels: impl Fn(&str) -> String,
 ) -> Vec<(String, Value)> {
     let mut rows = Vec::new();
     for (outcomes, name) in all.iter().zip(NAMES) {
         for (histogram, success) in outcomes.iter().zip([false, true]) {
-            let labels = format!("{}success=\"{success}\"", named(name));
+            let labels = format!("{}success=\"{success}\"", operation_labels(name));
             rows.extend(histogram.seconds().map(|value| (labels, value)));
         }
     }

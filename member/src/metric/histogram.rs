@@ -1,15 +1,15 @@
-//! Durations in buckets, counted without a lock.
+//! A lock-free histogram with exponential buckets.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::{Buckets, Value};
 
-/// A histogram of durations. The first bucket ends at `FIRST` nanoseconds, and each of the `BOUNDS`
-/// bounds is twice the one before. One more bucket has no bound. By default these are the buckets
-/// that etcd has for operations on the disk: 1 ms to 8 s.
+/// A histogram of durations with `BOUNDS` bounded buckets and one overflow bucket. The first bound
+/// is `FIRST` nanoseconds, and each further bound is twice the previous one. The defaults are
+/// etcd's buckets for disk operations: 1 ms to 8 s.
 ///
-/// Recording costs two atomic additions.
+/// Recording takes two atomic additions.
 #[derive(Debug)]
 pub struct Histogram<const FIRST: u64 = 1_000_000, const BOUNDS: usize = 14> {
     buckets: Box<[AtomicU64]>,
@@ -24,7 +24,7 @@ impl<const FIRST: u64, const BOUNDS: usize> Default for Histogram<FIRST, BOUNDS>
 }
 
 impl<const FIRST: u64, const BOUNDS: usize> Histogram<FIRST, BOUNDS> {
-    /// Adds a duration.
+    /// Records a duration.
     pub fn record(&self, took: Duration) {
         self.add(took.as_nanos() as u64, 1);
     }
@@ -34,20 +34,20 @@ impl<const FIRST: u64, const BOUNDS: usize> Histogram<FIRST, BOUNDS> {
         self.record(took);
     }
 
-    /// Adds an amount several times. It is in nanoseconds, or in whatever unit `FIRST` is.
+    /// Records `amount` `times` times. `amount` has the same unit as `FIRST`, normally nanoseconds.
     pub(crate) fn add(&self, amount: u64, times: u64) {
-        // How often the first bound must be doubled so that it is not below the amount.
+        // The bucket index: how many times the first bound must be doubled to reach the amount.
         let doublings = u64::BITS - (amount.saturating_sub(1) / FIRST).leading_zeros();
         self.buckets[BOUNDS.min(doublings as usize)].fetch_add(times, Relaxed);
         self.sum.fetch_add(amount.wrapping_mul(times), Relaxed);
     }
 
-    /// Whether anything was recorded.
+    /// Returns whether anything was recorded.
     pub(crate) fn is_used(&self) -> bool {
         self.buckets.iter().any(|count| count.load(Relaxed) > 0)
     }
 
-    /// The value for monitoring, in a unit that is `unit` times as long as that of `FIRST`.
+    /// Exports the histogram, with the bounds and the sum divided by `unit`.
     pub(crate) fn value(&self, unit: f64) -> Value {
         Value::Histogram(Buckets {
             bounds: (0..BOUNDS).map(|n| (FIRST << n) as f64 / unit).collect(),
@@ -56,15 +56,14 @@ impl<const FIRST: u64, const BOUNDS: usize> Histogram<FIRST, BOUNDS> {
         })
     }
 
-    /// The value in seconds, if anything was recorded.
+    /// Exports the histogram in seconds, or returns `None` if it is empty.
     pub(crate) fn seconds(&self) -> Option<Value> {
         self.is_used().then(|| self.value(1e9))
     }
 }
 
 impl Histogram {
-    /// The number of observations in each bucket, the one without a bound last, and the sum in
-    /// seconds.
+    /// Returns the count of each bucket, with the overflow bucket last, and the sum in seconds.
     pub fn read(&self) -> ([u64; 15], f64) {
         let counts = std::array::from_fn(|n| self.buckets[n].load(Relaxed));
         (counts, self.sum.load(Relaxed) as f64 / 1e9)
@@ -87,11 +86,13 @@ mod tests {
     }
 
     #[test]
-    fn bounds_are_those_of_etcd_to_the_last_digit() {
+    fn bucket_bounds_match_etcd_exactly() {
         let histogram = Histogram::<100_000, 20>::default();
         assert_eq!(histogram.seconds(), None);
         histogram.record(Duration::from_micros(300));
-        let Some(Value::Histogram(buckets)) = histogram.seconds() else { panic!("it is used") };
+        let Some(Value::Histogram(buckets)) = histogram.seconds() else {
+            panic!("the histogram is not empty")
+        };
         let bounds: Vec<String> = buckets.bounds.iter().map(ToString::to_string).collect();
         assert_eq!((bounds[0].as_str(), bounds[11].as_str()), ("0.0001", "0.2048"));
         assert_eq!((bounds.len(), bounds[19].as_str()), (20, "52.4288"));

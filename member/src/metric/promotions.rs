@@ -1,4 +1,4 @@
-//! `etcd_server_learner_promote_failures`, by etcd's reasons.
+//! Counts failed learner promotions by reason, for `etcd_server_learner_promote_failures`.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,7 @@ use revd_replica::Rejected;
 use revd_replica::auth::Refused;
 
 use super::{Family, Value, escaped};
-use crate::driver::CallError;
-use crate::questions::change::refusal_text;
+use crate::error::{CallError, error_text};
 
 /// The number of failed promotions for each reason.
 #[derive(Debug)]
@@ -26,28 +25,29 @@ impl PromotionFailures {
         *self.0.lock().entry(reason(error)).or_default() += 1;
     }
 
-    pub(super) fn family(&self) -> Family {
+    pub(crate) fn family(&self) -> Family {
         let row = |(reason, count): (&String, &u64)| {
             (format!("Reason=\"{}\"", escaped(reason)), Value::Counter(*count))
         };
         Family {
             name: "etcd_server_learner_promote_failures",
-            help: "Promotions of learners that failed while this member was the leader.",
+            help: "Learner promotions that failed while this member was the leader.",
             rows: self.0.lock().iter().map(row).collect(),
         }
     }
 }
 
-/// etcd's label is its internal error, which is not always the text that clients get.
+/// Returns the `Reason` label. etcd uses its internal error text, which can differ from the text
+/// that clients receive.
 fn reason(error: &CallError) -> String {
-    let CallError::Rejected(rejected) = error else { return refusal_text(error) };
+    let CallError::Rejected(rejected) = error else { return error_text(error) };
     let text = match rejected {
         Rejected::MemberNotFound => "membership: ID not found",
         Rejected::NotLearner => "membership: can only promote a learner member",
         Rejected::Auth(Refused::Denied) => "auth: permission denied",
         Rejected::Auth(Refused::Anonymous) => "auth: user name is empty",
         Rejected::Auth(Refused::UserNotFound) => "auth: user not found",
-        _ => return refusal_text(error),
+        _ => return error_text(error),
     };
     text.to_owned()
 }

@@ -1,4 +1,4 @@
-//! Messages as frames on a stream.
+//! The framing of Raft messages on a peer stream.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -8,98 +8,98 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use revd_raft::Message;
-use revd_replica::wire;
+use revd_replica::consensus::wire;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-const HEADER: usize = 8;
+const HEADER_BYTES: usize = 8;
 
-/// The longest message that is read, in bytes: one of the longest entries that the log takes, with
-/// its batch around it.
-const LONGEST: usize = 80 << 20;
+/// The maximum message size: the largest entry that the WAL accepts, plus the enclosing append
+/// message.
+const MESSAGE_BYTES_MAX: usize = 80 << 20;
 
-/// How many bytes are read at a time. Messages that arrive one after the other share a buffer of
-/// this size. It is kept for as long as consensus keeps an entry of one of them.
-const READ: usize = 64 << 10;
+/// The size of a read buffer. Consecutive messages share one buffer, which stays allocated for as
+/// long as Raft holds an entry from any of them.
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// With less free room than this in the buffer, a new buffer is taken for the next read.
-const READ_LEAST: usize = 4 << 10;
+/// A new buffer is reserved when the current one has less spare capacity than this.
+const READ_BYTES_MIN: usize = 4 << 10;
 
-/// Why a stream cannot be read any further.
+/// Why reading from a stream failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
-    /// The connection broke.
+    /// The connection failed.
     #[error(transparent)]
-    Broken(#[from] std::io::Error),
-    /// The stream ended inside of a frame.
-    #[error("the stream ends inside of a message")]
-    Short,
-    /// The frame announces more bytes than any message has.
-    #[error("a message of {0} bytes is announced, but the longest has {LONGEST}")]
+    Io(#[from] std::io::Error),
+    /// The stream ended in the middle of a frame.
+    #[error("the stream ended in the middle of a message")]
+    Truncated,
+    /// The length in the frame header exceeds [`MESSAGE_BYTES_MAX`].
+    #[error("a message of {0} bytes exceeds the limit of {MESSAGE_BYTES_MAX} bytes")]
     TooLong(usize),
-    /// The frame was damaged on its way.
-    #[error("the checksum of a message is wrong")]
+    /// The frame was corrupted in transit.
+    #[error("message checksum mismatch")]
     Checksum,
-    /// The frame holds no valid message.
+    /// The frame does not contain a valid message.
     #[error(transparent)]
     Message(#[from] wire::WireError),
 }
 
-/// Appends the frame of a message to `out`.
-pub(super) fn put(message: &Message, out: &mut Vec<u8>) {
+/// Appends a message to `out` as one frame.
+pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
     let start = out.len();
-    out.extend_from_slice(&[0; HEADER]);
+    out.extend_from_slice(&[0; HEADER_BYTES]);
     wire::encode(message, out);
-    let length = out.len() - start - HEADER;
-    let sum = crc32c::crc32c(&out[start + HEADER..]);
-    let length = u32::try_from(length).expect("consensus bounds its messages");
+    let length = out.len() - start - HEADER_BYTES;
+    let sum = crc32c::crc32c(&out[start + HEADER_BYTES..]);
+    let length = u32::try_from(length).expect("a Raft message is smaller than 4 GiB");
     out[start..start + 4].copy_from_slice(&length.to_le_bytes());
-    out[start + 4..start + HEADER].copy_from_slice(&sum.to_le_bytes());
+    out[start + 4..start + HEADER_BYTES].copy_from_slice(&sum.to_le_bytes());
 }
 
-/// Reads the frames of a stream.
+/// Decodes the frames of a stream.
 #[derive(Debug)]
-pub(super) struct Frames<R> {
+pub(super) struct FrameReader<R> {
     stream: R,
     buffer: BytesMut,
 }
 
-impl<R: AsyncRead + Unpin> Frames<R> {
-    /// The frames of `stream` from here on.
+impl<R: AsyncRead + Unpin> FrameReader<R> {
+    /// Starts reading at the current position of `stream`.
     pub(super) fn new(stream: R) -> Self {
         Self { stream, buffer: BytesMut::new() }
     }
 
-    /// The next message and the length of its frame; `None` at the end of the stream.
+    /// Returns the next message and the size of its frame, or `None` at the end of the stream.
     ///
     /// # Errors
-    /// [`FrameError`]. The rest of the stream cannot be trusted.
+    /// [`FrameError`], after which the stream must be closed.
     pub(super) async fn next(&mut self) -> Result<Option<(Message, usize)>, FrameError> {
         loop {
-            if let Some(frame) = self.whole()? {
-                let bytes = HEADER + frame.len();
+            if let Some(frame) = self.complete_frame()? {
+                let bytes = HEADER_BYTES + frame.len();
                 return Ok(Some((wire::decode(frame)?, bytes)));
             }
-            if self.buffer.capacity() - self.buffer.len() < READ_LEAST {
-                self.buffer.reserve(READ);
+            if self.buffer.capacity() - self.buffer.len() < READ_BYTES_MIN {
+                self.buffer.reserve(READ_BUFFER_BYTES);
             }
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
-                return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Short) };
+                return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Truncated) };
             }
         }
     }
 
-    /// The next frame, if all of it has arrived.
-    fn whole(&mut self) -> Result<Option<Bytes>, FrameError> {
-        let Some(header) = self.buffer.first_chunk::<HEADER>() else { return Ok(None) };
+    /// Returns the payload of the next frame, if it is completely buffered.
+    fn complete_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
+        let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let [a, b, c, d, sum @ ..] = *header;
         let length = u32::from_le_bytes([a, b, c, d]) as usize;
-        if length > LONGEST {
+        if length > MESSAGE_BYTES_MAX {
             return Err(FrameError::TooLong(length));
         }
-        if self.buffer.len() - HEADER < length {
+        if self.buffer.len() - HEADER_BYTES < length {
             return Ok(None);
         }
-        self.buffer.advance(HEADER);
+        self.buffer.advance(HEADER_BYTES);
         let message = self.buffer.split_to(length).freeze();
         if crc32c::crc32c(&message) != u32::from_le_bytes(sum) {
             return Err(FrameError::Checksum);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     async fn read(bytes: &[u8]) -> (Vec<Message>, Result<(), FrameError>) {
-        let mut frames = Frames::new(bytes);
+        let mut frames = FrameReader::new(bytes);
         let mut messages = Vec::new();
         loop {
             match frames.next().await {
@@ -139,10 +139,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_come_out_as_they_went_in() {
+    async fn frames_round_trip() {
         let sent: Vec<Message> = (1..50).map(|n| append(n, n as usize * 1000)).collect();
         let mut bytes = Vec::new();
-        sent.iter().for_each(|message| put(message, &mut bytes));
+        sent.iter().for_each(|message| encode(message, &mut bytes));
         let (messages, end) = read(&bytes).await;
         assert!(end.is_ok() && messages == sent, "{} of {}", messages.len(), sent.len());
     }
@@ -150,17 +150,17 @@ mod tests {
     #[tokio::test]
     async fn a_stream_that_ends_inside_a_frame_is_an_error() {
         let mut bytes = Vec::new();
-        put(&append(1, 20), &mut bytes);
+        encode(&append(1, 20), &mut bytes);
         for length in 1..bytes.len() {
             let (messages, end) = read(&bytes[..length]).await;
-            assert!(messages.is_empty() && matches!(end, Err(FrameError::Short)), "{length}");
+            assert!(messages.is_empty() && matches!(end, Err(FrameError::Truncated)), "{length}");
         }
     }
 
     #[tokio::test]
-    async fn every_changed_bit_is_noticed() {
+    async fn every_bit_flip_is_detected() {
         let mut bytes = Vec::new();
-        put(&append(1, 20), &mut bytes);
+        encode(&append(1, 20), &mut bytes);
         for bit in 0..bytes.len() * 8 {
             let mut bytes = bytes.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);

@@ -7,8 +7,8 @@ use http::HeaderMap;
 use revd_raft::Message;
 use tokio::io::{AsyncRead, ReadBuf};
 
-use super::frame::Frames;
-use super::greeting::{Greeting, dialled};
+use super::frame::FrameReader;
+use super::handshake::{Handshake, dialled};
 
 /// A stream that delivers at most `step` bytes with each read.
 struct ShortReads<'a> {
@@ -30,16 +30,18 @@ impl AsyncRead for ShortReads<'_> {
     }
 }
 
-/// The messages of a stream that arrives `step` bytes at a time, and the error that ended it.
+/// Decodes a stream that arrives `step` bytes at a time. Returns its messages, and the error that
+/// ended it.
 #[must_use]
 pub fn messages(stream: &[u8], step: usize) -> (Vec<Message>, Option<String>) {
-    let (mut frames, mut messages) = (Frames::new(ShortReads { rest: stream, step }), Vec::new());
+    let (mut frames, mut messages) =
+        (FrameReader::new(ShortReads { rest: stream, step }), Vec::new());
     loop {
         match pin!(frames.next()).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok(Some((message, _)))) => messages.push(message),
             Poll::Ready(Ok(None)) => return (messages, None),
             Poll::Ready(Err(error)) => return (messages, Some(error.to_string())),
-            Poll::Pending => unreachable!("the stream is always ready"),
+            Poll::Pending => unreachable!("an in-memory stream never returns Pending"),
         }
     }
 }
@@ -48,9 +50,9 @@ pub fn messages(stream: &[u8], step: usize) -> (Vec<Message>, Option<String>) {
 #[must_use]
 pub fn handshake(headers: &HeaderMap) -> bool {
     drop(dialled(headers));
-    let Some(handshake) = Greeting::read(headers) else { return false };
+    let Some(handshake) = Handshake::read(headers) else { return false };
     let mut written = HeaderMap::new();
     handshake.write(&mut written);
-    assert_eq!(Greeting::read(&written), Some(handshake));
+    assert_eq!(Handshake::read(&written), Some(handshake));
     true
 }

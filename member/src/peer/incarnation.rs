@@ -1,9 +1,11 @@
-//! Detects a peer whose directory was restored or imported again.
+//! Detects a peer whose data directory was restored or imported a second time.
 //!
-//! A second restore of one snapshot gives a member the same IDs and the same [`Origin`], but
-//! another Raft history. A member that the operator has forgotten would take entries with the same
-//! index and term for equal. So each restored or imported directory gets a random number, its
-//! incarnation, and remembers the first one that each peer has shown.
+//! Restoring the same snapshot again gives a member the same IDs and the same [`Origin`], but a
+//! different Raft history. If the operator restores only some members again, their new entries can
+//! have the same index and term as different entries on the other members, and Raft would treat
+//! those entries as identical. So each restored or imported directory gets a random number, its
+//! *incarnation*, and each member records the first incarnation that each peer presents. A peer
+//! that later presents a different one is rejected.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -17,14 +19,15 @@ use super::origin::{Origin, replace_file};
 
 const HEADER: &str = "x-revd-incarnation";
 
-/// The file in the member's directory: a member ID and its incarnation in each line, in hex.
+/// The name of the incarnation file in the member's directory. Each line has a member ID and its
+/// incarnation, in hex.
 pub const INCARNATIONS_FILE: &str = "incarnations";
 
-/// Only initial members have an incarnation, so no cluster gets near this.
+/// Only initial members have an incarnation, so no real cluster comes near this limit.
 const PEERS_MAX: usize = 256;
 const LINE_BYTES: usize = 34;
 
-/// No member has the ID 0, so it stands for this one.
+/// The key of this member's own incarnation. No member has the ID 0.
 const OWN: u64 = 0;
 
 pub(crate) struct Incarnations {
@@ -75,18 +78,19 @@ impl Incarnations {
         }
     }
 
-    /// False if the peer shows another incarnation than it did first.
+    /// Returns false if the peer presents a different incarnation than it did first.
     pub(super) fn admit(&mut self, peer: u64, headers: &HeaderMap) -> bool {
-        let shown = headers.get(HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-        let Some(shown) = shown else { return true };
+        let presented = headers.get(HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let Some(presented) = presented else { return true };
         if let Some(first) = self.by_member.get(&peer) {
-            return *first == shown;
+            return *first == presented;
         }
         if self.by_member.len() < PEERS_MAX {
-            self.by_member.insert(peer, shown);
-            // This is only a guard against a mistake, and must not keep a cluster from forming.
+            self.by_member.insert(peer, presented);
+            // This check only guards against operator error, so a failed write must not prevent the
+            // cluster from forming.
             if let Err(error) = self.store() {
-                tracing::warn!(%error, "cannot record the incarnation of a peer");
+                tracing::warn!(%error, "cannot save the ID of a peer's restore or import");
             }
         }
         true

@@ -1,4 +1,4 @@
-//! Streams from other members.
+//! Accepts incoming peer streams, reads their Raft messages, and tracks which peers are connected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,200 +11,203 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use revd_raft::NodeId;
 
-use super::frame::{FrameError, Frames};
-use super::greeting::{Acquaintance, Greeting, Kind, dialled, write_upgrade};
-use super::outgoing::bare;
-use super::traffic::{Link, Traffic};
-use super::ways::Ways;
-use super::{Event, Listener, Origin, Reception, report};
+use super::frame::{FrameError, FrameReader};
+use super::handshake::{ClusterView, Handshake, StreamKind, dialled, write_upgrade};
+use super::outgoing::into_connection;
+use super::routes::Routes;
+use super::traffic::{PeerStats, Traffic};
+use super::{Event, Listener, Origin, SnapshotReceiver, logging};
 
-/// The path of a request for a stream.
+/// The HTTP path of the stream handshake.
 pub const PATH: &str = "/revd/stream";
 
-/// Which members are connected to this one, and since when.
+/// The peers that have an open stream to this member, and when each one connected.
 #[derive(Clone, Debug, Default)]
-pub struct Presence(Arc<Mutex<BTreeMap<u64, Present>>>);
+pub struct ConnectedPeers(Arc<Mutex<BTreeMap<u64, PeerStreams>>>);
 
 #[derive(Debug)]
-struct Present {
+struct PeerStreams {
     streams: usize,
     since: Instant,
 }
 
-impl Presence {
-    /// How long a member has had streams to this one without a gap.
+impl ConnectedPeers {
+    /// Returns how long a peer has been continuously connected, or `None` if it is not connected.
     pub fn of(&self, member: u64) -> Option<Duration> {
-        self.0.lock().get(&member).map(|present| present.since.elapsed())
+        self.0.lock().get(&member).map(|peer| peer.since.elapsed())
     }
 
-    fn enters(&self, member: u64) {
+    fn stream_opened(&self, member: u64) {
         let mut all = self.0.lock();
-        let first = || Present { streams: 0, since: Instant::now() };
+        let first = || PeerStreams { streams: 0, since: Instant::now() };
         all.entry(member).or_insert_with(first).streams += 1;
     }
 
-    /// Counts a stream that has ended. Returns whether it was the member's last.
-    fn leaves(&self, member: u64) -> bool {
+    /// Records that a stream has closed. Returns whether it was the peer's last one.
+    fn stream_closed(&self, member: u64) -> bool {
         let mut all = self.0.lock();
-        let present = all.get_mut(&member).expect("it was counted");
-        present.streams -= 1;
-        let is_gone = present.streams == 0;
-        if is_gone {
+        let peer = all.get_mut(&member).expect("a peer with an open stream is in the map");
+        peer.streams -= 1;
+        let is_last = peer.streams == 0;
+        if is_last {
             all.remove(&member);
         }
-        is_gone
+        is_last
     }
 }
 
-/// Takes the streams of other members.
+/// The destinations for everything that arrives on incoming streams.
 #[derive(Clone)]
 pub struct Arrivals {
     listener: Listener,
-    presence: Presence,
-    reception: Reception,
+    connected_peers: ConnectedPeers,
+    snapshot_receiver: SnapshotReceiver,
     traffic: Traffic,
-    /// Where the connections go that other members lend.
-    ways: Ways,
+    /// Stores the reverse connections that peers open.
+    routes: Routes,
 }
 
-/// One open stream. Dropping this counts the stream as ended.
-struct Arrival {
+/// Counts one stream as open until it is dropped.
+struct StreamGuard {
     from: u64,
     arrivals: Arrivals,
 }
 
 impl Arrivals {
-    /// Events go to `listener`, the connected members to `presence`, snapshots to `reception`, and
-    /// counts to `traffic`.
+    /// Sends events to `listener` and snapshots to `snapshot_receiver`, and keeps `connected_peers`
+    /// and `traffic` up to date.
     #[must_use]
     pub fn new(
         listener: Listener,
-        presence: Presence,
-        reception: Reception,
+        connected_peers: ConnectedPeers,
+        snapshot_receiver: SnapshotReceiver,
         traffic: Traffic,
     ) -> Self {
-        Self { listener, presence, reception, traffic, ways: Ways::default() }
+        Self { listener, connected_peers, snapshot_receiver, traffic, routes: Routes::default() }
     }
 
-    /// Takes the connections that other members lend, too.
-    pub(crate) fn borrowing(self, ways: Ways) -> Self {
-        Self { ways, ..self }
+    /// Shares the member's routes, so that it can use the reverse connections that arrive.
+    pub(crate) fn with_routes(self, routes: Routes) -> Self {
+        Self { routes, ..self }
     }
 
-    fn enter(&self, from: u64) -> Arrival {
-        self.presence.enters(from);
-        Arrival { from, arrivals: self.clone() }
+    fn track_stream(&self, from: u64) -> StreamGuard {
+        self.connected_peers.stream_opened(from);
+        StreamGuard { from, arrivals: self.clone() }
     }
 }
 
-impl Drop for Arrival {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
-        if self.arrivals.presence.leaves(self.from) {
+        if self.arrivals.connected_peers.stream_closed(self.from) {
             self.arrivals.traffic.of(self.from).disconnected();
             (self.arrivals.listener)(Event::Gone(NodeId(self.from)));
         }
     }
 }
 
-/// Answers the request for a stream. A task of its own then reads the stream, until it ends or the
-/// server stops.
+/// Responds to a stream handshake. If it is accepted, a new task reads the stream until the peer
+/// closes it or `stopping` resolves.
 pub fn accept(
     arrivals: &Arrivals,
-    known: Acquaintance<'_>,
+    cluster: ClusterView<'_>,
     stopping: impl Future<Output = ()> + Send + 'static,
     mut request: Request<Incoming>,
 ) -> Response<()> {
-    let Some(greeting) = Greeting::read(request.headers()) else {
-        super::greeting::warn_if_upgrade_was_removed(request.headers());
+    let Some(handshake) = Handshake::read(request.headers()) else {
+        super::handshake::warn_if_upgrade_was_removed(request.headers());
         return status(StatusCode::BAD_REQUEST);
     };
-    if let Err(refused) = greeting.judge(known) {
-        if refused == StatusCode::PRECONDITION_FAILED {
+    if let Err(rejection) = handshake.validate(cluster) {
+        if rejection == StatusCode::PRECONDITION_FAILED {
             tracing::warn!(
-                "local-member-cluster-id" = %format_args!("{:x}", known.cluster),
-                "remote-peer-id" = %format_args!("{:x}", greeting.from),
-                "remote-peer-cluster-id" = %format_args!("{:x}", greeting.cluster),
+                "local-member-cluster-id" = %format_args!("{:x}", cluster.cluster),
+                "remote-peer-id" = %format_args!("{:x}", handshake.from),
+                "remote-peer-cluster-id" = %format_args!("{:x}", handshake.cluster),
                 "request cluster ID mismatch"
             );
         }
-        return status(refused);
+        return status(rejection);
     }
-    let origins = arrivals.ways.origin().zip(Origin::from_headers(request.headers()));
+    let origins = arrivals.routes.origin().zip(Origin::from_headers(request.headers()));
     if let Some((own, peer)) = origins.filter(|(own, peer)| own.conflicts_with(*peer)) {
-        report::origin_conflict(greeting.from, own, peer);
+        logging::origin_conflict(handshake.from, own, peer);
         return status(StatusCode::CONFLICT);
     }
-    let mut incarnations = arrivals.ways.incarnations.lock();
-    if incarnations.as_mut().is_some_and(|known| !known.admit(greeting.from, request.headers())) {
-        report::other_incarnation(greeting.from);
+    let mut incarnations = arrivals.routes.incarnations.lock();
+    if incarnations.as_mut().is_some_and(|seen| !seen.admit(handshake.from, request.headers())) {
+        logging::incarnation_conflict(handshake.from);
         return status(StatusCode::CONFLICT);
     }
     drop(incarnations);
-    let met = Event::Met { id: NodeId(greeting.from), urls: greeting.urls.clone() };
+    let met = Event::Met { id: NodeId(handshake.from), urls: handshake.urls.clone() };
     (arrivals.listener)(met);
     let at = dialled(request.headers());
-    arrivals.ways.met(greeting.from, greeting.named.clone(), at);
+    arrivals.routes.on_handshake(handshake.from, handshake.configured.clone(), at);
     let upgrade = hyper::upgrade::on(&mut request);
-    match greeting.kind {
-        Kind::Append | Kind::Rest => {
-            tokio::spawn(receive(arrivals.clone(), greeting, upgrade, stopping));
+    match handshake.kind {
+        StreamKind::Append | StreamKind::Rest => {
+            tokio::spawn(receive(arrivals.clone(), handshake, upgrade, stopping));
         }
-        Kind::Snapshot => {
-            let (link, reception) =
-                (arrivals.traffic.of(greeting.from), arrivals.reception.clone());
-            let (arrival, listener) = link.receives_snapshot(Arc::clone(&arrivals.listener));
+        StreamKind::Snapshot => {
+            let (stats, snapshot_receiver) =
+                (arrivals.traffic.of(handshake.from), arrivals.snapshot_receiver.clone());
+            let (guard, listener) = stats.track_incoming_snapshot(Arc::clone(&arrivals.listener));
             tokio::spawn(async move {
-                reception.receive(greeting, listener, upgrade, stopping).await;
-                drop(arrival);
+                snapshot_receiver.receive(handshake, listener, upgrade, stopping).await;
+                drop(guard);
             });
         }
-        Kind::Lend => drop(tokio::spawn(borrow(arrivals.clone(), greeting.from, upgrade))),
+        StreamKind::Reverse => {
+            drop(tokio::spawn(accept_reverse(arrivals.clone(), handshake.from, upgrade)))
+        }
     }
     let mut response = status(StatusCode::SWITCHING_PROTOCOLS);
     write_upgrade(response.headers_mut());
     response
 }
 
-/// Keeps a connection that another member lends.
-async fn borrow(arrivals: Arrivals, lender: u64, upgrade: OnUpgrade) {
+/// Stores a reverse connection from a peer for later use.
+async fn accept_reverse(arrivals: Arrivals, peer: u64, upgrade: OnUpgrade) {
     let Ok(upgraded) = upgrade.await else { return };
-    if let Ok(connection) = bare(upgraded) {
-        arrivals.ways.keep(lender, connection);
+    if let Ok(connection) = into_connection(upgraded) {
+        arrivals.routes.add_reverse(peer, connection);
     }
 }
 
 async fn receive(
     arrivals: Arrivals,
-    greeting: Greeting,
+    handshake: Handshake,
     upgrade: OnUpgrade,
     stopping: impl Future<Output = ()>,
 ) {
     let Ok(connection) = upgrade.await else { return };
-    let _arrival = arrivals.enter(greeting.from);
-    arrivals.ways.stream_from(greeting.from);
-    report::arrives(greeting.from, greeting.kind);
-    let link = arrivals.traffic.of(greeting.from);
-    let mut frames = Frames::new(TokioIo::new(connection));
+    let _guard = arrivals.track_stream(handshake.from);
+    arrivals.routes.on_incoming_stream(handshake.from);
+    logging::incoming_established(handshake.from, handshake.kind);
+    let stats = arrivals.traffic.of(handshake.from);
+    let mut frames = FrameReader::new(TokioIo::new(connection));
     let outcome = tokio::select! {
-        outcome = read(&arrivals, &greeting, &mut frames, &link) => outcome,
+        outcome = read(&arrivals, &handshake, &mut frames, &stats) => outcome,
         () = stopping => Ok(()),
     };
     if let Err(error) = outcome {
-        report::breaks(greeting.from, greeting.kind, &error);
+        logging::incoming_failed(handshake.from, handshake.kind, &error);
     }
 }
 
 async fn read<R: tokio::io::AsyncRead + Unpin>(
     arrivals: &Arrivals,
-    greeting: &Greeting,
-    frames: &mut Frames<R>,
-    link: &Link,
+    handshake: &Handshake,
+    frames: &mut FrameReader<R>,
+    stats: &PeerStats,
 ) -> Result<(), FrameError> {
     while let Some((message, bytes)) = frames.next().await? {
-        link.received(bytes);
-        // A message with another sender or receiver is ignored. It is no reason to end the stream.
-        let is_its_own = message.from.0 == greeting.from && message.to.0 == greeting.to;
-        if is_its_own && !(arrivals.listener)(Event::Message(message)) {
+        stats.received(bytes);
+        // Ignore a message whose sender or recipient does not match the handshake, but keep the
+        // stream open.
+        let matches_handshake = message.from.0 == handshake.from && message.to.0 == handshake.to;
+        if matches_handshake && !(arrivals.listener)(Event::Message(message)) {
             return Ok(());
         }
     }

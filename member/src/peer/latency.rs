@@ -1,17 +1,17 @@
-//! How long a member takes to answer, as the v2 API tells it.
+//! Round-trip time statistics for a peer, as reported by the v2 API.
 
 use std::time::Duration;
 
-/// All answers of a member in a few numbers, in milliseconds.
+/// A summary of all round-trip times to one peer, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Latency {
-    /// The last one.
+    /// The latest sample.
     pub current: f64,
-    /// The shortest one.
+    /// The smallest sample.
     pub minimum: f64,
-    /// The longest one.
+    /// The largest sample.
     pub maximum: f64,
-    /// How many there were.
+    /// The number of samples.
     pub count: u64,
     sum: f64,
     squares: f64,
@@ -28,13 +28,13 @@ impl Latency {
         self.squares += took * took;
     }
 
-    /// The average; 0 without any.
+    /// Returns the mean, or 0 if there are no samples.
     #[must_use]
     pub fn average(&self) -> f64 {
         self.sum / self.count.max(1) as f64
     }
 
-    /// By how much they differ.
+    /// Returns the standard deviation.
     #[must_use]
     pub fn deviation(&self) -> f64 {
         let variance = self.squares / self.count.max(1) as f64 - self.average().powi(2);
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_numbers_stand_for_all_answers() {
+    fn samples_are_summarized() {
         let mut latency = Latency::default();
         assert_eq!((latency.average(), latency.deviation()), (0.0, 0.0));
         for ms in [2, 4, 6, 4] {

@@ -1,48 +1,47 @@
-//! The streams between members.
+//! The peer transport, which carries Raft messages and snapshots between members.
 //!
-//! Each member dials all others, and sends on the connections that it has dialled. The other side
-//! never answers on them. If a member cannot be dialled, it is reached over a connection that it
-//! has dialled itself and lent (`ways`, `lending`). Two streams go to each member, so that a large
-//! append never delays a heartbeat:
+//! Streams are unidirectional: each member dials all its peers and sends on those connections. A
+//! peer that cannot be dialled is reached over a reverse connection that it has opened (`routes`,
+//! `reverse`). There are two streams to each peer, so that a large append never delays a heartbeat:
 //!
-//! | stream | carries | most messages that wait |
+//! | stream | carries | queue capacity in messages |
 //! |---|---|---|
-//! | `append` | entries, in order | 1,024 |
-//! | `rest` | everything else | 4,096 |
+//! | `append` | log entries, in order | 1,024 |
+//! | `rest` | all other messages | 4,096 |
 //!
-//! A stream begins as an HTTP/1.1 request on the peer port that is upgraded (`greeting`). After
-//! that it is a sequence of checksummed frames (`frame`), each with one message of
-//! [`revd_replica::wire`]. A message is dropped if its queue is full or its stream is broken.
-//! Consensus is then told that the member is unreachable, and repeats what matters. A broken stream
-//! is dialled again after a pause that grows.
+//! A stream starts as an HTTP/1.1 upgrade on the peer port (`handshake`). It then carries
+//! checksummed frames (`frame`), each with one message in the encoding of
+//! [`revd_replica::consensus::wire`]. A message is dropped if its queue is full or its stream is
+//! broken. Raft is then told that the peer is unreachable, and retransmits as needed. A broken
+//! stream reconnects with exponential backoff.
 //!
-//! A snapshot, for a member that lacks entries which have left the log, has a connection of its own
-//! (`sending`, `receiving`).
+//! Each snapshot uses its own connection (`snapshot_sender`, `snapshot_receiver`).
 //!
-//! Requests that need an answer do not use these streams ([`questions`](crate::questions)), but go
-//! the same ways. One of them measures the round-trip time each few seconds (`measuring`).
+//! Peer RPCs (`client`) need responses, so they use separate connections over the same routes. One
+//! of them measures the round-trip time every 3 s (`probe`).
 //!
-//! When the last stream *from* a member ends, its process has ended or is cut off. Consensus is
-//! told at once, and need not wait for a timeout.
+//! When the last stream *from* a peer closes, the peer has exited or is partitioned. Raft is told
+//! immediately, so failover need not wait for an election timeout.
 
+pub(crate) mod client;
 mod frame;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-mod greeting;
+mod handshake;
 mod incarnation;
 mod incoming;
 mod latency;
-mod lending;
-mod measuring;
+mod logging;
 mod origin;
 mod outgoing;
-mod pace;
-mod receiving;
-mod report;
-mod sending;
+mod probe;
+mod reverse;
+mod routes;
+mod snapshot_receiver;
+mod snapshot_sender;
+mod throttle;
 mod traffic;
-mod ways;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,248 +52,279 @@ use revd_replica::{Identity, Member, Members, Outgoing, Received};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::JoinSet;
 
-pub(crate) use greeting::write_host;
-pub use greeting::{Acquaintance, GENERATION};
-use greeting::{Greeting, Kind};
+pub use handshake::{ClusterView, GENERATION};
+use handshake::{Handshake, StreamKind};
 pub use incarnation::INCARNATIONS_FILE;
 pub(crate) use incarnation::Incarnations;
-pub use incoming::{Arrivals, PATH, Presence, accept};
+pub use incoming::{Arrivals, ConnectedPeers, PATH, accept};
 pub use latency::Latency;
 pub use origin::Origin;
-pub use receiving::Reception;
+pub(crate) use reverse::RequestHandler;
+pub(crate) use routes::Routes;
+pub use snapshot_receiver::SnapshotReceiver;
 pub use traffic::{LinkCounts, Traffic};
-pub(crate) use ways::{Attempts, Ways};
 
+use client::Calls;
 use outgoing::{Stream, Target};
-use pace::Commits;
-use sending::Sending;
+use snapshot_sender::SnapshotTask;
+use throttle::CommitLatency;
 
-use crate::port::Port;
+#[doc(hidden)]
+pub use incoming::ConnectedPeers as Presence;
 
-/// What the streams report to the core.
+/// The former name of [`ClusterView`].
+#[deprecated(note = "renamed to `ClusterView`")]
+#[doc(hidden)]
+pub type Acquaintance<'a> = ClusterView<'a>;
+
+/// The former name of [`SnapshotReceiver`].
+#[deprecated(note = "renamed to `SnapshotReceiver`")]
+#[doc(hidden)]
+pub type Reception = SnapshotReceiver;
+
+/// An event that the transport reports to the core thread.
 #[derive(Debug)]
 pub enum Event {
-    /// A message has arrived.
+    /// A Raft message has arrived.
     Message(Message),
-    /// A message to this member was lost.
+    /// A message to the given peer was lost.
     Unreachable(NodeId),
-    /// The last stream from this member has ended.
+    /// The last stream from the given peer has closed.
     Gone(NodeId),
-    /// A snapshot was received and lies beside the tree. Consensus has to be told.
+    /// A snapshot was received and stored next to the database file.
     Snapshot {
         /// The snapshot.
         received: Box<Received>,
-        /// The message for consensus, in the name of the leader that sent the snapshot.
+        /// The message to pass to Raft on behalf of the leader that sent the snapshot.
         message: Message,
     },
-    /// A snapshot for another member was delivered, or has failed.
+    /// An outgoing snapshot was delivered, or has failed.
     SnapshotSent {
-        /// The other member.
+        /// The recipient.
         to: NodeId,
         /// The outcome.
         outcome: SnapshotOutcome,
     },
-    /// Another member says that this one was removed from the cluster.
+    /// A peer reports that this member was removed from the cluster.
     Removed,
-    /// Another member has dialled this one.
+    /// A peer has completed a handshake with this member.
     Met {
-        /// The other member.
+        /// The peer's ID.
         id: NodeId,
         /// Its peer URLs.
         urls: Vec<String>,
     },
 }
 
-/// Takes events. Returns false if nobody wants them any more.
+/// The callback for events. It returns false if the stream should be closed.
 pub type Listener = Arc<dyn Fn(Event) -> bool + Send + Sync>;
 
-/// Most members that this one can know without having them in its own data.
-const MET: usize = 64;
+/// The maximum number of tracked peers that are not yet in this member's member list.
+const DISCOVERED_MAX: usize = 64;
 
-/// The streams to all other members.
+/// What [`Peers`] needs in order to offer reverse connections and to probe its peers.
+pub(crate) struct PeerServices {
+    /// Serves the requests that arrive on reverse connections.
+    pub(crate) handler: RequestHandler,
+    pub(crate) client: Calls,
+    pub(crate) connected: ConnectedPeers,
+}
+
+/// The outgoing streams to all peers.
 pub struct Peers {
     identity: Identity,
     runtime: Runtime,
     listener: Listener,
-    /// The peer URLs that this member has in its settings.
+    /// This member's configured peer URLs.
     urls: Vec<String>,
-    /// The highest generation of the cluster that this member has heard of.
+    /// The highest cluster generation that this member has seen.
     generation: u64,
-    /// The peer URLs of members that this member's own data does not name yet, because it lags.
-    met: BTreeMap<u64, Vec<String>>,
+    /// The URLs of peers that are not yet in this member's member list, because it is lagging.
+    discovered: BTreeMap<u64, Vec<String>>,
     to: BTreeMap<u64, Peer>,
     traffic: Traffic,
-    ways: Ways,
-    /// Answers the requests on lent connections. Without it, none are lent.
-    port: Option<Port>,
-    commits: Arc<Commits>,
+    routes: Routes,
+    /// Without these, the member opens no reverse connections and sends no probes.
+    services: Option<PeerServices>,
+    commit_latency: Arc<CommitLatency>,
 }
 
 struct Peer {
-    /// The member was removed. Its streams stay until [`Peers::part`].
-    is_leaving: bool,
+    /// The peer was removed from the cluster. Its streams stay open until [`Peers::part`].
+    is_removed: bool,
     append: Stream,
     rest: Stream,
-    snapshot: Option<Sending>,
-    /// Lends connections to the member, and measures the round-trip time.
-    _beside: JoinSet<()>,
+    snapshot: Option<SnapshotTask>,
+    /// The tasks that offer reverse connections to the peer and probe it.
+    _tasks: JoinSet<()>,
 }
 
 impl Peers {
-    /// No streams yet: [`Peers::set`] starts them. `met` are members that this one knows before its
-    /// own data names them, in a cluster of that generation. `urls` are the URLs of this member.
-    /// Streams run on `runtime`, report to the listener, and are counted in the traffic.
+    /// Creates the transport without any streams. [`Peers::set`] opens them.
+    ///
+    /// `urls` are this member's peer URLs. `discovered` and `generation` describe the cluster that
+    /// it is joining, until its own member list is up to date. The streams run on `runtime`, report
+    /// to `listener` and are counted in `traffic`.
     #[must_use]
     pub fn new(
         identity: Identity,
         urls: Vec<String>,
-        (met, generation): (Vec<Member>, u64),
+        (discovered, generation): (Vec<Member>, u64),
         runtime: Runtime,
         (listener, traffic): (Listener, Traffic),
     ) -> Self {
-        let met = met.into_iter().map(|member| (member.id, member.peer_urls)).collect();
-        let (to, ways) = (BTreeMap::new(), Ways::default());
-        ways.agree_on_own(&urls);
-        let (port, commits) = (None, Arc::default());
+        let discovered =
+            discovered.into_iter().map(|member| (member.id, member.peer_urls)).collect();
+        let (to, routes) = (BTreeMap::new(), Routes::default());
+        routes.set_own_urls(&urls);
+        let (services, commit_latency) = (None, Arc::default());
         Self {
             identity,
             runtime,
             listener,
             urls,
             generation,
-            met,
+            discovered,
             to,
             traffic,
-            ways,
-            port,
-            commits,
+            routes,
+            services,
+            commit_latency,
         }
     }
 
-    /// Shares the ways to the other members, and lends them connections on which `port` answers.
-    pub(crate) fn lending(self, ways: Ways, port: Port) -> Self {
-        ways.agree_on_own(&self.urls);
-        Self { ways, port: Some(port), ..self }
+    /// Shares the member's routes, and enables reverse connections and probes.
+    pub(crate) fn with_services(self, routes: Routes, services: PeerServices) -> Self {
+        routes.set_own_urls(&self.urls);
+        Self { routes, services: Some(services), ..self }
     }
 
-    /// From now on, keeps streams to these members except this one, and to the members that it has
-    /// met and that were not removed. Streams to all others end. Those to members that were just
-    /// removed end at [`Peers::part`].
+    /// Updates the set of peers. Keeps streams open to all other `members`, and to discovered peers
+    /// that were not removed. Streams to removed members stay open until [`Peers::part`], and all
+    /// others are closed.
     pub fn set(&mut self, members: &Members) {
         self.generation = self.generation.max(members.generation());
         if let Some(own) = members.get(self.identity.member) {
-            self.ways.agree_on_own(&own.peer_urls);
+            self.routes.set_own_urls(&own.peer_urls);
         }
         let is_unknown = |id: u64| members.get(id).is_none() && !members.was_removed(id);
-        self.met.retain(|id, _| is_unknown(*id));
+        self.discovered.retain(|id, _| is_unknown(*id));
         let mut before = std::mem::take(&mut self.to);
         let known = members.iter().map(|member| (member.id, member.peer_urls.clone()));
-        let wanted: Vec<_> = known.chain(self.met.clone()).collect();
+        let wanted: Vec<_> = known.chain(self.discovered.clone()).collect();
         for (id, urls) in wanted {
             if id == self.identity.member {
                 continue;
             }
-            // A stream that is up stays, whatever happens to the URLs.
-            self.ways.agree(id, urls);
+            // An established stream stays open even if the URLs change.
+            self.routes.set_peer_urls(id, urls);
             let peer = before.remove(&id).unwrap_or_else(|| self.dial(id));
             self.to.insert(id, peer);
         }
         let removed = before.into_iter().filter(|(id, _)| members.was_removed(*id));
-        self.to.extend(removed.map(|(id, peer)| (id, Peer { is_leaving: true, ..peer })));
-        self.ways.retain(|id| self.to.contains_key(&id));
+        self.to.extend(removed.map(|(id, peer)| (id, Peer { is_removed: true, ..peer })));
+        self.routes.retain(|id| self.to.contains_key(&id));
     }
 
-    /// Ends the streams to members that were removed.
+    /// Closes the streams to removed members.
     pub fn part(&mut self) {
-        self.to.retain(|_, peer| !peer.is_leaving);
-        self.ways.retain(|id| self.to.contains_key(&id));
+        self.to.retain(|_, peer| !peer.is_removed);
+        self.routes.retain(|id| self.to.contains_key(&id));
     }
 
-    /// Takes note of a member that has dialled this one, and dials it if it is unknown. If there
-    /// are too many unknown members, it is ignored, and tries again.
+    /// Records a peer that has dialled this member, and dials it back if it is unknown. If too many
+    /// unknown peers are already tracked, the peer is ignored until its next handshake.
     pub fn meet(&mut self, id: u64, urls: Vec<String>, members: &Members) {
         let is_known = members.get(id).is_some() || members.was_removed(id);
-        if is_known || self.met.len() >= MET || self.met.get(&id) == Some(&urls) {
+        if is_known
+            || self.discovered.len() >= DISCOVERED_MAX
+            || self.discovered.get(&id) == Some(&urls)
+        {
             return;
         }
-        self.met.insert(id, urls);
+        self.discovered.insert(id, urls);
         self.set(members);
     }
 
     fn dial(&self, id: u64) -> Peer {
-        let start = |kind, waiting| {
+        let start = |kind, capacity| {
             let listener = Arc::clone(&self.listener);
-            let (target, link) = (self.target(id, kind), self.traffic.of(id));
-            Stream::start(&self.runtime, target, waiting, listener, link)
+            let (target, stats) = (self.target(id, kind), self.traffic.of(id));
+            Stream::start(&self.runtime, target, capacity, listener, stats)
         };
-        let (append, rest) = (start(Kind::Append, 1_024), start(Kind::Rest, 4_096));
-        let mut beside = JoinSet::new();
-        if let Some(port) = &self.port {
-            let (lend, link) = (self.target(id, Kind::Lend), self.traffic.of(id));
-            beside.spawn_on(lending::lend(lend, port.clone()), &self.runtime);
-            let measure = measuring::measure(id, self.ways.clone(), port.handle().clone(), link);
-            beside.spawn_on(measure, &self.runtime);
+        let (append, rest) = (start(StreamKind::Append, 1_024), start(StreamKind::Rest, 4_096));
+        let mut tasks = JoinSet::new();
+        if let Some(services) = &self.services {
+            let (reverse_target, stats) =
+                (self.target(id, StreamKind::Reverse), self.traffic.of(id));
+            tasks.spawn_on(
+                reverse::offer(reverse_target, Arc::clone(&services.handler)),
+                &self.runtime,
+            );
+            let (client, connected) = (services.client.clone(), services.connected.clone());
+            let probe = probe::run(id, self.routes.clone(), client, connected, stats);
+            tasks.spawn_on(probe, &self.runtime);
         }
-        Peer { is_leaving: false, append, rest, snapshot: None, _beside: beside }
+        Peer { is_removed: false, append, rest, snapshot: None, _tasks: tasks }
     }
 
-    fn target(&self, to: u64, kind: Kind) -> Target {
+    fn target(&self, to: u64, kind: StreamKind) -> Target {
         let Identity { cluster, member: from } = self.identity;
-        let (urls, named, generation) = (Vec::new(), self.urls.clone(), self.generation);
-        let greeting = Greeting { cluster, from, to, kind, urls, named, generation };
-        Target { greeting, ways: self.ways.clone() }
+        let (urls, configured, generation) = (Vec::new(), self.urls.clone(), self.generation);
+        let handshake = Handshake { cluster, from, to, kind, urls, configured, generation };
+        Target { handshake, routes: self.routes.clone() }
     }
 
-    /// Sends a snapshot on a connection of its own. [`Event::SnapshotSent`] reports the outcome,
-    /// also if the receiver is no longer a member.
+    /// Sends a snapshot on its own connection. [`Event::SnapshotSent`] always reports the outcome,
+    /// even if the recipient is no longer a member.
     pub fn send_snapshot(&mut self, outgoing: Outgoing) {
         let to = outgoing.to();
-        let target = self.target(to.0, Kind::Snapshot);
+        let target = self.target(to.0, StreamKind::Snapshot);
         let Some(peer) = self.to.get_mut(&to.0) else {
             (self.listener)(Event::SnapshotSent { to, outcome: SnapshotOutcome::Failed });
             return;
         };
-        let listener = self.traffic.of(to.0).sends_snapshot(Arc::clone(&self.listener));
-        let beside = (listener, Arc::clone(&self.commits));
-        peer.snapshot = Some(sending::start(&self.runtime, target, outgoing, beside));
+        let listener = self.traffic.of(to.0).track_outgoing_snapshot(Arc::clone(&self.listener));
+        let feedback = (listener, Arc::clone(&self.commit_latency));
+        peer.snapshot = Some(snapshot_sender::start(&self.runtime, target, outgoing, feedback));
     }
 
-    /// An entry of this leader was committed. Snapshots are sent as fast as that does not suffer.
+    /// Records the commit latency of an entry, which throttles the snapshots in flight.
     pub fn committed(&self, took: Duration) {
-        self.commits.add(took);
+        self.commit_latency.add(took);
     }
 
-    /// Gives up the snapshots under way, because this member leads no more.
+    /// Cancels all outgoing snapshots. Call it when this member loses leadership.
     pub fn stop_snapshots(&mut self) {
         self.to.values_mut().for_each(|peer| peer.snapshot = None);
     }
 
-    /// Sends messages. Never waits.
+    /// Sends Raft messages without blocking.
     pub fn send(&mut self, messages: Vec<Message>) {
         if messages.is_empty() {
             return;
         }
         for message in messages {
             let to = message.to;
-            // Unknown members cannot be reached, and removed ones need not be.
+            // Drop messages to unknown or removed members.
             let Some(peer) = self.to.get_mut(&to.0) else { continue };
             let stream = match message.body {
                 Body::Append { .. } => &mut peer.append,
                 _ => &mut peer.rest,
             };
             if !stream.send(message) {
-                self.lost(to);
+                self.on_message_dropped(to);
             }
         }
         let full = |peer: &mut Peer| !peer.append.flush() | !peer.rest.flush();
         let full: Vec<u64> =
             self.to.iter_mut().filter_map(|(to, peer)| full(peer).then_some(*to)).collect();
-        full.into_iter().for_each(|to| self.lost(NodeId(to)));
+        full.into_iter().for_each(|to| self.on_message_dropped(NodeId(to)));
     }
 
-    /// A message to a member was lost.
-    fn lost(&self, to: NodeId) {
-        self.traffic.of(to.0).not_sent();
+    /// Counts a dropped message, and reports the peer as unreachable.
+    fn on_message_dropped(&self, to: NodeId) {
+        self.traffic.of(to.0).record_send_failure();
         (self.listener)(Event::Unreachable(to));
     }
 }

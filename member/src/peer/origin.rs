@@ -1,9 +1,12 @@
-//! Where a member's initial state came from.
+//! Records where a member's initial state came from, so that members with different initial data
+//! cannot form a cluster.
 //!
-//! Member and cluster IDs are computed from flags, so a restored member and an empty one have the
-//! same IDs as a healthy cluster. Raft assumes that all initial members have the same state, and
-//! would replace one state with the other. So members name their origin in the stream handshake,
-//! and reject a peer whose origin conflicts with their own.
+//! Member and cluster IDs are computed from flags, so the IDs do not reveal that one member was
+//! restored from a snapshot while another started empty. Raft assumes that all initial members have
+//! the same state, so a Raft snapshot from one member would silently overwrite the other's
+//! different data. So each member sends its *origin* (empty, imported from etcd, or restored from a
+//! particular snapshot) in the stream handshake, and rejects a peer whose origin conflicts with its
+//! own.
 //!
 //! A member that joined a running cluster, or was created by an earlier release, has no origin and
 //! conflicts with no peer.
@@ -16,7 +19,7 @@ use revd_disk::{Access, Disk, Error, Open};
 
 const HEADER: &str = "x-revd-origin";
 
-/// More than the length of any origin as text.
+/// An upper bound for the length of an encoded origin.
 const TEXT_BYTES_MAX: usize = 64;
 
 /// Where a member's initial state came from.
@@ -25,9 +28,10 @@ const TEXT_BYTES_MAX: usize = 64;
 pub enum Origin {
     /// The member bootstrapped a new, empty cluster.
     Empty,
-    /// The member was converted from an etcd member that had run.
+    /// The member was imported from an etcd data directory.
     Etcd,
-    /// The member was restored from a snapshot with this `revd_replica::begin::fingerprint`.
+    /// The member was restored from a snapshot with this
+    /// `revd_replica::recovery::import::fingerprint`.
     Snapshot(u64),
 }
 
@@ -35,7 +39,7 @@ impl Origin {
     /// The name of the file in the member's directory.
     pub const FILE_NAME: &str = "origin";
 
-    /// Whether members with these origins must not form a cluster.
+    /// Returns whether members with these origins must not form a cluster.
     #[must_use]
     pub fn conflicts_with(self, other: Self) -> bool {
         match (self, other) {
@@ -45,10 +49,11 @@ impl Origin {
         }
     }
 
-    /// Reads the origin of the member in `dir`, if it has one that this release knows.
+    /// Reads the origin of the member in `dir`. Returns `None` if it has none, or one that this
+    /// release does not recognize.
     ///
     /// # Errors
-    /// Errors of the disk.
+    /// If the file exists but cannot be read.
     pub fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, Error> {
         let file = match disk.open(&dir.join(Self::FILE_NAME), Open::read()) {
             Err(error) if error.is_not_found() => return Ok(None),
@@ -62,7 +67,7 @@ impl Origin {
     /// Records the origin of the member in `dir`, atomically and durably.
     ///
     /// # Errors
-    /// Errors of the disk.
+    /// If the file cannot be written.
     pub fn store(self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         replace_file(disk, dir, Self::FILE_NAME, &format!("{}\n", self.encode()))
     }
@@ -114,7 +119,7 @@ pub(super) fn replace_file(
 }
 
 impl fmt::Display for Origin {
-    /// A phrase that follows "the member".
+    /// Formats a phrase that completes "the member …".
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => f.write_str("started empty"),

@@ -1,11 +1,12 @@
-//! The entries of a leaf of a [`Map`](super::Map).
+//! Storage for the values in a [`Map`](super::Map) leaf, and their *weights*: counts that the map
+//! sums per subtree, so that it can count a range without visiting each value.
 
 use std::ops::{Add, Deref, DerefMut, Sub};
 
-/// The usual limit of entries in a leaf.
+/// The default maximum number of entries per leaf.
 pub(super) const LEAF_MAX: usize = 48;
 
-/// How much an entry or a subtree counts for.
+/// Record counts for an entry or a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Weight {
     /// Keys that exist in the newest state.
@@ -30,20 +31,20 @@ impl Sub for Weight {
     }
 }
 
-/// The entries of one leaf of a [`Map`](super::Map).
+/// The entries of one [`Map`](super::Map) leaf.
 ///
-/// This is a trait and not an array, because an implementation may keep further data after the
+/// This is a trait rather than an array, so that an implementation can keep side data for its
 /// entries.
 pub(crate) trait Column: Clone + Default {
     /// A single entry.
     type Entry;
 
-    /// The most entries in a leaf.
+    /// The maximum number of entries per leaf.
     const LEN_MAX: usize;
 
     /// The number of entries.
     fn len(&self) -> usize;
-    /// How much an entry counts for.
+    /// The weight of the entry at `at`.
     fn weight(&self, at: usize) -> Weight;
     /// Inserts an entry before the one at `at`.
     fn insert(&mut self, at: usize, entry: Self::Entry);
@@ -51,7 +52,7 @@ pub(crate) trait Column: Clone + Default {
     fn replace(&mut self, at: usize, entry: Self::Entry);
     /// Removes an entry.
     fn remove(&mut self, at: usize);
-    /// Cuts off the entries from `at` on, and returns them.
+    /// Removes and returns the entries from `at` on.
     fn split_off(&mut self, at: usize) -> Self;
     /// Appends the entries of another column.
     fn append(&mut self, right: &Self);
@@ -80,7 +81,7 @@ pub(crate) struct AtMut<'a, C> {
 }
 
 impl<C: Column> AtMut<'_, C> {
-    pub(super) fn shown(&self) -> At<'_, C> {
+    pub(super) fn as_ref(&self) -> At<'_, C> {
         At { column: self.column, at: self.at }
     }
 
@@ -90,18 +91,19 @@ impl<C: Column> AtMut<'_, C> {
     }
 }
 
-/// An entry without further data in the column.
+/// An entry that needs no side data in its column.
 pub(crate) trait Plain: Clone {
-    /// The most entries in a leaf.
+    /// The maximum number of entries per leaf.
     const LEAF_MAX: usize = LEAF_MAX;
 
-    /// How much the entry counts for.
+    /// The weight of the entry.
     fn weight(&self) -> Weight {
         Weight { live: 1, spare: 0 }
     }
 }
 
-/// A set of keys. Its entries take no memory, so larger leaves save memory for nodes.
+/// Makes the map a set of keys. The entries take no memory, so larger leaves reduce the per-node
+/// overhead.
 impl Plain for () {
     const LEAF_MAX: usize = 128;
 }
@@ -165,7 +167,7 @@ impl<E> DerefMut for AtMut<'_, Vec<E>> {
 }
 
 /// Inserts without doubling the capacity as `Vec` does, because most nodes are filled once, copied,
-/// and then kept for long.
+/// and then kept for a long time.
 pub(super) fn insert_tight<T>(items: &mut Vec<T>, at: usize, item: T) {
     if items.len() == items.capacity() {
         items.reserve_exact(4);

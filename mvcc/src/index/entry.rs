@@ -1,33 +1,34 @@
-//! The index entries of the keys in a leaf. Each takes 32 bytes, and each older record of a key
-//! takes twelve more if there are few.
+//! The per-key index entry (etcd's `keyIndex`), stored compactly in a leaf. A *record* is one
+//! version of a key. An entry takes 32 bytes, plus 12 bytes per older record if the key has few
+//! older records.
 //!
-//! The newest record is stored in full, because nearly every request needs it. Of older records
-//! only the places are stored. If a key has few, they are in one list for the whole leaf, which a
-//! copy of the leaf copies with one `memcpy`. If a key has many, they have a list of their own; see
-//! [`past`](super::past).
+//! The newest record is stored in full, because nearly every request needs it. For older records
+//! only the position (revision and sub-revision) is stored. A key with few older records keeps
+//! their positions in a list shared by the whole leaf, so that cloning the leaf takes one `memcpy`.
+//! A key with many has its own list; see [`older`](super::older).
 //!
 //! A generation of a key is the sequence of its records between two tombstones. It needs no
-//! structure of its own, because each record knows its create revision and its version.
+//! separate structure, because each record stores its create revision and version.
 
 use std::hint::black_box;
 use std::sync::Arc;
 
 use super::column::{At, AtMut, Column, LEAF_MAX, Weight, insert_tight};
 use super::load::NewRecord;
-use super::past::{Generation, Many, Older};
-use super::places::{Place, Places, WORDS};
+use super::older::{Generation, LongHistory, Older};
+use super::position::{PackedPositions, RecordPos, WORDS};
 
-/// The most older records that a key may have in its leaf. If all keys of a leaf have that many,
-/// they take about six kilobytes. A leaf is copied by the first write to it after each publish.
-const FEW_MAX: usize = 12;
+/// The maximum number of older records that a key keeps inline in its leaf. If every key in a leaf
+/// has that many, they take about 7 KB. The first write to a leaf after each publish copies it.
+const INLINE_RECORDS_MAX: usize = 12;
 
 /// A record in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Version {
-    pub(crate) place: Place,
+    pub(crate) pos: RecordPos,
     /// Create revision and version; known only for the newest record.
     pub(crate) known: Option<(u64, u64)>,
-    /// False if the record certainly has no lease.
+    /// False if the record is known to have no lease.
     pub(crate) may_be_leased: bool,
 }
 
@@ -38,8 +39,8 @@ pub(crate) enum Trimmed {
     Gone,
 }
 
-/// The newest record of a key: its place, and the lease of the key. These are byte arrays, so that
-/// the discriminant of [`Known`] fits into the 16th byte and does not take eight more.
+/// The position and lease of a key's newest record. The fields are byte arrays, so that the
+/// discriminant of [`KeyEntry`] fits into the 16th byte instead of adding 8 more.
 #[derive(Clone, Copy, Debug)]
 struct Newest {
     main: [u8; 7],
@@ -48,18 +49,18 @@ struct Newest {
 }
 
 impl Newest {
-    fn new(place: Place, lease: u32) -> Self {
-        let main = seven_bytes(place.main);
-        Self { main, sub_and_kind: place.sub_and_kind.to_le_bytes(), lease: lease.to_le_bytes() }
+    fn new(pos: RecordPos, lease: u32) -> Self {
+        let main = seven_bytes(pos.main);
+        Self { main, sub_and_kind: pos.sub_and_kind.to_le_bytes(), lease: lease.to_le_bytes() }
     }
 
-    fn place(self) -> Place {
+    fn pos(self) -> RecordPos {
         let sub_and_kind = u32::from_le_bytes(self.sub_and_kind);
-        Place { main: number_of(self.main), sub_and_kind }
+        RecordPos { main: number_of(self.main), sub_and_kind }
     }
 }
 
-/// A revision in seven bytes. All revisions are below [`Place::MAIN_END`].
+/// A revision in seven bytes. All revisions are below [`RecordPos::MAIN_END`].
 fn seven_bytes(revision: u64) -> [u8; 7] {
     let [bytes @ .., _zero] = revision.to_le_bytes();
     bytes
@@ -74,11 +75,11 @@ fn number_of(bytes: [u8; 7]) -> u64 {
 /// The index entry of one key. Create revision and version are zero if the newest record is a
 /// tombstone.
 #[derive(Clone, Debug)]
-pub(crate) struct Known(Records);
+pub(crate) struct KeyEntry(Records);
 
 #[derive(Clone, Debug)]
 enum Records {
-    /// The places of the older records are in the leaf's list; `older` is their number.
+    /// The positions of the older records are in the leaf's shared list; `older` is their count.
     Few {
         newest: Newest,
         create: [u8; 7],
@@ -87,19 +88,19 @@ enum Records {
     },
     Many {
         newest: Newest,
-        past: Arc<Many>,
+        past: Arc<LongHistory>,
     },
 }
 
-impl Known {
-    /// The entry of a key whose only record is at `place`.
-    pub(crate) fn new(place: Place, create: u64, version: u64, lease: u32) -> Self {
-        Self::few(Newest::new(place, lease), (create, version), 0)
+impl KeyEntry {
+    /// Creates the entry of a key whose only record is at `pos`.
+    pub(crate) fn new(pos: RecordPos, create: u64, version: u64, lease: u32) -> Self {
+        Self::few(Newest::new(pos, lease), (create, version), 0)
     }
 
     fn few(newest: Newest, (create, version): Generation, older: usize) -> Self {
         let create = seven_bytes(create);
-        let older = u8::try_from(older).expect("few is far below 256");
+        let older = u8::try_from(older).expect("the inline record count is below 256");
         Self(Records::Few { newest, create, version: version.to_le_bytes(), older })
     }
 
@@ -117,7 +118,7 @@ impl Known {
         }
     }
 
-    /// How many older records are in the leaf's list.
+    /// The number of this key's older records in the leaf's shared list.
     fn older_in_leaf(&self) -> usize {
         match &self.0 {
             Records::Few { older, .. } => usize::from(*older),
@@ -129,8 +130,8 @@ impl Known {
 /// The index entries of a leaf.
 #[derive(Debug, Default)]
 pub(crate) struct Entries {
-    known: Vec<Known>,
-    /// The packed places of older records, key by key, for all keys with few of them.
+    known: Vec<KeyEntry>,
+    /// The packed positions of older records, key by key, for all keys that keep them inline.
     older: Vec<u32>,
 }
 
@@ -138,7 +139,7 @@ pub(crate) struct Entries {
 pub(crate) type Entry<'a> = At<'a, Entries>;
 
 impl Clone for Entries {
-    /// The copy has room for one more entry or record, because most copies are made to add one.
+    /// Reserves capacity for one more entry or record, because most clones are made to add one.
     fn clone(&self) -> Self {
         let mut known = Vec::with_capacity(self.known.len() + 1);
         known.extend_from_slice(&self.known);
@@ -152,31 +153,28 @@ impl Clone for Entries {
 }
 
 impl Entries {
-    /// Where the older records of an entry begin in the list.
+    /// The offset of an entry's older records in the shared list.
     fn begin(&self, at: usize) -> usize {
-        WORDS * self.known[..at].iter().map(Known::older_in_leaf).sum::<usize>()
+        WORDS * self.known[..at].iter().map(KeyEntry::older_in_leaf).sum::<usize>()
     }
 
-    /// An empty list with room for so many entries.
-    pub(super) fn with_room(entries: usize) -> Self {
+    pub(super) fn with_capacity(entries: usize) -> Self {
         Self { known: Vec::with_capacity(entries), older: Vec::new() }
     }
 
-    /// Appends the entry of a key that follows on all present ones.
-    pub(super) fn push_last(&mut self, entry: Known) {
+    /// Appends the entry of a key that sorts after all existing ones.
+    pub(super) fn push_last(&mut self, entry: KeyEntry) {
         self.known.push(entry);
     }
 
-    /// Loads all entries into the processor's cache at the same time. Two of them share a cache
-    /// line.
-    pub(super) fn read_ahead(&self) {
+    /// Prefetches all entries into the CPU cache in parallel. Two entries share a cache line.
+    pub(super) fn prefetch(&self) {
         for known in self.known.iter().step_by(2) {
             black_box(known.older_in_leaf());
         }
     }
 
-    /// Frees the unused capacity.
-    pub(super) fn tighten(&mut self) {
+    pub(super) fn shrink_to_fit(&mut self) {
         self.known.shrink_to_fit();
         self.older.shrink_to_fit();
     }
@@ -186,28 +184,28 @@ impl Entries {
         let begin = self.begin(at);
         let end = begin + WORDS * self.known[at].older_in_leaf();
         self.older.splice(begin..end, older.iter().copied());
-        self.known[at] = Known::few(newest, generation, older.len() / WORDS);
-        // Free the capacity that many keys have left, one after another.
+        self.known[at] = KeyEntry::few(newest, generation, older.len() / WORDS);
+        // Release excess capacity, which builds up as one key after another drops its records.
         let spare = self.older.capacity() - self.older.len();
-        if spare > self.older.len() / 4 + FEW_MAX * WORDS {
+        if spare > self.older.len() / 4 + INLINE_RECORDS_MAX * WORDS {
             self.older.shrink_to_fit();
         }
     }
 
-    /// Adds a new newest record to a key that has few records.
+    /// Adds a new newest record to a key whose older records are inline.
     fn push(&mut self, at: usize, newest: Newest, generation: Generation) {
-        let (before, older) = (self.known[at].newest().place(), self.known[at].older_in_leaf());
+        let (before, older) = (self.known[at].newest().pos(), self.known[at].older_in_leaf());
         let end = self.begin(at) + WORDS * older;
         if self.older.capacity() - self.older.len() < WORDS {
             self.older.reserve_exact(4 * WORDS);
         }
         self.older.splice(end..end, before.pack());
-        self.known[at] = Known::few(newest, generation, older + 1);
+        self.known[at] = KeyEntry::few(newest, generation, older + 1);
     }
 }
 
 impl Column for Entries {
-    type Entry = Known;
+    type Entry = KeyEntry;
 
     const LEN_MAX: usize = LEAF_MAX;
 
@@ -224,11 +222,11 @@ impl Column for Entries {
         Weight { live: u64::from(is_live), spare: older as u64 + u64::from(!is_live) }
     }
 
-    fn insert(&mut self, at: usize, entry: Known) {
+    fn insert(&mut self, at: usize, entry: KeyEntry) {
         insert_tight(&mut self.known, at, entry);
     }
 
-    fn replace(&mut self, at: usize, entry: Known) {
+    fn replace(&mut self, at: usize, entry: KeyEntry) {
         self.set(at, entry.newest(), entry.generation(), &[]);
     }
 
@@ -254,7 +252,7 @@ impl Column for Entries {
 }
 
 impl<'a> At<'a, Entries> {
-    fn known(self) -> &'a Known {
+    fn known(self) -> &'a KeyEntry {
         &self.column.known[self.at]
     }
 
@@ -264,25 +262,25 @@ impl<'a> At<'a, Entries> {
             Records::Few { older, .. } => {
                 let begin = self.column.begin(self.at);
                 let words = &self.column.older[begin..begin + WORDS * usize::from(*older)];
-                Older::few(Places(words))
+                Older::few(PackedPositions(words))
             }
             Records::Many { past, .. } => past.older(),
         }
     }
 
-    /// The place of the newest record.
-    pub(crate) fn place(self) -> Place {
-        self.known().newest().place()
+    /// The position of the newest record.
+    pub(crate) fn pos(self) -> RecordPos {
+        self.known().newest().pos()
     }
 
-    /// The number of the key's lease in the store's list of leases; 0 for none.
+    /// The short number of the key's lease; 0 for none.
     pub(crate) fn lease(self) -> u32 {
         u32::from_le_bytes(self.known().newest().lease)
     }
 
     /// True if the newest record is not a tombstone.
     pub(crate) fn is_live(self) -> bool {
-        !self.place().is_tombstone()
+        !self.pos().is_tombstone()
     }
 
     /// Create revision and version of the newest record; zeros for a tombstone.
@@ -292,88 +290,95 @@ impl<'a> At<'a, Entries> {
 
     /// The newest record up to `revision`, which may be a tombstone.
     pub(crate) fn at(self, revision: u64) -> Option<Version> {
-        let place = self.place();
-        if place.main <= revision {
+        let pos = self.pos();
+        if pos.main <= revision {
             let (known, may_be_leased) = (Some(self.generation()), self.lease() != 0);
-            return Some(Version { place, known, may_be_leased });
+            return Some(Version { pos, known, may_be_leased });
         }
-        let place = self.older().at(revision)?;
-        Some(Version { place, known: None, may_be_leased: true })
+        let pos = self.older().at(revision)?;
+        Some(Version { pos, known: None, may_be_leased: true })
     }
 
     /// The record that is visible at `revision`: the newest one up to there, unless it is a
     /// tombstone.
     pub(crate) fn visible_at(self, revision: u64) -> Option<Version> {
-        self.at(revision).filter(|version| !version.place.is_tombstone())
+        self.at(revision).filter(|version| !version.pos.is_tombstone())
     }
 
     /// The record that is visible after the first `sub_end` changes of `revision`.
     pub(crate) fn visible_within(self, revision: u64, sub_end: u64) -> Option<Version> {
-        let is_before = |place: &Place| place.main == revision && place.sub() < sub_end;
+        let is_before = |pos: &RecordPos| pos.main == revision && pos.sub() < sub_end;
         match self.since(revision).take_while(is_before).last() {
             None => self.visible_at(revision - 1),
-            Some(place) if place.is_tombstone() => None,
-            Some(place) => Some(Version { place, known: None, may_be_leased: true }),
+            Some(pos) if pos.is_tombstone() => None,
+            Some(pos) => Some(Version { pos, known: None, may_be_leased: true }),
         }
     }
 
-    /// The places of all records from `revision` on, in ascending order.
-    pub(crate) fn since(self, revision: u64) -> impl Iterator<Item = Place> + use<'a> {
-        let newest = self.place();
+    /// The positions of all records from `revision` on, in ascending order.
+    pub(crate) fn since(self, revision: u64) -> impl Iterator<Item = RecordPos> + use<'a> {
+        let newest = self.pos();
         self.older().since(revision).chain((newest.main >= revision).then_some(newest))
     }
 
     /// All records in the order in which they were written. Create revision, version and lease are
     /// known only for the newest.
     pub(super) fn records(self) -> impl Iterator<Item = NewRecord> + use<'a> {
-        let older = |place| NewRecord { place, create: 0, version: 0, lease: 0 };
+        let older = |pos| NewRecord { pos, create: 0, version: 0, lease: 0 };
         let (create, version) = self.generation();
-        let newest = NewRecord { place: self.place(), create, version, lease: self.lease() };
+        let newest = NewRecord { pos: self.pos(), create, version, lease: self.lease() };
         self.older().iter().map(older).chain([newest])
     }
 
-    /// The record up to `floor` that compaction at `floor` keeps: the newest one, unless it is a
-    /// tombstone of an earlier revision (rule 7.5).
-    pub(crate) fn survivor(self, floor: u64) -> Option<Place> {
-        let newest = self.at(floor)?.place;
+    /// The one record at or below `floor` that compaction at `floor` keeps: the newest, unless it
+    /// is a tombstone from an earlier revision.
+    pub(crate) fn survivor(self, floor: u64) -> Option<RecordPos> {
+        let newest = self.at(floor)?.pos;
         (!newest.is_tombstone() || newest.main == floor).then_some(newest)
     }
 
     /// True if [`AtMut::trim`] would remove a record.
     pub(crate) fn has_droppable(self, floor: u64) -> bool {
-        let oldest = self.older().oldest().unwrap_or(self.place());
+        let oldest = self.older().oldest().unwrap_or(self.pos());
         oldest.main <= floor && self.survivor(floor) != Some(oldest)
     }
 }
 
 impl AtMut<'_, Entries> {
-    /// The lease and the place of the newest record.
-    pub(crate) fn attachment(&self) -> (u32, Place) {
-        (self.shown().lease(), self.shown().place())
+    /// The lease number and position of the newest record.
+    pub(crate) fn attachment(&self) -> (u32, RecordPos) {
+        (self.as_ref().lease(), self.as_ref().pos())
     }
 
     /// Adds a put, and returns its create revision and version.
-    pub(crate) fn put(&mut self, place: Place, lease: u32, floor: i64) -> (u64, u64) {
-        let (create, version) = match self.shown().generation() {
-            (_, 0) => (place.main, 1),
+    pub(crate) fn put(&mut self, pos: RecordPos, lease: u32, floor: i64) -> (u64, u64) {
+        let (create, version) = match self.as_ref().generation() {
+            (_, 0) => (pos.main, 1),
             (create, version) => (create, version + 1),
         };
-        self.add(place, create, version, lease, floor);
+        self.add(pos, create, version, lease, floor);
         (create, version)
     }
 
     /// Adds a tombstone.
-    pub(crate) fn delete(&mut self, place: Place, floor: i64) {
-        self.add(place, 0, 0, 0, floor);
+    pub(crate) fn delete(&mut self, pos: RecordPos, floor: i64) {
+        self.add(pos, 0, 0, 0, floor);
     }
 
-    /// Adds a record. Also removes records that compaction at `floor` gives up, if that costs
-    /// nothing.
-    pub(crate) fn add(&mut self, place: Place, create: u64, version: u64, lease: u32, floor: i64) {
-        let before = self.shown().place();
-        assert!(before < place, "record {place:?} is not newer than {before:?}");
-        let (newest, generation) = (Newest::new(place, lease), (create, version));
-        if is_at_most(place.main, floor) {
+    /// Adds a record. Also drops records that are compacted at `floor`, where that needs no extra
+    /// work.
+    pub(crate) fn add(
+        &mut self,
+        pos: RecordPos,
+        create: u64,
+        version: u64,
+        lease: u32,
+        floor: i64,
+    ) {
+        let before = self.as_ref().pos();
+        assert!(before < pos, "record {pos:?} is not newer than {before:?}");
+        let (newest, generation) = (Newest::new(pos, lease), (create, version));
+        if is_at_most(pos.main, floor) {
             self.column.set(self.at, newest, generation, &[]);
             return;
         }
@@ -391,38 +396,39 @@ impl AtMut<'_, Entries> {
             }
             Records::Few { older, .. } => usize::from(*older),
         };
-        if older < FEW_MAX {
+        if older < INLINE_RECORDS_MAX {
             self.column.push(self.at, newest, generation);
         } else {
-            let places = self.shown().older().iter().chain([before]);
-            let past = Arc::new(Many::new(generation, places));
+            let positions = self.as_ref().older().iter().chain([before]);
+            let past = Arc::new(LongHistory::new(generation, positions));
             self.column.set(self.at, newest, generation, &[]);
-            self.column.known[self.at] = Known(Records::Many { newest, past });
+            self.column.known[self.at] = KeyEntry(Records::Many { newest, past });
         }
     }
 
-    /// Removes the records that compaction at `floor` gives up. Returns whether any record is left.
+    /// Removes the records that are compacted at `floor`. Returns whether any record is left.
     pub(crate) fn trim(&mut self, floor: u64) -> Trimmed {
-        let entry = self.shown();
-        let Some(base) = entry.at(floor).map(|version| version.place) else {
+        let entry = self.as_ref();
+        let Some(base) = entry.at(floor).map(|version| version.pos) else {
             return Trimmed::Kept;
         };
         let keep_base = entry.survivor(floor).is_some();
         let (newest, generation) = (entry.known().newest(), entry.generation());
-        if base == entry.place() {
+        if base == entry.pos() {
             self.column.set(self.at, newest, generation, &[]);
             return if keep_base { Trimmed::Kept } else { Trimmed::Gone };
         }
         if let Records::Many { past, .. } = &entry.known().0 {
             let past = past.after(base, keep_base);
-            if past.len() > FEW_MAX {
+            if past.len() > INLINE_RECORDS_MAX {
                 let past = Arc::new(past);
-                self.column.known[self.at] = Known(Records::Many { newest, past });
+                self.column.known[self.at] = KeyEntry(Records::Many { newest, past });
                 return Trimmed::Kept;
             }
         }
-        let is_kept = |place: &Place| *place > base || (*place == base && keep_base);
-        let kept: Vec<u32> = entry.older().iter().filter(is_kept).flat_map(Place::pack).collect();
+        let is_kept = |pos: &RecordPos| *pos > base || (*pos == base && keep_base);
+        let kept: Vec<u32> =
+            entry.older().iter().filter(is_kept).flat_map(RecordPos::pack).collect();
         self.column.set(self.at, newest, generation, &kept);
         Trimmed::Kept
     }
@@ -442,10 +448,10 @@ mod tests {
     struct Leaf(Entries);
 
     impl Leaf {
-        fn new(place: Place) -> Self {
+        fn new(pos: RecordPos) -> Self {
             let mut entries = Entries::default();
             for at in 0..3 {
-                entries.insert(at, Known::new(place, place.main, 1, 0));
+                entries.insert(at, KeyEntry::new(pos, pos.main, 1, 0));
             }
             let mut leaf = Self(entries);
             for at in [0, 2] {
@@ -458,7 +464,7 @@ mod tests {
 
         fn entry(&self) -> Entry<'_> {
             for at in [0, 2] {
-                let mains = At { column: &self.0, at }.since(1_000_000).map(|place| place.main);
+                let mains = At { column: &self.0, at }.since(1_000_000).map(|pos| pos.main);
                 assert!(mains.eq(1_000_000..1_000_003), "a neighbour has changed");
             }
             At { column: &self.0, at: 1 }
@@ -473,17 +479,17 @@ mod tests {
         }
     }
 
-    fn put(main: u64) -> Place {
-        Place::new(main, 0, false)
+    fn put(main: u64) -> RecordPos {
+        RecordPos::new(main, 0, false)
     }
 
-    fn tombstone(main: u64) -> Place {
-        Place::new(main, 0, true)
+    fn tombstone(main: u64) -> RecordPos {
+        RecordPos::new(main, 0, true)
     }
 
     #[test]
     fn an_entry_takes_few_bytes() {
-        assert_eq!(size_of::<Known>(), 32);
+        assert_eq!(size_of::<KeyEntry>(), 32);
     }
 
     #[test]
@@ -495,11 +501,11 @@ mod tests {
         assert!(entry.visible_at(7).is_some() && entry.visible_at(8).is_none());
         assert_eq!(leaf.change().put(put(9), 0, -1), (9, 1));
         assert_eq!(leaf.change().put(put(11), 0, -1), (9, 2));
-        assert_eq!(leaf.entry().at(10).unwrap().place, put(9));
+        assert_eq!(leaf.entry().at(10).unwrap().pos, put(9));
     }
 
     #[test]
-    fn a_long_history_answers_like_a_plain_list() {
+    fn a_long_history_matches_a_plain_list() {
         let mut leaf = Leaf::new(put(10));
         let mains: Vec<u64> = (10..3_000).step_by(3).collect();
         for &main in &mains[1..] {
@@ -508,11 +514,11 @@ mod tests {
         let entry = leaf.entry();
         for revision in 0..3_005 {
             let expected = mains.iter().rev().find(|&&main| main <= revision).copied();
-            assert_eq!(entry.at(revision).map(|v| v.place.main), expected, "at {revision}");
+            assert_eq!(entry.at(revision).map(|v| v.pos.main), expected, "at {revision}");
         }
         for revision in [0, 11, 1_500, 2_997, 5_000] {
             let expected: Vec<_> = mains.iter().filter(|&&main| main >= revision).collect();
-            let found: Vec<_> = entry.since(revision).map(|place| place.main).collect();
+            let found: Vec<_> = entry.since(revision).map(|pos| pos.main).collect();
             assert_eq!(found.iter().collect::<Vec<_>>(), expected);
         }
         let Records::Many { past, .. } = &entry.known().0 else { panic!("{entry:?}") };
@@ -539,11 +545,11 @@ mod tests {
             assert_eq!(droppable, before != leaf.weight(), "floor {floor}");
             assert!(!leaf.entry().has_droppable(floor), "floor {floor}");
             for revision in floor..62 {
-                let visible = |leaf: &Leaf| leaf.entry().visible_at(revision).map(|v| v.place);
+                let visible = |leaf: &Leaf| leaf.entry().visible_at(revision).map(|v| v.pos);
                 assert_eq!(visible(&leaf), visible(&whole), "floor {floor} at {revision}");
             }
-            let kept_tombstone = leaf.entry().since(0).find(|place| place.is_tombstone());
-            assert!(kept_tombstone.is_none_or(|place| place.main >= floor));
+            let kept_tombstone = leaf.entry().since(0).find(|pos| pos.is_tombstone());
+            assert!(kept_tombstone.is_none_or(|pos| pos.main >= floor));
         }
     }
 

@@ -1,18 +1,16 @@
-//! Many byte strings in one buffer.
+//! The keys of an index node, packed into one buffer.
 //!
-//! A node with such keys is copied with two `memcpy`s, without an allocation or a reference count
-//! for each key. A key takes four bytes besides its own, or none if all keys of the node have the
-//! same length, as in most applications.
+//! Cloning them takes two `memcpy`s, with no per-key allocation or reference count. The overhead is
+//! 4 bytes per key, or none if all keys in the node have the same length, as in most applications.
 
 use std::hint::black_box;
 
-/// The size of a cache line.
-const LINE: usize = 64;
-/// How many cache lines are loaded before a search. This is as many as the processor can load at
-/// the same time, and slightly more than the keys of most leaves take.
-const LINES_AHEAD: usize = 24;
-/// Spare room in a copy, because most copies are made to insert one key.
-const SLACK: usize = 32;
+const CACHE_LINE_BYTES: usize = 64;
+/// The number of cache lines prefetched before a search: as many as the CPU can load in parallel,
+/// and slightly more than the keys of most leaves occupy.
+const PREFETCH_LINES: usize = 24;
+/// Extra capacity in a clone, because most clones are made to insert one key.
+const SLACK_BYTES: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Keys {
@@ -20,25 +18,25 @@ pub(super) struct Keys {
     bounds: Bounds,
 }
 
-/// Where the keys are in the buffer.
+/// The key boundaries within the buffer.
 #[derive(Debug)]
 enum Bounds {
     /// All `len` keys have `width` bytes.
-    Even { width: u32, len: u32 },
-    /// The end of each key, which is also the beginning of the next.
+    Uniform { width: u32, len: u32 },
+    /// The end offset of each key, which is also the start of the next.
     Ends(Vec<u32>),
 }
 
 impl Default for Bounds {
     fn default() -> Self {
-        Self::Even { width: 0, len: 0 }
+        Self::Uniform { width: 0, len: 0 }
     }
 }
 
 impl Clone for Bounds {
     fn clone(&self) -> Self {
         match self {
-            Self::Even { width, len } => Self::Even { width: *width, len: *len },
+            Self::Uniform { width, len } => Self::Uniform { width: *width, len: *len },
             Self::Ends(ends) => {
                 let mut copy = Vec::with_capacity(ends.len() + 1);
                 copy.extend_from_slice(ends);
@@ -50,7 +48,7 @@ impl Clone for Bounds {
 
 impl Clone for Keys {
     fn clone(&self) -> Self {
-        let mut bytes = Vec::with_capacity(self.bytes.len() + SLACK);
+        let mut bytes = Vec::with_capacity(self.bytes.len() + SLACK_BYTES);
         bytes.extend_from_slice(&self.bytes);
         Self { bytes, bounds: self.bounds.clone() }
     }
@@ -64,14 +62,14 @@ pub(super) fn common_len(left: &[u8], right: &[u8]) -> usize {
 impl Bounds {
     fn len(&self) -> usize {
         match self {
-            Self::Even { len, .. } => *len as usize,
+            Self::Uniform { len, .. } => *len as usize,
             Self::Ends(ends) => ends.len(),
         }
     }
 
     fn begin(&self, at: usize) -> usize {
         match self {
-            Self::Even { width, .. } => at * *width as usize,
+            Self::Uniform { width, .. } => at * *width as usize,
             Self::Ends(ends) => at.checked_sub(1).map_or(0, |before| ends[before] as usize),
         }
     }
@@ -80,26 +78,27 @@ impl Bounds {
     fn new(ends: impl Iterator<Item = u32> + Clone) -> Self {
         let len = ends.clone().count() as u32;
         let width = ends.clone().next().unwrap_or(0);
-        let is_even = ends.clone().zip(1..).all(|(end, nth)| Some(end) == width.checked_mul(nth));
-        if is_even { Self::Even { width, len } } else { Self::Ends(ends.collect()) }
+        let is_uniform =
+            ends.clone().zip(1..).all(|(end, nth)| Some(end) == width.checked_mul(nth));
+        if is_uniform { Self::Uniform { width, len } } else { Self::Ends(ends.collect()) }
     }
 
-    /// The list of ends, so that a key of another length can be added.
+    /// Switches to explicit end offsets, so that a key of a different length can be added.
     fn ends(&mut self) -> &mut Vec<u32> {
-        if let Self::Even { width, len } = *self {
+        if let Self::Uniform { width, len } = *self {
             let mut ends = Vec::with_capacity(len as usize + 1);
             ends.extend((1..=len).map(|nth| nth * width));
             *self = Self::Ends(ends);
         }
         match self {
             Self::Ends(ends) => ends,
-            Self::Even { .. } => unreachable!("just replaced"),
+            Self::Uniform { .. } => unreachable!("`self` was converted to `Ends` above"),
         }
     }
 
-    /// Makes room for a key of `added` bytes at `at`.
+    /// Adds the boundary for a key of `added` bytes at `at`.
     fn insert(&mut self, at: usize, added: u32) {
-        if let Self::Even { width, len } = self
+        if let Self::Uniform { width, len } = self
             && (*len == 0 || *width == added)
         {
             (*width, *len) = (added, *len + 1);
@@ -113,7 +112,7 @@ impl Bounds {
 
     fn remove(&mut self, at: usize) {
         match self {
-            Self::Even { len, .. } => *len -= 1,
+            Self::Uniform { len, .. } => *len -= 1,
             Self::Ends(ends) => {
                 let begin = at.checked_sub(1).map_or(0, |before| ends[before]);
                 let removed = ends.remove(at) - begin;
@@ -124,8 +123,8 @@ impl Bounds {
 
     fn split_off(&mut self, at: usize) -> Self {
         match self {
-            Self::Even { width, len } => {
-                let right = Self::Even { width: *width, len: *len - at as u32 };
+            Self::Uniform { width, len } => {
+                let right = Self::Uniform { width: *width, len: *len - at as u32 };
                 *len = at as u32;
                 right
             }
@@ -141,8 +140,8 @@ impl Bounds {
 
     fn append(&mut self, right: &Self) {
         match (&mut *self, right) {
-            (_, Self::Even { len: 0, .. }) => {}
-            (Self::Even { width, len }, Self::Even { width: other, len: more })
+            (_, Self::Uniform { len: 0, .. }) => {}
+            (Self::Uniform { width, len }, Self::Uniform { width: other, len: more })
                 if *len == 0 || width == other =>
             {
                 (*width, *len) = (*other, *len + *more);
@@ -157,8 +156,8 @@ impl Bounds {
 }
 
 impl Keys {
-    /// No keys, with room for so many bytes.
-    pub(super) fn with_room(bytes: usize) -> Self {
+    /// Creates an empty list with capacity for `bytes` bytes of keys.
+    pub(super) fn with_capacity(bytes: usize) -> Self {
         Self { bytes: Vec::with_capacity(bytes), ..Self::default() }
     }
 
@@ -174,11 +173,11 @@ impl Keys {
         &self.bytes[self.bounds.begin(at)..self.bounds.begin(at + 1)]
     }
 
-    /// Loads all keys into the processor's cache at the same time. A search would wait for some of
-    /// them one after the other. In a large map, where no leaf is cached, this makes a search a
-    /// fifth faster; elsewhere it costs nothing.
-    pub(super) fn read_ahead(&self) {
-        for line in self.bytes.chunks(LINE).take(LINES_AHEAD) {
+    /// Prefetches the keys into the CPU cache in parallel, where a binary search would incur the
+    /// cache misses one after another. This makes searches 20% faster in a large map, where leaves
+    /// are not cached, and costs nothing otherwise.
+    pub(super) fn prefetch(&self) {
+        for line in self.bytes.chunks(CACHE_LINE_BYTES).take(PREFETCH_LINES) {
             black_box(line[0]);
         }
     }
@@ -188,13 +187,13 @@ impl Keys {
         self.partition(|other| other < key)
     }
 
-    /// The number of keys up to `key`.
+    /// The number of keys less than or equal to `key`.
     pub(super) fn not_above(&self, key: &[u8]) -> usize {
         self.partition(|other| other <= key)
     }
 
     fn partition(&self, is_left: impl Fn(&[u8]) -> bool) -> usize {
-        self.read_ahead();
+        self.prefetch();
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = (low + high) / 2;
@@ -207,7 +206,7 @@ impl Keys {
         low
     }
 
-    /// The position of `key`, or as an error the position where it belongs.
+    /// The index of `key`, or `Err` with its insertion point.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let at = self.below(key);
         if at < self.len() && self.get(at) == key { Ok(at) } else { Err(at) }
@@ -215,10 +214,10 @@ impl Keys {
 
     pub(super) fn insert(&mut self, at: usize, key: &[u8]) {
         let begin = self.bounds.begin(at);
-        let len = u32::try_from(key.len()).expect("a request is far smaller than 4 GiB");
+        let len = u32::try_from(key.len()).expect("a key's length fits in a u32");
         let before = self.bytes.len();
         if self.bytes.capacity() - before < key.len() {
-            self.bytes.reserve_exact(key.len() + SLACK);
+            self.bytes.reserve_exact(key.len() + SLACK_BYTES);
         }
         self.bytes.resize(before + key.len(), 0);
         self.bytes.copy_within(begin..before, begin + key.len());
@@ -226,18 +225,17 @@ impl Keys {
         self.bounds.insert(at, len);
     }
 
-    /// Appends a key that follows on all present ones.
+    /// Appends a key that sorts after all existing ones.
     pub(super) fn push(&mut self, key: &[u8]) {
-        let len = u32::try_from(key.len()).expect("a request is far smaller than 4 GiB");
+        let len = u32::try_from(key.len()).expect("a key's length fits in a u32");
         self.bytes.extend_from_slice(key);
         match &mut self.bounds {
             Bounds::Ends(ends) => ends.push(self.bytes.len() as u32),
-            Bounds::Even { .. } => self.bounds.insert(self.len(), len),
+            Bounds::Uniform { .. } => self.bounds.insert(self.len(), len),
         }
     }
 
-    /// Frees the unused capacity.
-    pub(super) fn tighten(&mut self) {
+    pub(super) fn shrink_to_fit(&mut self) {
         self.bytes.shrink_to_fit();
         if let Bounds::Ends(ends) = &mut self.bounds {
             ends.shrink_to_fit();
@@ -251,7 +249,7 @@ impl Keys {
         self.bounds.remove(at);
     }
 
-    /// Cuts off the keys from `at` on, and returns them.
+    /// Removes and returns the keys from `at` on.
     pub(super) fn split_off(&mut self, at: usize) -> Self {
         let begin = self.bounds.begin(at);
         let bytes = self.bytes[begin..].to_vec();
@@ -260,7 +258,7 @@ impl Keys {
         Self { bytes, bounds: self.bounds.split_off(at) }
     }
 
-    /// Appends keys that follow on all present ones.
+    /// Appends keys that sort after all existing ones.
     pub(super) fn append(&mut self, right: &Self) {
         self.bounds.append(&right.bounds);
         self.bytes.extend_from_slice(&right.bytes);
@@ -305,7 +303,7 @@ mod tests {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 33) as usize % bound as usize
         };
-        // How many percent of the keys have a length other than two bytes.
+        // The percentage of keys whose length is not 2 bytes.
         for others in [0, 1, 20, 100] {
             let (mut keys, mut model) = (Keys::default(), Vec::<Vec<u8>>::new());
             for _ in 0..2_000 {
@@ -338,8 +336,8 @@ mod tests {
                 keys = keys.clone();
                 let found: Vec<_> = (0..keys.len()).map(|at| keys.get(at).to_vec()).collect();
                 assert_eq!(found, model);
-                let is_even = matches!(keys.bounds, Bounds::Even { .. });
-                assert!(is_even || others > 0, "keys of equal length have a list of ends");
+                let is_uniform = matches!(keys.bounds, Bounds::Uniform { .. });
+                assert!(is_uniform || others > 0, "keys of equal length have a list of ends");
             }
         }
     }

@@ -1,13 +1,14 @@
-//! Leaves that are filled one after the other, because their keys come in order.
+//! Bulk loading of index leaves from sorted keys, and k-way merging of the resulting lists of
+//! leaves.
 //!
-//! This is how the index is built from the records of a store: without searching, splitting or
-//! moving. Several such lists are merged into one, and then get their inner nodes.
+//! Leaves are filled sequentially, without searching, splitting or moving entries. The lists are
+//! merged into one, and the inner nodes are then built on top.
 
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
 use super::column::{AtMut, Column};
-use super::entry::{Entries, Entry, Known, Trimmed};
+use super::entry::{Entries, Entry, KeyEntry, Trimmed};
 use super::keys::{Keys, common_len};
 use super::load::{NewRecord, word};
 use super::map::{LEAF_BYTES_MAX, Leaf, Map};
@@ -27,15 +28,18 @@ impl Leaves {
         Some(leaf.keys.get(leaf.keys.len().checked_sub(1)?))
     }
 
-    /// Adds a record. Its key must be the last one or a later one, and the record must be newer
-    /// than the key's other records. Also removes records that compaction at `floor` gives up.
+    /// Adds a record. Its key must not sort before the last key, and the record must be newer than
+    /// the key's other records. Also drops records that are compacted at `floor`.
     pub(super) fn add(&mut self, key: &[u8], written: NewRecord, floor: i64) {
-        let NewRecord { place, create, version, lease } = written;
+        let NewRecord { pos, create, version, lease } = written;
         if self.last_key() == Some(key) {
-            self.last_entry().add(place, create, version, lease, floor);
+            self.last_entry().add(pos, create, version, lease, floor);
             return;
         }
-        debug_assert!(self.last_key().is_none_or(|last| last < key), "keys come in order");
+        debug_assert!(
+            self.last_key().is_none_or(|last| last < key),
+            "keys must be added in ascending order"
+        );
         let is_full = |leaf: &Leaf<Entries>| {
             let is_long = leaf.keys.bytes_len() + key.len() > LEAF_BYTES_MAX;
             leaf.entries.len() >= Entries::LEN_MAX || (is_long && leaf.entries.len() > 0)
@@ -44,19 +48,20 @@ impl Leaves {
             self.close();
             // The next leaf will probably have about as many bytes.
             let bytes = self.0.last().map_or(0, |leaf| leaf.keys.bytes_len());
-            let (keys, entries) = (Keys::with_room(bytes), Entries::with_room(Entries::LEN_MAX));
+            let (keys, entries) =
+                (Keys::with_capacity(bytes), Entries::with_capacity(Entries::LEN_MAX));
             self.0.push(Leaf { keys, entries });
         }
-        let leaf = self.0.last_mut().expect("there is one now");
+        let leaf = self.0.last_mut().expect("a leaf exists or was pushed above");
         leaf.keys.push(key);
-        leaf.entries.push_last(Known::new(place, create, version, lease));
+        leaf.entries.push_last(KeyEntry::new(pos, create, version, lease));
     }
 
-    /// Removes the records of the last key that compaction at `floor` gives up, and the key itself
-    /// if it has none left.
+    /// Removes the last key's records that are compacted at `floor`, and the key itself if it has
+    /// none left.
     fn trim(&mut self, floor: u64) {
         if self.last_key().is_some() && self.last_entry().trim(floor) == Trimmed::Gone {
-            let leaf = self.0.last_mut().expect("it has the last key");
+            let leaf = self.0.last_mut().expect("the list has a key, so it has a leaf");
             let at = leaf.keys.len() - 1;
             leaf.keys.remove(at);
             leaf.entries.remove(at);
@@ -64,15 +69,15 @@ impl Leaves {
     }
 
     fn last_entry(&mut self) -> AtMut<'_, Entries> {
-        let leaf = self.0.last_mut().expect("there is a last key");
+        let leaf = self.0.last_mut().expect("the caller checked that the list is not empty");
         AtMut { at: leaf.entries.len() - 1, column: &mut leaf.entries }
     }
 
     /// Finishes the last leaf.
     fn close(&mut self) {
         if let Some(leaf) = self.0.last_mut() {
-            leaf.keys.tighten();
-            leaf.entries.tighten();
+            leaf.keys.shrink_to_fit();
+            leaf.entries.shrink_to_fit();
         }
     }
 
@@ -82,13 +87,12 @@ impl Leaves {
         if self.0.last().is_some_and(|leaf| leaf.entries.len() == 0) {
             self.0.pop();
         }
-        Map::over(self.0)
+        Map::from_sorted(self.0)
     }
 }
 
-/// Merges several lists, of which earlier ones have older records, and leaves out what compaction
-/// at `floor` gives up. The old lists are freed leaf by leaf, so that old and new ones together
-/// never take twice the memory.
+/// Merges `lists`, which are ordered oldest first, and omits records that are compacted at `floor`.
+/// The inputs are freed leaf by leaf, so that memory use does not double.
 pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64) -> Leaves {
     if lists.len() == 1 && floor < 0 {
         return lists.remove(0);
@@ -96,8 +100,8 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64) -> Leaves {
     let ends = lists.iter().flat_map(|list| [list.first_key(), list.last_key()]);
     let depth = common(ends.flatten());
     let heads = lists.into_iter().enumerate();
-    let heads = heads.filter_map(|(age, list)| Head::new(list, age, depth));
-    let mut heads: BinaryHeap<Box<Head>> = heads.map(Box::new).collect();
+    let heads = heads.filter_map(|(age, list)| MergeCursor::new(list, age, depth));
+    let mut heads: BinaryHeap<Box<MergeCursor>> = heads.map(Box::new).collect();
     let mut merged = Leaves::default();
     while let Some(mut head) = heads.peek_mut() {
         let (key, entry) = head.get();
@@ -123,18 +127,19 @@ fn common<'a>(mut keys: impl Iterator<Item = &'a [u8]>) -> usize {
     keys.fold(first.len(), |common, key| common_len(&first[..common], key))
 }
 
-/// The current position in a list that is being merged. The greatest one comes next.
-struct Head {
-    /// The sixteen bytes of the key that follow on the common prefix.
+/// A cursor into one of the lists being merged. The ordering is reversed, so that the max-heap
+/// yields the smallest key.
+struct MergeCursor {
+    /// The 16 bytes of the key after the common prefix.
     word: u128,
-    /// The number of the list. Lists with lower numbers have older records.
+    /// The index of the list. Lists with lower indexes have older records.
     age: usize,
     leaf: Leaf<Entries>,
     at: usize,
     others: std::vec::IntoIter<Leaf<Entries>>,
 }
 
-impl Head {
+impl MergeCursor {
     fn new(list: Leaves, age: usize, depth: usize) -> Option<Self> {
         let mut others = list.0.into_iter();
         let leaf = others.next()?;
@@ -152,8 +157,8 @@ impl Head {
         self.at += 1;
         if self.at == self.leaf.entries.len() {
             let Some(next) = self.others.next() else { return false };
-            next.keys.read_ahead();
-            next.entries.read_ahead();
+            next.keys.prefetch();
+            next.entries.prefetch();
             (self.leaf, self.at) = (next, 0);
         }
         self.word = word(&self.get().0[depth..]);
@@ -161,23 +166,23 @@ impl Head {
     }
 }
 
-impl Ord for Head {
+impl Ord for MergeCursor {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         let by_key = || other.get().0.cmp(self.get().0);
         other.word.cmp(&self.word).then_with(by_key).then(other.age.cmp(&self.age))
     }
 }
 
-impl PartialOrd for Head {
+impl PartialOrd for MergeCursor {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Head {
+impl PartialEq for MergeCursor {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Head {}
+impl Eq for MergeCursor {}

@@ -1,64 +1,66 @@
-//! Building the index from all records, in the order in which they were written.
+//! Builds the index at startup from all records, which arrive in revision order.
 //!
-//! If keys were written in random order, inserting them one by one would visit the index at random
-//! places, and a large index fits into no cache. So the records are collected in batches. Each
-//! batch is sorted by key and becomes a list of leaves. At the end the lists are merged.
+//! If keys were written in random order, inserting them one by one would access the index randomly,
+//! and a large index does not fit in the CPU cache. So the records are collected in batches. Each
+//! batch is sorted by key and becomes a list of leaves. The lists are merged at the end.
 
 use super::entry::Entries;
 use super::keys::common_len;
 use super::leaves::{Leaves, merge};
 use super::map::Map;
-use super::places::Place;
+use super::position::RecordPos;
 
-/// The most records in a batch. Tests use fewer, to have several batches.
-const BATCH_MAX: usize = if cfg!(test) { 10_000 } else { 128 * 1024 };
+/// The maximum number of records per batch. Tests use fewer, to get several batches.
+const BATCH_RECORDS_MAX: usize = if cfg!(test) { 10_000 } else { 128 * 1024 };
 /// How many records of a sorted batch are copied at a time.
-const ROW: usize = 256;
-/// The most bytes of keys in a batch, except for a batch with a single record.
+const COPY_RECORDS: usize = 256;
+/// A batch is flushed when its keys reach this size.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// A record that is added to the index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewRecord {
-    pub(crate) place: Place,
+    pub(crate) pos: RecordPos,
     /// The create revision. It and the version are zero in a tombstone.
     pub(crate) create: u64,
     pub(crate) version: u64,
-    /// The number of the lease; 0 for none.
+    /// The short number of the lease; 0 for none.
     pub(crate) lease: u32,
 }
 
 /// An index that is being built.
 #[derive(Debug)]
-pub(crate) struct Loading {
+pub(crate) struct IndexBuilder {
     floor: i64,
     batch: Batch,
-    /// The earlier batches, the oldest first.
+    /// The earlier batches, oldest first.
     lists: Vec<Leaves>,
 }
 
-impl Loading {
-    /// Starts an index without the records that compaction at `floor` has given up.
+impl IndexBuilder {
+    /// Starts an index that omits the records compacted at `floor`.
     pub(crate) fn new(floor: i64) -> Self {
         Self { floor, batch: Batch::default(), lists: Vec::new() }
     }
 
-    /// Adds a record, which must be newer than all before.
+    /// Adds a record, which must be newer than all previous ones.
     pub(crate) fn add(&mut self, key: &[u8], written: NewRecord) {
         self.batch.push(key, written);
-        if self.batch.records.len() >= BATCH_MAX || self.batch.names.len() >= BATCH_BYTES_MAX {
-            self.take_over();
+        if self.batch.records.len() >= BATCH_RECORDS_MAX
+            || self.batch.key_bytes.len() >= BATCH_BYTES_MAX
+        {
+            self.flush_batch();
         }
     }
 
     /// The index with all added records.
     pub(crate) fn finish(mut self) -> Map<Entries> {
-        self.take_over();
+        self.flush_batch();
         drop(self.batch);
         merge(self.lists, self.floor).into_map()
     }
 
-    fn take_over(&mut self) {
+    fn flush_batch(&mut self) {
         let sorted = self.batch.sorted();
         let Some(first) = sorted.first() else { return };
         let first = self.batch.key(first.at as usize);
@@ -66,11 +68,11 @@ impl Loading {
         if self.lists.last().is_none_or(|list| list.last_key().is_some_and(|last| first < last)) {
             self.lists.push(Leaves::default());
         }
-        let list = self.lists.last_mut().expect("there is one now");
-        // The sorted records are at random places in the batch. A copy loop waits for many of them
-        // at the same time; adding them to the leaves directly would wait for each alone.
+        let list = self.lists.last_mut().expect("a list exists or was pushed above");
+        // The sorted records are scattered across the batch. A tight copy loop overlaps their cache
+        // misses; adding them to the leaves directly would stall on each one.
         let mut row = Batch::default();
-        for slots in sorted.chunks(ROW) {
+        for slots in sorted.chunks(COPY_RECORDS) {
             row.clear();
             for slot in slots {
                 let at = slot.at as usize;
@@ -87,15 +89,15 @@ impl Loading {
 /// The records of a batch, in the order in which they were written.
 #[derive(Debug, Default)]
 struct Batch {
-    names: Vec<u8>,
-    records: Vec<Waiting>,
+    key_bytes: Vec<u8>,
+    records: Vec<BatchRecord>,
 }
 
 /// A record in a batch.
 #[derive(Clone, Copy, Debug)]
-struct Waiting {
+struct BatchRecord {
     written: NewRecord,
-    /// The beginning of its key in `names`.
+    /// The offset of its key in `key_bytes`.
     begin: u32,
     len: u32,
 }
@@ -103,7 +105,7 @@ struct Waiting {
 /// A record of a batch during sorting.
 #[derive(Clone, Copy)]
 struct Slot {
-    /// The sixteen bytes of the key that are compared now, as a number that sorts like them.
+    /// The 16 bytes of the key that are being compared, as a big-endian number.
     word: u128,
     at: u32,
 }
@@ -111,19 +113,19 @@ struct Slot {
 impl Batch {
     fn push(&mut self, key: &[u8], written: NewRecord) {
         // A batch ends at `BATCH_BYTES_MAX`, and no key is that long, so the casts are safe.
-        let (begin, len) = (self.names.len() as u32, key.len() as u32);
-        self.names.extend_from_slice(key);
-        self.records.push(Waiting { written, begin, len });
+        let (begin, len) = (self.key_bytes.len() as u32, key.len() as u32);
+        self.key_bytes.extend_from_slice(key);
+        self.records.push(BatchRecord { written, begin, len });
     }
 
     fn clear(&mut self) {
-        self.names.clear();
+        self.key_bytes.clear();
         self.records.clear();
     }
 
     fn key(&self, at: usize) -> &[u8] {
-        let Waiting { begin, len, .. } = self.records[at];
-        &self.names[begin as usize..][..len as usize]
+        let BatchRecord { begin, len, .. } = self.records[at];
+        &self.key_bytes[begin as usize..][..len as usize]
     }
 
     /// The part of a key after its first `depth` bytes.
@@ -144,11 +146,11 @@ impl Batch {
         slots
     }
 
-    /// Sorts keys that agree in their first `depth` bytes. It compares the next sixteen bytes, and
-    /// sorts keys that agree in these again.
+    /// Sorts keys that share their first `depth` bytes: sorts by the next 16 bytes, then recurses
+    /// into groups that share those too.
     fn sort(&self, slots: &mut [Slot], depth: usize, rounds: usize) {
         if slots.len() < COMPARED_MAX || rounds == 0 {
-            // Compare whole keys. Numbers with added zeros would not tell which key is shorter.
+            // Compare whole keys, because zero-padded words do not show which key is shorter.
             let key = |slot: &Slot| self.key(slot.at as usize);
             slots.sort_unstable_by(|a, b| key(a).cmp(key(b)).then(a.at.cmp(&b.at)));
             return;
@@ -160,7 +162,7 @@ impl Batch {
         for equal in slots.chunk_by_mut(|a, b| a.word == b.word) {
             let is_over = |slot: &Slot| self.rest(*slot, depth).len() <= size_of::<u128>();
             if equal.len() > 1 {
-                // Zeros at the end of a key cannot be told from its end.
+                // Trailing zeros in a key are indistinguishable from padding.
                 let rounds = if equal.iter().all(is_over) { 0 } else { rounds - 1 };
                 let depth = if rounds == 0 { depth } else { depth + size_of::<u128>() };
                 self.sort(equal, depth, rounds);
@@ -169,12 +171,12 @@ impl Batch {
     }
 }
 
-/// Up to this number of keys, whole keys are compared.
+/// Groups smaller than this are sorted by comparing whole keys.
 const COMPARED_MAX: usize = 16;
-/// After so many rounds, whole keys are compared.
+/// The maximum recursion depth, after which whole keys are compared.
 const ROUNDS_MAX: usize = 8;
 
-/// The first sixteen bytes as a number; missing bytes count as zeros.
+/// The first 16 bytes as a big-endian number, padded with zeros.
 pub(super) fn word(bytes: &[u8]) -> u128 {
     let mut word = [0; size_of::<u128>()];
     let len = bytes.len().min(word.len());
@@ -188,10 +190,10 @@ mod tests {
 
     use super::super::column::AtMut;
     use super::*;
-    use crate::index::{Entry, Known, Trimmed};
+    use crate::index::{Entry, KeyEntry, Trimmed};
 
     fn written(main: u64) -> NewRecord {
-        NewRecord { place: Place::new(main, 0, false), create: main, version: 1, lease: 0 }
+        NewRecord { pos: RecordPos::new(main, 0, false), create: main, version: 1, lease: 0 }
     }
 
     fn assert_sorts(keys: &[Vec<u8>]) {
@@ -230,17 +232,18 @@ mod tests {
     /// The key of a record, and whether the record is a tombstone.
     type Record = (Vec<u8>, bool);
 
-    /// The expected result of [`Loading`]: each record is added to a map, which is then trimmed.
+    /// The expected result of [`IndexBuilder`]: each record is added to a map, which is then
+    /// trimmed.
     fn one_by_one(records: &[Record], floor: i64) -> Map<Entries> {
         let mut map = Map::<Entries>::default();
         for (main, (key, is_tombstone)) in (2..).zip(records) {
-            let place = Place::new(main, 0, *is_tombstone);
+            let pos = RecordPos::new(main, 0, *is_tombstone);
             let version = u64::from(!is_tombstone);
-            let added = || Known::new(place, place.main * version, version, 0);
+            let added = || KeyEntry::new(pos, pos.main * version, version, 0);
             map.modify(key, |entry| match entry {
-                Some(mut entry) if *is_tombstone => (None, entry.delete(place, -1)),
+                Some(mut entry) if *is_tombstone => (None, entry.delete(pos, -1)),
                 Some(mut entry) => {
-                    entry.put(place, 0, -1);
+                    entry.put(pos, 0, -1);
                     (None, ())
                 }
                 None => (Some(added()), ()),
@@ -260,20 +263,20 @@ mod tests {
 
     fn assert_loads(records: &[Record], floor: i64) {
         let expected = one_by_one(records, floor);
-        let mut loading = Loading::new(floor);
+        let mut builder = IndexBuilder::new(floor);
         let mut generations = BTreeMap::new();
         for (main, (key, is_tombstone)) in (2..).zip(records) {
-            let place = Place::new(main, 0, *is_tombstone);
+            let pos = RecordPos::new(main, 0, *is_tombstone);
             let (create, version) = match generations.get(key) {
                 _ if *is_tombstone => (0, 0),
                 None | Some((_, 0)) => (main, 1),
                 Some((create, version)) => (*create, version + 1),
             };
             generations.insert(key, (create, version));
-            loading.add(key, NewRecord { place, create, version, lease: 0 });
+            builder.add(key, NewRecord { pos, create, version, lease: 0 });
         }
-        let built = loading.finish();
-        built.assert_sound();
+        let built = builder.finish();
+        built.assert_invariants();
         let entries = |map: &Map<Entries>| {
             let of = |(key, entry): (&[u8], Entry<'_>)| {
                 (key.to_vec(), entry.since(0).collect::<Vec<_>>(), entry.generation())
@@ -286,7 +289,7 @@ mod tests {
 
     #[test]
     fn batches_build_the_same_index_as_single_records() {
-        let count = BATCH_MAX as u64 * 5 / 2;
+        let count = BATCH_RECORDS_MAX as u64 * 5 / 2;
         let mixed = |main: u64| main.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
         // Many keys that occur once or twice; few keys that occur often; keys in order.
         for (keys, is_ordered) in [(u64::MAX, false), (1_000, false), (u64::MAX, true)] {

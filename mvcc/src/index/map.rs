@@ -1,27 +1,28 @@
-//! An ordered map from byte strings. It is cheap to clone, and cheap to count.
+//! A persistent (copy-on-write) B+tree map keyed by byte strings, with cheap clones and range
+//! counts.
 //!
-//! This is a B+tree with shared nodes. A clone copies only the pointer to the root. A write copies
-//! the nodes on its path that a clone still shares, which takes a few hundred nanoseconds; other
-//! nodes are changed in place. So a reader with a clone has a state that never changes, needs no
-//! lock, and does not delay the writer.
+//! A clone copies only the root pointer. A write copies the nodes on its path that are still shared
+//! with a clone, which takes a few hundred nanoseconds; other nodes are changed in place. A
+//! reader's clone is therefore immutable, needs no lock, and does not delay the writer.
 //!
-//! Each inner node knows the [`Weight`] of each child. So counting a range takes logarithmic time,
-//! and a search for compacted records skips subtrees without any.
+//! Each inner node stores the [`Weight`] of each child, which summarizes the entries in that
+//! child's subtree. Counting a range therefore takes logarithmic time, and a search for compacted
+//! records skips subtrees that have none.
 //!
-//! Inner nodes deliberately have few children. To copy a node, the reference count of each child
-//! must be raised, and in a large map those counts are not in the processor's cache.
+//! The fan-out of inner nodes is deliberately low. Copying a node increments the reference count of
+//! each child, and in a large map those counts are not in the CPU cache.
 
 use std::sync::Arc;
 
 use super::column::{At, AtMut, Column, Weight, insert_tight};
 use super::keys::{Keys, common_len};
 
-/// The most bytes of keys in a leaf with several entries. This keeps copies cheap if keys are long.
+/// The maximum size of the keys in a leaf with several entries. This keeps copies cheap when keys
+/// are long.
 pub(super) const LEAF_BYTES_MAX: usize = 8 * 1024;
-/// The most children of an inner node.
-const INNER_MAX: usize = 16;
+const INNER_CHILDREN_MAX: usize = 16;
 
-/// See the module's documentation.
+/// A persistent ordered map whose leaves store their values in a `C`.
 #[derive(Clone, Debug)]
 pub(crate) struct Map<C> {
     root: Arc<Node<C>>,
@@ -42,8 +43,8 @@ pub(super) struct Leaf<C> {
 
 #[derive(Clone, Debug)]
 struct Inner<C> {
-    /// One less than there are children. `separators[i]` is above all keys of child `i`, and not
-    /// above any key of child `i + 1`.
+    /// One fewer than `children`. `separators[i]` is greater than all keys of child `i`, and less
+    /// than or equal to all keys of child `i + 1`.
     separators: Keys,
     children: Vec<Arc<Node<C>>>,
     weights: Vec<Weight>,
@@ -51,7 +52,8 @@ struct Inner<C> {
 
 /// A node that will become the child of a new inner node.
 struct Child<C> {
-    /// Above all keys before the node, and not above any key in it. Not used for the first child.
+    /// Greater than all keys before the node, and less than or equal to all keys in it. Unused for
+    /// the first child.
     separator: Vec<u8>,
     weight: Weight,
     node: Arc<Node<C>>,
@@ -59,10 +61,10 @@ struct Child<C> {
 
 impl<C> Child<C> {
     /// Makes an inner node with these children.
-    fn over(children: &[Self]) -> Self {
+    fn from_sorted(children: &[Self]) -> Self {
         let mut separators = Keys::default();
         children[1..].iter().for_each(|child| separators.push(&child.separator));
-        separators.tighten();
+        separators.shrink_to_fit();
         let weights: Vec<_> = children.iter().map(|child| child.weight).collect();
         let weight = weights.iter().fold(Weight::default(), |sum, weight| sum + *weight);
         let nodes = children.iter().map(|child| Arc::clone(&child.node)).collect();
@@ -83,7 +85,7 @@ struct Effect<C, R> {
     before: Weight,
     after: Weight,
     split: Option<Split<C>>,
-    answer: R,
+    result: R,
 }
 
 /// The total weight of the first `len` entries.
@@ -98,8 +100,8 @@ impl<C: Column> Default for Map<C> {
 }
 
 impl<C: Column> Map<C> {
-    /// Makes a map of these leaves, which are in order and not empty.
-    pub(super) fn over(leaves: Vec<Leaf<C>>) -> Self {
+    /// Builds a map from non-empty leaves in key order.
+    pub(super) fn from_sorted(leaves: Vec<Leaf<C>>) -> Self {
         let mut row: Vec<Child<C>> = Vec::with_capacity(leaves.len());
         let mut last: Option<Vec<u8>> = None;
         for leaf in leaves {
@@ -110,7 +112,7 @@ impl<C: Column> Map<C> {
             row.push(Child { separator, weight, node: Arc::new(Node::Leaf(leaf)) });
         }
         while row.len() > 1 {
-            row = row.chunks(INNER_MAX).map(Child::over).collect();
+            row = row.chunks(INNER_CHILDREN_MAX).map(Child::from_sorted).collect();
         }
         let root = row.pop();
         root.map_or_else(Self::default, |root| Self { root: root.node, weight: root.weight })
@@ -170,19 +172,19 @@ impl<C: Column> Map<C> {
     }
 
     /// Calls `visit` with the entries from `start` on, until it returns false. Skips subtrees
-    /// without spare records.
-    pub(crate) fn visit_spare(
+    /// without older versions or tombstones.
+    pub(crate) fn visit_historical(
         &self,
         start: &[u8],
         visit: &mut dyn FnMut(&[u8], At<'_, C>) -> bool,
     ) {
         if self.weight.spare > 0 {
-            visit_spare_in(&self.root, start, visit);
+            visit_historical_in(&self.root, start, visit);
         }
     }
 
-    /// Calls `change` with the entry of `key`, if there is one, to change it. Otherwise inserts the
-    /// entry that `change` returns, if any. Returns the second result of `change`.
+    /// Calls `change` with the entry of `key`, if any. If there is none, inserts the entry that
+    /// `change` returns, if any. Returns the second result of `change`.
     pub(crate) fn modify<R>(
         &mut self,
         key: &[u8],
@@ -198,7 +200,7 @@ impl<C: Column> Map<C> {
             let children = vec![Arc::clone(&self.root), split.right];
             self.root = Arc::new(Node::Inner(Inner { separators, children, weights }));
         }
-        written.answer
+        written.result
     }
 
     /// Inserts or replaces the entry of `key`. True if there was none.
@@ -230,9 +232,9 @@ impl<C: Column> Map<C> {
     ///
     /// # Panics
     /// If a check fails. Only a bug in this crate can cause that.
-    pub(crate) fn assert_sound(&self) {
-        let found = assert_sound_in(&self.root, None, None);
-        assert_eq!(found, self.weight, "weight of the whole map");
+    pub(crate) fn assert_invariants(&self) {
+        let found = assert_invariants_in(&self.root, None, None);
+        assert_eq!(found, self.weight, "the map's cached counts differ from those of its entries");
     }
 }
 
@@ -269,19 +271,19 @@ impl<C: Column> Leaf<C> {
         match self.keys.find(key) {
             Ok(at) => {
                 let before = self.entries.weight(at);
-                let (_, answer) = change(Some(AtMut { column: &mut self.entries, at }));
-                Effect { before, after: self.entries.weight(at), split: None, answer }
+                let (_, result) = change(Some(AtMut { column: &mut self.entries, at }));
+                Effect { before, after: self.entries.weight(at), split: None, result }
             }
             Err(at) => {
-                let (entry, answer) = change(None);
+                let (entry, result) = change(None);
                 let Some(entry) = entry else {
-                    return Effect { before: none, after: none, split: None, answer };
+                    return Effect { before: none, after: none, split: None, result };
                 };
                 self.keys.insert(at, key);
                 self.entries.insert(at, entry);
                 let after = self.entries.weight(at);
                 let is_appended = is_rightmost && at + 1 == self.entries.len();
-                Effect { before: none, after, split: self.split_if_full(is_appended), answer }
+                Effect { before: none, after, split: self.split_if_full(is_appended), result }
             }
         }
     }
@@ -306,7 +308,7 @@ impl<C: Column> Leaf<C> {
     }
 }
 
-/// The shortest string that is above `left` and not above `right`.
+/// The shortest string that is greater than `left` and less than or equal to `right`.
 fn separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
     &right[..common_len(left, right) + 1]
 }
@@ -319,7 +321,7 @@ impl<C: Column> Inner<C> {
         insert_tight(&mut self.children, at + 1, split.right);
         insert_tight(&mut self.weights, at + 1, split.right_weight);
         let len = self.children.len();
-        if len <= INNER_MAX {
+        if len <= INNER_CHILDREN_MAX {
             return None;
         }
         let cut = if is_rightmost { len - 1 } else { len / 2 };
@@ -333,7 +335,7 @@ impl<C: Column> Inner<C> {
         Some(Split { separator, right, right_weight })
     }
 
-    /// Removes child `at` if it is empty, or joins it with a neighbour if both are small.
+    /// Removes child `at` if it is empty, or merges it with a neighbour if both are small.
     fn rebalance(&mut self, at: usize) {
         if self.children[at].len() == 0 {
             self.remove_child(at);
@@ -357,7 +359,7 @@ impl<C: Column> Inner<C> {
         }
     }
 
-    /// Joins child `left` with the next one.
+    /// Merges child `left` with the next one.
     fn join(&mut self, left: usize) {
         let separator = self.separators.get(left).to_vec();
         self.separators.remove(left);
@@ -391,18 +393,19 @@ impl<C: Column> Node<C> {
     fn is_small(&self) -> bool {
         match self {
             Self::Leaf(leaf) => leaf.entries.len() < C::LEN_MAX / 4,
-            Self::Inner(inner) => inner.children.len() < INNER_MAX / 4,
+            Self::Inner(inner) => inner.children.len() < INNER_CHILDREN_MAX / 4,
         }
     }
 
-    /// The joined node must have some room, so that the next insert does not split it again.
+    /// Whether two nodes can merge and still leave slack, so that the next insert does not split
+    /// the result again.
     fn fits_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Leaf(a), Self::Leaf(b)) => {
                 a.entries.len() + b.entries.len() <= C::LEN_MAX * 3 / 4
                     && a.keys.bytes_len() + b.keys.bytes_len() <= LEAF_BYTES_MAX
             }
-            _ => self.len() + other.len() <= INNER_MAX * 3 / 4,
+            _ => self.len() + other.len() <= INNER_CHILDREN_MAX * 3 / 4,
         }
     }
 }
@@ -411,7 +414,7 @@ impl<C: Column> Node<C> {
 fn remove_in<C: Column>(node: &mut Arc<Node<C>>, key: &[u8]) -> Weight {
     match Arc::make_mut(node) {
         Node::Leaf(leaf) => {
-            let at = leaf.keys.find(key).expect("looked up before the descent");
+            let at = leaf.keys.find(key).expect("the caller checked that the key exists");
             let weight = leaf.entries.weight(at);
             leaf.keys.remove(at);
             leaf.entries.remove(at);
@@ -427,7 +430,7 @@ fn remove_in<C: Column>(node: &mut Arc<Node<C>>, key: &[u8]) -> Weight {
     }
 }
 
-fn visit_spare_in<C: Column>(
+fn visit_historical_in<C: Column>(
     node: &Node<C>,
     start: &[u8],
     visit: &mut dyn FnMut(&[u8], At<'_, C>) -> bool,
@@ -442,12 +445,16 @@ fn visit_spare_in<C: Column>(
             let from = inner.separators.not_above(start);
             (from..inner.children.len())
                 .filter(|&at| inner.weights[at].spare > 0)
-                .all(|at| visit_spare_in(&inner.children[at], start, visit))
+                .all(|at| visit_historical_in(&inner.children[at], start, visit))
         }
     }
 }
 
-fn assert_sound_in<C: Column>(node: &Node<C>, from: Option<&[u8]>, to: Option<&[u8]>) -> Weight {
+fn assert_invariants_in<C: Column>(
+    node: &Node<C>,
+    from: Option<&[u8]>,
+    to: Option<&[u8]>,
+) -> Weight {
     let keys = match node {
         Node::Leaf(leaf) => &leaf.keys,
         Node::Inner(inner) => &inner.separators,
@@ -455,22 +462,26 @@ fn assert_sound_in<C: Column>(node: &Node<C>, from: Option<&[u8]>, to: Option<&[
     for at in 0..keys.len() {
         let key = keys.get(at);
         assert!(at == 0 || keys.get(at - 1) < key, "keys out of order at {at}: {key:?}");
-        assert!(from.is_none_or(|from| from <= key), "key {key:?} below its subtree");
-        assert!(to.is_none_or(|to| key < to), "key {key:?} above its subtree");
+        assert!(from.is_none_or(|from| from <= key), "key {key:?} is below its subtree's range");
+        assert!(to.is_none_or(|to| key < to), "key {key:?} is above its subtree's range");
     }
     match node {
         Node::Leaf(leaf) => {
-            assert_eq!(keys.len(), leaf.entries.len(), "keys and entries of a leaf");
+            assert_eq!(keys.len(), leaf.entries.len(), "a leaf must have one entry per key");
             sum(&leaf.entries, leaf.entries.len())
         }
         Node::Inner(inner) => {
-            assert_eq!(keys.len() + 1, inner.children.len(), "separators and children");
+            assert_eq!(
+                keys.len() + 1,
+                inner.children.len(),
+                "a node must have one more child than keys"
+            );
             let mut total = Weight::default();
             for (at, child) in inner.children.iter().enumerate() {
                 let from = if at == 0 { from } else { Some(keys.get(at - 1)) };
                 let to = if at == keys.len() { to } else { Some(keys.get(at)) };
-                let weight = assert_sound_in(child, from, to);
-                assert_eq!(weight, inner.weights[at], "weight of child {at}");
+                let weight = assert_invariants_in(child, from, to);
+                assert_eq!(weight, inner.weights[at], "the cached counts of child {at} are wrong");
                 total = total + weight;
             }
             total
@@ -480,7 +491,7 @@ fn assert_sound_in<C: Column>(node: &Node<C>, from: Option<&[u8]>, to: Option<&[
 
 /// An iterator over a [`Map`] in ascending order.
 pub(crate) struct Cursor<'a, C> {
-    /// The inner nodes above the leaf, each with the number of its next child.
+    /// The ancestors of the leaf, each with the index of its next child.
     above: Vec<(&'a Inner<C>, usize)>,
     leaf: Option<(&'a Leaf<C>, usize)>,
     end: Option<&'a [u8]>,
@@ -507,7 +518,7 @@ impl<'a, C: Column> Cursor<'a, C> {
 
     fn next_leaf(&mut self) -> Option<&'a Leaf<C>> {
         while let Some((inner, next)) = self.above.last_mut() {
-            // The rest of this node is after the end.
+            // The rest of this node is past the end of the range.
             if let Some(end) = self.end
                 && next.checked_sub(1).is_some_and(|at| {
                     at < inner.separators.len() && inner.separators.get(at) >= end

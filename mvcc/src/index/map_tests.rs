@@ -1,3 +1,5 @@
+//! Tests of the copy-on-write B+tree map, including a comparison with `BTreeMap`.
+
 use std::collections::BTreeMap;
 
 use super::super::column::{LEAF_MAX, Plain};
@@ -12,7 +14,7 @@ impl Plain for Number {
     }
 }
 
-/// A small random generator. The seed alone repeats a failure.
+/// A small seeded RNG, so that the seed reproduces a failure.
 struct Seeded(u64);
 
 impl Seeded {
@@ -23,7 +25,7 @@ impl Seeded {
 }
 
 fn compare(map: &Map<Vec<Number>>, model: &BTreeMap<Vec<u8>, u64>) {
-    map.assert_sound();
+    map.assert_invariants();
     let found: Vec<_> = map.range(b"", None).map(|(key, e)| (key.to_vec(), e.0)).collect();
     let expected: Vec<_> = model.iter().map(|(key, number)| (key.clone(), *number)).collect();
     assert_eq!(found, expected);
@@ -77,7 +79,7 @@ fn keys_in_order_fill_their_leaves() {
     for number in 0..10_000u64 {
         map.insert(&number.to_be_bytes(), Number(1));
     }
-    map.assert_sound();
+    map.assert_invariants();
     let mut leaves = 0;
     let mut cursor = map.range(b"", None);
     while cursor.next_leaf().is_some() {
@@ -94,20 +96,20 @@ fn long_keys_do_not_share_a_leaf() {
         key.extend(number.to_be_bytes());
         map.insert(&key, Number(number));
     }
-    map.assert_sound();
+    map.assert_invariants();
     assert_eq!(map.range(b"", None).count(), 50);
     let Node::Inner(root) = &*map.root else { panic!("one leaf holds everything") };
     assert!(root.children.len() > 1);
 }
 
 #[test]
-fn a_search_for_spare_records_skips_other_subtrees() {
+fn a_search_for_historical_records_skips_other_subtrees() {
     let mut map = Map::<Vec<Number>>::default();
     for number in 0..5_000u64 {
         map.insert(&number.to_be_bytes(), Number(if number == 4_000 { 3 } else { 1 }));
     }
     let (mut visited, mut found) = (0, Vec::new());
-    map.visit_spare(b"", &mut |key, entry| {
+    map.visit_historical(b"", &mut |key, entry| {
         visited += 1;
         if entry.weight().spare > 0 {
             found.push(key.to_vec());
@@ -117,7 +119,7 @@ fn a_search_for_spare_records_skips_other_subtrees() {
     assert_eq!(found, [4_000u64.to_be_bytes().to_vec()]);
     assert!(visited <= LEAF_MAX, "{visited} entries visited");
     let mut visited = 0;
-    map.visit_spare(&4_500u64.to_be_bytes(), &mut |_, _| {
+    map.visit_historical(&4_500u64.to_be_bytes(), &mut |_, _| {
         visited += 1;
         true
     });

@@ -1,16 +1,16 @@
-//! The memory of the index, counted by an allocator. The result is the same in each run.
+//! Tests of the index's memory use, measured deterministically with a counting allocator.
 
-use super::{Entries, Known, Map, Place};
+use super::{Entries, KeyEntry, Map, RecordPos};
 use crate::key_value::LeaseId;
-use crate::leases::{Lease, LeaseTable, Numbers};
+use crate::leases::{Lease, LeaseNumbers, LeaseTable};
 
 const KEYS: u64 = 50_000;
-/// The most bytes for a key with one record, besides the key itself and including its attachment to
-/// a lease; and the most bytes for each further record.
+/// The maximum overhead in bytes for a key with one record, including its lease attachment, and for
+/// each further record.
 const KEY_MAX: u64 = 64;
 const RECORD_MAX: u64 = 24;
 
-/// Different keys of 16 to 40 bytes, in random order.
+/// Distinct keys of 16 to 40 bytes, in random order.
 fn keys() -> Vec<Vec<u8>> {
     let key = |number: u64| {
         let mut key = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes().to_vec();
@@ -20,7 +20,7 @@ fn keys() -> Vec<Vec<u8>> {
     (0..KEYS).map(key).collect()
 }
 
-/// The bytes for all keys, without the keys themselves, after each key was put `rounds` times.
+/// The total overhead in bytes, excluding the keys themselves, after `rounds` puts of each key.
 fn bytes(keys: &[Vec<u8>], rounds: u64) -> u64 {
     let mut built = Map::<Entries>::default();
     let seen = allocation_counter::measure(|| {
@@ -28,18 +28,18 @@ fn bytes(keys: &[Vec<u8>], rounds: u64) -> u64 {
         for _ in 0..rounds {
             for key in keys {
                 main += 1;
-                let place = Place::new(main, 0, false);
+                let pos = RecordPos::new(main, 0, false);
                 built.modify(key, |entry| match entry {
                     Some(mut entry) => {
-                        entry.put(place, 7, -1);
+                        entry.put(pos, 7, -1);
                         (None, ())
                     }
-                    None => (Some(Known::new(place, main, 1, 7)), ()),
+                    None => (Some(KeyEntry::new(pos, main, 1, 7)), ()),
                 });
             }
         }
     });
-    built.assert_sound();
+    built.assert_invariants();
     let own: usize = keys.iter().map(Vec::len).sum();
     seen.bytes_current as u64 - own as u64
 }
@@ -64,23 +64,23 @@ fn keys_and_their_records_take_no_more_memory_than_promised() {
     }
 }
 
-/// The bytes for all keys, without the keys themselves, after each key was put once with one of
-/// `leases` leases. The leases themselves are not counted.
+/// The total overhead in bytes after each key was put once with one of `leases` leases. Excludes
+/// the keys and the leases themselves.
 fn leased_bytes(keys: &[Vec<u8>], leases: u32) -> u64 {
-    let (mut granted, mut numbers) = (LeaseTable::default(), Numbers::default());
+    let (mut granted, mut numbers) = (LeaseTable::default(), LeaseNumbers::default());
     for id in 1..=leases.into() {
         granted.grant(&mut numbers, LeaseId(id), Lease::new(60));
     }
     let mut built = Map::<Entries>::default();
     let seen = allocation_counter::measure(|| {
         for (main, key) in (2..).zip(keys) {
-            let place = Place::new(main, 0, false);
+            let pos = RecordPos::new(main, 0, false);
             let number = main.wrapping_mul(0x9e37_79b9_7f4a_7c15) % u64::from(leases) + 1;
-            built.insert(key, Known::new(place, main, 1, number as u32));
-            granted.attach(number as u32, place);
+            built.insert(key, KeyEntry::new(pos, main, 1, number as u32));
+            granted.attach(number as u32, pos);
         }
     });
-    granted.assert_sound();
+    granted.assert_invariants();
     let own: usize = keys.iter().map(Vec::len).sum();
     seen.bytes_current as u64 - own as u64
 }

@@ -1,26 +1,25 @@
-//! The index: the records of each key, in memory and ordered by key.
+//! The in-memory key index (etcd's `treeIndex`): maps each key to the revisions of its records.
 //!
 //! | type | purpose |
 //! | --- | --- |
-//! | [`Map`] | the structure: shared nodes, counted subtrees |
-//! | [`Entries`] | the index entries in a leaf of the map |
-//! | [`Recent`] | the keys that were created and deleted lately |
-//! | [`Loading`] | builds the index when a store is opened |
+//! | [`Map`] | persistent B+tree with counted subtrees |
+//! | [`Entries`] | the index entries in one leaf |
+//! | [`RecentChanges`] | recently created and deleted keys |
+//! | [`IndexBuilder`] | builds the index when a store is opened |
 //!
-//! The same map also holds the leases and their keys.
+//! The same map type also holds the leases and their keys.
 //!
-//! Readers need a state that does not change, while the writer goes on. So nodes are shared, and a
-//! publish hands out the root. A leaf holds many keys in one buffer, and their entries in one
-//! array. The usual persistent trees have a node for each key instead. That would take two
-//! pointers, a count and an allocation for each key, and each write would copy a logarithmic number
-//! of nodes, all at different places in memory.
+//! Readers need an immutable state while the writer continues, so nodes are copy-on-write, and the
+//! writer makes its changes visible by giving readers the current root. A leaf holds many keys in
+//! one buffer, and their entries in one array. Typical persistent trees have one node per key
+//! instead. That would cost two pointers, a reference count and an allocation per key, and each
+//! write would copy a logarithmic number of nodes scattered across memory.
 //!
-//! An allocator has counted the memory for keys of 16 to 40 bytes. Besides its own bytes, a key
-//! takes 39 bytes if the keys were written in order or the store was opened since, and 43 bytes if
-//! they were written at random. This is an entry of 32 bytes, four bytes for the end of the key
-//! (none if all keys of a leaf have the same length), and a share of the nodes, which random writes
-//! leave two thirds full. A lease takes 18 bytes more. Each further record takes twelve bytes, up
-//! to twelve records; with more records each takes 22 bytes at most.
+//! Measured with keys of 16 to 40 bytes, the overhead per key is 39 bytes if the keys were written
+//! in order or the store has been reopened, and 43 bytes if they were written in random order. That
+//! is a 32-byte entry, a 4-byte end offset (none if all keys in a leaf have the same length), and a
+//! share of the nodes, which random writes leave about 67% full. A lease adds 18 bytes. Each older
+//! version of a key takes 12 bytes, or at most 22 bytes if the key has more than 12 versions.
 
 mod column;
 mod entry;
@@ -28,16 +27,16 @@ mod keys;
 mod leaves;
 mod load;
 mod map;
-mod past;
-mod places;
+mod older;
+mod position;
 mod recent;
 
 #[cfg(test)]
 mod memory_tests;
 
 pub(crate) use column::Plain;
-pub(crate) use entry::{Entries, Entry, Known, Trimmed, Version};
-pub(crate) use load::{Loading, NewRecord};
+pub(crate) use entry::{Entries, Entry, KeyEntry, Trimmed, Version};
+pub(crate) use load::{IndexBuilder, NewRecord};
 pub(crate) use map::Map;
-pub(crate) use places::Place;
-pub(crate) use recent::Recent;
+pub(crate) use position::RecordPos;
+pub(crate) use recent::RecentChanges;

@@ -1,35 +1,38 @@
-//! The keys that were created and deleted lately, so that an older revision can be counted as fast
-//! as the newest.
+//! A log of recently created and deleted keys, which makes counting a range at a recent revision as
+//! fast as at the newest revision.
 //!
-//! The map counts the keys that exist now. At an older revision only those keys differ that were
-//! created or deleted since; other changes do not matter. So the last of these events are kept. The
-//! newest are in a short tail. The others are in blocks, sorted by key and with running sums. To
-//! find out how much a range has grown since a revision takes two searches in each later block.
-//! Only the events of the tail, and of the block with that revision, are visited one by one.
+//! The key index counts the keys that exist now. The count at an older revision differs only by the
+//! keys created or deleted since, so this log keeps the latest creations and deletions (*events*).
+//! The newest events are in a short list, the *tail*. Older events are in blocks. Each block is
+//! sorted by key, and stores running totals of creations minus deletions. To compute how many keys
+//! a range has gained since a revision, each block after that revision is searched twice, once for
+//! each end of the range. Only the tail and the block that contains that revision are scanned
+//! linearly.
 //!
-//! The alternative is a persistent tree for each of some recent revisions. It would answer in a
-//! single logarithmic search, but would keep a copy of nearly every leaf that was written since.
-//! For ten thousand writes all over a large map that is an estimated thirty megabytes, where their
-//! events take half a megabyte. Writes to existing keys cause no event at all.
+//! The alternative is to keep a copy-on-write clone of the key index for each of several recent
+//! revisions. That would need a single logarithmic search, but would retain a copy of nearly every
+//! leaf written since. For 10,000 writes spread over a large map that is an estimated 30 MB,
+//! compared with 0.5 MB for their events. Writes to existing keys cause no event at all.
 //!
-//! When there are too many events or bytes, the oldest block is dropped. Revisions before its end
-//! are then counted by visiting each key, like those from before the store was opened.
+//! When there are too many events or bytes, the oldest block is dropped. Counting at a revision
+//! before the end of that block then has to visit each key in the range. So does counting at a
+//! revision from before the store was opened.
 
 use std::sync::Arc;
 
 use super::keys::Keys;
 
-/// How many events a block has. The tail has fewer. It must be short, because the first write after
-/// each publish copies it.
+/// The number of events per block. The tail has fewer, and must stay short because the first write
+/// after each publish copies it.
 const BLOCK_EVENTS: usize = 128;
-/// The most blocks.
+/// The maximum number of blocks.
 const BLOCKS_MAX: usize = 512;
-/// The most bytes of keys in the blocks.
+/// The maximum total size of the keys in the blocks.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Created and deleted keys, in the order of their revisions. Cheap to clone.
+/// Created and deleted keys, in revision order. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentChanges {
     /// All events after this revision are here.
     since: u64,
     blocks: Arc<[Arc<Block>]>,
@@ -39,11 +42,11 @@ pub(crate) struct Recent {
 #[derive(Clone, Debug, Default)]
 struct Events {
     keys: Keys,
-    whats: Vec<What>,
+    deltas: Vec<Delta>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct What {
+struct Delta {
     main: u64,
     /// 1 if the key was created, -1 if it was deleted.
     gain: i64,
@@ -59,8 +62,8 @@ struct Block {
     last: u64,
 }
 
-impl Recent {
-    /// No events. Later calls count from `revision` on.
+impl RecentChanges {
+    /// Creates an empty log that covers the changes after `revision`.
     pub(crate) fn since(revision: i64) -> Self {
         Self { since: u64::try_from(revision).unwrap_or(0), ..Self::default() }
     }
@@ -69,8 +72,8 @@ impl Recent {
     pub(crate) fn push(&mut self, main: u64, key: &[u8], gain: i64) {
         let tail = Arc::make_mut(&mut self.tail);
         tail.keys.insert(tail.keys.len(), key);
-        tail.whats.push(What { main, gain });
-        if tail.whats.len() >= BLOCK_EVENTS {
+        tail.deltas.push(Delta { main, gain });
+        if tail.deltas.len() >= BLOCK_EVENTS {
             self.seal();
         }
     }
@@ -103,30 +106,30 @@ impl Recent {
 }
 
 impl Events {
-    /// Visits each event.
+    /// Computes the growth with a linear scan.
     fn growth(&self, revision: u64, start: &[u8], end: Option<&[u8]>) -> i64 {
         let is_inside = |key: &[u8]| key >= start && end.is_none_or(|end| key < end);
-        let events = self.whats.iter().enumerate();
+        let events = self.deltas.iter().enumerate();
         events
-            .filter(|(at, what)| what.main > revision && is_inside(self.keys.get(*at)))
-            .map(|(_, what)| what.gain)
+            .filter(|(at, delta)| delta.main > revision && is_inside(self.keys.get(*at)))
+            .map(|(_, delta)| delta.gain)
             .sum()
     }
 }
 
 impl Block {
     fn new(tail: &Events) -> Self {
-        let mut order: Vec<usize> = (0..tail.whats.len()).collect();
+        let mut order: Vec<usize> = (0..tail.deltas.len()).collect();
         order.sort_by(|a, b| tail.keys.get(*a).cmp(tail.keys.get(*b)));
         let mut events = Events::default();
         let mut sums = vec![0];
         for at in order {
             events.keys.insert(events.keys.len(), tail.keys.get(at));
-            events.whats.push(tail.whats[at]);
-            sums.push(sums[sums.len() - 1] + tail.whats[at].gain);
+            events.deltas.push(tail.deltas[at]);
+            sums.push(sums[sums.len() - 1] + tail.deltas[at].gain);
         }
-        let main = |what: Option<&What>| what.map_or(0, |what| what.main);
-        Self { events, sums, first: main(tail.whats.first()), last: main(tail.whats.last()) }
+        let main = |delta: Option<&Delta>| delta.map_or(0, |delta| delta.main);
+        Self { events, sums, first: main(tail.deltas.first()), last: main(tail.deltas.last()) }
     }
 
     fn growth(&self, revision: u64, start: &[u8], end: Option<&[u8]>) -> i64 {
@@ -143,7 +146,7 @@ impl Block {
 mod tests {
     use super::*;
 
-    /// The expected result of [`Recent::growth`], from a plain list.
+    /// The expected result of [`RecentChanges::growth`], from a plain list.
     fn expected(events: &[(u64, Vec<u8>, i64)], at: u64, start: &[u8], end: Option<&[u8]>) -> i64 {
         let is_inside = |key: &[u8]| key >= start && end.is_none_or(|end| key < end);
         let since = events.iter().filter(|(main, key, _)| *main > at && is_inside(key));
@@ -152,7 +155,7 @@ mod tests {
 
     #[test]
     fn growth_equals_that_of_a_plain_list() {
-        let (mut recent, mut events) = (Recent::since(9), Vec::new());
+        let (mut recent, mut events) = (RecentChanges::since(9), Vec::new());
         let mut state = 1_u64;
         let mut drawn = |bound: u64| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -184,7 +187,7 @@ mod tests {
 
     #[test]
     fn both_limits_drop_the_oldest_block() {
-        let mut recent = Recent::since(0);
+        let mut recent = RecentChanges::since(0);
         let many = (BLOCK_EVENTS * (BLOCKS_MAX + 2)) as u64;
         for main in 1..=many {
             recent.push(main, b"k", 1);

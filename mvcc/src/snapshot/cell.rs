@@ -1,5 +1,9 @@
-//! A row or a record in a snapshot: table u8, varints of main and sub, kind u8, varints of the
-//! lengths of head and value, head, value.
+//! The encoding of a *cell*: one table row or one version of a key in a snapshot stream.
+//!
+//! The fields are, in order: the table number (u8); the B-tree key, which consists of `main`
+//! (varint), `sub` (varint) and `kind` (u8); the lengths of the head and of the value (varints);
+//! the head; and the value. The *head* holds the metadata of a key's version, and is empty in a
+//! table row.
 
 use revd_btree::{Key, Table};
 
@@ -7,10 +11,10 @@ use crate::encode::{put_varint, take_varint, varint_len};
 use crate::record;
 use crate::store::{LEASES, OWNER_TABLES, is_lease_row};
 
-/// The number of the history among the tables. It comes after all of them.
+/// The table number used for the history. It sorts after all real tables.
 pub(super) const HISTORY: u8 = Table::COUNT;
 
-/// A row of a table, without a head, or a record of the history.
+/// A table row, which has no head, or a history record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cell<'a> {
     pub(super) table: u8,
@@ -19,7 +23,7 @@ pub(super) struct Cell<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// The tables in a snapshot, in order: the leases, and those of the owner.
+/// The tables in a snapshot, in order: the leases, then the owner's tables.
 pub(super) fn tables() -> impl Iterator<Item = Table> {
     std::iter::once(LEASES).chain((OWNER_TABLES..Table::COUNT).map(Table))
 }
@@ -42,7 +46,7 @@ impl<'a> Cell<'a> {
         out.extend_from_slice(self.value);
     }
 
-    /// Removes a cell from the front of `bytes`; `None` if there is no complete one.
+    /// Consumes a cell from the front of `bytes`; `None` if it is truncated.
     pub(super) fn decode(bytes: &mut &'a [u8]) -> Option<Self> {
         let table = take_byte(bytes)?;
         let (main, sub) = (take_varint(bytes)?, take_varint(bytes)?);
@@ -54,22 +58,22 @@ impl<'a> Cell<'a> {
         Some(Self { table, key, head, value })
     }
 
-    /// Checks that a store may have this cell. A store with a wrong one could not be opened.
+    /// Validates the cell. A store that contained an invalid cell could not be opened.
     pub(super) fn check(&self, revision: i64) -> Result<(), &'static str> {
         if self.table == HISTORY {
             if self.key.main == 0 || self.key.main > revision as u64 {
-                return Err("its revision is not within the snapshot's");
+                return Err("the record's revision is 0 or above the snapshot's revision");
             }
             return record::check(self.key, self.head, self.value);
         }
         if !tables().any(|table| table.0 == self.table) {
-            return Err("there is no such table");
+            return Err("the table number is unknown");
         }
         if !self.head.is_empty() {
-            return Err("a row has no head");
+            return Err("a table row has metadata that only versions of keys may have");
         }
         if self.table == LEASES.0 && !is_lease_row(self.key, self.value) {
-            return Err("it is no lease");
+            return Err("the row is not a valid lease");
         }
         Ok(())
     }

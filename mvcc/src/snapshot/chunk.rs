@@ -1,4 +1,7 @@
-//! The format of a chunk. All numbers are little-endian.
+//! The framing of a snapshot chunk. All numbers are little-endian.
+//!
+//! A snapshot stream consists of an *opening* chunk with the snapshot's metadata, chunks of *cells*
+//! (table rows and versions of keys), and an empty *closing* chunk.
 //!
 //! | offset | size | meaning |
 //! |---|---|---|
@@ -7,8 +10,8 @@
 //! | 9 | 1 | kind: 0 opening, 1 cells, 2 closing |
 //! | 10 | 2 | zeros |
 //! | 12 | 4 | length of the payload |
-//! | 16 | 8 | name of the snapshot: the hash of the opening's payload |
-//! | 24 | 8 | cells in all chunks before |
+//! | 16 | 8 | snapshot id: the hash of the opening's payload |
+//! | 24 | 8 | number of cells in all earlier chunks |
 //! | 32 | 8 | hash of the stream before this chunk |
 //! | 40 | | payload |
 //! | | 4 | CRC-32C of everything before it |
@@ -20,15 +23,15 @@ use super::fold;
 
 const MAGIC: &[u8; 8] = b"revdsnap";
 pub(super) const FORMAT: u8 = 1;
-/// How many bytes at the start of a chunk are needed to know its length.
+/// The size of a chunk header, which is enough to determine the chunk's length.
 pub const SNAPSHOT_HEADER_BYTES: usize = 40;
 const CHECKSUM_BYTES: usize = 4;
 /// The largest size that can be requested for a chunk. A single cell may be longer.
 pub(super) const BUDGET_MAX: usize = 64 << 20;
-/// The longest cell: the longest value and head, and their numbers.
+/// The size of the largest cell: the largest value and head, plus the cell's own fields.
 const PAYLOAD_MAX: usize = VALUE_BYTES_MAX + HEAD_BYTES_MAX + 64;
-/// The longest note of the owner. An import stores it together with its progress in a note of the
-/// tree, which has a limit.
+/// The maximum size of the owner's note. An import stores it, together with its progress, in the
+/// tree's size-limited checkpoint metadata.
 pub(super) const NOTE_MAX: usize = 60 << 10;
 
 /// The kind of a chunk.
@@ -44,29 +47,29 @@ pub(super) enum Kind {
 
 /// The position of a chunk in its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stand {
+pub(super) struct StreamPos {
     pub(super) id: u64,
     pub(super) cells: u64,
     pub(super) hash: u64,
 }
 
-/// A chunk with a correct checksum.
+/// A chunk whose checksum has been verified.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Chunk<'a> {
     pub(super) kind: Kind,
-    pub(super) before: Stand,
+    pub(super) before: StreamPos,
     pub(super) payload: &'a [u8],
 }
 
-/// A buffer with room for the header before the payload.
+/// Allocates a chunk buffer, with the header zeroed and capacity for `payload` bytes.
 pub(super) fn blank(payload: usize) -> Vec<u8> {
     let mut buffer = Vec::with_capacity(SNAPSHOT_HEADER_BYTES + payload + CHECKSUM_BYTES);
     buffer.resize(SNAPSHOT_HEADER_BYTES, 0);
     buffer
 }
 
-/// Completes a buffer from [`blank`] after the payload was appended.
-pub(super) fn seal(mut buffer: Vec<u8>, kind: Kind, before: Stand) -> Vec<u8> {
+/// Fills in the header and checksum of a buffer from [`blank`], after the payload was appended.
+pub(super) fn seal(mut buffer: Vec<u8>, kind: Kind, before: StreamPos) -> Vec<u8> {
     let payload = buffer.len() - SNAPSHOT_HEADER_BYTES;
     let len = u32::try_from(payload).expect("a payload is at most 65 MiB long");
     buffer[..8].copy_from_slice(MAGIC);
@@ -81,12 +84,12 @@ pub(super) fn seal(mut buffer: Vec<u8>, kind: Kind, before: Stand) -> Vec<u8> {
     buffer
 }
 
-/// The length of the chunk that begins with `header`. Use it to read chunks from a file or a
-/// connection.
+/// Returns the length of the chunk that starts with `header`. Use it to read chunks from a file or
+/// a connection.
 ///
 /// # Errors
-/// [`ChunkError`] if there are fewer than [`SNAPSHOT_HEADER_BYTES`], or if they are not the
-/// beginning of a chunk.
+/// [`ChunkError`] if `header` is shorter than [`SNAPSHOT_HEADER_BYTES`], or is not a valid chunk
+/// header.
 pub fn snapshot_chunk_len(header: &[u8]) -> Result<usize, ChunkError> {
     if header.len() < SNAPSHOT_HEADER_BYTES {
         let expected = SNAPSHOT_HEADER_BYTES;
@@ -98,7 +101,7 @@ pub fn snapshot_chunk_len(header: &[u8]) -> Result<usize, ChunkError> {
     if header[8] != FORMAT {
         return Err(ChunkError::Format { found: header[8], known: FORMAT });
     }
-    let len = header[12..16].try_into().map(u32::from_le_bytes).expect("four bytes");
+    let len = header[12..16].try_into().map(u32::from_le_bytes).expect("the slice is 4 bytes long");
     let payload = usize::try_from(len).unwrap_or(usize::MAX);
     if payload > PAYLOAD_MAX {
         return Err(ChunkError::TooLarge { bytes: payload, limit: PAYLOAD_MAX });
@@ -107,21 +110,22 @@ pub fn snapshot_chunk_len(header: &[u8]) -> Result<usize, ChunkError> {
 }
 
 impl<'a> Chunk<'a> {
-    /// Checks the format of a chunk.
+    /// Parses a chunk and verifies its checksum.
     pub(super) fn open(bytes: &'a [u8]) -> Result<Self, ChunkError> {
         let expected = snapshot_chunk_len(bytes)?;
         if bytes.len() != expected {
             return Err(ChunkError::Length { expected, found: bytes.len() });
         }
         let (sealed, checksum) = bytes.split_at(expected - CHECKSUM_BYTES);
-        let found = checksum.try_into().map(u32::from_le_bytes).expect("four bytes");
+        let found = checksum.try_into().map(u32::from_le_bytes).expect("the slice is 4 bytes long");
         let expected = crc32c::crc32c(sealed);
         if found != expected {
             return Err(ChunkError::Checksum { expected, found });
         }
-        let number =
-            |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
-        let before = Stand { id: number(16), cells: number(24), hash: number(32) };
+        let number = |at: usize| {
+            u64::from_le_bytes(bytes[at..at + 8].try_into().expect("the slice is 8 bytes long"))
+        };
+        let before = StreamPos { id: number(16), cells: number(24), hash: number(32) };
         let malformed = |what| ChunkError::Malformed { cell: before.cells, what };
         let kind = match sealed[9] {
             0 => Kind::Opening,
@@ -130,7 +134,7 @@ impl<'a> Chunk<'a> {
             _ => return Err(malformed("unknown kind of chunk")),
         };
         if sealed[10..12] != [0, 0] {
-            return Err(malformed("zeros are missing from the header"));
+            return Err(malformed("reserved header bytes are not zero"));
         }
         Ok(Self { kind, before, payload: &sealed[SNAPSHOT_HEADER_BYTES..] })
     }
@@ -153,20 +157,20 @@ impl Opening {
 
     /// Decodes the payload of the first chunk. The error says what is wrong.
     pub(super) fn decode(payload: &[u8]) -> Result<Self, &'static str> {
-        let short = "the opening is cut short";
+        let short = "the first chunk's payload is truncated";
         let (revision, rest) = payload.split_first_chunk().ok_or(short)?;
         let (compacted, note) = rest.split_first_chunk().ok_or(short)?;
         let (revision, compacted) = (i64::from_le_bytes(*revision), i64::from_le_bytes(*compacted));
         if revision < 1 || compacted < -1 || compacted > revision {
-            return Err("the revisions of the opening contradict each other");
+            return Err("the first chunk has an invalid revision or compact revision");
         }
         if note.len() > NOTE_MAX {
-            return Err("the note is too long");
+            return Err("the application's snapshot metadata is too long");
         }
         Ok(Self { revision, compacted, note: note.to_vec() })
     }
 
-    /// The name of the snapshot. The hash of its stream starts with this value.
+    /// The snapshot id, which is also the initial value of the stream hash.
     pub(super) fn id(&self) -> u64 {
         fold(0, &self.encode())
     }

@@ -1,35 +1,35 @@
-//! Why a snapshot cannot be exported or imported.
+//! Errors of snapshot export and import.
 
 use thiserror::Error;
 
 use crate::error::{Fatal, OpenError};
 
-/// Why an export has ended.
+/// Why an export failed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ExportError {
     /// The store has released its exports
     /// ([`Store::release_exports`](crate::Store::release_exports)), so compaction may have removed
     /// records that the stream still needs.
-    #[error("the snapshot was given up, so that compaction can go on")]
+    #[error("snapshot export was cancelled so that compaction can continue")]
     Released,
-    /// The store has as many exports as it allows.
-    #[error("{0} snapshots are being exported, which is the most")]
+    /// The store has reached its limit of concurrent exports.
+    #[error("too many concurrent snapshot exports: the limit is {0}")]
     TooMany(usize),
     /// The owner's note is too long for a snapshot.
-    #[error("a note of {bytes} bytes is too long for a snapshot: the limit is {limit}")]
+    #[error("snapshot metadata of {bytes} bytes exceeds the limit of {limit}")]
     NoteTooLong {
         /// The length of the note.
         bytes: usize,
-        /// The greatest allowed length.
+        /// The maximum length.
         limit: usize,
     },
     /// The position belongs to another snapshot.
-    #[error("cannot go on with snapshot {expected:016x} from a position in {found:016x}")]
+    #[error("cannot resume snapshot {expected:016x} from a position in snapshot {found:016x}")]
     OtherSnapshot {
-        /// The name of this snapshot.
+        /// The id of this snapshot.
         expected: u64,
-        /// The name of the other snapshot.
+        /// The id of the other snapshot.
         found: u64,
     },
     /// Storage failed.
@@ -37,80 +37,80 @@ pub enum ExportError {
     Fatal(#[from] Fatal),
 }
 
-/// Why bytes are not the next chunk. The import has not changed.
+/// Why a chunk was rejected. The import is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ChunkError {
-    /// There are fewer or more bytes than the chunk must have.
-    #[error("a snapshot's chunk has {found} bytes where {expected} were expected")]
+    /// The chunk is truncated or has trailing bytes.
+    #[error("snapshot chunk has {found} bytes, expected {expected}")]
     Length {
         /// The length according to the header, or the length of a header.
         expected: usize,
         /// The number of bytes.
         found: usize,
     },
-    /// The bytes are not the beginning of a chunk.
-    #[error("this is no chunk of a snapshot")]
+    /// The data does not start with the chunk magic number.
+    #[error("not a snapshot chunk: wrong magic number")]
     Magic,
     /// The format of the chunk is unknown.
-    #[error("a snapshot's chunk has format {found}, this program knows format {known}")]
+    #[error("snapshot chunk has format {found}, but this release supports format {known}")]
     Format {
         /// The format of the chunk.
         found: u8,
         /// The format that this crate reads and writes.
         known: u8,
     },
-    /// The length in the header is impossible.
-    #[error("a snapshot's chunk says it holds {bytes} bytes: the limit is {limit}")]
+    /// The length in the header exceeds the limit.
+    #[error("snapshot chunk declares {bytes} bytes, which exceeds the limit of {limit}")]
     TooLarge {
         /// The length of the payload according to the header.
         bytes: usize,
-        /// The greatest allowed length.
+        /// The maximum length.
         limit: usize,
     },
-    /// The checksum does not match, so the bytes have changed.
-    #[error("a snapshot's chunk has checksum {found:08x}, its bytes give {expected:08x}")]
+    /// The checksum does not match, so the chunk is corrupt.
+    #[error("snapshot chunk is corrupt: stored checksum {found:08x}, computed {expected:08x}")]
     Checksum {
-        /// The checksum of the bytes.
+        /// The computed checksum.
         expected: u32,
-        /// The checksum at the end of the chunk.
+        /// The checksum stored in the chunk.
         found: u32,
     },
     /// The chunk belongs to another snapshot.
-    #[error("a chunk of snapshot {found:016x} arrived within snapshot {expected:016x}")]
+    #[error("received a chunk of snapshot {found:016x} while importing {expected:016x}")]
     OtherSnapshot {
-        /// The name of the snapshot that is being imported.
+        /// The id of the snapshot that is being imported.
         expected: u64,
-        /// The name of the chunk's snapshot.
+        /// The snapshot id in the chunk.
         found: u64,
     },
     /// A chunk is missing, repeated or out of order.
-    #[error("a chunk that follows {found} cells of the snapshot arrived after {expected}")]
+    #[error("snapshot chunk is out of order: it starts at record {found}, expected {expected}")]
     OutOfOrder {
-        /// How many cells are imported.
+        /// The number of cells imported so far.
         expected: u64,
-        /// How many cells come before this chunk.
+        /// The number of cells that precede this chunk.
         found: u64,
     },
-    /// The cells before this chunk are not those that the exporter sent.
-    #[error("after {cells} cells the hash of the snapshot is {found:016x}, not {expected:016x}")]
+    /// The imported cells differ from those that the exporter sent before this chunk.
+    #[error("snapshot hash after {cells} records is {found:016x}, expected {expected:016x}")]
     Hash {
-        /// How many cells are imported.
+        /// The number of cells imported so far.
         cells: u64,
         /// The hash of the imported cells.
         expected: u64,
         /// The hash in the chunk.
         found: u64,
     },
-    /// The checksums are correct, but the content is not allowed.
-    #[error("the snapshot is malformed at cell {cell}: {what}")]
+    /// The checksums are correct, but the content is invalid.
+    #[error("the snapshot is malformed at record {cell}: {what}")]
     Malformed {
-        /// The number of the cell, from 0.
+        /// The index of the cell, from 0.
         cell: u64,
-        /// Why it is not allowed.
+        /// Why it is invalid.
         what: &'static str,
     },
-    /// The snapshot is complete already.
+    /// The snapshot is already complete.
     #[error("a chunk arrived after the end of the snapshot")]
     Ended,
 }
@@ -119,37 +119,37 @@ pub enum ChunkError {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ImportError {
-    /// The bytes are not the next chunk. Nothing was changed, and the import can go on with the
-    /// correct chunk.
+    /// The chunk was rejected. Nothing was changed, and the import can continue with the correct
+    /// chunk.
     #[error(transparent)]
     Chunk(#[from] ChunkError),
-    /// A record that no store can have.
-    #[error("the record at revision {main}.{sub} cannot be: {what}")]
+    /// A record is invalid.
+    #[error("the record at revision {main}.{sub} is invalid: {what}")]
     Record {
         /// The revision.
         main: u64,
-        /// The number within the revision.
+        /// The sub-revision.
         sub: u64,
-        /// Why it cannot be.
+        /// Why it is invalid.
         what: &'static str,
     },
-    /// The file for the snapshot cannot be created.
-    #[error("the file for the snapshot cannot be made")]
+    /// The staging file cannot be created.
+    #[error("cannot create the snapshot's staging file: {0}")]
     Create(#[from] OpenError),
-    /// The file for the snapshot cannot be removed or renamed.
-    #[error("the file for the snapshot cannot be put in its place")]
+    /// The staging file cannot be found, removed or renamed.
+    #[error("cannot access, remove or install the snapshot's staging file: {0}")]
     Disk(#[from] revd_disk::Error),
-    /// A write to the tree failed, because there is no room or the disk has failed. The import has
-    /// ended. [`Import::begin`](crate::Import::begin) continues from what is durable.
-    #[error("the snapshot cannot be written")]
+    /// A write to the tree failed, because the disk is full or has failed. This import cannot
+    /// continue; [`Import::begin`](crate::Import::begin) resumes from what is durable.
+    #[error("cannot write the snapshot: {0}")]
     Write(#[from] revd_btree::Error),
     /// An earlier write has failed.
-    #[error("an earlier write failed, the import must be begun again")]
+    #[error("an earlier write failed: restart the snapshot import")]
     Failed,
     /// The last chunk has not arrived yet.
-    #[error("the snapshot is not complete after {cells} cells")]
+    #[error("the snapshot is incomplete: only {cells} records were received")]
     Unfinished {
-        /// How many cells are imported.
+        /// The number of cells imported so far.
         cells: u64,
     },
 }

@@ -1,11 +1,11 @@
-//! Export: a published state as a stream of chunks.
+//! Snapshot export: streams the state of the store at one revision as a sequence of chunks.
 
 use std::sync::Arc;
 
 use revd_btree::{Key, Pin, Record, Table};
 
 use super::cell::{Cell, HISTORY, tables};
-use super::chunk::{BUDGET_MAX, Kind, NOTE_MAX, Opening, Stand, blank, seal};
+use super::chunk::{BUDGET_MAX, Kind, NOTE_MAX, Opening, StreamPos, blank, seal};
 use super::error::ExportError;
 use super::floors::{EXPORTS_MAX, Floors, Hold};
 use super::fold;
@@ -17,11 +17,11 @@ use crate::record;
 use crate::store::OWNER_TABLES;
 use crate::view::View;
 
-/// The most records that are visited under one pin. So a pin ends within milliseconds, however many
-/// compacted records there are.
-const LOOKS_MAX: usize = 64 * 1024;
+/// The maximum number of records visited under one pin, so that the pin is released within
+/// milliseconds however many compacted records are skipped.
+const RECORDS_PER_PIN_MAX: usize = 64 * 1024;
 
-/// Where the next chunk begins.
+/// Where the next chunk starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     Opening,
@@ -33,19 +33,19 @@ enum Next {
     Nothing,
 }
 
-/// A snapshot that is being exported; made by [`Store::export`](crate::Store::export).
+/// A snapshot export in progress, created by [`Store::export`](crate::Store::export).
 ///
-/// It may be used on any thread while the store goes on. As long as it exists, sweeps wait that
-/// would remove records of the snapshot. Memory also holds the old state of the parts of the index
-/// that change.
+/// It may be used on any thread while the store continues. While it exists, sweeps that would
+/// remove the snapshot's records are postponed. It also keeps the old versions of changed index
+/// nodes in memory.
 #[derive(Debug)]
-#[must_use = "compaction waits as long as this exists"]
+#[must_use = "compacted records are not removed while this export exists"]
 pub struct Export {
     view: View,
     hold: Hold,
     opening: Opening,
-    /// The index of the exported state. It tells which records up to the floor belong to the
-    /// snapshot.
+    /// The index of the exported state, which determines the records at or below the floor that
+    /// belong to the snapshot.
     keys: Map<Entries>,
     edit: Option<EditRow>,
     id: u64,
@@ -54,25 +54,25 @@ pub struct Export {
     hash: u64,
 }
 
-/// What a snapshot has in the place of a row of the store's owner; `None` if it has nothing.
+/// Rewrites one of the owner's rows for a snapshot, or omits it by returning `None`.
 pub type EditRow = fn(Table, Key, &[u8]) -> Option<Vec<u8>>;
 
-/// A chunk that is being filled.
-struct Filling {
+/// A chunk that is being built.
+struct ChunkBuilder {
     buffer: Vec<u8>,
-    /// The wanted length of the payload.
+    /// The target payload size.
     budget: usize,
     cells: u64,
     hash: u64,
 }
 
-impl Filling {
+impl ChunkBuilder {
     fn payload(&self) -> usize {
         self.buffer.len() - super::SNAPSHOT_HEADER_BYTES
     }
 
-    /// False if so many bytes exceed the wanted length, unless the payload is empty.
-    fn has_room(&self, len: usize) -> bool {
+    /// Whether `len` more bytes fit within the target size. An empty payload accepts any size.
+    fn has_space(&self, len: usize) -> bool {
         self.payload() == 0 || self.payload() + len <= self.budget
     }
 
@@ -103,7 +103,8 @@ impl Export {
         Ok(Self { view, hold, opening, keys, edit, id, next, cells: 0, hash: id })
     }
 
-    /// Changes rows of the store's owner in the stream. Whoever continues it changes them alike.
+    /// Applies `edit` to the owner's rows in the stream. An exporter that resumes the stream must
+    /// use the same function.
     pub fn editing(self, edit: EditRow) -> Self {
         Self { edit: Some(edit), ..self }
     }
@@ -120,7 +121,7 @@ impl Export {
         self.opening.compacted
     }
 
-    /// Continues after `position`, which an import of this snapshot has reached. Its earlier chunks
+    /// Resumes after `position`, which an import of this snapshot has reached. The earlier chunks
     /// may have come from another replica.
     ///
     /// # Errors
@@ -136,28 +137,28 @@ impl Export {
         Ok(())
     }
 
-    /// The next chunk, with about `budget` bytes. The most are 64 MiB, and a longer record has a
-    /// chunk of its own. `None` after the last chunk. After an error the same chunk can be
-    /// requested again.
+    /// Returns the next chunk, of about `budget` bytes, or `None` after the last one. The budget is
+    /// capped at 64 MiB, and a record that exceeds it gets its own chunk. After an error the call
+    /// can be retried.
     ///
     /// # Errors
     /// [`ExportError::Released`]; [`ExportError::Fatal`] if storage fails.
     pub fn next_chunk(&mut self, budget: usize) -> Result<Option<Vec<u8>>, ExportError> {
-        let before = Stand { id: self.id, cells: self.cells, hash: self.hash };
+        let before = StreamPos { id: self.id, cells: self.cells, hash: self.hash };
         let budget = budget.min(BUDGET_MAX);
-        let mut filling =
-            Filling { buffer: blank(budget), budget, cells: self.cells, hash: self.hash };
+        let mut chunk =
+            ChunkBuilder { buffer: blank(budget), budget, cells: self.cells, hash: self.hash };
         let mut next = self.next;
         let kind = match next {
             Next::Nothing => return Ok(None),
             Next::Opening => {
-                filling.buffer.extend_from_slice(&self.opening.encode());
+                chunk.buffer.extend_from_slice(&self.opening.encode());
                 next = Next::Row(0, Key::MIN);
                 Kind::Opening
             }
             _ => {
-                self.fill(&mut filling, &mut next)?;
-                if filling.payload() > 0 {
+                self.fill(&mut chunk, &mut next)?;
+                if chunk.payload() > 0 {
                     Kind::Cells
                 } else {
                     next = Next::Nothing;
@@ -169,14 +170,14 @@ impl Export {
             self.hold.drop_tables();
         }
         self.next = next;
-        (self.cells, self.hash) = (filling.cells, filling.hash);
-        Ok(Some(seal(filling.buffer, kind, before)))
+        (self.cells, self.hash) = (chunk.cells, chunk.hash);
+        Ok(Some(seal(chunk.buffer, kind, before)))
     }
 
     /// Adds cells to the chunk until it is full or no cell is left.
-    fn fill(&self, filling: &mut Filling, next: &mut Next) -> Result<(), ExportError> {
+    fn fill(&self, chunk: &mut ChunkBuilder, next: &mut Next) -> Result<(), ExportError> {
         if let Next::Row(table, from) = *next {
-            if let Some(at) = self.fill_rows(filling, table, from)? {
+            if let Some(at) = self.fill_rows(chunk, table, from)? {
                 *next = at;
                 return Ok(());
             }
@@ -184,15 +185,15 @@ impl Export {
         }
         let mut is_full = false;
         while let (Next::Record(from), false) = (*next, is_full) {
-            (*next, is_full) = self.fill_records(filling, from)?;
+            (*next, is_full) = self.fill_records(chunk, from)?;
         }
         Ok(())
     }
 
-    /// Adds rows from `from` on. Returns the first one for which there is no room.
+    /// Adds rows from `from` on. Returns the first row that does not fit.
     fn fill_rows(
         &self,
-        filling: &mut Filling,
+        chunk: &mut ChunkBuilder,
         first: u8,
         from: Key,
     ) -> Result<Option<Next>, ExportError> {
@@ -208,48 +209,52 @@ impl Export {
                     value = edited;
                 }
                 let cell = Cell { table: table.0, key, head: &[], value };
-                if !filling.has_room(Cell::len(key, 0, value.len())) {
+                if !chunk.has_space(Cell::len(key, 0, value.len())) {
                     return Ok(Some(Next::Row(table.0, key)));
                 }
-                filling.push(&cell);
+                chunk.push(&cell);
             }
         }
         Ok(None)
     }
 
-    /// Adds records from `from` on, as many as one pin may cover. Returns what comes next, and
+    /// Adds records from `from` on, up to the limit for one pin. Returns what comes next, and
     /// whether the chunk is full.
-    fn fill_records(&self, filling: &mut Filling, from: Key) -> Result<(Next, bool), ExportError> {
+    fn fill_records(
+        &self,
+        chunk: &mut ChunkBuilder,
+        from: Key,
+    ) -> Result<(Next, bool), ExportError> {
         let (next, is_full) = self.scan(from, &mut |stored| {
             let (head, len) = (stored.head, stored.value_len());
-            if !filling.has_room(Cell::len(stored.key, head.len(), len)) {
+            if !chunk.has_space(Cell::len(stored.key, head.len(), len)) {
                 return Ok(false);
             }
             let value = stored.value()?;
-            filling.push(&Cell { table: HISTORY, key: stored.key, head, value });
+            chunk.push(&Cell { table: HISTORY, key: stored.key, head, value });
             Ok(true)
         })?;
         Ok((next.map_or(Next::Closing, Next::Record), is_full))
     }
 
-    /// Gives the records of the snapshot to `take`, from `from` on: as many as one pin may cover,
-    /// or until it refuses one. Returns the next record, and whether it was refused.
+    /// Passes the snapshot's records from `from` on to `take`, until it returns false or the limit
+    /// for one pin is reached. Returns the next record, and whether `take` stopped the scan.
     pub(super) fn scan(
         &self,
         from: Key,
         take: &mut dyn FnMut(&Record<'_>) -> Result<bool, Fatal>,
     ) -> Result<(Option<Key>, bool), ExportError> {
         let pin = self.view.pin();
-        // Check this after taking the pin. The pin still has everything that is swept later.
+        // Check this after taking the pin, which protects everything that is swept later.
         if !self.hold.is_valid() {
             return Err(ExportError::Released);
         }
-        for (looks, stored) in pin.history(from).enumerate() {
+        for (visited, stored) in pin.history(from).enumerate() {
             let stored = stored.map_err(Fatal::from)?;
             if stored.key.main > self.opening.revision as u64 {
                 break;
             }
-            if looks == LOOKS_MAX {
+            if visited == RECORDS_PER_PIN_MAX {
                 return Ok((Some(stored.key), false));
             }
             if self.is_kept(&stored)? && !take(&stored)? {
@@ -264,21 +269,21 @@ impl Export {
         self.hold.tables().ok_or(ExportError::Released)
     }
 
-    /// Lets go of the state of the tables, once nobody needs their rows any more. Until then, pages
-    /// that are replaced meanwhile stay on the disk.
+    /// Releases the pinned state of the tables. Call this once their rows are no longer needed;
+    /// until then, replaced pages cannot be freed.
     pub fn drop_tables(&self) {
         self.hold.drop_tables();
     }
 
-    /// Rule 7.5: the snapshot has every record above the floor, and the newest record of each key
-    /// up to the floor, whether or not a sweep has removed the others.
+    /// Whether the snapshot includes a record. It has every record above the floor, and the newest
+    /// record of each key at or below it, whether or not a sweep has removed the others.
     fn is_kept(&self, stored: &Record<'_>) -> Result<bool, Fatal> {
         let floor = self.opening.compacted;
         if stored.key.main as i64 > floor {
             return Ok(true);
         }
-        let place = record::place(stored.key)?;
+        let pos = record::pos(stored.key)?;
         let entry = self.keys.get(record::user_key(stored)?);
-        Ok(entry.and_then(|entry| entry.survivor(floor as u64)) == Some(place))
+        Ok(entry.and_then(|entry| entry.survivor(floor as u64)) == Some(pos))
     }
 }

@@ -1,4 +1,4 @@
-//! Fill: a new store from records whose revisions are given.
+//! Bulk loading of a new store from records with given revisions, as when migrating or restoring.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,27 +6,27 @@ use std::sync::Arc;
 use revd_btree::{Key, Table};
 use revd_disk::Disk;
 
-use super::beside::Beside;
 use super::cell::tables;
 use super::error::ImportError;
+use super::staging::StagingTree;
 use crate::Options;
 use crate::key_value::{KeyValueRef, LeaseId};
 use crate::leases::Lease;
 use crate::record::{self, PUT, TOMBSTONE};
 use crate::store::{LEASES, describe_import};
 
-/// How far a store was compacted.
+/// A store's compaction progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compactions {
-    /// The last compaction; `None` if there was none.
+    /// The last scheduled compaction; `None` if there was none.
     pub scheduled: Option<i64>,
-    /// The last one that has removed everything it should. The store goes on with the other one.
+    /// The last finished compaction. If it is older than `scheduled`, the store resumes that one.
     pub finished: Option<i64>,
 }
 
-/// A store that is made from the history of another one, under the same revisions.
+/// Builds a store from another store's history, preserving its revisions.
 ///
-/// It is written to a file beside the store's, as by an [`Import`](crate::Import).
+/// Like an [`Import`](crate::Import), it writes to a staging file next to the store's file.
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
@@ -49,26 +49,26 @@ pub struct Compactions {
 /// ```
 #[derive(Debug)]
 pub struct Fill {
-    beside: Beside,
+    staging: StagingTree,
     /// The revision of the last record, main and sub.
     last: (u64, u64),
     head: Vec<u8>,
 }
 
 impl Fill {
-    /// Begins to write a store that will be at `path`.
+    /// Starts writing a store that will be installed at `path`.
     ///
     /// # Errors
     /// [`ImportError::Create`] or [`ImportError::Disk`] if the file cannot be created.
     pub fn begin(disk: Arc<dyn Disk>, path: &Path, options: &Options) -> Result<Self, ImportError> {
         let path = &*disk.absolute(path)?;
-        let beside = Beside::create(disk, path, options)?;
-        Ok(Self::going_on(beside, (0, 0)))
+        let staging = StagingTree::create(disk, path, options)?;
+        Ok(Self::resume_after(staging, (0, 0)))
     }
 
-    /// Goes on behind a record.
-    pub(super) fn going_on(beside: Beside, last: (u64, u64)) -> Self {
-        Self { beside, last, head: Vec::new() }
+    /// Continues after the record `last`.
+    pub(super) fn resume_after(staging: StagingTree, last: (u64, u64)) -> Self {
+        Self { staging, last, head: Vec::new() }
     }
 
     /// The revision of the last record; 0 if there is none.
@@ -77,38 +77,41 @@ impl Fill {
         self.last.0 as i64
     }
 
-    /// Adds a lease. Keys of leases that are not added belong to none.
+    /// Adds a lease. A key whose lease is never added is not attached to any lease.
     ///
     /// # Errors
-    /// [`ImportError::Write`]; the fill has ended.
+    /// [`ImportError::Write`]; the fill cannot continue.
     pub fn lease(&mut self, id: LeaseId, lease: Lease) -> Result<(), ImportError> {
         let key = Key { main: id.0 as u64, sub: 0, kind: 0 };
-        Ok(self.beside.tree.put(LEASES, key, &lease.encode())?)
+        Ok(self.staging.tree.put(LEASES, key, &lease.encode())?)
     }
 
-    /// Adds a row to a table of the store's owner.
+    /// Adds a row to one of the owner's tables.
     ///
     /// # Errors
-    /// [`ImportError::Write`]; the fill has ended.
+    /// [`ImportError::Write`]; the fill cannot continue.
     ///
     /// # Panics
-    /// The table is none of the owner's.
+    /// If `table` is not one of the owner's.
     pub fn row(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), ImportError> {
-        assert!(table != LEASES && tables().any(|owned| owned == table), "no table of the owner");
-        Ok(self.beside.tree.put(table, key, value)?)
+        assert!(
+            table != LEASES && tables().any(|owned| owned == table),
+            "the table must be one of the application's tables (8 to 15)"
+        );
+        Ok(self.staging.tree.put(table, key, value)?)
     }
 
-    /// Adds a version of a key, written at its `mod_revision` as change number `sub`. Revisions
-    /// rise from call to call.
+    /// Adds a version of a key, at its `mod_revision` and sub-revision `sub`. Revisions must
+    /// increase from call to call.
     ///
     /// # Errors
-    /// [`ImportError::Record`]: no store can have this, and nothing was added. After any other
-    /// error the fill has ended.
+    /// [`ImportError::Record`] if the record is invalid; nothing was added. After any other error
+    /// the fill cannot continue.
     pub fn put(&mut self, sub: u64, kv: KeyValueRef<'_>) -> Result<(), ImportError> {
         self.record(sub, true, kv)
     }
 
-    /// Adds the deletion of a key, at a revision, main and sub.
+    /// Adds a tombstone for `key` at `revision`, given as (main, sub).
     ///
     /// # Errors
     /// As [`Fill::put`].
@@ -120,24 +123,23 @@ impl Fill {
 
     fn record(&mut self, sub: u64, is_put: bool, kv: KeyValueRef<'_>) -> Result<(), ImportError> {
         let bad = |what| ImportError::Record { main: kv.mod_revision as u64, sub, what };
-        let (main, sub) = record::check_given(self.last, (is_put, sub), kv).map_err(bad)?;
+        let (main, sub) = record::check_external(self.last, (is_put, sub), kv).map_err(bad)?;
         let stored = record::encode(is_put, kv, &mut self.head);
         let key = Key { main, sub, kind: if is_put { PUT } else { TOMBSTONE } };
-        self.beside.tree.append(key, &self.head, &stored)?;
+        self.staging.tree.append(key, &self.head, &stored)?;
         self.last = (main, sub);
-        self.beside.wrote(self.head.len() + stored.len(), Vec::new)
+        self.staging.wrote(self.head.len() + stored.len(), Vec::new)
     }
 
-    /// Makes everything durable, and puts it into its place. `note` is what the store's owner will
-    /// find.
+    /// Makes the store durable and installs it, with `note` as its checkpoint metadata.
     ///
     /// # Errors
-    /// [`ImportError`]. After a crash there is no store, or all of it.
+    /// [`ImportError`]. After a crash the store is either complete or absent.
     pub fn finish(mut self, compactions: Compactions, note: &[u8]) -> Result<(), ImportError> {
         let [scheduled, finished] =
             [compactions.scheduled, compactions.finished].map(|at| at.unwrap_or(-1));
-        describe_import(&mut self.beside.tree, scheduled.max(finished), finished)?;
-        self.beside.save(note)?;
-        self.beside.close().install()
+        describe_import(&mut self.staging.tree, scheduled.max(finished), finished)?;
+        self.staging.save(note)?;
+        self.staging.close().install()
     }
 }

@@ -1,8 +1,8 @@
-//! The compaction floors that exports hold.
+//! Tracks the compact revision (*floor*) at which each running snapshot export started.
 //!
-//! A sweep would remove records that an export with a lower floor still has to send. So no sweep is
-//! planned while there is such an export. If this takes too long, the owner of the store releases
-//! all exports. This crate has no clock.
+//! After a later compaction, removing the compacted records would delete data that such an export
+//! has yet to send. The removal is therefore postponed while the export exists. This crate has no
+//! clock, so if an export takes too long, the application must cancel it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use revd_btree::Pin;
 
 use crate::lock::Mutex;
 
-/// The most exports at the same time.
+/// The maximum number of concurrent exports.
 pub(crate) const EXPORTS_MAX: usize = 16;
 
 /// What an export holds.
@@ -28,7 +28,7 @@ struct All {
     next: u64,
 }
 
-/// All floors that exports of a store hold.
+/// The floors held by all exports of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Floors {
     all: Mutex<All>,
@@ -72,8 +72,8 @@ pub(super) struct Hold {
 }
 
 impl Hold {
-    /// False after the hold was released. If this is true, a pin that was taken before the call has
-    /// everything above the floor.
+    /// False once the hold was released. If true, a pin taken before this call covers everything
+    /// above the floor.
     pub(super) fn is_valid(&self) -> bool {
         self.floors.all.lock().held.contains_key(&self.number)
     }

@@ -1,4 +1,5 @@
-//! Import: chunks are written to a new tree, beside the one that it will replace.
+//! Snapshot import: verifies chunks and writes their content to a temporary B-tree file, which then
+//! replaces the store's file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,25 +7,26 @@ use std::sync::Arc;
 use revd_btree::{Key, Table};
 use revd_disk::Disk;
 
-use super::beside::{self, Beside, Finished};
 use super::cell::{Cell, HISTORY};
-use super::chunk::{Chunk, Kind, Opening, Stand};
+use super::chunk::{Chunk, Kind, Opening, StreamPos};
 use super::error::{ChunkError, ImportError};
 use super::fill::{Compactions, Fill};
 use super::fold;
 use super::position::SnapshotPosition;
+use super::staging::{self, Finished, StagingTree};
 use crate::Options;
 use crate::key_value::Revision;
 use crate::store::describe_import;
 
-/// The beginning of the note in an unfinished import. The position and the opening follow.
+/// The prefix of an unfinished import's checkpoint metadata. The table, the position and the
+/// opening follow.
 const UNFINISHED: &[u8; 8] = b"revdpart";
 
 /// The progress of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Progress {
     opening: Opening,
-    stand: Stand,
+    stream_pos: StreamPos,
     /// The table of the last cell; 0 before the first cell.
     table: u8,
     key: Key,
@@ -37,10 +39,10 @@ enum Stage {
     Ended(Progress),
 }
 
-/// A snapshot that is being imported.
+/// A snapshot import in progress.
 ///
-/// The import writes to a file beside the store's, with the same name and `.import` appended. If
-/// the import is dropped before its end, the file stays, and [`Import::begin`] continues with it.
+/// It writes to a staging file named after the store's file, with `.import` appended. If the import
+/// is dropped before it finishes, the file stays, and [`Import::begin`] resumes from it.
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
@@ -66,28 +68,28 @@ enum Stage {
 /// ```
 #[derive(Debug)]
 pub struct Import {
-    beside: Beside,
+    staging: StagingTree,
     stage: Stage,
     has_failed: bool,
 }
 
 impl Import {
-    /// Starts an import for a store at `path`, or continues an unfinished one. [`Import::position`]
+    /// Starts an import for a store at `path`, or resumes an unfinished one. [`Import::position`]
     /// shows which.
     ///
     /// # Errors
     /// [`ImportError::Create`] or [`ImportError::Disk`] if the file cannot be created.
     pub fn begin(disk: Arc<dyn Disk>, path: &Path, options: Options) -> Result<Self, ImportError> {
         let path = &*disk.absolute(path)?;
-        let left = Beside::reopen(&disk, path, &options)?;
-        let unfinished = left.and_then(|beside| {
-            Progress::decode(beside.tree.note()).map(|progress| (beside, Stage::Open(progress)))
+        let left = StagingTree::reopen(&disk, path, &options)?;
+        let unfinished = left.and_then(|staging| {
+            Progress::decode(staging.tree.note()).map(|progress| (staging, Stage::Open(progress)))
         });
-        let (beside, stage) = match unfinished {
+        let (staging, stage) = match unfinished {
             Some(unfinished) => unfinished,
-            None => (Beside::create(disk, path, &options)?, Stage::Empty),
+            None => (StagingTree::create(disk, path, &options)?, Stage::Empty),
         };
-        Ok(Self { beside, stage, has_failed: false })
+        Ok(Self { staging, stage, has_failed: false })
     }
 
     /// Removes the files of an unfinished import for a store at `path`.
@@ -95,25 +97,25 @@ impl Import {
     /// # Errors
     /// [`ImportError::Disk`].
     pub fn clear(disk: &dyn Disk, path: &Path) -> Result<(), ImportError> {
-        beside::clear(disk, path)
+        staging::clear(disk, path)
     }
 
-    /// The position from which the exporter must continue
-    /// ([`Export::resume`](crate::Export::resume)). `None` until the first record of the history
-    /// has arrived. Until then an interrupted stream cannot be continued: remove what has arrived
-    /// ([`Import::clear`]), and start both again.
+    /// The position from which the exporter must resume
+    /// ([`Export::resume`](crate::Export::resume)). `None` until the first history record has
+    /// arrived. A stream interrupted before that cannot be resumed: call [`Import::clear`], and
+    /// restart both export and import.
     #[must_use]
     pub fn position(&self) -> Option<SnapshotPosition> {
         match &self.stage {
             Stage::Open(progress) if progress.table == HISTORY => {
-                let Stand { id, cells, hash } = progress.stand;
+                let StreamPos { id, cells, hash } = progress.stream_pos;
                 Some(SnapshotPosition { id, after: progress.key, cells, hash })
             }
             _ => None,
         }
     }
 
-    /// The note of the store's owner in the snapshot; `None` before the first chunk.
+    /// The owner's note in the snapshot; `None` before the first chunk.
     #[must_use]
     pub fn note(&self) -> Option<&[u8]> {
         match &self.stage {
@@ -128,11 +130,11 @@ impl Import {
         matches!(self.stage, Stage::Ended(_))
     }
 
-    /// Takes the next chunk. Some calls also make durable what has arrived so far.
+    /// Verifies and writes the next chunk. Some calls also make the progress so far durable.
     ///
     /// # Errors
-    /// [`ImportError::Chunk`]: the chunk is damaged or not the next one. Nothing was changed, and
-    /// the correct one can follow. [`ImportError::Write`]: the import has ended.
+    /// [`ImportError::Chunk`]: the chunk is corrupt or out of order. Nothing was changed, and the
+    /// correct one can follow. [`ImportError::Write`]: the import cannot continue.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), ImportError> {
         if self.has_failed {
             return Err(ImportError::Failed);
@@ -155,8 +157,8 @@ impl Import {
                 self.stage = Stage::Ended(progress.clone());
             }
             (Stage::Open(progress), Kind::Opening) => {
-                progress.verify_stand(&chunk)?;
-                let (expected, found) = (progress.stand.cells, 0);
+                progress.verify_stream_pos(&chunk)?;
+                let (expected, found) = (progress.stream_pos.cells, 0);
                 return Err(ChunkError::OutOfOrder { expected, found }.into());
             }
             (Stage::Ended(_), _) => return Err(ChunkError::Ended.into()),
@@ -164,8 +166,8 @@ impl Import {
         Ok(())
     }
 
-    /// The store with everything that was imported, to which rows can be added before it is
-    /// complete, and how far it is compacted.
+    /// Converts the complete import into a [`Fill`], so that rows can be added before it is
+    /// installed. Also returns its compaction progress.
     ///
     /// # Errors
     /// [`ImportError::Unfinished`] before the last chunk.
@@ -175,15 +177,16 @@ impl Import {
                 let floor = Some(progress.opening.compacted).filter(|floor| *floor >= 0);
                 let last = (progress.key.main, progress.key.sub);
                 let compactions = Compactions { scheduled: floor, finished: floor };
-                Ok((Fill::going_on(self.beside, last), compactions))
+                Ok((Fill::resume_after(self.staging, last), compactions))
             }
-            Stage::Open(progress) => Err(ImportError::Unfinished { cells: progress.stand.cells }),
+            Stage::Open(progress) => {
+                Err(ImportError::Unfinished { cells: progress.stream_pos.cells })
+            }
             Stage::Empty => Err(ImportError::Unfinished { cells: 0 }),
         }
     }
 
-    /// Makes the imported store durable. `note` is the one that its owner will find after opening
-    /// it.
+    /// Makes the imported store durable, with `note` as its checkpoint metadata.
     ///
     /// # Errors
     /// [`ImportError::Unfinished`] before the last chunk; [`ImportError::Write`].
@@ -193,35 +196,35 @@ impl Import {
         }
         let progress = match &self.stage {
             Stage::Ended(progress) => progress,
-            Stage::Open(Progress { stand: Stand { cells, .. }, .. }) => {
+            Stage::Open(Progress { stream_pos: StreamPos { cells, .. }, .. }) => {
                 return Err(ImportError::Unfinished { cells: *cells });
             }
             Stage::Empty => return Err(ImportError::Unfinished { cells: 0 }),
         };
-        let Progress { opening: Opening { revision, compacted, .. }, stand, .. } = *progress;
-        describe_import(&mut self.beside.tree, compacted, compacted)?;
-        self.beside.save(note)?;
-        let file = self.beside.close();
-        Ok(Imported { file, revision, compacted, cells: stand.cells, hash: stand.hash })
+        let Progress { opening: Opening { revision, compacted, .. }, stream_pos, .. } = *progress;
+        describe_import(&mut self.staging.tree, compacted, compacted)?;
+        self.staging.save(note)?;
+        let file = self.staging.close();
+        Ok(Imported { file, revision, compacted, cells: stream_pos.cells, hash: stream_pos.hash })
     }
 
-    /// Writes the cells of a checked chunk.
+    /// Writes the cells of a verified chunk.
     fn take(&mut self, payload: &[u8], len: usize, next: Progress) -> Result<(), ImportError> {
         let mut rest = payload;
         while let Some(cell) = Cell::decode(&mut rest) {
             if cell.table == HISTORY {
-                self.beside.tree.append(cell.key, cell.head, cell.value)?;
+                self.staging.tree.append(cell.key, cell.head, cell.value)?;
             } else {
-                self.beside.tree.put(Table(cell.table), cell.key, cell.value)?;
+                self.staging.tree.put(Table(cell.table), cell.key, cell.value)?;
             }
         }
-        self.beside.wrote(len, || next.encode())?;
+        self.staging.wrote(len, || next.encode())?;
         self.stage = Stage::Open(next);
         Ok(())
     }
 }
 
-/// A complete and durable snapshot that does not replace the store yet.
+/// A complete and durable snapshot that has not been installed yet.
 #[derive(Debug)]
 #[must_use = "the snapshot does not replace the store until it is installed"]
 pub struct Imported {
@@ -257,8 +260,8 @@ impl Imported {
         self.hash
     }
 
-    /// Replaces the store's file by the snapshot, in one step, which is durable when the call
-    /// returns. A store that has the old file open must not be used any more.
+    /// Atomically replaces the store's file with the snapshot, durably on return. A store that has
+    /// the old file open must no longer be used.
     ///
     /// # Errors
     /// [`ImportError::Disk`]. After a crash there is either the old file or the new one.
@@ -272,17 +275,17 @@ fn opened(chunk: &Chunk<'_>) -> Result<Progress, ChunkError> {
     let malformed = |what| ChunkError::Malformed { cell: 0, what };
     let opening = Opening::decode(chunk.payload).map_err(malformed)?;
     let id = opening.id();
-    let stand = Stand { id, cells: 0, hash: id };
-    if chunk.before != stand {
-        return Err(malformed("the opening does not give the name of the snapshot"));
+    let stream_pos = StreamPos { id, cells: 0, hash: id };
+    if chunk.before != stream_pos {
+        return Err(malformed("the first chunk does not match the snapshot id"));
     }
-    Ok(Progress { opening, stand, table: 0, key: Key::MIN })
+    Ok(Progress { opening, stream_pos, table: 0, key: Key::MIN })
 }
 
 impl Progress {
     /// Checks that a chunk continues this stream.
-    fn verify_stand(&self, chunk: &Chunk<'_>) -> Result<(), ChunkError> {
-        let (expected, found) = (self.stand, chunk.before);
+    fn verify_stream_pos(&self, chunk: &Chunk<'_>) -> Result<(), ChunkError> {
+        let (expected, found) = (self.stream_pos, chunk.before);
         if found.id != expected.id {
             return Err(ChunkError::OtherSnapshot { expected: expected.id, found: found.id });
         }
@@ -291,66 +294,69 @@ impl Progress {
         }
         if found.hash != expected.hash {
             let (expected, found) = (expected.hash, found.hash);
-            return Err(ChunkError::Hash { cells: self.stand.cells, expected, found });
+            return Err(ChunkError::Hash { cells: self.stream_pos.cells, expected, found });
         }
         Ok(())
     }
 
     /// Checks a chunk of cells. Returns the progress after these cells.
     fn verify(&self, chunk: &Chunk<'_>) -> Result<Progress, ChunkError> {
-        self.verify_stand(chunk)?;
+        self.verify_stream_pos(chunk)?;
         let mut next = self.clone();
         let mut rest = chunk.payload;
         let malformed = |cell, what| ChunkError::Malformed { cell, what };
         if rest.is_empty() {
-            return Err(malformed(next.stand.cells, "a chunk without cells"));
+            return Err(malformed(next.stream_pos.cells, "a data chunk contains no records"));
         }
         while !rest.is_empty() {
-            let number = next.stand.cells;
+            let number = next.stream_pos.cells;
             let start = rest;
-            let cell = Cell::decode(&mut rest).ok_or(malformed(number, "it is cut short"))?;
+            let cell =
+                Cell::decode(&mut rest).ok_or(malformed(number, "the record is truncated"))?;
             cell.check(self.opening.revision).map_err(|what| malformed(number, what))?;
             // No cell is in table 0, so the first cell is above the initial key.
             if (cell.table, cell.key) <= (next.table, next.key) {
-                return Err(malformed(number, "its key does not rise"));
+                return Err(malformed(number, "the record's key is out of order"));
             }
             (next.table, next.key) = (cell.table, cell.key);
-            next.stand.hash = fold(next.stand.hash, &start[..start.len() - rest.len()]);
-            next.stand.cells += 1;
+            next.stream_pos.hash = fold(next.stream_pos.hash, &start[..start.len() - rest.len()]);
+            next.stream_pos.cells += 1;
         }
         Ok(next)
     }
 
     /// Checks the last chunk.
     fn verify_end(&self, chunk: &Chunk<'_>) -> Result<(), ChunkError> {
-        self.verify_stand(chunk)?;
-        let malformed = |what| ChunkError::Malformed { cell: self.stand.cells, what };
+        self.verify_stream_pos(chunk)?;
+        let malformed = |what| ChunkError::Malformed { cell: self.stream_pos.cells, what };
         if !chunk.payload.is_empty() {
-            return Err(malformed("the last chunk has a payload"));
+            return Err(malformed("the final chunk must be empty, but has a payload"));
         }
-        // The newest revision has a record, unless compaction has removed it. Then the floor is as
-        // high as the revision.
+        // The newest revision has a record, unless compaction has removed it, in which case the
+        // floor equals that revision.
         let newest = if self.table == HISTORY { self.key.main as i64 } else { 1 };
         if newest.max(self.opening.compacted) < self.opening.revision {
-            return Err(malformed("the newest revision is missing"));
+            return Err(malformed("the stream has no record at the snapshot's revision"));
         }
         Ok(())
     }
 
     fn encode(&self) -> Vec<u8> {
-        let Stand { id, cells, hash } = self.stand;
+        let StreamPos { id, cells, hash } = self.stream_pos;
         let position = SnapshotPosition { id, after: self.key, cells, hash };
         let opening = self.opening.encode();
         [&UNFINISHED[..], &[self.table], &position.encode(), &opening].concat()
     }
 
-    /// The progress according to a note, if the history has begun.
+    /// Decodes the progress from checkpoint metadata. `None` unless the import has reached the
+    /// history.
     fn decode(note: &[u8]) -> Option<Self> {
         let (&table, rest) = note.strip_prefix(UNFINISHED)?.split_first()?;
         let (position, opening) = rest.split_at_checked(SnapshotPosition::BYTES)?;
         let SnapshotPosition { id, after, cells, hash } = SnapshotPosition::decode(position)?;
         let opening = Opening::decode(opening).ok()?;
-        let progress = Self { opening, stand: Stand { id, cells, hash }, table, key: after };
+        let progress =
+            Self { opening, stream_pos: StreamPos { id, cells, hash }, table, key: after };
         (table == HISTORY && progress.opening.id() == id).then_some(progress)
     }
 }

@@ -1,15 +1,19 @@
-//! Snapshots: a store as a stream of chunks. [`Export`] produces the stream, [`Import`] reads it.
+//! Snapshots: a store as a resumable stream of chunks. [`Export`] produces the stream, and
+//! [`Import`] consumes it.
 //!
-//! The stream has what a replica needs, and nothing that depends on the exporter's files. First
-//! come the rows of the tables, then the history: all records above the compaction floor, and the
-//! newest record of each key up to the floor. The records have the order of the tree's keys, (main,
-//! sub, kind). So two replicas with the same state produce the same stream, wherever their sweeps
-//! and checkpoints are, and an import only appends to its tree. FORMAT.md describes the bytes.
+//! The stream contains what a replica needs, and nothing that depends on the exporter's file
+//! layout. First come the leases and the application's own table rows. Then comes the history: all
+//! records (versions of keys) above the compact revision, and the newest record of each key at or
+//! below that revision. Records are in revision order, which is also the key order of the store's
+//! B-tree. Two replicas with the same state therefore produce the same stream, however far each has
+//! got with writing checkpoints and removing compacted records. An import only appends to its
+//! B-tree. FORMAT.md specifies the encoding.
 //!
-//! An export holds a compaction floor, not pages. Each chunk is a separate read, and sweeps wait
-//! that would remove records of the snapshot ([`Store::export`](crate::Store::export)).
+//! An export holds no long-lived read of the B-tree, which would keep disk pages from being reused.
+//! It reads each chunk separately. So that the snapshot's records still exist when their chunk is
+//! read, the store postpones removing them until the export ends, even if they are compacted
+//! meanwhile ([`Store::export`](crate::Store::export)).
 
-mod beside;
 mod cell;
 mod chunk;
 mod error;
@@ -18,6 +22,7 @@ mod fill;
 mod floors;
 mod import;
 mod position;
+mod staging;
 #[cfg(test)]
 mod tests;
 mod walk;
@@ -31,8 +36,8 @@ pub use import::{Import, Imported};
 pub use position::SnapshotPosition;
 pub use walk::Version;
 
-/// Continues the hash of a stream with one cell. The hash before is the seed, so the result does
-/// not depend on how the stream is divided into chunks.
+/// Extends the stream hash with one cell. The previous hash is the seed, so the result does not
+/// depend on how the stream is divided into chunks.
 fn fold(hash: u64, bytes: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(bytes, hash)
 }

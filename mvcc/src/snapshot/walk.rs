@@ -1,5 +1,6 @@
-//! The content of an export for other formats than that of its chunks, as often as somebody reads
-//! it.
+//! Iterates over the leases, application table rows and key versions of a snapshot export, so that
+//! the caller can write them in another format, such as an etcd snapshot. The iteration can be
+//! repeated.
 
 use revd_btree::{Key, Record, Table};
 
@@ -10,17 +11,17 @@ use crate::encode::{encode_key_value, key_value_len_of};
 use crate::error::Fatal;
 use crate::key_value::{KeyValueRef, LeaseId};
 use crate::leases::Lease;
-use crate::record::{Name, decode_head, key_value, place};
+use crate::record::{Name, decode_head, key_value, pos};
 use crate::store::LEASES;
 
-/// A record of the history: a version of a key, or its deletion.
+/// A history record: a version of a key, or its deletion.
 #[derive(Debug)]
 pub struct Version<'a> {
     record: &'a Record<'a>,
 }
 
 impl Version<'_> {
-    /// Its revision, main and sub.
+    /// The record's revision, as (main, sub).
     #[must_use]
     pub fn revision(&self) -> (u64, u64) {
         (self.record.key.main, self.record.key.sub)
@@ -29,24 +30,24 @@ impl Version<'_> {
     /// Whether this is a deletion.
     ///
     /// # Errors
-    /// [`Fatal`] if the record is damaged; so with what follows.
+    /// [`Fatal`] if the record is corrupt.
     pub fn is_deletion(&self) -> Result<bool, Fatal> {
-        Ok(place(self.record.key)?.is_tombstone())
+        Ok(pos(self.record.key)?.is_tombstone())
     }
 
-    /// How many bytes [`Version::encode`] appends. Does not read the value.
+    /// The number of bytes that [`Version::encode`] appends. Does not read the value.
     ///
     /// # Errors
-    /// [`Fatal`]
+    /// [`Fatal`] if the record is corrupt.
     pub fn encoded_len(&self) -> Result<usize, Fatal> {
-        let place = place(self.record.key)?;
-        let head = decode_head(place, self.record.head)?;
+        let pos = pos(self.record.key)?;
+        let head = decode_head(pos, self.record.head)?;
         let (key, value) = match head.name {
             Name::InHead(key) => (key.len(), self.record.value_len()),
-            // A record whose key is longer than what is stored fails when it is encoded.
+            // If the key length exceeds the stored bytes, `encode` reports the corruption.
             Name::InValue(len) => (len, self.record.value_len().saturating_sub(len)),
         };
-        let mod_revision = if place.is_tombstone() { 0 } else { place.main as i64 };
+        let mod_revision = if pos.is_tombstone() { 0 } else { pos.main as i64 };
         let kv = KeyValueRef {
             create_revision: head.create as i64,
             mod_revision,
@@ -57,10 +58,10 @@ impl Version<'_> {
         Ok(key_value_len_of(kv, key, value))
     }
 
-    /// Appends the record as an `mvccpb.KeyValue`. A deletion has the key alone.
+    /// Appends the record as an `mvccpb.KeyValue`. A deletion has only the key.
     ///
     /// # Errors
-    /// [`Fatal`]
+    /// [`Fatal`] if the record is corrupt.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), Fatal> {
         let mut kv = key_value(self.record)?;
         if self.is_deletion()? {
@@ -72,8 +73,8 @@ impl Version<'_> {
 }
 
 impl Export {
-    /// Gives the leases to `take`, in the order of their ids without signs, from `from` on, until
-    /// it refuses one. Returns that one.
+    /// Passes the leases from `from` on to `take`, ordered by id as an unsigned number, until it
+    /// returns false. Returns the id at which it stopped.
     ///
     /// # Errors
     /// [`ExportError::Released`], also after [`Export::drop_tables`]; [`ExportError::Fatal`] if
@@ -86,7 +87,7 @@ impl Export {
         let from = Key { main: from.0 as u64, sub: 0, kind: 0 };
         for row in self.tables()?.table(LEASES, from) {
             let (Key { main, sub, .. }, value) = row.map_err(Fatal::from)?;
-            let reason = "it is no lease";
+            let reason = "it is not a valid lease";
             let lease = Lease::decode(value).ok_or(Fatal::BadRecord { main, sub, reason })?;
             let id = LeaseId(main as i64);
             if !take(id, lease) {
@@ -96,23 +97,26 @@ impl Export {
         Ok(None)
     }
 
-    /// The rows of a table of the store's owner.
+    /// The rows of one of the owner's tables.
     ///
     /// # Errors
     /// As [`Export::leases`].
     ///
     /// # Panics
-    /// The table is none of the owner's.
+    /// If `table` is not one of the owner's.
     pub fn rows(&self, table: Table) -> Result<Vec<(Key, Vec<u8>)>, ExportError> {
-        assert!(table != LEASES && tables().any(|owned| owned == table), "no table of the owner");
+        assert!(
+            table != LEASES && tables().any(|owned| owned == table),
+            "the table must be one of the application's tables (8 to 15)"
+        );
         let pin = self.tables()?;
         let rows =
             pin.table(table, Key::MIN).map(|row| row.map(|(key, value)| (key, value.into())));
         Ok(rows.collect::<Result<_, _>>().map_err(Fatal::from)?)
     }
 
-    /// Gives the records of the history to `take`, in the order of their revisions, from `from` on,
-    /// until it refuses one. Returns the place of that one.
+    /// Passes the history records from `from` on to `take`, in revision order, until it returns
+    /// false. Returns the position at which it stopped.
     ///
     /// # Errors
     /// [`ExportError::Released`]; [`ExportError::Fatal`] if storage fails.
@@ -123,9 +127,9 @@ impl Export {
     ) -> Result<Option<Key>, ExportError> {
         let mut next = Some(from);
         while let Some(from) = next {
-            let is_refused;
-            (next, is_refused) = self.scan(from, &mut |record| take(&Version { record }))?;
-            if is_refused {
+            let is_stopped;
+            (next, is_stopped) = self.scan(from, &mut |record| take(&Version { record }))?;
+            if is_stopped {
                 break;
             }
         }

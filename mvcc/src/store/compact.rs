@@ -1,20 +1,23 @@
-//! Compaction: it takes effect at once, and frees space in bounded steps.
+//! Compaction: it takes effect at once, and frees space incrementally in bounded steps.
 //!
-//! [`Store::compact`] only raises the floor. From the next publish on, reads below the floor are
-//! refused. *Sweep jobs* remove the records that nobody can reach any more. A job rewrites a
-//! bounded run of leaves of the history tree, without the compacted records. Any thread may run it:
-//! it reads and decides by an index that never changes. When the result comes back, the writer only
-//! swaps pointers, and trims a bounded number of index entries.
+//! [`Store::compact`] only raises the compact revision, called the *floor*. Once `Store::publish`
+//! has made that change visible to readers, reads below the floor are rejected. *Sweep jobs* then
+//! remove the compacted records. A job rewrites a bounded number of adjacent leaves of the on-disk
+//! B-tree, leaving out the compacted records. Any thread may run a job, because the job works from
+//! an immutable copy of the index. When the job has finished, the store's writer only links the new
+//! leaves into the B-tree, and removes compacted versions from a bounded number of index entries.
 //!
-//! A job may remove a record only if no reader can need it. Therefore jobs are planned after the
-//! floor is published, and a reader with an older view holds a pin on the old pages.
+//! A job may remove a record only if no reader can need it. Jobs are therefore planned only after
+//! the new floor is visible to readers. A read that started earlier can still use the old leaves,
+//! because their pages are not reused until it ends.
 //!
-//! Before the first sweep of a compaction, other jobs hash the existing records (rule 7.19). The
-//! hash includes the compacted records, so they must not be removed earlier.
+//! Before the first sweep of a compaction, hash jobs compute the `HashKV` that etcd records for
+//! each compaction. That hash covers the compacted records, so they must not be removed earlier.
 //!
-//! The tree has one row for the floor, and one for the last floor whose sweep is finished. If they
-//! differ at open, the sweep starts again. It reads the leaves that were swept already, but does
-//! not rewrite them. Such a compaction has no hash, because some of its records may be gone.
+//! The B-tree has one metadata row for the floor, and one for the last floor whose sweep has
+//! finished. If the two differ when the store is opened, the sweep restarts. It rereads the leaves
+//! that were already swept, but does not rewrite them. Such a compaction has no hash, because some
+//! of its records may be gone.
 
 use std::sync::{Arc, Weak};
 
@@ -29,7 +32,7 @@ use crate::key_value::Revision;
 use crate::options::Options;
 use crate::planted::{Bug, planted};
 use crate::record::{self, Name};
-use crate::view::{HashBound, Hashed, Hashing, Snapshot, View, remember};
+use crate::view::{HashBound, HashState, Hashed, Snapshot, View, remember};
 
 const FIRST: Key = Key { main: 0, sub: 0, kind: 0 };
 
@@ -42,19 +45,19 @@ pub(super) struct Compaction {
     pub(super) published: i64,
     /// The last floor whose sweep is finished.
     pub(super) finished: i64,
-    /// The hash that must be complete before the first sweep, as the last job left it. `None` when
-    /// it is complete, and for a compaction without a hash.
-    hashing: Option<Hashing>,
-    /// A job has worked on the hash, but the hash is not complete.
+    /// The state of the hash that must be completed before the first sweep. `None` once it is
+    /// complete, or if this compaction has no hash.
+    hashing: Option<HashState>,
+    /// A job has started on the hash, but the hash is not complete.
     is_hash_begun: bool,
-    /// The complete hash, to be kept when the compaction is finished.
+    /// The completed hash, which is recorded when the compaction finishes.
     hashed: Option<Hashed>,
     /// The first record that the sweep has not reached; `None` when it has finished.
     tree_at: Option<Key>,
     /// The first key whose entry is not trimmed yet; `None` when all are trimmed.
     index_at: Option<Bytes>,
-    /// Owned by the job that is under way. If the job is dropped, another can be planned.
-    out: Weak<()>,
+    /// Alive while a job or its result exists. If the job is dropped, another can be planned.
+    in_flight: Weak<()>,
 }
 
 impl Compaction {
@@ -74,26 +77,26 @@ impl Compaction {
             hashed: None,
             tree_at,
             index_at: None,
-            out: Weak::new(),
+            in_flight: Weak::new(),
         }
     }
 
     /// Raises the floor. `keys` is the index of the store.
     fn begin(&mut self, keys: &Map<Entries>, revision: i64) {
-        // A compaction to revision 0 has no hash, because 0 means the newest revision in a request
-        // for a hash. Nor has one that overtakes an unfinished hash. So when compactions follow
-        // each other quickly, at least every other one gets to its sweep.
+        // A compaction to revision 0 has no hash, because 0 means the newest revision in a `HashKV`
+        // request. Nor does one that supersedes an unfinished hash. So when compactions come in
+        // quick succession, at least every second one reaches its sweep.
         let is_hashed = revision > 0 && !self.is_hash_begun;
         self.is_hash_begun = false;
-        self.hashing = is_hashed.then(|| Hashing::new(keys.clone(), self.scheduled, revision));
+        self.hashing = is_hashed.then(|| HashState::new(keys.clone(), self.scheduled, revision));
         self.hashed = None;
         self.scheduled = revision;
         self.tree_at = Some(FIRST);
         self.index_at = Some(Bytes::new());
     }
 
-    /// Takes the hash back from a job. If another compaction has started since, it is dropped.
-    fn take_hash(&mut self, hashing: Hashing, is_complete: bool, is_current: bool) {
+    /// Stores a job's hash state, or drops it if another compaction has started since.
+    fn take_hash(&mut self, hashing: HashState, is_complete: bool, is_current: bool) {
         match (is_current, is_complete) {
             (false, _) => {}
             (true, false) => self.hashing = Some(hashing),
@@ -112,9 +115,9 @@ impl Compaction {
 
 /// A bounded step of compaction, which any thread may run.
 #[derive(Debug)]
-#[must_use = "the sweep stands still until the job has been run and handed back, or dropped"]
+#[must_use = "compaction is paused until the job is run and passed to `swept`, or dropped"]
 pub struct SweepJob {
-    out: Arc<()>,
+    in_flight: Arc<()>,
     step: Step,
     /// For the hash, and for the few records whose key is too long for a head.
     view: View,
@@ -123,7 +126,7 @@ pub struct SweepJob {
 
 #[derive(Debug)]
 enum Step {
-    Hash(Box<Hashing>, HashBound),
+    Hash(Box<HashState>, HashBound),
     Sweep(Box<Sweep>, Arc<Snapshot>),
     /// Only trim the index.
     Trim,
@@ -132,7 +135,7 @@ enum Step {
 /// The result of a [`SweepJob`], for [`Store::swept`].
 #[derive(Debug)]
 pub struct SweepDone {
-    out: Arc<()>,
+    in_flight: Arc<()>,
     done: Done,
     floor: i64,
 }
@@ -140,7 +143,7 @@ pub struct SweepDone {
 #[derive(Debug)]
 enum Done {
     /// The second value is true if the hash is complete.
-    Hash(Box<Hashing>, bool),
+    Hash(Box<HashState>, bool),
     Sweep(Swept),
     Trim,
 }
@@ -157,12 +160,13 @@ impl SweepDone {
 }
 
 impl SweepJob {
-    /// Reads a run of leaves. Then hashes them, or rewrites them without the compacted records.
+    /// Reads a run of leaves, and either hashes them or rewrites them without the compacted
+    /// records.
     ///
     /// # Errors
-    /// [`Fatal`] if the tree cannot be read. The store must not be used any more.
+    /// [`Fatal`] if the tree cannot be read. The store must no longer be used.
     pub fn run(self) -> Result<SweepDone, Fatal> {
-        let Self { out, step, view, floor } = self;
+        let Self { in_flight, step, view, floor } = self;
         let done = match step {
             Step::Trim => Done::Trim,
             Step::Hash(mut hashing, bound) => {
@@ -171,7 +175,7 @@ impl SweepJob {
             }
             Step::Sweep(sweep, snapshot) => Done::Sweep(rewrite(*sweep, &snapshot, &view, floor)?),
         };
-        Ok(SweepDone { out, done, floor })
+        Ok(SweepDone { in_flight, done, floor })
     }
 }
 
@@ -187,7 +191,8 @@ fn rewrite(sweep: Sweep, snapshot: &Snapshot, view: &View, floor: i64) -> Result
     failed.map_or(Ok(swept), Err)
 }
 
-/// Rule 7.5: keeps all records above the floor, and the newest record of each key up to the floor.
+/// Whether compaction keeps a record: it keeps all records above the floor, and the newest record
+/// of each key at or below it.
 fn keeps(
     snapshot: &Snapshot,
     view: &View,
@@ -198,30 +203,31 @@ fn keeps(
     if key.main as i64 > floor {
         return Ok(true);
     }
-    let place = record::place(key)?;
+    let pos = record::pos(key)?;
     let survivor =
         |name: &[u8]| snapshot.keys.get(name).and_then(|entry| entry.survivor(floor as u64));
-    let survivor = match record::decode_head(place, head)?.name {
+    let survivor = match record::decode_head(pos, head)?.name {
         Name::InHead(name) => survivor(name),
         Name::InValue(_) => match view.pin().get(key)? {
             Some(record) => survivor(record::user_key(&record)?),
             None => None,
         },
     };
-    Ok(survivor == Some(place))
+    Ok(survivor == Some(pos))
 }
 
 impl Store {
-    /// Raises the compaction floor. `revision` itself can still be read, but nothing below it.
-    /// Returns the store's revision, which does not change.
+    /// Raises the compaction floor. `revision` itself stays readable, but nothing below it. Returns
+    /// the store's revision, which does not change.
     ///
-    /// Rejected with [`Rejected::Compacted`], then [`Rejected::FutureRevision`].
+    /// Rejected with [`Rejected::Compacted`] or [`Rejected::FutureRevision`], checked in that
+    /// order.
     ///
     /// # Errors
     /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
-    /// [`Fatal`] the store must not be used any more.
+    /// [`Fatal`] the store must no longer be used.
     pub fn compact(&mut self, revision: i64) -> Outcome<Revision> {
-        self.writing(|store| {
+        self.guarded(|store| {
             if revision <= store.compaction.scheduled {
                 return Ok(Err(Rejected::Compacted));
             }
@@ -240,23 +246,23 @@ impl Store {
         })
     }
 
-    /// True while compacted records are not removed yet.
+    /// Whether compacted records are still waiting to be removed.
     #[must_use]
     pub fn is_compacting(&self) -> bool {
         self.compaction.scheduled > self.compaction.finished
     }
 
-    /// The last compaction whose records are removed; -1 if there was none.
+    /// The revision of the last finished compaction; -1 if there was none.
     #[must_use]
     pub fn finished(&self) -> i64 {
         self.compaction.finished
     }
 
-    /// The next step of compaction, if there is one. There is none while another job is under way,
-    /// before the floor is published, and while an export with a lower floor exists.
+    /// Returns the next compaction job, if any. There is none while another job is in flight,
+    /// before the floor is published, or while an export with a lower floor exists.
     ///
-    /// Give the job's result to [`Store::swept`]. Later checkpoints free the space. If the job or
-    /// its result is dropped, nothing has changed, and the next call returns the same step.
+    /// Pass the job's result to [`Store::swept`]. Later checkpoints free the space. If the job or
+    /// its result is dropped, nothing changes, and the next call returns the same job.
     pub fn sweep(&mut self) -> Option<SweepJob> {
         let floor = self.compaction.scheduled;
         let is_due = self.is_compacting() && self.compaction.published == floor;
@@ -276,16 +282,16 @@ impl Store {
             self.compaction.tree_at = None;
             Step::Trim
         };
-        let out = Arc::new(());
-        self.compaction.out = Arc::downgrade(&out);
-        Some(SweepJob { out, step, view: self.view.clone(), floor })
+        let in_flight = Arc::new(());
+        self.compaction.in_flight = Arc::downgrade(&in_flight);
+        Some(SweepJob { in_flight, step, view: self.view.clone(), floor })
     }
 
-    /// Whether the last job of [`Store::sweep`] or its result still exists, and the store has not
-    /// got it back.
+    /// Whether a job from [`Store::sweep`] is in flight: neither passed to [`Store::swept`] nor
+    /// dropped.
     #[must_use]
     pub fn is_sweeping(&self) -> bool {
-        self.compaction.out.strong_count() > 0
+        self.compaction.in_flight.strong_count() > 0
     }
 
     fn plan(&mut self, floor: i64) -> Option<Sweep> {
@@ -294,14 +300,13 @@ impl Store {
         Some(self.tree.plan_sweep(from, self.options.sweep_bytes)?.before(end))
     }
 
-    /// Takes the result of a job: adopts the rewritten leaves, and trims a bounded part of the
-    /// index.
+    /// Applies a job's result: adopts the rewritten leaves, and trims a bounded part of the index.
     ///
     /// # Errors
-    /// After a [`Fatal`] the store must not be used any more.
+    /// After a [`Fatal`] the store must no longer be used.
     pub fn swept(&mut self, done: SweepDone) -> Result<(), Fatal> {
-        drop(done.out);
-        self.writing(|store| {
+        drop(done.in_flight);
+        self.guarded(|store| {
             let is_current = done.floor == store.compaction.scheduled;
             match done.done {
                 Done::Hash(hashing, is_complete) => {
@@ -335,7 +340,7 @@ impl Store {
         let mut left = self.options.sweep_keys.max(1);
         let mut droppable = Vec::new();
         let mut next = None;
-        self.keys.visit_spare(&from, &mut |key, entry| {
+        self.keys.visit_historical(&from, &mut |key, entry| {
             if left == 0 {
                 next = Some(Bytes::copy_from_slice(key));
                 return false;
@@ -370,7 +375,7 @@ impl Store {
                         self.is_changed = true;
                     }
                 }
-                // The next step has no other work, and tries again.
+                // The next job has no other work, and retries this write.
                 Err(revd_btree::Error::Full { .. }) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -1,23 +1,23 @@
-//! Snapshots of a store.
+//! The store's methods for starting and cancelling snapshot exports.
 
 use super::Store;
 use crate::error::Fatal;
 use crate::snapshot::{Export, ExportError};
 
 impl Store {
-    /// Publishes, and returns the published state as a snapshot. `note` tells the position in the
-    /// owner's log, in at most 60 KiB. The call is cheap, because the chunks are read later, by
-    /// whoever asks for them.
+    /// Publishes, and starts exporting the published state as a snapshot. `note` is the owner's
+    /// metadata, such as its log position, of at most 60 KiB. The call is cheap, because chunks are
+    /// read later, on the thread that requests them.
     ///
     /// While the export exists, compaction raises the floor as usual, but removes nothing above the
-    /// floor of the export. At most 16 exports can exist at once.
+    /// export's floor. At most 16 exports can exist at once.
     ///
-    /// Revision, floor and note identify a snapshot. So use different notes for different states,
-    /// and the same note on replicas with the same state.
+    /// Revision, floor and note identify a snapshot. Use different notes for different states, and
+    /// the same note on replicas with the same state.
     ///
     /// # Errors
     /// [`ExportError::TooMany`]; [`ExportError::NoteTooLong`]; [`ExportError::Fatal`] if the store
-    /// has failed before.
+    /// has failed earlier.
     pub fn export(&mut self, note: &[u8]) -> Result<Export, ExportError> {
         if self.is_poisoned {
             return Err(Fatal::Poisoned.into());
@@ -32,7 +32,7 @@ impl Store {
         self.floors.count()
     }
 
-    /// Releases all exports, so that compaction can go on. Their next chunk is
+    /// Releases all exports, so that compaction can continue. Their next chunk fails with
     /// [`ExportError::Released`].
     pub fn release_exports(&self) {
         self.floors.release();

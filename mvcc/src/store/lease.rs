@@ -1,4 +1,4 @@
-//! Granting and revoking leases.
+//! Granting and revoking leases, and recording their remaining TTL (etcd's lease checkpoints).
 
 use bytes::Bytes;
 use revd_btree::{Growth, Key, Reserve};
@@ -11,19 +11,19 @@ use crate::leases::{LEASE_TTL_MAX, Lease};
 use crate::planted::{Bug, planted};
 use crate::view::{leased_keys, visit_leased};
 
-/// The row of a lease in the tree.
+/// The key of a lease's row in the tree.
 pub(super) fn row(id: LeaseId) -> Key {
     Key { main: id.0 as u64, sub: 0, kind: 0 }
 }
 
-/// True if this is the row of a lease.
+/// Whether `key` and `value` form a valid lease row.
 pub(crate) fn is_lease_row(key: Key, value: &[u8]) -> bool {
     let id = LeaseId(key.main as i64);
     id.0 != 0 && key == row(id) && Lease::decode(value).is_some()
 }
 
 impl Store {
-    /// All leases, in order of their ids.
+    /// All leases, ordered by id.
     pub fn leases(&self) -> impl Iterator<Item = (LeaseId, Lease)> {
         self.leases.iter()
     }
@@ -33,17 +33,17 @@ impl Store {
         self.leases.attached_to(id).count()
     }
 
-    /// The keys of a lease in ascending order; none if there is no such lease.
+    /// The keys attached to a lease, in ascending order; empty if there is no such lease.
     ///
     /// # Errors
-    /// [`Fatal`] if storage fails, where the keys are.
+    /// [`Fatal`] if reading the keys from storage fails.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Fatal> {
         leased_keys(&self.leases, &self.reading().records, id)
     }
 
-    /// Calls `each` with the keys of a lease, in the order of their last writes, until it returns
-    /// false. It also gets the revision and sub-revision of that write. Keys that were last written
-    /// before `from` are skipped without being read.
+    /// Calls `each` with the keys attached to a lease, in the order of their last writes, until it
+    /// returns false. `each` also receives the revision and sub-revision of that write. Keys last
+    /// written before `from` are skipped without being read.
     ///
     /// # Errors
     /// As [`Store::lease_keys`].
@@ -62,10 +62,10 @@ impl Store {
     /// [`Rejected::LeaseTtlTooLarge`] above [`LEASE_TTL_MAX`]; then with [`Rejected::LeaseExists`].
     ///
     /// # Errors
-    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must not be used
-    /// any more.
+    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer
+    /// be used.
     pub fn grant(&mut self, id: LeaseId, ttl: i64) -> Outcome<()> {
-        self.writing(|store| {
+        self.guarded(|store| {
             if id.0 == 0 {
                 return Ok(Err(Rejected::LeaseNotFound));
             }
@@ -82,16 +82,15 @@ impl Store {
         })
     }
 
-    /// Stores how many seconds a lease has left; 0 removes the number. The revision does not
-    /// change.
+    /// Checkpoints a lease's remaining TTL in seconds; 0 clears it. The revision does not change.
     ///
     /// Rejected with [`Rejected::LeaseNotFound`].
     ///
     /// # Errors
-    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must not be used
-    /// any more.
+    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer be
+    /// used.
     pub fn set_remaining(&mut self, id: LeaseId, remaining: i64) -> Outcome<()> {
-        self.writing(|store| {
+        self.guarded(|store| {
             let Some(mut lease) = store.leases.get(id) else {
                 return Ok(Err(Rejected::LeaseNotFound));
             };
@@ -101,17 +100,17 @@ impl Store {
         })
     }
 
-    /// Takes the space that [`Store::set_remaining`] needs for these leases. If it is called for
-    /// them right after this, either the first call fails on a full disk, or none does. Unknown
-    /// leases are skipped.
+    /// Reserves the space that [`Store::set_remaining`] needs for these leases, so that a batch of
+    /// such calls made right afterwards cannot fail partway on a full disk. Unknown leases are
+    /// skipped.
     ///
     /// # Errors
-    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must not be used
-    /// any more.
+    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer be
+    /// used.
     pub fn reserve_leases(&mut self, ids: impl IntoIterator<Item = LeaseId>) -> Result<(), Fatal> {
-        // Writing a row again as it is copies exactly the pages that the change needs. An estimate
-        // could exceed the reserve, and the change would then block the deletions after it.
-        self.writing(|store| {
+        // Rewriting a row unchanged copies exactly the pages that the update needs. An estimate
+        // could exceed the reserve, and the update would then block the deletions queued after it.
+        self.guarded(|store| {
             ids.into_iter().try_for_each(|id| match store.leases.get(id) {
                 Some(lease) => store.put_lease(id, lease),
                 None => Ok(()),
@@ -120,16 +119,15 @@ impl Store {
     }
 
     /// Removes a lease and deletes its keys, in ascending order and in one revision. If the lease
-    /// has no keys, the revision does not change (rule 6.7). Returns the store's revision
-    /// afterwards.
+    /// has no keys, the revision does not change. Returns the store's revision afterwards.
     ///
     /// Rejected with [`Rejected::LeaseNotFound`].
     ///
     /// # Errors
-    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must not be used
-    /// any more.
+    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer be
+    /// used.
     pub fn revoke(&mut self, id: LeaseId) -> Outcome<Revision> {
-        self.writing(|store| {
+        self.guarded(|store| {
             if store.leases.get(id).is_none() {
                 return Ok(Err(Rejected::LeaseNotFound));
             }
@@ -155,7 +153,7 @@ impl Store {
         Ok(())
     }
 
-    /// Changes a lease that exists.
+    /// Updates an existing lease.
     pub(super) fn set_lease(&mut self, id: LeaseId, lease: Lease) -> Result<(), Fatal> {
         self.put_lease(id, lease)?;
         self.leases.set(id, lease);

@@ -1,30 +1,34 @@
-//! The only writer of a key space.
+//! [`Store`], the single writer of a key space.
 //!
-//! A write adds a record to the history tree, an entry to the index, and an event to the list of
-//! pending changes. Readers see nothing of this until [`Store::publish`] shows all of it at once.
-//! Until then the writer itself reads its unpublished records from that list.
+//! A write adds a record (a new version of a key) to the on-disk B-tree, an entry to the in-memory
+//! index, and an event to the list of pending changes. Readers see none of this until
+//! [`Store::publish`] makes it all visible atomically. Until then the writer reads its own
+//! unpublished records from that list.
 //!
-//! Between any two calls:
+//! Invariants between calls:
 //!
-//! 1. `revision` is the main number of the newest record ever written, or 1.
-//! 2. `pending` has exactly the records above the published revision, in their order.
-//! 3. For each key, the index has every record above the compaction floor, and the newest one up to
-//!    the floor. The tree may have older records, which wait to be swept.
+//! 1. The field `revision` is the revision of the newest record ever written, or 1 if there is
+//!    none. Replaying another store's compaction can raise it further, to the compact revision.
+//! 2. The field `pending` lists, in order, exactly the records written since the last `publish`,
+//!    which readers cannot see yet.
+//! 3. For each key, the index has every record newer than the compact revision, and the newest of
+//!    the key's other records. The B-tree may also have compacted records that have not been
+//!    removed yet.
 //! 4. The keys of a lease are the keys whose newest record names that lease.
-//! 5. After any [`Fatal`] that is no refusal, every further write returns [`Fatal::Poisoned`],
-//!    because a part of the failed write may have happened.
+//! 5. After a [`Fatal`] for which [`Fatal::is_refusal`] is false, every further write returns
+//!    [`Fatal::Poisoned`], because the failed write may have been partly applied.
 
 mod compact;
 mod export;
 mod lease;
+mod maintenance;
 mod open;
 mod reads;
 mod repeat;
 mod replace;
-mod room;
+mod space;
 mod tables;
 mod txn;
-mod upkeep;
 mod write;
 
 pub use compact::{SweepDone, SweepJob};
@@ -40,28 +44,28 @@ use std::sync::Arc;
 
 use crate::error::{Fatal, Rejected};
 use crate::events::{Batch, Change};
-use crate::index::{Entries, Map, Recent};
+use crate::index::{Entries, Map, RecentChanges};
 use crate::key_value::Revision;
-use crate::leases::{LeaseTable, Numbers};
+use crate::leases::{LeaseNumbers, LeaseTable};
 use crate::record::Records;
 use crate::snapshot::Floors;
-use crate::view::{Hashed, PinSlot, Reading, Snapshot, View};
+use crate::view::{Hashed, PinSlot, ReadContext, Snapshot, View};
 use crate::watch::Hub;
 use compact::Compaction;
 
 /// A key space, and the only handle that can change it. See the [crate] for an example.
 ///
-/// When it is dropped, the streams of its watchers end. Its [`View`]s can still be read.
+/// Dropping it closes its watch streams. Its [`View`]s remain readable.
 #[derive(Debug)]
 pub struct Store {
     tree: revd_btree::Tree,
     keys: Map<Entries>,
-    recent: Recent,
+    recent: RecentChanges,
     leases: LeaseTable,
-    numbers: Numbers,
+    numbers: LeaseNumbers,
     revision: i64,
     pending: Vec<Change>,
-    /// There are unpublished changes besides those in `pending`.
+    /// There are unpublished changes other than those in `pending`.
     is_changed: bool,
     compaction: Compaction,
     /// The hashes of the newest finished compactions, in ascending order.
@@ -69,13 +73,13 @@ pub struct Store {
     /// The floors of the exports, which hold back sweeps.
     floors: Arc<Floors>,
     view: View,
-    /// Where deferred reads expect the tree of the next publish.
+    /// The slot that the next publish fills with a pin, for deferred reads.
     next_pin: Option<PinSlot>,
     hub: Hub,
     is_poisoned: bool,
     /// A buffer for encoding heads.
     head: Vec<u8>,
-    /// The time of the next checkpoint of [`Store::upkeep`].
+    /// When [`Store::upkeep`] writes its next checkpoint.
     checkpoint_at: std::time::Duration,
     options: crate::Options,
 }
@@ -86,10 +90,10 @@ impl Drop for Store {
     }
 }
 
-/// The outcome of a write: done, refused in the same way on every replica, or failed.
+/// The outcome of a write: applied, rejected (identically on every replica), or failed.
 type Outcome<T> = Result<Result<T, Rejected>, Fatal>;
 
-/// The contents of a store in numbers.
+/// Statistics about a store.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Stats {
@@ -112,7 +116,7 @@ pub struct Stats {
 }
 
 impl Store {
-    /// The owner's note in the last checkpoint.
+    /// The owner's metadata from the last checkpoint.
     #[must_use]
     pub fn note(&self) -> &[u8] {
         self.tree.note()
@@ -124,7 +128,7 @@ impl Store {
         Revision(self.revision)
     }
 
-    /// The changes that the next [`Store::publish`] will show, in their order.
+    /// The changes that the next [`Store::publish`] will make visible, in order.
     #[must_use]
     pub fn unpublished(&self) -> &[Change] {
         &self.pending
@@ -164,14 +168,15 @@ impl Store {
         }
     }
 
-    /// Shows all writes so far to readers, in one step, and then to watchers.
+    /// Atomically makes all writes so far visible to readers, and then sends them to watchers.
     ///
-    /// The cost is the same for one write and for a thousand, so publish once for a batch.
+    /// The cost is the same for one write as for 1,000, so publish once per batch.
     pub fn publish(&mut self) {
         if self.pending.is_empty() && !self.is_changed {
             return self.release_reads();
         }
-        // Without a change the revision rises only by a compaction that another store has made.
+        // The revision can advance without a change, when a compaction from another store is
+        // replayed.
         let has_risen = self.revision > self.view.revision().0;
         let snapshot = Snapshot {
             keys: self.keys.clone(),
@@ -191,54 +196,54 @@ impl Store {
         }
     }
 
-    /// Publishes, and returns the published state with `note` as a [`Checkpoint`]. Its `write`
-    /// makes both durable in one atomic step, on any thread. `None` if nothing has changed since
-    /// the last checkpoint.
+    /// Publishes, and returns the published state as a [`Checkpoint`], with `note` as its metadata.
+    /// The checkpoint's `write` makes both durable atomically, on any thread. `None` if nothing has
+    /// changed since the last checkpoint.
     ///
     /// # Errors
-    /// [`Fatal::CheckpointPending`] until the last checkpoint's result was given to
+    /// [`Fatal::CheckpointPending`] until the last checkpoint's result was passed to
     /// [`Store::checkpointed`]; [`Fatal::TooLarge`]; [`Fatal::Full`] if even the reserve is used
-    /// up. In these cases the store goes on. Any other [`Fatal`] if the store has failed before, or
-    /// the tree fails.
+    /// up. In these cases the store remains usable. Any other [`Fatal`] if the store has failed
+    /// earlier, or the tree fails.
     pub fn checkpoint(&mut self, note: &[u8]) -> Result<Option<Checkpoint>, Fatal> {
-        self.writing(|store| {
+        self.guarded(|store| {
             store.publish();
             store.tree.checkpoint(note).map_err(Fatal::before_change)
         })
     }
 
-    /// Whether the last checkpoint or its result still exists, and the store has not got it back.
+    /// Whether a checkpoint is in flight: neither passed to [`Store::checkpointed`] nor dropped.
     #[must_use]
     pub fn is_checkpointing(&self) -> bool {
         self.tree.is_checkpointing()
     }
 
-    /// Takes the result of a checkpoint's `write`. If the write has failed, drop the store instead:
-    /// it must not be used any more.
+    /// Completes a checkpoint with the result of its `write`. If the write failed, drop the store
+    /// instead: it must no longer be used.
     pub fn checkpointed(&mut self, written: Written) {
         self.tree.checkpointed(written);
     }
 
-    /// Checks the whole tree, and then that the index agrees with it.
+    /// Verifies the whole tree, and then that the index agrees with it.
     ///
     /// # Errors
-    /// [`Fatal`] for the first fault that is found.
+    /// [`Fatal`] for the first inconsistency found.
     ///
     /// # Panics
-    /// If the index contradicts itself. Only a bug in this crate can cause that.
+    /// If the index violates its own invariants. Only a bug in this crate can cause that.
     pub fn verify(&self) -> Result<(), Fatal> {
-        self.keys.assert_sound();
-        self.leases.assert_sound();
+        self.keys.assert_invariants();
+        self.leases.assert_invariants();
         self.tree.verify()?;
         let reading = self.reading();
         for (key, entry) in self.keys.range(b"", None) {
             let floor = u64::try_from(self.compaction.scheduled).unwrap_or(0);
-            for place in entry.since(floor).chain(entry.survivor(floor)) {
-                let meta = reading.records.load_head(key, place)?;
-                let is_newest = place == entry.place();
+            for pos in entry.since(floor).chain(entry.survivor(floor)) {
+                let meta = reading.records.load_head(key, pos)?;
+                let is_newest = pos == entry.pos();
                 if is_newest && (meta.create, meta.version) != entry.generation() {
-                    let reason = "its head does not agree with the index";
-                    return Err(Fatal::BadRecord { main: place.main, sub: place.sub(), reason });
+                    let reason = "its create revision or version differs from the index";
+                    return Err(Fatal::BadRecord { main: pos.main, sub: pos.sub(), reason });
                 }
             }
         }
@@ -246,14 +251,13 @@ impl Store {
     }
 
     /// The state as the writer sees it, with its unpublished writes.
-    fn reading(&self) -> Reading<'_> {
+    fn reading(&self) -> ReadContext<'_> {
         let records = Records::new(self.view.pin(), &self.pending);
-        Reading::new(&self.keys, &self.recent, records, self.revision)
+        ReadContext::new(&self.keys, &self.recent, records, self.revision)
     }
 
-    /// Runs a write. An error in it poisons the store, unless it refused the write before any
-    /// change.
-    fn writing<T>(
+    /// Runs a write. An error poisons the store, unless it occurred before any change.
+    fn guarded<T>(
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<T, Fatal>,
     ) -> Result<T, Fatal> {

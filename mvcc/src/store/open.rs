@@ -1,8 +1,8 @@
 //! Creating and opening a store.
 //!
-//! The index is not stored. It is rebuilt from the heads of all records, in the order in which they
-//! were written, without reading large values. Records that are compacted but not swept yet are
-//! left out, so the new index is already compacted.
+//! The key index is not stored on disk. Opening a store rebuilds it from the key and metadata of
+//! every record, in revision order, without reading large values. Compacted records that are still
+//! in the file are skipped, so the new index is already compacted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use super::tables::{FINISHED_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_RO
 use super::{Store, lease};
 use crate::Options;
 use crate::error::{Fatal, OpenError};
-use crate::index::{Entries, Loading, Map, NewRecord, Recent};
+use crate::index::{Entries, IndexBuilder, Map, NewRecord, RecentChanges};
 use crate::key_value::LeaseId;
-use crate::leases::{Lease, LeaseTable, Numbers};
+use crate::leases::{Lease, LeaseNumbers, LeaseTable};
 use crate::record::{self, Head, Name};
 use crate::view::{Snapshot, View};
 use crate::watch::Hub;
 
-/// Facts about an opened store.
+/// Information about how a store was opened.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Opened {
@@ -32,18 +32,19 @@ pub struct Opened {
     pub records: u64,
 }
 
-/// The file of [`Store::open_dir`].
+/// The file name that [`Store::open_dir`] uses.
 const NAME: &str = "store";
 
 impl Store {
-    /// Opens the store in the directory `dir` on the real disk at its last checkpoint, or creates
-    /// both. [`Store::create`] and [`Store::open`] take a path, options and another disk.
+    /// Opens the store in the directory `dir` at its last checkpoint, creating the directory and
+    /// the store if necessary. Use [`Store::create`] and [`Store::open`] to choose the path, the
+    /// options or a simulated disk.
     ///
     /// ```
     /// # use revd_mvcc::{Put, Store};
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let folder = tempfile::tempdir()?;
-    /// # let dir = folder.path().join("data");
+    /// # let temp = tempfile::tempdir()?;
+    /// # let dir = temp.path().join("data");
     /// let mut store = Store::open_dir(&dir)?;
     /// store.put(&Put::new("fruit", "pear"))??;
     /// store.save(b"")?; // visible and durable
@@ -65,12 +66,12 @@ impl Store {
         Self::create(disk, &path, options, b"")
     }
 
-    /// Creates an empty store whose first checkpoint has `note`. The store is durable when the call
-    /// returns. After a crash there is a complete file at `path`, or none.
+    /// Creates an empty store, with `note` as the metadata of its first checkpoint. The store is
+    /// durable on return. After a crash the file at `path` is either complete or absent.
     ///
     /// # Errors
-    /// [`OpenError`] if the file exists or cannot be written. The call leaves no file of its own
-    /// then.
+    /// [`OpenError`] if the file exists or cannot be written. A failed call leaves no new file
+    /// behind.
     pub fn create(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -82,7 +83,7 @@ impl Store {
             Ok(note.to_vec())
         })?;
         let snapshot = Snapshot { revision: 1, compacted: -1, ..Snapshot::default() };
-        Ok(Self::assemble(tree, snapshot, Numbers::default(), Compaction::none(), options))
+        Ok(Self::assemble(tree, snapshot, LeaseNumbers::default(), Compaction::none(), options))
     }
 
     /// Opens a store at its last checkpoint.
@@ -98,19 +99,18 @@ impl Store {
         check_format(&tree)?;
         let scheduled = read_revision(&tree, SCHEDULED_ROW)?;
         let finished = read_revision(&tree, FINISHED_ROW)?;
-        let mut numbers = Numbers::default();
+        let mut numbers = LeaseNumbers::default();
         let mut leases = read_leases(&tree, &mut numbers)?;
         let (keys, records) = read_keys(&tree, &leases, scheduled)?;
         if leases.count() > 0 {
             for (_, entry) in keys.range(b"", None).filter(|(_, entry)| entry.lease() > 0) {
-                leases.attach(entry.lease(), entry.place());
+                leases.attach(entry.lease(), entry.pos());
             }
         }
-        // The newest records may have been removed by compaction, but the revision never decreases
-        // (1.13).
+        // Compaction may have removed the newest records, but the revision must never decrease.
         let last = tree.last_key().map_or(0, |key| key.main as i64);
         let revision = last.max(1).max(scheduled).max(finished);
-        let recent = Recent::since(revision);
+        let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
         let snapshot = Snapshot { keys, recent, leases, revision, compacted: scheduled, hashes };
         let compaction = Compaction::resume(scheduled, finished);
@@ -121,7 +121,7 @@ impl Store {
     fn assemble(
         tree: Tree,
         snapshot: Snapshot,
-        numbers: Numbers,
+        numbers: LeaseNumbers,
         compaction: Compaction,
         options: Options,
     ) -> Self {
@@ -149,8 +149,8 @@ impl Store {
     }
 }
 
-/// The row has passed the tree's checksums. So an unknown number comes from a later version, and is
-/// no damage.
+/// The format row has passed the tree's checksums, so an unknown value means a newer version, not
+/// corruption.
 fn check_format(tree: &Tree) -> Result<(), OpenError> {
     match tree.get(META, FORMAT_ROW)?.as_deref() {
         Some([FORMAT]) => Ok(()),
@@ -158,7 +158,10 @@ fn check_format(tree: &Tree) -> Result<(), OpenError> {
             let file = tree.path().to_owned();
             Err(OpenError::Version { file, found: *found, known: FORMAT })
         }
-        _ => Err(Fatal::damaged("the tree holds no key space".to_owned()).into()),
+        _ => {
+            Err(Fatal::damaged("the store's format version row is missing or empty".to_owned())
+                .into())
+        }
     }
 }
 
@@ -166,11 +169,15 @@ fn read_revision(tree: &Tree, row: Key) -> Result<i64, Fatal> {
     let Some(value) = tree.get(META, row)? else { return Ok(-1) };
     let bytes = value.try_into();
     bytes.map(i64::from_le_bytes).map_err(|value: Vec<u8>| {
-        Fatal::damaged(format!("revision in row {} has {} bytes", row.main, value.len()))
+        Fatal::damaged(format!(
+            "metadata row {}: expected an 8-byte revision, found {} bytes",
+            row.main,
+            value.len()
+        ))
     })
 }
 
-fn read_leases(tree: &Tree, numbers: &mut Numbers) -> Result<LeaseTable, Fatal> {
+fn read_leases(tree: &Tree, numbers: &mut LeaseNumbers) -> Result<LeaseTable, Fatal> {
     let mut leases = LeaseTable::default();
     let mut bad = None;
     tree.scan(LEASES, Key { main: 0, sub: 0, kind: 0 }, &mut |key, row| {
@@ -183,28 +190,28 @@ fn read_leases(tree: &Tree, numbers: &mut Numbers) -> Result<LeaseTable, Fatal> 
         bad.is_none()
     })?;
     match bad {
-        Some(id) => Err(Fatal::damaged(format!("record of lease {id} does not decode"))),
+        Some(id) => Err(Fatal::damaged(format!("the row of lease {id} cannot be decoded"))),
         None => Ok(leases),
     }
 }
 
 /// Rebuilds the index, and counts the records.
 fn read_keys(tree: &Tree, leases: &LeaseTable, floor: i64) -> Result<(Map<Entries>, u64), Fatal> {
-    let mut loading = Loading::new(floor);
+    let mut builder = IndexBuilder::new(floor);
     let mut records = 0;
     let reader = tree.reader();
     let pin = reader.pin();
     for stored in pin.history(Key { main: 0, sub: 0, kind: 0 }) {
         let stored = stored?;
-        let place = record::place(stored.key)?;
-        let Head { name, create, version, lease } = record::decode_head(place, stored.head)?;
+        let pos = record::pos(stored.key)?;
+        let Head { name, create, version, lease } = record::decode_head(pos, stored.head)?;
         let key = match name {
             Name::InHead(key) => key,
             Name::InValue(_) => record::key_and_value(&stored, name)?.0,
         };
         let lease = if lease == 0 { 0 } else { leases.number(LeaseId(lease)) };
-        loading.add(key, NewRecord { place, create, version, lease });
+        builder.add(key, NewRecord { pos, create, version, lease });
         records += 1;
     }
-    Ok((loading.finish(), records))
+    Ok((builder.finish(), records))
 }

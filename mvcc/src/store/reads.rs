@@ -1,26 +1,27 @@
-//! Notes what the operations of a writing request would read; see [`DeferredReads`].
+//! Records what the operations of a write request would read, so that the reads can run later; see
+//! [`DeferredReads`].
 
 use std::sync::Arc;
 
-use super::write::Writing;
+use super::write::PendingRevision;
 use super::{Outcome, Store};
-use crate::answer::OpDone;
 use crate::error::Rejected;
-use crate::index::Recent;
+use crate::index::RecentChanges;
 use crate::request::Range;
+use crate::response::OpDone;
 use crate::view::{self, DeferredReads, Read, Scope, Snapshot, Source};
 
-/// The reads of a request that is being written.
+/// The reads of the request being applied.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    noted: Vec<Read>,
-    /// The number of the operation that is running.
+    recorded: Vec<Read>,
+    /// The index of the current operation.
     operation: usize,
-    /// The index before the first change, once a read needs it.
+    /// The key index before the first change, captured when a read first needs it.
     before: Option<Arc<Snapshot>>,
-    /// Reads of several keys after the first change: operation, range, and the number of changes so
-    /// far. They share the index after the last change. An index for each of them would keep a copy
-    /// of every node that the next write touches.
+    /// Multi-key reads after the first change: operation, range, and the number of changes so far.
+    /// They share the key index after the last change. Capturing an index for each would retain a
+    /// copy of every node that the next write touches.
     later: Vec<(usize, Range, u64)>,
 }
 
@@ -31,9 +32,9 @@ impl Reads {
 }
 
 impl Store {
-    /// Notes a read of the running operation. A range at revision 0 sees the writes of this request
-    /// so far, a range at another revision does not (rules 4.10, 4.11).
-    pub(super) fn defer(&self, writing: &Writing, reads: &mut Reads, range: Range) {
+    /// Records a read for the current operation. A range at revision 0 sees this request's earlier
+    /// writes; a range at an explicit revision does not.
+    pub(super) fn defer(&self, writing: &PendingRevision, reads: &mut Reads, range: Range) {
         let (operation, at) = (reads.operation, view::revision_of(&range, writing.revision().0));
         let source = if range.range_end.is_empty() {
             Source::Key(self.keys.get(&range.key).and_then(|entry| entry.visible_at(at)))
@@ -43,41 +44,41 @@ impl Store {
         } else {
             return reads.later.push((operation, range, writing.changes));
         };
-        reads.noted.push(Read { operation, range, source });
+        reads.recorded.push(Read { operation, range, source });
     }
 
-    /// All reads of a request that has finished.
-    pub(super) fn noted(&self, writing: &Writing, reads: Reads) -> Vec<Read> {
-        let Reads { mut noted, later, .. } = reads;
+    /// Returns all reads of a finished request.
+    pub(super) fn recorded(&self, writing: &PendingRevision, reads: Reads) -> Vec<Read> {
+        let Reads { mut recorded, later, .. } = reads;
         if later.is_empty() {
-            return noted;
+            return recorded;
         }
         let snapshot = self.index();
-        noted.extend(later.into_iter().map(|(operation, range, changes)| {
+        recorded.extend(later.into_iter().map(|(operation, range, changes)| {
             let at = view::revision_of(&range, writing.main);
             let sub_end = (range.revision <= 0 && changes < writing.changes).then_some(changes);
             let scope = Scope { snapshot: Arc::clone(&snapshot), at, sub_end };
             Read { operation, range, source: Source::Index(scope) }
         }));
-        noted.sort_unstable_by_key(|read| read.operation);
-        noted
+        recorded.sort_unstable_by_key(|read| read.operation);
+        recorded
     }
 
-    /// The index as the writer has it now. Without the recent changes, which the next write would
-    /// have to copy.
+    /// Captures the writer's current key index. Omits the recent changes, which the next write
+    /// would otherwise have to copy.
     fn index(&self) -> Arc<Snapshot> {
-        let (keys, recent) = (self.keys.clone(), Recent::since(self.revision));
+        let (keys, recent) = (self.keys.clone(), RecentChanges::since(self.revision));
         Arc::new(Snapshot { keys, recent, revision: self.revision, ..Snapshot::default() })
     }
 
-    /// Reads that can be carried out after the next publish.
+    /// Wraps `reads` so that they can run after the next publish.
     pub(super) fn deferred(&mut self, reads: Vec<Read>) -> Option<DeferredReads> {
         (!reads.is_empty())
             .then(|| DeferredReads::new(reads, Arc::clone(self.next_pin.get_or_insert_default())))
     }
 
-    /// Carries out the reads of a request now, with the unpublished records, and returns its full
-    /// response. `wrap` and `unwrap` convert between the response and its variant of [`OpDone`].
+    /// Runs a request's reads now, against the unpublished records, and returns its full response.
+    /// `wrap` and `unwrap` convert between the response and its variant of [`OpDone`].
     pub(super) fn complete<T>(
         &mut self,
         ran: Result<(T, Vec<Read>), Rejected>,
@@ -89,12 +90,12 @@ impl Store {
             Err(rejected) => return Ok(Err(rejected)),
         };
         if !reads.is_empty() {
-            self.writing(|store| view::complete(&reads, &store.reading().records, &mut done))?;
+            self.guarded(|store| view::complete(&reads, &store.reading().records, &mut done))?;
         }
-        Ok(Ok(unwrap(done).expect("a response keeps its kind")))
+        Ok(Ok(unwrap(done).expect("the response type matches the request type")))
     }
 
-    /// Gives the published tree to the reads that wait for it.
+    /// Pins the published tree for the deferred reads that are waiting for it.
     pub(super) fn release_reads(&mut self) {
         if let Some(slot) = self.next_pin.take() {
             slot.get_or_init(|| self.view.hold());

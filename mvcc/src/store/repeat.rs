@@ -1,51 +1,52 @@
-//! Repeating what another store has done, under the same revisions.
+//! Replays another store's changes with their original revisions, as live migration from etcd
+//! requires.
 //!
-//! The other store may have compacted its history. So there may be gaps between revisions, the
-//! first version of a key here need not be its version 1, and a key may begin with its deletion.
+//! The source store may have compacted its history. So there may be gaps between revisions, a key's
+//! first version here need not be version 1, and a key's first record may be a tombstone.
 
 use revd_btree::{Growth, Reserve};
 
-use super::room::{PAGE_BYTES, record};
+use super::space::{PAGE_BYTES, record};
 use super::{Outcome, Store};
 use crate::error::{Fatal, Rejected};
 use crate::events::Change;
-use crate::index::Place;
+use crate::index::RecordPos;
 use crate::key_value::LeaseId;
 use crate::leases::{LEASE_TTL_MAX, Lease};
-use crate::record::check_given;
+use crate::record::check_external;
 
-/// A lower bound for the average number of entries in a page of the table of leases. A full page
-/// has over 100, and the tree merges pages that are less than a quarter full.
+/// A lower bound on the average number of entries per page of the lease table. A full page has over
+/// 100, and the tree merges pages that are less than 25% full.
 const PAGE_ENTRIES_MIN: u64 = 16;
 
-/// What another store has done since the state that this one has.
+/// A batch of changes from a source store, starting after this store's current state.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Repeat<'a> {
-    /// Leases with their time to live in seconds, before the changes. A lease that exists already
-    /// only takes the time.
+    /// Leases to grant before the changes, with their TTL in seconds. For an existing lease, only
+    /// the TTL is updated.
     pub granted: &'a [(LeaseId, i64)],
-    /// The changes, in ascending order of revision and number. Each revision is complete, but for
-    /// what compaction has removed. A lease that a put names and nobody has granted comes with it,
-    /// for the longest time. Else a key would belong to it after a restart and not before, if it is
-    /// granted later.
+    /// The changes, in ascending order of revision and sub-revision. Each revision is complete,
+    /// except for compacted records. If a put names an unknown lease, that lease is created with
+    /// the maximum TTL. Otherwise, if it were granted later, the key would be attached to it after
+    /// a restart but not before.
     pub changes: &'a [Change],
-    /// Leases that are gone, after the changes. One that still has keys stays.
+    /// Leases to remove after the changes. A lease that still has keys is kept.
     pub gone: &'a [LeaseId],
-    /// The compaction floor. If it is above the last change, the revision rises to it.
+    /// The compaction floor. If it is above the last change, the revision advances to it.
     pub compacted: Option<i64>,
 }
 
-/// What [`Store::repeat`] has changed about a lease.
+/// A lease change made by [`Store::repeat`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseRepeated {
-    /// There is a new lease with this time to live in seconds.
+    /// The lease was granted with this TTL in seconds.
     Granted(LeaseId, i64),
-    /// The lease is gone.
+    /// The lease was removed.
     Gone(LeaseId),
 }
 
 impl Repeat<'_> {
-    /// The space that this needs.
+    /// The disk space that this batch needs.
     #[must_use]
     pub fn growth(&self) -> Growth {
         let rows = self.granted.len() as u64 + u64::from(self.compacted.is_some());
@@ -57,30 +58,30 @@ impl Repeat<'_> {
         sum
     }
 
-    /// Whether this only leads to more room, so that it may use all that is left.
-    fn frees_room(&self) -> bool {
+    /// Whether this batch only frees space, and so may use the whole reserve.
+    fn frees_space(&self) -> bool {
         self.granted.is_empty() && self.changes.iter().all(|change| !change.is_put)
     }
 }
 
 impl Store {
-    /// Does all of this, or nothing. Readers and watchers get the changes as if they were made
-    /// here. A change of this store's own must not come between, or the next repetition is refused.
+    /// Applies the batch atomically. Readers and watchers see the changes as if they had been made
+    /// locally. A local write between two batches may cause the next one to be rejected.
     ///
-    /// Rejected with [`Rejected::OutOfPlace`] if the changes do not follow on the store's revision,
-    /// or no store can have them.
+    /// Rejected with [`Rejected::OutOfPlace`] if the changes do not come after the store's
+    /// revision, or are invalid.
     ///
     /// # Errors
-    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must not be used
-    /// any more.
+    /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer be
+    /// used.
     pub fn repeat(&mut self, repeat: &Repeat<'_>) -> Outcome<Vec<LeaseRepeated>> {
-        self.writing(|store| {
+        self.guarded(|store| {
             if !store.fits(repeat) {
                 return Ok(Err(Rejected::OutOfPlace));
             }
             store.admit_repeat(repeat)?;
-            // A retry would find a part of the changes done, and end with another result than on
-            // other replicas. So the store must stop if the estimate was too low.
+            // A retry would find the batch partly applied, and diverge from other replicas. So the
+            // store must stop if the space estimate was too low.
             store.repeat_admitted(repeat).map(Ok).map_err(|fatal| match fatal {
                 Fatal::Full { free_bytes, needed_bytes } => {
                     Fatal::Tree(revd_btree::Error::Full { free_bytes, needed_bytes })
@@ -95,17 +96,18 @@ impl Store {
         if growth.records == 0 {
             return Ok(());
         }
-        if !repeat.frees_room() {
+        if !repeat.frees_space() {
             self.admit(growth, Reserve::Half)?;
         }
-        // The rows of leases may lie on as many pages as there are rows, but on no more than the
-        // table has. The same holds for the inner pages above them.
+        // Each lease row may be on a different page, but there are no more pages than the table
+        // has. The same holds for the inner pages above them.
         let is_new = |id: &LeaseId| id.0 != 0 && self.leases.get(*id).is_none();
         let implied = repeat.changes.iter().map(|change| LeaseId(change.kv.lease)).filter(is_new);
         let rows = (repeat.granted.len() + implied.count()) as u64;
         let table = (self.leases.count() + rows) / PAGE_ENTRIES_MIN + 1;
         let lease_pages = (2 * rows).min(table) + (3 * rows).min(table / PAGE_ENTRIES_MIN + 2);
-        // The changes may begin a block before the row of the compaction is written.
+        // One more page, because the changes may start a new block before the compaction row is
+        // written.
         let bytes = growth.bytes + (lease_pages + 1) * PAGE_BYTES;
         self.admit(Growth { bytes, ..growth }, Reserve::None)
     }
@@ -120,9 +122,9 @@ impl Store {
         }
         if let Some(floor) = repeat.compacted.filter(|floor| *floor > self.compacted()) {
             self.revision = self.revision.max(floor);
-            self.compact(floor)?.expect("the floor rises, and not above the revision");
+            self.compact(floor)?.expect("the compact revision was checked to be in range");
         }
-        // Removals come last: they cannot fail, but take space that was not reserved.
+        // Removals come last: they cannot fail, but use space that was not reserved.
         for &id in repeat.gone {
             let exists = self.leases.get(id).is_some();
             if exists && self.leases.attached_to(id).next().is_none() {
@@ -136,10 +138,10 @@ impl Store {
     fn fits(&self, repeat: &Repeat<'_>) -> bool {
         let mut last = Ok((self.revision as u64, u64::MAX));
         for Change { is_put, sub, kv } in repeat.changes {
-            last = last.and_then(|last| check_given(last, (*is_put, *sub), kv.as_ref()));
+            last = last.and_then(|last| check_external(last, (*is_put, *sub), kv.as_ref()));
         }
         let floor = repeat.compacted.unwrap_or(0);
-        let is_floor = (0..Place::MAIN_END as i64).contains(&floor);
+        let is_floor = (0..RecordPos::MAIN_END as i64).contains(&floor);
         last.is_ok() && is_floor && repeat.granted.iter().all(|(id, _)| id.0 != 0)
     }
 
@@ -171,11 +173,11 @@ impl Store {
         if *is_put && lease.0 != 0 && self.leases.get(lease).is_none() {
             self.repeat_grant(lease, LEASE_TTL_MAX, leases)?;
         }
-        let place = Place::new(kv.mod_revision as u64, *sub, !is_put);
+        let pos = RecordPos::new(kv.mod_revision as u64, *sub, !is_put);
         self.revision = kv.mod_revision;
         match is_put {
-            true => self.record_put(place, kv.clone()),
-            false => self.record_tombstone(place, &kv.key),
+            true => self.record_put(pos, kv.clone()),
+            false => self.record_tombstone(pos, &kv.key),
         }
     }
 }

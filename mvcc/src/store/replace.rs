@@ -1,35 +1,37 @@
-//! Replacing a store by another, while its handles stay valid.
+//! Replacing a store with another, such as an installed snapshot, while existing readers and watch
+//! streams keep working.
 
 use super::Store;
 
-/// The rest of a replaced store. To drop it takes longer the more keys it has, so drop it on a
-/// thread that has time.
+/// A store that has been replaced. Dropping it takes time proportional to its number of keys, so
+/// drop it on a background thread.
 #[derive(Debug)]
 pub struct Retired {
     _store: Store,
 }
 
 impl Store {
-    /// Replaces this store by `other`, which has the same key space at the same or a later
-    /// revision, such as an installed snapshot. The handles of [`Store::view`] and [`Store::hub`]
-    /// stay valid, and change to the state of `other` in one step. Watchers continue from the
-    /// history of `other`, or end because their revision is compacted there. Exports of the old
-    /// store are released, and its unpublished writes are lost.
+    /// Replaces this store with `other`, which has the same key space at the same or a later
+    /// revision, such as an installed snapshot. Handles from [`Store::view`] and [`Store::hub`]
+    /// stay valid, and switch to `other` atomically. Watchers continue from the history of `other`,
+    /// or are cancelled if their revision is compacted there. The old store's exports are released,
+    /// and its unpublished writes are lost.
     ///
-    /// No job of the old store may be under way, because its result would fit neither store.
+    /// No job of the old store may be in flight, because its result would be invalid for both
+    /// stores.
     ///
     /// # Panics
     /// If `other` is at an earlier revision than readers have seen.
     pub fn replace(&mut self, other: Store) -> Retired {
         let (from, to) = (self.view.revision(), other.view.revision());
-        assert!(from <= to, "a store at revision {from} is replaced by one at {to}");
+        assert!(from <= to, "cannot replace a store at revision {from} with an older one at {to}");
         // This must come before the view changes, so that an export that reads afterwards finds
         // itself released.
         self.floors.release();
         let mut old = std::mem::replace(self, other);
         std::mem::swap(&mut self.view, &mut old.view);
         std::mem::swap(&mut self.hub, &mut old.hub);
-        self.view.turn_to(&old.view);
+        self.view.switch_to(&old.view);
         self.hub.reset(self.view.clone());
         Retired { _store: old }
     }

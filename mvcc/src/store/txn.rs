@@ -1,30 +1,30 @@
-//! Transactions that write.
+//! Execution of write transactions.
 //!
-//! First the conditions decide which branches run, then all their operations are checked, then they
-//! run. Conditions and checks see the state before the transaction (rules 4.7, 4.8). So no
-//! operation can be refused after the first one has run, and a transaction is atomic without undo.
+//! First the conditions select the branches, then all selected operations are validated, then they
+//! run. Conditions and validation see the state before the transaction. No operation can therefore
+//! be rejected after the first one has run, and a transaction is atomic without rollback.
 
 use super::reads::Reads;
-use super::write::Writing;
+use super::write::PendingRevision;
 use super::{Outcome, Store};
-use crate::answer::{OpDone, Ranged, TxnDone};
 use crate::error::{Fatal, Rejected};
 use crate::key_value::Revision;
 use crate::request::{Op, Txn};
+use crate::response::{OpDone, Ranged, TxnDone};
 use crate::view::{self, Branch, DeferredReads, Read};
 
 impl Store {
-    /// Runs a transaction. It may also be one that only reads, but
-    /// [`View::txn`](crate::View::txn) runs those on any thread.
+    /// Runs a transaction. It may be read-only, although [`View::txn`](crate::View::txn) can run
+    /// those on any thread.
     ///
-    /// Rejected with [`Rejected::Invalid`] for what [`Txn::check`] finds, except for its limit of
-    /// operations, which is the caller's. Then rejected if an operation that would run has an
-    /// unknown lease, needs a key that does not exist because of an `ignore_*` flag, or has a
-    /// revision that cannot be read. Then no operation has run.
+    /// Rejected with [`Rejected::Invalid`] for the errors of [`Txn::check`], except the operation
+    /// limit, which the caller enforces. Also rejected if a selected operation has an unknown
+    /// lease, needs a missing key because of an `ignore_*` flag, or has a revision that cannot be
+    /// read. No operation runs in these cases.
     ///
     /// # Errors
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
-    /// store must not be used any more.
+    /// store must no longer be used.
     pub fn txn(&mut self, txn: &Txn) -> Outcome<TxnDone> {
         let ran = self.run_txn(txn)?;
         self.complete(
@@ -34,8 +34,8 @@ impl Store {
         )
     }
 
-    /// As [`Store::txn`], but does not read ranges and previous versions yet. Time and memory do
-    /// not depend on how much these would return.
+    /// Like [`Store::txn`], but defers reading ranges and previous versions. Time and memory do not
+    /// depend on how much these would return.
     ///
     /// # Errors
     /// As [`Store::txn`].
@@ -44,7 +44,7 @@ impl Store {
     }
 
     fn run_txn(&mut self, txn: &Txn) -> Outcome<(TxnDone, Vec<Read>)> {
-        self.writing(|store| {
+        self.guarded(|store| {
             if let Err(invalid) = txn.check_form() {
                 return Ok(Err(invalid.into()));
             }
@@ -58,7 +58,7 @@ impl Store {
             store.finish(&writing);
             let revision = writing.revision();
             let done = TxnDone { revision, succeeded: branch.succeeded, responses };
-            Ok(Ok((done, store.noted(&writing, reads))))
+            Ok(Ok((done, store.recorded(&writing, reads))))
         })
     }
 
@@ -82,7 +82,7 @@ impl Store {
 
     fn run(
         &mut self,
-        writing: &mut Writing,
+        writing: &mut PendingRevision,
         reads: &mut Reads,
         branch: &Branch<'_>,
     ) -> Result<Vec<OpDone>, Fatal> {
@@ -99,7 +99,7 @@ impl Store {
                     OpDone::Deleted(self.apply_delete(writing, reads, delete)?)
                 }
                 Op::Txn(_) => OpDone::Txn(self.run_nested(writing, reads, inner(&mut nested))?),
-                // Refused by the check of the form.
+                // Already rejected by `check_form`.
                 Op::Empty => continue,
             });
             if !matches!(op, Op::Txn(_)) {
@@ -109,10 +109,11 @@ impl Store {
         Ok(responses)
     }
 
-    /// A nested transaction has the same revision as its parent, and an empty header (rule 4.14).
+    /// As in etcd, a nested transaction shares its parent's revision, and has an empty response
+    /// header.
     fn run_nested(
         &mut self,
-        writing: &mut Writing,
+        writing: &mut PendingRevision,
         reads: &mut Reads,
         branch: &Branch<'_>,
     ) -> Result<TxnDone, Fatal> {
@@ -125,5 +126,5 @@ fn inner<'b, 't>(nested: &mut impl Iterator<Item = &'b Branch<'t>>) -> &'b Branc
 where
     't: 'b,
 {
-    nested.next().expect("one branch for each nested transaction")
+    nested.next().expect("every nested txn has a selected branch")
 }

@@ -1,48 +1,48 @@
-//! Puts and deletions.
+//! Execution of puts and range deletions.
 
 use bytes::Bytes;
 
 use super::reads::Reads;
 use super::{Outcome, Store};
-use crate::answer::{Deleted, OpDone, PutDone};
 use crate::error::{Fatal, Rejected};
 use crate::events::Change;
-use crate::index::{Known, Place};
+use crate::index::{KeyEntry, RecordPos};
 use crate::key_value::{KeyValue, LeaseId, Revision};
 use crate::record;
 use crate::request::{DeleteRange, Put, Range};
+use crate::response::{Deleted, OpDone, PutDone};
 use crate::view::{DeferredReads, Read};
 
-/// The revision that a request is writing. Its changes are numbered in their order (rule 1.4). If
-/// there are any, the store moves to this revision when the request ends.
+/// The revision that a request is writing. Its changes get consecutive sub-revisions. If there are
+/// any, the store advances to this revision when the request finishes.
 #[derive(Debug)]
-pub(super) struct Writing {
+pub(super) struct PendingRevision {
     pub(super) main: i64,
     pub(super) changes: u64,
 }
 
-impl Writing {
-    /// The revision for the header of the answer (rule 4.13).
+impl PendingRevision {
+    /// The revision for the response header: the new one once the request has changed something.
     pub(super) fn revision(&self) -> Revision {
         Revision(if self.changes > 0 { self.main } else { self.main - 1 })
     }
 
-    fn next(&mut self, is_tombstone: bool) -> Place {
-        let place = Place::new(self.main as u64, self.changes, is_tombstone);
+    fn next(&mut self, is_tombstone: bool) -> RecordPos {
+        let pos = RecordPos::new(self.main as u64, self.changes, is_tombstone);
         self.changes += 1;
-        place
+        pos
     }
 }
 
 impl Store {
     /// Writes one key.
     ///
-    /// Rejected with [`Rejected::Invalid`], then with [`Rejected::LeaseNotFound`], then with
-    /// [`Rejected::KeyNotFound`] (rule 3.8).
+    /// Rejected with [`Rejected::Invalid`], [`Rejected::LeaseNotFound`] or
+    /// [`Rejected::KeyNotFound`], checked in that order.
     ///
     /// # Errors
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
-    /// store must not be used any more.
+    /// store must no longer be used.
     pub fn put(&mut self, put: &Put) -> Outcome<PutDone> {
         let ran = self.run_put(put)?;
         self.complete(
@@ -52,7 +52,7 @@ impl Store {
         )
     }
 
-    /// As [`Store::put`], but does not read the previous version yet.
+    /// Like [`Store::put`], but defers reading the previous version.
     ///
     /// # Errors
     /// As [`Store::put`].
@@ -61,7 +61,7 @@ impl Store {
     }
 
     fn run_put(&mut self, put: &Put) -> Outcome<(PutDone, Vec<Read>)> {
-        self.writing(|store| {
+        self.guarded(|store| {
             if let Err(invalid) = put.check_form() {
                 return Ok(Err(invalid.into()));
             }
@@ -72,15 +72,16 @@ impl Store {
             let (mut writing, mut reads) = (store.begin(), Reads::default());
             let done = store.apply_put(&mut writing, &mut reads, put)?;
             store.finish(&writing);
-            Ok(Ok((done, store.noted(&writing, reads))))
+            Ok(Ok((done, store.recorded(&writing, reads))))
         })
     }
 
-    /// Deletes the keys of a range in one revision. Rejected with [`Rejected::Invalid`] alone.
+    /// Deletes the keys of a range in one revision. The only possible rejection is
+    /// [`Rejected::Invalid`].
     ///
     /// # Errors
     /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
-    /// [`Fatal`] the store must not be used any more.
+    /// [`Fatal`] the store must no longer be used.
     pub fn delete_range(&mut self, delete: &DeleteRange) -> Outcome<Deleted> {
         let ran = self.run_delete(delete)?;
         self.complete(ran, OpDone::Deleted, |op| {
@@ -88,7 +89,7 @@ impl Store {
         })
     }
 
-    /// As [`Store::delete_range`], but does not read the previous versions yet.
+    /// Like [`Store::delete_range`], but defers reading the previous versions.
     ///
     /// # Errors
     /// As [`Store::delete_range`].
@@ -100,22 +101,22 @@ impl Store {
     }
 
     fn run_delete(&mut self, delete: &DeleteRange) -> Outcome<(Deleted, Vec<Read>)> {
-        self.writing(|store| {
+        self.guarded(|store| {
             if let Err(invalid) = delete.check() {
                 return Ok(Err(invalid.into()));
             }
             let (mut writing, mut reads) = (store.begin(), Reads::default());
             let done = store.apply_delete(&mut writing, &mut reads, delete)?;
             store.finish(&writing);
-            Ok(Ok((done, store.noted(&writing, reads))))
+            Ok(Ok((done, store.recorded(&writing, reads))))
         })
     }
 
-    pub(super) fn begin(&self) -> Writing {
-        Writing { main: self.revision + 1, changes: 0 }
+    pub(super) fn begin(&self) -> PendingRevision {
+        PendingRevision { main: self.revision + 1, changes: 0 }
     }
 
-    pub(super) fn finish(&mut self, writing: &Writing) {
+    pub(super) fn finish(&mut self, writing: &PendingRevision) {
         self.revision = writing.revision().0;
     }
 
@@ -133,7 +134,7 @@ impl Store {
 
     pub(super) fn apply_put(
         &mut self,
-        writing: &mut Writing,
+        writing: &mut PendingRevision,
         reads: &mut Reads,
         put: &Put,
     ) -> Result<PutDone, Fatal> {
@@ -153,7 +154,7 @@ impl Store {
 
     pub(super) fn apply_delete(
         &mut self,
-        writing: &mut Writing,
+        writing: &mut PendingRevision,
         reads: &mut Reads,
         delete: &DeleteRange,
     ) -> Result<Deleted, Fatal> {
@@ -191,7 +192,7 @@ impl Store {
 
     fn write_put(
         &mut self,
-        writing: &mut Writing,
+        writing: &mut PendingRevision,
         key: &Bytes,
         value: Bytes,
         lease: LeaseId,
@@ -201,83 +202,84 @@ impl Store {
         self.record_put(writing.next(false), kv)
     }
 
-    /// Writes a version that follows on the last one of its key. If it has create revision and
-    /// version already, they stay.
-    pub(super) fn record_put(&mut self, place: Place, mut kv: KeyValue) -> Result<(), Fatal> {
+    /// Writes the next version of a key. If `kv` already has a create revision and version, they
+    /// are kept.
+    pub(super) fn record_put(&mut self, pos: RecordPos, mut kv: KeyValue) -> Result<(), Fatal> {
         let floor = self.compaction.scheduled;
         let number = if kv.lease == 0 { 0 } else { self.leases.number(LeaseId(kv.lease)) };
         let given = (kv.version > 0).then_some((kv.create_revision as u64, kv.version as u64));
         let live = self.keys.weight().live;
         let ((create, version), before) = self.keys.modify(&kv.key, |entry| {
             let Some(mut entry) = entry else {
-                let (create, version) = given.unwrap_or((place.main, 1));
-                let known = Known::new(place, create, version, number);
+                let (create, version) = given.unwrap_or((pos.main, 1));
+                let known = KeyEntry::new(pos, create, version, number);
                 return (Some(known), ((create, version), None));
             };
             let before = entry.attachment();
             let generation = match given {
                 Some((create, version)) => {
-                    entry.add(place, create, version, number, floor);
+                    entry.add(pos, create, version, number, floor);
                     (create, version)
                 }
-                None => entry.put(place, number, floor),
+                None => entry.put(pos, number, floor),
             };
             (None, (generation, Some(before)))
         });
         if self.keys.weight().live > live {
-            self.recent.push(place.main, &kv.key, 1);
+            self.recent.push(pos.main, &kv.key, 1);
         }
         self.detach(before);
         if number != 0 {
-            self.leases.attach(number, place);
+            self.leases.attach(number, pos);
         }
         (kv.create_revision, kv.version) = (create as i64, version as i64);
-        self.append(place, kv)
+        self.append(pos, kv)
     }
 
     pub(super) fn write_tombstone(
         &mut self,
-        writing: &mut Writing,
+        writing: &mut PendingRevision,
         key: &Bytes,
     ) -> Result<(), Fatal> {
         self.record_tombstone(writing.next(true), key)
     }
 
-    pub(super) fn record_tombstone(&mut self, place: Place, key: &Bytes) -> Result<(), Fatal> {
+    pub(super) fn record_tombstone(&mut self, pos: RecordPos, key: &Bytes) -> Result<(), Fatal> {
         let floor = self.compaction.scheduled;
         let live = self.keys.weight().live;
         let before = self.keys.modify(key, |entry| match entry {
             Some(mut entry) => {
                 let before = entry.attachment();
-                entry.delete(place, floor);
+                entry.delete(pos, floor);
                 (None, Some(before))
             }
-            // Only a history from elsewhere has this: compaction has left the deletion alone.
-            None => (Some(Known::new(place, 0, 0, 0)), None),
+            // Only in a replayed history, where compaction has removed everything before the
+            // tombstone.
+            None => (Some(KeyEntry::new(pos, 0, 0, 0)), None),
         });
         if self.keys.weight().live < live {
-            self.recent.push(place.main, key, -1);
+            self.recent.push(pos.main, key, -1);
         }
         self.detach(before);
-        let (key, mod_revision) = (key.clone(), place.main as i64);
-        self.append(place, KeyValue { key, mod_revision, ..KeyValue::default() })
+        let (key, mod_revision) = (key.clone(), pos.main as i64);
+        self.append(pos, KeyValue { key, mod_revision, ..KeyValue::default() })
     }
 
-    /// Removes the key from its lease. `before` has the lease and the place of the key's newest
-    /// record so far.
-    fn detach(&mut self, before: Option<(u32, Place)>) {
-        if let Some((number, place)) = before.filter(|(number, _)| *number != 0) {
-            self.leases.detach(number, place);
+    /// Detaches the key from its lease. `before` is the lease number and position of the key's
+    /// previous record.
+    fn detach(&mut self, before: Option<(u32, RecordPos)>) {
+        if let Some((number, pos)) = before.filter(|(number, _)| *number != 0) {
+            self.leases.detach(number, pos);
         }
     }
 
-    /// Writes a record, and keeps it for readers and watchers.
-    fn append(&mut self, place: Place, kv: KeyValue) -> Result<(), Fatal> {
-        let is_put = !place.is_tombstone();
+    /// Appends a record to the tree and to the pending changes.
+    fn append(&mut self, pos: RecordPos, kv: KeyValue) -> Result<(), Fatal> {
+        let is_put = !pos.is_tombstone();
         let stored = record::encode(is_put, kv.as_ref(), &mut self.head);
         // The space for the whole request was reserved before its first change.
-        self.tree.append_from_reserve(record::tree_key(place), &self.head, &stored)?;
-        self.pending.push(Change { is_put, sub: place.sub(), kv });
+        self.tree.append_from_reserve(record::tree_key(pos), &self.head, &stored)?;
+        self.pending.push(Change { is_put, sub: pos.sub(), kv });
         Ok(())
     }
 }

@@ -1,8 +1,8 @@
-//! The conditions of a transaction.
+//! Evaluation of a transaction's conditions (`Compare`).
 
 use std::cmp::Ordering;
 
-use super::Reading;
+use super::ReadContext;
 use crate::error::Fatal;
 use crate::index::Version;
 use crate::request::{Compare, Operand, Range};
@@ -13,9 +13,9 @@ const MOD: i32 = 2;
 const VALUE: i32 = 3;
 const LEASE: i32 = 4;
 
-/// Whether a condition holds for every key of its range at revision `at`. An empty range counts as
-/// one missing key (rules 4.3 to 4.6).
-pub(crate) fn holds(reading: &Reading<'_>, compare: &Compare, at: u64) -> Result<bool, Fatal> {
+/// Whether a condition holds for every key of its range at revision `at`. As in etcd, an empty
+/// range counts as one missing key.
+pub(crate) fn holds(reading: &ReadContext<'_>, compare: &Compare, at: u64) -> Result<bool, Fatal> {
     let range = Range {
         key: compare.key.clone(),
         range_end: compare.range_end.clone(),
@@ -31,7 +31,7 @@ pub(crate) fn holds(reading: &Reading<'_>, compare: &Compare, at: u64) -> Result
 }
 
 fn holds_for(
-    reading: &Reading<'_>,
+    reading: &ReadContext<'_>,
     compare: &Compare,
     key: &[u8],
     version: Version,
@@ -39,10 +39,10 @@ fn holds_for(
     let ordering = match (compare.target, version.known) {
         (VERSION, Some((_, version))) => number(compare, version as i64),
         (CREATE, Some((create, _))) => number(compare, create as i64),
-        (MOD, _) => number(compare, version.place.main as i64),
-        (VALUE, _) => reading.records.load(key, version.place)?.value.cmp(value(compare)),
+        (MOD, _) => number(compare, version.pos.main as i64),
+        (VALUE, _) => reading.records.load(key, version.pos)?.value.cmp(value(compare)),
         (VERSION | CREATE | LEASE, _) => {
-            let meta = reading.records.load_head(key, version.place)?;
+            let meta = reading.records.load_head(key, version.pos)?;
             number(
                 compare,
                 match compare.target {
@@ -57,7 +57,7 @@ fn holds_for(
     Ok(wanted(compare.result, ordering))
 }
 
-/// A missing key counts as zero in all numbers. A condition on its value never holds (rule 4.4).
+/// For a missing key, all numeric fields count as 0, and a condition on the value never holds.
 fn holds_for_missing(compare: &Compare) -> bool {
     match compare.target {
         VALUE => false,
@@ -84,7 +84,7 @@ fn value(compare: &Compare) -> &[u8] {
     }
 }
 
-/// 0 equal, 1 greater, 2 less, 3 not equal. Any other number always holds (rule 4.6).
+/// 0 equal, 1 greater, 2 less, 3 not equal. As in etcd, any other number always holds.
 fn wanted(result: i32, ordering: Ordering) -> bool {
     match result {
         0 => ordering.is_eq(),

@@ -1,4 +1,5 @@
-//! The records of a response: measured first, and then copied piece by piece.
+//! A cursor over the key-value pairs of a response. It computes their total encoded size first, and
+//! then copies them into the response a piece at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,14 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Snapshot;
-use super::range::{Found, Reading, is_in_order, limit};
-use crate::answer::Ranged;
+use super::range::{Found, ReadContext, is_in_order, limit};
 use crate::encode::{encode_element, range_element_len};
 use crate::error::Fatal;
-use crate::index::{Place, Version};
+use crate::index::{RecordPos, Version};
 use crate::key_value::KeyValueRef;
 use crate::record::Records;
 use crate::request::Range;
+use crate::response::Ranged;
 
 /// Work that a read is about to do. See [`DeferredReads::measure`](crate::DeferredReads::measure).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +24,7 @@ pub enum ReadCost {
     Visit,
     /// It adds a record of this many bytes to the response.
     Record(usize),
-    /// It needs this many bytes of memory in total to sort, until it is measured.
+    /// It needs this many bytes of memory in total for sorting, until measuring is complete.
     SortMemory(usize),
 }
 
@@ -40,9 +41,9 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    fn reading<'a>(&'a self, records: Records<'a>) -> Reading<'a> {
+    fn reading<'a>(&'a self, records: Records<'a>) -> ReadContext<'a> {
         let Snapshot { keys, recent, revision, .. } = &*self.snapshot;
-        Reading { sub_end: self.sub_end, ..Reading::new(keys, recent, records, *revision) }
+        ReadContext { sub_end: self.sub_end, ..ReadContext::new(keys, recent, records, *revision) }
     }
 }
 
@@ -50,9 +51,9 @@ impl Scope {
 #[derive(Debug)]
 pub(super) struct Cursor {
     remaining: Remaining,
-    /// The bytes of these records when they are encoded.
+    /// The encoded size of these records.
     pub(super) bytes: usize,
-    /// No record has more bytes.
+    /// An upper bound on the encoded size of one record.
     pub(super) largest: usize,
 }
 
@@ -61,7 +62,7 @@ enum Remaining {
     /// The records of this range, in the order of the index.
     InOrder(Scope, Box<Range>),
     Listed {
-        places: VecDeque<Place>,
+        positions: VecDeque<RecordPos>,
         keys_only: bool,
     },
 }
@@ -89,28 +90,29 @@ impl Totals {
 }
 
 impl Cursor {
-    /// The records of an unsorted range, which have `bytes` in total and `largest` each at most.
+    /// A cursor over a range in key order, whose records total `bytes` and are each at most
+    /// `largest` bytes.
     pub(super) fn in_order(scope: Scope, range: Range, bytes: usize, largest: usize) -> Self {
         Self { remaining: Remaining::InOrder(scope, Box::new(range)), bytes, largest }
     }
 
     /// Measures a range of one key, whose visible record is `version`.
     pub(super) fn of_key(
-        reading: &Reading<'_>,
+        reading: &ReadContext<'_>,
         range: &Range,
         version: Option<Version>,
         proceed: Proceed<'_>,
     ) -> Result<(Ranged, Self), Fatal> {
-        let (mut totals, mut places) = (Totals::default(), VecDeque::new());
+        let (mut totals, mut positions) = (Totals::default(), VecDeque::new());
         totals.done.count = i64::from(version.is_some());
         if let Some(version) = version.filter(|_| !range.count_only)
             && let Some(found) =
-                reading.look(range, Found { key: &range.key, version, value: &[] })?
+                reading.filter(range, Found { key: &range.key, version, value: &[] })?
         {
             totals.add(reading.returned(range, &found)?, proceed);
-            places.push_back(version.place);
+            positions.push_back(version.pos);
         }
-        Ok(totals.finish(Remaining::Listed { places, keys_only: range.keys_only }))
+        Ok(totals.finish(Remaining::Listed { positions, keys_only: range.keys_only }))
     }
 
     /// Measures a range. The result is incomplete if `proceed` has returned false.
@@ -120,13 +122,14 @@ impl Cursor {
         range: &Range,
         proceed: Proceed<'_>,
     ) -> Result<(Ranged, Self), Fatal> {
-        let reading = Reading { proceed: Some(proceed), ..scope.reading(records) };
-        let (mut totals, mut places) = (Totals::default(), VecDeque::new());
+        let reading = ReadContext { proceed: Some(proceed), ..scope.reading(records) };
+        let (mut totals, mut positions) = (Totals::default(), VecDeque::new());
         if range.count_only {
             totals.done.count = reading.counted(range, scope.at)?;
         } else if is_in_order(range) {
             measure_in_order(&reading, (range, scope.at), &mut totals, proceed)?;
-            // The keys of a request are slices of its whole message, which must not stay in memory.
+            // The request's keys are slices of its whole message. Copy them, so that the message
+            // can be freed.
             let range = Range {
                 key: Bytes::copy_from_slice(&range.key),
                 range_end: Bytes::copy_from_slice(&range.range_end),
@@ -136,15 +139,15 @@ impl Cursor {
         } else {
             let found;
             (found, totals.done.count, totals.done.more) = reading.sorted(range, scope.at)?;
-            places.reserve_exact(found.len());
+            positions.reserve_exact(found.len());
             for found in &found {
-                places.push_back(found.version.place);
+                positions.push_back(found.version.pos);
                 if !totals.add(reading.returned(range, found)?, proceed) {
                     break;
                 }
             }
         }
-        Ok(totals.finish(Remaining::Listed { places, keys_only: range.keys_only }))
+        Ok(totals.finish(Remaining::Listed { positions, keys_only: range.keys_only }))
     }
 
     /// The bytes that this cursor has allocated.
@@ -153,7 +156,7 @@ impl Cursor {
             Remaining::InOrder(_, range) => {
                 size_of::<Range>() + range.key.len() + range.range_end.len()
             }
-            Remaining::Listed { places, .. } => places.capacity() * size_of::<Place>(),
+            Remaining::Listed { positions, .. } => positions.capacity() * size_of::<RecordPos>(),
         }
     }
 
@@ -175,28 +178,32 @@ impl Cursor {
             let length = range_element_len(kv);
             (out.is_empty() || out.len() + length <= bytes_max).then(|| {
                 encode_element(field, kv, out);
-                *bytes = bytes.checked_sub(length).expect("the records were measured");
+                *bytes =
+                    bytes.checked_sub(length).expect("the records fit in their precomputed size");
                 *bytes > 0
             })
         };
         match remaining {
-            Remaining::Listed { places, keys_only } => {
-                while let Some(place) = places.front()
-                    && copy(records.load_at(*place, *keys_only)?).is_some()
+            Remaining::Listed { positions, keys_only } => {
+                while let Some(pos) = positions.front()
+                    && copy(records.load_at(*pos, *keys_only)?).is_some()
                 {
-                    places.pop_front();
+                    positions.pop_front();
                 }
             }
             Remaining::InOrder(scope, range) => {
                 let (reading, mut next) = (scope.reading(records), None);
                 reading.visit(range, scope.at, &mut |key, version| {
-                    let found = reading.look(range, Found { key, version, value: &[] })?;
+                    let found = reading.filter(range, Found { key, version, value: &[] })?;
                     let Some(found) = found else { return Ok(true) };
                     let copied = copy(reading.returned(range, &found)?);
                     next = copied.is_none().then(|| Bytes::copy_from_slice(key));
                     Ok(copied == Some(true))
                 })?;
-                assert!(next.is_some() || *bytes == 0, "a range has changed while it was read");
+                assert!(
+                    next.is_some() || *bytes == 0,
+                    "a range ended before its precomputed size was reached"
+                );
                 range.key = next.unwrap_or_default();
             }
         }
@@ -205,7 +212,7 @@ impl Cursor {
 }
 
 fn measure_in_order(
-    reading: &Reading<'_>,
+    reading: &ReadContext<'_>,
     (range, at): (&Range, u64),
     totals: &mut Totals,
     proceed: Proceed<'_>,
@@ -216,7 +223,7 @@ fn measure_in_order(
         if totals.done.more {
             return Ok(true);
         }
-        let Some(found) = reading.look(range, Found { key, version, value: &[] })? else {
+        let Some(found) = reading.filter(range, Found { key, version, value: &[] })? else {
             return Ok(true);
         };
         if totals.done.returned == limit(range) {

@@ -1,8 +1,9 @@
-//! Reads that are carried out after their request, on any thread, or never.
+//! Deferred reads: the reads that a request needs only for its response. They can run on any thread
+//! after the request has been applied, or be skipped.
 //!
-//! The ranges of a transaction and the previous versions of puts and deletions do not affect what
-//! the request writes. So the writer only notes what each of them would see, which takes constant
-//! time and memory. A replica without a waiting caller drops the notes.
+//! A transaction's ranges and the `prev_kv` of puts and deletions do not affect what the request
+//! writes. So the writer only records which state each read must see, which takes constant time and
+//! memory. A replica on which no client waits for the response skips the reads.
 
 use std::cell::Cell;
 use std::sync::{Arc, OnceLock};
@@ -11,23 +12,24 @@ use bytes::Bytes;
 use revd_btree::Pin;
 
 use super::cursor::{Cursor, Proceed, ReadCost, Scope};
-use super::{Reading, Rest, Snapshot, View, txn};
-use crate::answer::{OpDone, Ranged, TxnDone};
+use super::{ReadContext, RemainingRecords, Snapshot, View, txn};
 use crate::encode::RANGE_KVS_FIELD;
 use crate::error::{Fatal, ReadError};
 use crate::index::Version;
 use crate::key_value::Revision;
 use crate::record::Records;
 use crate::request::{Op, Range, Txn};
+use crate::response::{OpDone, Ranged, TxnDone};
 
-/// The tree in a state that has all records of a request. Set when the request is published.
+/// A pin on a tree state that has all records of a request. Set when the request is published.
 pub(crate) type PinSlot = Arc<OnceLock<Pin<'static>>>;
 
-/// The reads of one request, which have not been carried out.
+/// The reads of one request that have not run yet.
 ///
-/// They belong to a response without records: its ranges are empty and have no count, and its puts
-/// and deletions have no previous versions. They give what the request would have read, whatever is
-/// written or compacted meanwhile. The records keep their space in the file until this is dropped.
+/// They accompany a response without records: its ranges are empty and have no count, and its puts
+/// and deletions have no previous versions. They return what the request would have read,
+/// regardless of later writes and compactions. The records' space in the file is not reused until
+/// this is dropped.
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
@@ -66,7 +68,7 @@ pub(crate) struct Read {
 /// Where a read finds its records.
 #[derive(Debug)]
 pub(crate) enum Source {
-    /// The visible record of a single key. This keeps no state of the index alive.
+    /// The visible record of a single key. This retains no copy of the index.
     Key(Option<Version>),
     Index(Scope),
 }
@@ -82,7 +84,7 @@ impl Read {
             Source::Key(version) => {
                 static NO_INDEX: OnceLock<Snapshot> = OnceLock::new();
                 let Snapshot { keys, recent, .. } = NO_INDEX.get_or_init(Snapshot::default);
-                let reading = Reading::new(keys, recent, records, 0);
+                let reading = ReadContext::new(keys, recent, records, 0);
                 Cursor::of_key(&reading, &self.range, *version, proceed)
             }
         }
@@ -98,13 +100,13 @@ impl Read {
             OpDone::Range(done) => *done = Ranged { revision: done.revision, ..ranged },
             OpDone::Put(done) => done.prev_kv = ranged.records().next(),
             OpDone::Deleted(done) => done.prev_kvs = ranged.records().collect(),
-            OpDone::Txn(_) => unreachable!("a transaction itself reads nothing"),
+            OpDone::Txn(_) => unreachable!("a deferred read belongs to an operation, not to a txn"),
         }
         Ok(())
     }
 }
 
-/// Carries out `reads`, and puts their records into `done`.
+/// Runs `reads`, and puts their records into `done`.
 pub(crate) fn complete(
     reads: &[Read],
     records: &Records<'_>,
@@ -130,8 +132,8 @@ impl DeferredReads {
         Self { reads, pin }
     }
 
-    /// Carries out all reads, and puts their records into the response that they belong to. This
-    /// takes as much memory as the records have; [`DeferredReads::measure`] does not.
+    /// Runs all reads, and puts their records into the response. This holds all records in memory;
+    /// [`DeferredReads::measure`] does not.
     ///
     /// # Errors
     /// [`Fatal`] if storage fails.
@@ -142,11 +144,12 @@ impl DeferredReads {
         complete(&self.reads, &Records::new(self.pin(), &[]), done)
     }
 
-    /// Measures the read of an operation without copying a record. Returns the numbers for the
-    /// response, with revision 0, and the records; `None` if the operation reads nothing.
+    /// Measures an operation's read without copying any record. Returns the response's counts, with
+    /// revision 0, and a cursor over its records; `None` if the operation reads nothing.
     ///
-    /// The ranges, puts and deletions that have run are numbered from 0 in their order, at any
-    /// depth of nesting. `proceed` is called before each step, and stops the read with false.
+    /// The ranges, puts and deletions that ran are numbered from 0 in execution order, across all
+    /// levels of nesting. `proceed` is called before each step, and cancels the read by returning
+    /// false.
     ///
     /// # Errors
     /// [`ReadError::Abandoned`] if `proceed` has returned false; [`Fatal`] if storage fails.
@@ -157,7 +160,7 @@ impl DeferredReads {
         &self,
         operation: usize,
         proceed: &dyn Fn(ReadCost) -> bool,
-    ) -> Result<Option<(Ranged, Rest)>, ReadError> {
+    ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
         let Ok(at) = self.reads.binary_search_by_key(&operation, |read| read.operation) else {
             return Ok(None);
         };
@@ -173,11 +176,11 @@ impl DeferredReads {
         if is_stopped.get() {
             return Err(ReadError::Abandoned);
         }
-        Ok(Some((done, Rest::new(self.pin(), cursor))))
+        Ok(Some((done, RemainingRecords::new(self.pin(), cursor))))
     }
 
     fn pin(&self) -> Pin<'static> {
-        self.pin.get().expect("deferred reads are carried out after Store::publish").clone()
+        self.pin.get().expect("deferred reads must run after Store::publish").clone()
     }
 }
 
@@ -203,7 +206,7 @@ impl View {
     /// # Panics
     /// If the transaction writes.
     pub fn txn_deferred(&self, txn: &Txn) -> Result<(TxnDone, DeferredReads), ReadError> {
-        assert!(txn.is_read_only(), "a view was given a transaction that writes");
+        assert!(txn.is_read_only(), "a `View` can only run read-only transactions");
         let (snapshot, pin) = self.pinned();
         let branch = txn::branch(&self.reading(&snapshot, pin.clone()), txn);
         let branch = self.complete(branch.map_err(ReadError::from))?;
@@ -212,7 +215,7 @@ impl View {
         let mut done = TxnDone { revision, succeeded: branch.succeeded, responses: Vec::new() };
         let mut reads = Vec::with_capacity(branch.ops.len());
         for (operation, op) in branch.ops.iter().enumerate() {
-            let Op::Range(range) = op else { unreachable!("the transaction only reads") };
+            let Op::Range(range) = op else { unreachable!("the txn was checked to be read-only") };
             let at = txn::revision_of(range, snapshot.revision);
             let scope = Scope { snapshot: Arc::clone(&snapshot), at, sub_end: None };
             reads.push(Read { operation, range: range.clone(), source: Source::Index(scope) });

@@ -1,4 +1,5 @@
-//! The history as events, for watchers that are behind.
+//! Reads past changes from the store as watch events, for watchers that have to catch up (etcd's
+//! unsynced watchers).
 
 use std::cell::Cell;
 
@@ -6,14 +7,14 @@ use revd_btree::{Key, Pin};
 
 use super::{Snapshot, View};
 use crate::error::{Fatal, ReadError, Rejected};
-use crate::index::Place;
+use crate::index::RecordPos;
 use crate::key_value::{KeyValue, KeyValueRef};
 use crate::record::{self, Records};
 use crate::watch::{EventBound, History, PastEvent, Scanned};
 
-/// An event of the past, in one pinned state.
+/// A historical event, read from one pinned state.
 struct Past<'p> {
-    place: Place,
+    pos: RecordPos,
     kv: KeyValueRef<'p>,
     snapshot: &'p Snapshot,
     records: &'p Records<'p>,
@@ -23,7 +24,7 @@ struct Past<'p> {
 
 impl PastEvent for Past<'_> {
     fn is_put(&self) -> bool {
-        !self.place.is_tombstone()
+        !self.pos.is_tombstone()
     }
 
     fn kv(&self) -> KeyValueRef<'_> {
@@ -51,7 +52,7 @@ fn visible<'r>(
         return Ok(None);
     }
     let version = snapshot.keys.get(key).and_then(|entry| entry.visible_at(revision as u64));
-    version.map(|version| records.load(key, version.place)).transpose()
+    version.map(|version| records.load(key, version.pos)).transpose()
 }
 
 /// What a scan has found so far, to be compared with its limits.
@@ -133,12 +134,12 @@ fn scan(
         }
         last_main = main;
         progress.records += 1;
-        let place = record::place(stored.key)?;
+        let pos = record::pos(stored.key)?;
         let key = record::user_key(&stored)?;
-        if wanted(key, main as i64) && survives(snapshot, key, place) {
+        if wanted(key, main as i64) && survives(snapshot, key, pos) {
             let kv = record::key_value(&stored)?;
             progress.found(kv);
-            let past = Past { place, kv, snapshot, records, previous_bytes: Cell::new(0) };
+            let past = Past { pos, kv, snapshot, records, previous_bytes: Cell::new(0) };
             each(&past)?;
             progress.bytes += past.previous_bytes.get();
         }
@@ -146,12 +147,12 @@ fn scan(
     Ok(done)
 }
 
-/// Whether a record belongs to the history. At the floor itself these are only the records that
-/// compaction keeps, whether or not a sweep has removed the others (rules 5.6, 5.7).
-fn survives(snapshot: &Snapshot, key: &[u8], place: Place) -> bool {
-    if place.main as i64 != snapshot.compacted {
+/// Whether a record is part of the history. At the floor revision itself, only the records that
+/// compaction keeps are, whether or not a sweep has removed the others.
+fn survives(snapshot: &Snapshot, key: &[u8], pos: RecordPos) -> bool {
+    if pos.main as i64 != snapshot.compacted {
         return true;
     }
     let entry = snapshot.keys.get(key);
-    entry.and_then(|entry| entry.survivor(place.main)) == Some(place)
+    entry.and_then(|entry| entry.survivor(pos.main)) == Some(pos)
 }

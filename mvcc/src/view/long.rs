@@ -1,52 +1,52 @@
-//! Long ranges, whose records need not be in memory at the same time.
+//! Streaming of large ranges, so that their records need not all be in memory at once.
 //!
-//! A range is walked once. The first records are copied, and of the others only the lengths are
-//! added up, so the length of the whole answer is known before it is sent. The rest is copied piece
-//! by piece, from the same state.
+//! A first pass copies the records at the start of the range, and only adds up the encoded sizes of
+//! the rest. The size of the whole response is therefore known before it is sent. The remaining
+//! records are then copied a piece at a time, from the same state of the store.
 
 use bytes::Bytes;
 use revd_btree::Pin;
 
 use super::View;
 use super::cursor::{Cursor, Scope};
-use super::range::{Found, Reading, is_in_order, limit};
-use crate::answer::Ranged;
+use super::range::{Found, ReadContext, is_in_order, limit};
 use crate::encode::{RANGE_KVS_FIELD, encode_range_element, range_element_len};
 use crate::error::{Fatal, ReadError};
 use crate::key_value::Revision;
 use crate::record::Records;
 use crate::request::Range;
+use crate::response::Ranged;
 
-/// The records of a range that were not copied yet. They stay as they are, and their room in the
-/// file is not used anew, until this is dropped.
+/// The records of a range that have not been copied yet. They are pinned: they do not change, and
+/// their space in the file is not reused, until this is dropped.
 #[derive(Debug)]
-pub struct Rest {
+pub struct RemainingRecords {
     pin: Pin<'static>,
     cursor: Cursor,
 }
 
-/// How far a walk goes.
+/// When a scan stops.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
     /// Until the copied records have the wanted size.
     Copied,
-    /// Until all records of the answer are measured.
-    Answered,
+    /// Until all records of the response are measured.
+    Measured,
     /// Until all keys of the range are counted, too.
     Counted,
 }
 
-/// The result of a walk.
+/// The result of a scan.
 #[derive(Default)]
-pub(super) struct Gathered {
+pub(super) struct RangeScan {
     /// The first records, encoded.
     pub(super) kvs: Bytes,
-    /// How many records these are, and how many there are in all.
+    /// The number of records in `kvs`, and in the whole response.
     pub(super) copied: usize,
     returned: usize,
-    /// How many bytes all of them have.
+    /// The encoded size of all records.
     bytes: usize,
-    /// The bytes of the largest one.
+    /// The encoded size of the largest record.
     largest: usize,
     more: bool,
     visible: i64,
@@ -55,9 +55,9 @@ pub(super) struct Gathered {
 }
 
 impl View {
-    /// Reads a range of keys at one revision. If the encoded records have more than `bytes_max`
-    /// bytes, the answer has only the first of them, and the [`Rest`] has the others. Ranges that
-    /// have to be sorted come as a whole.
+    /// Reads a range of keys at one revision. If the encoded records exceed `bytes_max`, the
+    /// response has only the first of them, and [`RemainingRecords`] yields the others. Ranges that
+    /// need sorting are returned whole.
     ///
     /// # Errors
     /// As [`View::range`].
@@ -65,7 +65,7 @@ impl View {
         &self,
         range: &Range,
         bytes_max: usize,
-    ) -> Result<(Ranged, Option<Rest>), ReadError> {
+    ) -> Result<(Ranged, Option<RemainingRecords>), ReadError> {
         if range.count_only || !is_in_order(range) {
             return Ok((self.range(range)?, None));
         }
@@ -73,46 +73,46 @@ impl View {
         let at = snapshot.resolve(range.revision)?;
         let reading = self.reading(&snapshot, pin.clone());
         let count = reading.count(range, at);
-        let goal = if count.is_some() { Goal::Answered } else { Goal::Counted };
+        let goal = if count.is_some() { Goal::Measured } else { Goal::Counted };
         let gathered = reading.gather(range, at, bytes_max, goal);
         let gathered = self.complete(gathered.map_err(|fatal| self.explain(fatal, at)))?;
-        let Gathered { kvs, returned, bytes, more, visible, next, largest, .. } = gathered;
+        let RangeScan { kvs, returned, bytes, more, visible, next, largest, .. } = gathered;
         drop(reading);
         let (count, revision) = (count.unwrap_or(visible), Revision(snapshot.revision));
         let rest = next.map(|key| {
             let (scope, range) =
                 (Scope { snapshot, at, sub_end: None }, Range { key, ..range.clone() });
-            Rest::new(pin, Cursor::in_order(scope, range, bytes - kvs.len(), largest))
+            RemainingRecords::new(pin, Cursor::in_order(scope, range, bytes - kvs.len(), largest))
         });
         Ok((Ranged { kvs, returned, more, count, revision }, rest))
     }
 }
 
-impl Rest {
+impl RemainingRecords {
     pub(super) const fn new(pin: Pin<'static>, cursor: Cursor) -> Self {
         Self { pin, cursor }
     }
 
-    /// How many bytes the encoded records have.
+    /// The encoded size of the remaining records.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.cursor.bytes
     }
 
-    /// No encoded record has more bytes than this.
+    /// An upper bound on the encoded size of one record.
     #[must_use]
     pub const fn largest(&self) -> usize {
         self.cursor.largest
     }
 
-    /// How many bytes of memory this has allocated.
+    /// The bytes of memory that this cursor has allocated.
     #[must_use]
     pub fn memory(&self) -> usize {
         self.cursor.memory()
     }
 
-    /// Copies the next records, of at most `bytes_max` bytes, or a single larger one. They are
-    /// encoded as those in [`Ranged::kvs`]. Empty once there are none.
+    /// Copies the next records: up to `bytes_max` bytes, or a single larger record. They are
+    /// encoded as in [`Ranged::kvs`]. Empty when none remain.
     ///
     /// # Errors
     /// [`Fatal`] if storage fails.
@@ -142,23 +142,24 @@ impl Rest {
     }
 }
 
-impl Reading<'_> {
-    /// Copies the first records of a range, and measures what follows as far as the goal says.
+impl ReadContext<'_> {
+    /// Copies the first records of a range, and measures the following ones until `goal` is
+    /// reached.
     pub(super) fn gather(
         &self,
         range: &Range,
         at: u64,
         bytes_max: usize,
         goal: Goal,
-    ) -> Result<Gathered, Fatal> {
-        let mut done = Gathered::default();
-        let (mut copied, mut room) = (Vec::new(), 0);
+    ) -> Result<RangeScan, Fatal> {
+        let mut done = RangeScan::default();
+        let (mut copied, mut copied_bytes) = (Vec::new(), 0);
         self.visit(range, at, &mut |key, version| {
             done.visible += 1;
             if done.more {
                 return Ok(true);
             }
-            let Some(found) = self.look(range, Found { key, version, value: &[] })? else {
+            let Some(found) = self.filter(range, Found { key, version, value: &[] })? else {
                 return Ok(true);
             };
             if done.returned == limit(range) {
@@ -167,10 +168,11 @@ impl Reading<'_> {
             }
             let kv = self.returned(range, &found)?;
             let length = range_element_len(kv);
-            let fits = done.next.is_none() && (copied.is_empty() || room + length <= bytes_max);
+            let fits =
+                done.next.is_none() && (copied.is_empty() || copied_bytes + length <= bytes_max);
             if fits {
                 copied.push(kv);
-                room += length;
+                copied_bytes += length;
             } else if done.next.is_none() {
                 done.next = Some(Bytes::copy_from_slice(key));
             }
@@ -179,7 +181,7 @@ impl Reading<'_> {
             done.largest = done.largest.max(length);
             Ok(fits || goal != Goal::Copied)
         })?;
-        let mut kvs = Vec::with_capacity(room);
+        let mut kvs = Vec::with_capacity(copied_bytes);
         copied.iter().for_each(|kv| encode_range_element(*kv, &mut kvs));
         (done.kvs, done.copied) = (kvs.into(), copied.len());
         Ok(done)
@@ -192,7 +194,7 @@ mod tests {
     use super::*;
     use crate::{DeleteRange, SortOrder};
 
-    /// Reads a range in pieces of at most so many bytes.
+    /// Reads a range in pieces of at most `bytes_max` bytes.
     fn read(view: &View, range: &Range, bytes_max: usize) -> (Ranged, usize) {
         let (mut whole, rest) = view.long_range(range, bytes_max).unwrap();
         let (mut kvs, mut pieces) = (whole.kvs.to_vec(), 1);
@@ -210,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_together_what_the_range_is() {
+    fn pieces_add_up_to_the_whole_range() {
         let mut store = filled(500);
         let delete = DeleteRange { key: "k00007".into(), ..DeleteRange::default() };
         store.delete_range(&delete).unwrap().unwrap();
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_stays_as_it_was() {
+    fn remaining_records_survive_deletion_and_compaction() {
         let mut store = filled(500);
         let view = store.view().clone();
         let expected = view.range(&all()).unwrap();

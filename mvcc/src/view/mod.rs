@@ -1,9 +1,11 @@
-//! Reading the last published state, on any thread.
+//! [`View`]: snapshot-isolated reads, on any thread, of the latest state that the writer has made
+//! visible to readers.
 //!
-//! A [`View`] is a handle. Each of its calls uses one [`Snapshot`], and a pin on the tree. It takes
-//! both under one short lock, which [`publish`](crate::Store::publish) takes, too. So index,
-//! revision, compaction floor and pages always belong together. While the call runs, nothing that
-//! it can see is removed or changed, whatever the writer, a compaction or a checkpoint does.
+//! Each call uses one [`Snapshot`] of the in-memory state, and a *pin*, which keeps the matching
+//! B-tree pages from being reused. The call obtains both under one short lock, which
+//! [`publish`](crate::Store::publish) also takes, so the index, the revision, the compact revision
+//! and the pages are always consistent. While the call runs, no write, compaction or checkpoint
+//! removes or changes anything that it can see.
 
 mod compare;
 mod cursor;
@@ -12,8 +14,8 @@ mod events;
 mod hash;
 mod long;
 mod range;
+mod scan;
 mod txn;
-mod values;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,37 +29,37 @@ pub(crate) use cursor::Scope;
 pub use deferred::DeferredReads;
 pub(crate) use deferred::{PinSlot, Read, Source, complete};
 pub use hash::Hashed;
-pub(crate) use hash::{HashBound, Hashing, remember};
-pub use long::Rest;
-pub(crate) use range::Reading;
+pub(crate) use hash::{HashBound, HashState, remember};
+pub use long::RemainingRecords;
+pub(crate) use range::ReadContext;
 pub(crate) use txn::{Branch, branch, check_ranges, revision_of};
 
-use crate::answer::{Ranged, TxnDone};
 use crate::error::{Fatal, ReadError, Rejected};
-use crate::index::{Entries, Map, Recent};
+use crate::index::{Entries, Map, RecentChanges};
 use crate::key_value::{LeaseId, Revision};
 use crate::leases::{Lease, LeaseTable};
 use crate::lock::RwLock;
 use crate::planted::{Bug, planted};
 use crate::record::Records;
 use crate::request::{Range, Txn};
+use crate::response::{Ranged, TxnDone};
 
-/// A state of the key space that never changes.
+/// An immutable state of the key space.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) keys: Map<Entries>,
-    /// Describes recent changes of `keys`.
-    pub(crate) recent: Recent,
+    /// Recently created and deleted keys.
+    pub(crate) recent: RecentChanges,
     pub(crate) leases: LeaseTable,
     /// The store's revision, at least 1.
     pub(crate) revision: i64,
     /// The compaction floor; -1 if the store was never compacted.
     pub(crate) compacted: i64,
-    /// The hashes of the newest finished compactions, in ascending order (rule 7.19).
+    /// The hashes of the newest finished compactions, in ascending order.
     pub(crate) hashes: Arc<[Hashed]>,
 }
 
-/// The published state: an index, and the tree in the state that belongs to it.
+/// The published state: an index and the matching state of the tree.
 #[derive(Debug)]
 struct Published {
     snapshot: Arc<Snapshot>,
@@ -74,7 +76,7 @@ struct Shared {
 #[derive(Clone, Debug)]
 pub struct View {
     shared: Arc<Shared>,
-    /// True when nobody wants the answers of this handle any more.
+    /// Set when the caller has cancelled this handle's reads.
     abandoned: Option<Arc<AtomicBool>>,
 }
 
@@ -84,9 +86,9 @@ impl View {
         Self { shared: Arc::new(Shared { published: RwLock::new(published) }), abandoned: None }
     }
 
-    /// A handle to the same state, whose reads can be abandoned. When `abandoned` becomes true, its
-    /// ranges and transactions soon end without an answer, however much they still have to read.
-    /// `abandoned` must stay true then.
+    /// Returns a handle to the same store whose reads can be cancelled. When `abandoned` becomes
+    /// true, its ranges and transactions promptly fail with [`ReadError::Abandoned`], however much
+    /// is left to read. `abandoned` must then stay true.
     #[must_use]
     pub fn until(&self, abandoned: Arc<AtomicBool>) -> Self {
         Self { shared: Arc::clone(&self.shared), abandoned: Some(abandoned) }
@@ -100,13 +102,13 @@ impl View {
             publish_tree();
             std::mem::replace(&mut published.snapshot, snapshot)
         };
-        // It takes longer to free the nodes of the old state than to swap the pointers, so do it
-        // without the lock.
+        // Freeing the old state's nodes takes longer than swapping the pointers, so do it outside
+        // the lock.
         drop(before);
     }
 
-    /// Shows the state of another store's view from now on.
-    pub(crate) fn turn_to(&self, other: &Self) {
+    /// Switches this view to the state of another store's view.
+    pub(crate) fn switch_to(&self, other: &Self) {
         let (snapshot, reader) = {
             let other = other.shared.published.read();
             (Arc::clone(&other.snapshot), other.reader.clone())
@@ -165,13 +167,13 @@ impl View {
         self.complete(done.map_err(|fatal| self.explain(fatal, at)))
     }
 
-    /// Reads the beginning of a range. This is [`View::range`] with a limit: it stops when the
-    /// encoded records have `bytes_max` bytes, but returns at least one record. If it stops early,
-    /// `more` is true. The keys are counted only if `is_counted` is true; otherwise `count` is
-    /// zero. If a range is read in several pieces at one revision, one count is enough.
+    /// Reads the start of a range. Like [`View::range`], but stops when the encoded records reach
+    /// `bytes_max`, after at least one record. If it stops early, `more` is true. `count` is
+    /// computed only if `is_counted` is true, and is 0 otherwise; when reading a range in several
+    /// pieces at one revision, counting once is enough.
     ///
-    /// Use this only for ranges in ascending order of keys. With another order, the records are
-    /// sorted after the limit has cut them.
+    /// Use this only for ranges in ascending key order. With any other order, the records are
+    /// sorted only after the limit has been applied.
     ///
     /// # Errors
     /// As [`View::range`].
@@ -187,7 +189,7 @@ impl View {
         self.complete(done.map_err(|fatal| self.explain(fatal, at)))
     }
 
-    /// Runs a transaction that only reads ([`Txn::is_read_only`]), in a single state.
+    /// Runs a read-only transaction ([`Txn::is_read_only`]) against a single state.
     ///
     /// # Errors
     /// [`Rejected::FutureRevision`] or [`Rejected::Compacted`] for a range in the branch that runs;
@@ -196,13 +198,13 @@ impl View {
     /// # Panics
     /// If the transaction writes. Use [`Store::txn`](crate::Store::txn) for those.
     pub fn txn(&self, txn: &Txn) -> Result<TxnDone, ReadError> {
-        assert!(txn.is_read_only(), "a view was given a transaction that writes");
+        assert!(txn.is_read_only(), "a `View` can only run read-only transactions");
         let (snapshot, pin) = self.pinned();
         let oldest = txn::oldest_revision(txn, snapshot.revision);
         let done = txn::read_only(&self.reading(&snapshot, pin), snapshot.compacted, txn);
         self.complete(done.map_err(|error| match error {
             ReadError::Fatal(fatal) => self.explain(fatal, oldest),
-            refused => refused,
+            error => error,
         }))
     }
 
@@ -212,10 +214,10 @@ impl View {
         self.snapshot().leases.get(id)
     }
 
-    /// The keys of a lease in ascending order; none if the lease does not exist.
+    /// The keys attached to a lease, in ascending order; empty if the lease does not exist.
     ///
     /// # Errors
-    /// [`Fatal`] if storage fails, where the keys are; [`ReadError::Abandoned`] for a handle of
+    /// [`Fatal`] if reading the keys from storage fails; [`ReadError::Abandoned`] for a handle of
     /// [`View::until`].
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
         let (snapshot, pin) = self.pinned();
@@ -244,13 +246,13 @@ impl View {
         self.snapshot().leases.iter().map(|(id, _)| id).collect()
     }
 
-    fn reading<'a>(&'a self, snapshot: &'a Snapshot, pin: Pin<'a>) -> Reading<'a> {
+    fn reading<'a>(&'a self, snapshot: &'a Snapshot, pin: Pin<'a>) -> ReadContext<'a> {
         let Snapshot { keys, recent, revision, .. } = snapshot;
-        let reading = Reading::new(keys, recent, Records::new(pin, &[]), *revision);
-        Reading { abandoned: self.abandoned.as_deref(), ..reading }
+        let reading = ReadContext::new(keys, recent, Records::new(pin, &[]), *revision);
+        ReadContext { abandoned: self.abandoned.as_deref(), ..reading }
     }
 
-    /// An abandoned read may have stopped anywhere, so its result is replaced by an error.
+    /// A cancelled read may have stopped anywhere, so its result is replaced with an error.
     fn complete<T>(&self, done: Result<T, ReadError>) -> Result<T, ReadError> {
         match &self.abandoned {
             Some(abandoned) if abandoned.load(Ordering::Relaxed) => Err(ReadError::Abandoned),
@@ -258,9 +260,9 @@ impl View {
         }
     }
 
-    /// A record is missing, although the index has it. If compaction has passed the revision of the
-    /// read, a sweep has removed the record. The pin of the call should make this impossible, so
-    /// this is a second precaution.
+    /// Reports a missing record as `Compacted` if compaction has passed the read's revision, since
+    /// a sweep must have removed it. The call's pin should make this impossible; this is a second
+    /// line of defence.
     fn explain(&self, fatal: Fatal, at: u64) -> ReadError {
         match fatal {
             Fatal::MissingRecord { .. } if (at as i64) < self.compacted() => {
@@ -277,7 +279,7 @@ pub(crate) fn leased_keys(
     records: &Records<'_>,
     id: LeaseId,
 ) -> Result<Vec<Bytes>, Fatal> {
-    let keys = leases.attached_to(id).map(|place| records.load_key(place));
+    let keys = leases.attached_to(id).map(|pos| records.load_key(pos));
     let mut keys = keys.collect::<Result<Vec<_>, _>>()?;
     keys.sort_unstable();
     Ok(keys)
@@ -290,8 +292,8 @@ pub(crate) fn visit_leased(
     from: (u64, u64),
     mut each: impl FnMut((u64, u64), &[u8]) -> bool,
 ) -> Result<(), Fatal> {
-    for place in leases.attached_from(id, from) {
-        if !each((place.main, place.sub()), &records.load_key(place)?) {
+    for pos in leases.attached_from(id, from) {
+        if !each((pos.main, pos.sub()), &records.load_key(pos)?) {
             break;
         }
     }
@@ -299,7 +301,7 @@ pub(crate) fn visit_leased(
 }
 
 impl Snapshot {
-    /// The revision that a request outside transactions means. 0 and less mean the newest.
+    /// Resolves the revision of a request outside a transaction. 0 or less means the newest.
     fn resolve(&self, revision: i64) -> Result<u64, Rejected> {
         if revision > self.revision {
             return Err(Rejected::FutureRevision);

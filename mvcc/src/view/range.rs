@@ -1,14 +1,16 @@
-//! Ranges: find the records in the index, sort them, apply the limit, and copy them once, from the
-//! page into the answer.
+//! Range queries: find the records in the index, sort them, apply the limit, and copy them once,
+//! from their B-tree page into the response.
 //!
-//! The index alone answers counts, existence and mod revisions, and for newest records also create
-//! revisions and versions. The head of a record is read only for those numbers of an older record,
-//! or for the lease. Its value is read only to return it or to sort by it.
+//! Counts, existence and mod revisions come from the index, as do the create revision and version
+//! of a key's newest record. A record's metadata is read from the B-tree only to get the lease, or
+//! the create revision and version of an older record. A value is read only if the query returns
+//! values or sorts by value.
 //!
-//! The cost of a range depends on the records that it returns, and on deleted and newer keys
-//! between them, if the keys can be counted without visiting them. This is so at the newest
-//! revision and at recent ones. A range with a limit and an order of its own visits all keys, but
-//! holds at most twice as many records as the limit.
+//! At the newest revision and at recent ones, keys can be counted without visiting them. The cost
+//! of a range then depends only on the records that it returns, and on the index entries between
+//! them that it must skip: keys that were deleted, or not yet created, at the requested revision. A
+//! range with a limit and a custom sort order visits all keys, but holds at most twice as many
+//! records as the limit.
 
 use std::cmp::Ordering;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -16,34 +18,35 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use bytes::Bytes;
 
 use super::cursor::{Proceed, ReadCost};
-use crate::answer::Ranged;
 use crate::encode::{encode_range_element, range_element_len};
 use crate::error::Fatal;
-use crate::index::{Entries, Map, Recent, Version};
+use crate::index::{Entries, Map, RecentChanges, Version};
 use crate::key_value::{KeyValueRef, Revision};
 use crate::record::Records;
 use crate::request::{Range, SortOrder, SortTarget};
+use crate::response::Ranged;
 
-/// An ordered range with fewer records does not drop the excess ones.
+/// A sorted range does not drop excess records until it has found at least this many.
 const FOUND_MIN: usize = 1024;
 
 /// The state that a read uses: a published one, or the writer's own.
-pub(crate) struct Reading<'a> {
+pub(crate) struct ReadContext<'a> {
     pub(crate) keys: &'a Map<Entries>,
-    /// Describes recent changes of `keys`.
-    pub(crate) recent: &'a Recent,
+    /// Recently created and deleted keys.
+    pub(crate) recent: &'a RecentChanges,
     pub(crate) records: Records<'a>,
-    /// The newest revision in `keys`, which is also the one in the header of answers.
+    /// The newest revision in `keys`, which also goes into response headers.
     pub(crate) revision: i64,
-    /// When this is true, a read may stop at any record, because its result is not used.
+    /// When this is true, the read may stop at any record, because its result is discarded.
     pub(crate) abandoned: Option<&'a AtomicBool>,
-    /// The same when this returns false.
+    /// The read may also stop when this returns false.
     pub(crate) proceed: Option<Proceed<'a>>,
-    /// If set, a range of several keys sees only this many changes of the revision that it reads.
+    /// If set, a multi-key range sees only the first `sub_end` changes of the revision that it
+    /// reads.
     pub(crate) sub_end: Option<u64>,
 }
 
-/// A record for the answer.
+/// A record selected for the response.
 #[derive(Clone, Copy)]
 pub(super) struct Found<'a> {
     pub(super) key: &'a [u8],
@@ -52,31 +55,31 @@ pub(super) struct Found<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// Whether a walk over the index goes on.
+/// Whether an index scan continues.
 #[derive(PartialEq)]
 enum Walk {
     On,
     Stop,
 }
 
-/// The result of a walk over the index.
+/// The result of an index scan.
 struct Walked<'a> {
     found: Vec<Found<'a>>,
     /// The number of visible keys, without regard to filters.
     visible: u64,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> ReadContext<'a> {
     pub(crate) fn new(
         keys: &'a Map<Entries>,
-        recent: &'a Recent,
+        recent: &'a RecentChanges,
         records: Records<'a>,
         revision: i64,
     ) -> Self {
         Self { keys, recent, records, revision, abandoned: None, proceed: None, sub_end: None }
     }
 
-    /// Answers `range` at revision `at`, which must exist and must not be compacted.
+    /// Executes `range` at revision `at`, which must exist and must not be compacted.
     pub(crate) fn range(&self, range: &Range, at: u64) -> Result<Ranged, Fatal> {
         let revision = Revision(self.revision);
         if range.count_only {
@@ -89,7 +92,7 @@ impl<'a> Reading<'a> {
         Ok(Ranged { kvs, returned, more, count: count.unwrap_or(visible as i64), revision })
     }
 
-    /// Answers the beginning of `range`; see [`View::piece`](crate::View::piece).
+    /// Reads the start of `range`; see [`View::piece`](crate::View::piece).
     pub(crate) fn piece(
         &self,
         range: &Range,
@@ -107,7 +110,7 @@ impl<'a> Reading<'a> {
         Ok(Ranged { kvs, returned, more, count, revision })
     }
 
-    /// The records of `range` in the order of the response, then its `count` and its `more`.
+    /// Returns the records of `range` in response order, and the response's `count` and `more`.
     pub(super) fn sorted<'s>(
         &'s self,
         range: &'s Range,
@@ -127,11 +130,11 @@ impl<'a> Reading<'a> {
     /// The record of `key` that is visible at revision `at`.
     pub(crate) fn get(&self, key: &[u8], at: u64) -> Result<Option<KeyValueRef<'_>>, Fatal> {
         let version = self.keys.get(key).and_then(|entry| entry.visible_at(at));
-        version.map(|version| self.records.load(key, version.place)).transpose()
+        version.map(|version| self.records.load(key, version.pos)).transpose()
     }
 
-    /// Calls `each` with all records of a range that are visible at revision `at`, in the order of
-    /// their keys, until it returns false or the read is abandoned.
+    /// Calls `each` with all records of a range that are visible at revision `at`, in key order,
+    /// until it returns false or the read is cancelled.
     pub(crate) fn visit<'s>(
         &'s self,
         range: &'s Range,
@@ -183,8 +186,8 @@ impl<'a> Reading<'a> {
         at as i64 >= self.revision && self.sub_end.is_none()
     }
 
-    /// The number of keys in the range, if it can be found without visiting them: the number now,
-    /// less the growth since.
+    /// The number of keys in the range, if it can be computed without visiting them: the current
+    /// count minus the growth since `at`.
     pub(super) fn count(&self, range: &Range, at: u64) -> Option<i64> {
         let interval = range.interval();
         if interval.is_single() || self.sub_end.is_some() {
@@ -212,8 +215,8 @@ impl<'a> Reading<'a> {
         Ok(count)
     }
 
-    /// Finds the records that pass the filters and may be returned, in the order of their keys. It
-    /// visits the whole range, unless the keys are counted already.
+    /// Finds the records that pass the filters and may be returned, in key order. Visits the whole
+    /// range unless the keys are already counted.
     fn walk<'s>(
         &'s self,
         range: &'s Range,
@@ -240,12 +243,13 @@ impl<'a> Reading<'a> {
         if walked.found.len() >= cap {
             return Ok(Walk::Stop);
         }
-        if let Some(mut found) = self.look(range, found)? {
+        if let Some(mut found) = self.filter(range, found)? {
             if range.sort_target == SortTarget::Value {
-                found.value = self.records.load(found.key, found.version.place)?.value;
+                found.value = self.records.load(found.key, found.version.pos)?.value;
             }
             if walked.found.len() == walked.found.capacity() {
-                // The list doubles, and growing or sorting it takes as much again.
+                // The list doubles, and growing or sorting it temporarily needs the same amount
+                // again.
                 let bytes = 4 * walked.found.len().max(2) * size_of::<Found<'_>>();
                 if !self.may(ReadCost::SortMemory(bytes)) {
                     return Ok(Walk::Stop);
@@ -257,8 +261,8 @@ impl<'a> Reading<'a> {
         Ok(if walked.found.len() >= cap { Walk::Stop } else { Walk::On })
     }
 
-    /// Passes a record through the filters, with the numbers that the answer needs.
-    pub(super) fn look<'s>(
+    /// Applies the revision filters to a record, loading its create revision and version if needed.
+    pub(super) fn filter<'s>(
         &self,
         range: &Range,
         mut found: Found<'s>,
@@ -276,12 +280,12 @@ impl<'a> Reading<'a> {
         if let Some(known) = found.version.known {
             return Ok(known);
         }
-        let meta = self.records.load_head(found.key, found.version.place)?;
+        let meta = self.records.load_head(found.key, found.version.pos)?;
         Ok((meta.create, meta.version))
     }
 
-    /// Sorts the records, cuts them to the limit and to `bytes_max`, and encodes them. The first
-    /// record is always included.
+    /// Sorts the records, truncates them to the limit and to `bytes_max`, and encodes them. The
+    /// first record is always included.
     fn collect(
         &self,
         range: &Range,
@@ -313,53 +317,54 @@ impl<'a> Reading<'a> {
         Ok((out.into(), records.len(), more))
     }
 
-    /// A record as the answer has it.
+    /// Loads a record as it appears in the response.
     pub(super) fn returned<'s>(
         &'s self,
         range: &Range,
         found: &Found<'s>,
     ) -> Result<KeyValueRef<'s>, Fatal> {
         if range.sort_target == SortTarget::Value && range.keys_only {
-            let kv = self.records.load(found.key, found.version.place)?;
+            let kv = self.records.load(found.key, found.version.pos)?;
             return Ok(KeyValueRef { value: &[], ..kv });
         }
         if range.keys_only {
             return self.bare(found);
         }
-        self.records.load(found.key, found.version.place)
+        self.records.load(found.key, found.version.pos)
     }
 
-    /// A record without its value (rule 2.13). For a newest record, the index knows everything
-    /// except the lease. So the head is read only if there may be one.
+    /// A record without its value, for `keys_only`. For a key's newest record, the index has
+    /// everything except the lease, so the head is read only if there may be one.
     fn bare<'s>(&self, found: &Found<'s>) -> Result<KeyValueRef<'s>, Fatal> {
-        let Version { place, known, may_be_leased } = found.version;
-        let (create, version) = known.expect("filled in by the walk for keys_only");
-        let lease = if may_be_leased { self.records.load_head(found.key, place)?.lease } else { 0 };
+        let Version { pos, known, may_be_leased } = found.version;
+        let (create, version) =
+            known.expect("a keys_only index scan sets create revision and version");
+        let lease = if may_be_leased { self.records.load_head(found.key, pos)?.lease } else { 0 };
         Ok(KeyValueRef {
             key: found.key,
             value: &[],
             create_revision: create as i64,
-            mod_revision: place.main as i64,
+            mod_revision: pos.main as i64,
             version: version as i64,
             lease,
         })
     }
 }
 
-/// Drops records that the limit will remove, once an ordered range has found twice as many.
+/// Drops records beyond the limit, once a sorted range has found twice as many.
 fn shorten(range: &Range, found: &mut Vec<Found<'_>>) {
     let kept = limit(range).saturating_add(1);
     if cap(range) == usize::MAX && found.len() >= kept.saturating_mul(2).max(FOUND_MIN) {
         order(range, found);
         found.truncate(kept);
-        // Later records must come after equal ones, as in the order of keys.
-        if is_by_falling_key(range) {
+        // Restore ascending key order, because later records are appended in that order.
+        if is_descending_by_key(range) {
             found.reverse();
         }
     }
 }
 
-fn is_by_falling_key(range: &Range) -> bool {
+fn is_descending_by_key(range: &Range) -> bool {
     range.sort_target == SortTarget::Key && range.sort_order == SortOrder::Descend
 }
 
@@ -370,21 +375,21 @@ pub(super) fn limit(range: &Range) -> usize {
     }
 }
 
-/// Whether the records are returned in the order of their keys, as the index has them.
+/// Whether the records are returned in ascending key order, as the index stores them.
 pub(super) fn is_in_order(range: &Range) -> bool {
     range.sort_target == SortTarget::Key && range.sort_order != SortOrder::Descend
 }
 
-/// How many records to look for. One more than the limit shows whether there are more. An explicit
-/// order needs all records (rule 2.16). With order NONE and another target than the key, only the
-/// records within the limit are sorted, unless there are filters (rule 2.15).
+/// The number of records to collect: one more than the limit shows whether there are more. An
+/// explicit sort order needs all records. As in etcd, with order NONE and a target other than the
+/// key, only the collected records are sorted, unless there are filters.
 fn cap(range: &Range) -> usize {
     let unordered = range.sort_order == SortOrder::None && !range.has_filters();
     if is_in_order(range) || unordered { limit(range).saturating_add(1) } else { usize::MAX }
 }
 
 fn passes(range: &Range, version: Version) -> bool {
-    let modified = version.place.main as i64;
+    let modified = version.pos.main as i64;
     let created = version.known.map_or(0, |(create, _)| create as i64);
     (range.min_mod_revision == 0 || modified >= range.min_mod_revision)
         && (range.max_mod_revision == 0 || modified <= range.max_mod_revision)
@@ -392,11 +397,11 @@ fn passes(range: &Range, version: Version) -> bool {
         && (range.max_create_revision == 0 || created <= range.max_create_revision)
 }
 
-/// Sorts the records. They come in the order of their keys, and equal ones keep it.
+/// Sorts the records stably. They arrive in key order.
 fn order(range: &Range, found: &mut [Found<'_>]) {
     let generation = |found: &Found<'_>| found.version.known.unwrap_or_default();
     match range.sort_target {
-        SortTarget::Key if is_by_falling_key(range) => found.reverse(),
+        SortTarget::Key if is_descending_by_key(range) => found.reverse(),
         SortTarget::Version => {
             sort(found, range.sort_order, |a, b| generation(a).1.cmp(&generation(b).1));
         }
@@ -404,7 +409,7 @@ fn order(range: &Range, found: &mut [Found<'_>]) {
             sort(found, range.sort_order, |a, b| generation(a).0.cmp(&generation(b).0));
         }
         SortTarget::Mod => {
-            let main = |found: &Found<'_>| found.version.place.main;
+            let main = |found: &Found<'_>| found.version.pos.main;
             sort(found, range.sort_order, |a, b| main(a).cmp(&main(b)));
         }
         SortTarget::Value => sort(found, range.sort_order, |a, b| a.value.cmp(b.value)),

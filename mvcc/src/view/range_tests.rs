@@ -1,3 +1,5 @@
+//! Tests of range queries: their cost, their memory use, and reading them in pieces.
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -44,7 +46,7 @@ fn rule_2_26_an_abandoned_read_stops_at_once() {
     let view = store.view();
     let (snapshot, pin) = view.pinned();
     let abandoned = AtomicBool::new(false);
-    let reading = Reading { abandoned: Some(&abandoned), ..view.reading(&snapshot, pin) };
+    let reading = ReadContext { abandoned: Some(&abandoned), ..view.reading(&snapshot, pin) };
     let all = all();
     let mut seen = 0;
     let visited = reading.visit(&all, 101, &mut |_, _| {
@@ -75,8 +77,8 @@ fn a_range_with_a_limit_costs_the_same_now_and_at_older_revisions() {
         assert_eq!(reading.count(&page, at), Some(expected), "at {at}");
         assert_eq!(reading.count_by_walk(&page, at).unwrap(), expected, "at {at}");
         assert_eq!(reading.walk(&page, at, true).unwrap().visible, 11, "at {at}");
-        let answer = reading.range(&page, at).unwrap();
-        assert_eq!((answer.returned, answer.more, answer.count), (10, true, expected));
+        let response = reading.range(&page, at).unwrap();
+        assert_eq!((response.returned, response.more, response.count), (10, true, expected));
     }
 }
 
@@ -96,8 +98,8 @@ fn keys_at_very_old_revisions_are_counted_by_visiting_them() {
     let view = store.view();
     for (revision, count) in [(102, 101), (101, 100), (51, 50)] {
         let range = Range { revision, limit: 3, ..all() };
-        let answer = view.range(&range).unwrap();
-        assert_eq!((answer.returned, answer.more, answer.count), (3, true, count));
+        let response = view.range(&range).unwrap();
+        assert_eq!((response.returned, response.more, response.count), (3, true, count));
         let count_only = Range { count_only: true, ..range };
         assert_eq!(view.range(&count_only).unwrap().count, count);
         assert_eq!(view.piece(&count_only, 1, true).unwrap().count, count);
@@ -125,11 +127,11 @@ fn an_ordered_range_holds_no_more_than_twice_its_limit() {
                 let range = Range { limit, ..whole.clone() };
                 let found = reading.walk(&range, at, true).unwrap().found.len();
                 assert!(found <= FOUND_MIN.max(2 * limit as usize + 2), "{found} of {limit}");
-                let answer = reading.range(&range, at).unwrap();
-                let is_front = expected.kvs.starts_with(&answer.kvs);
+                let response = reading.range(&range, at).unwrap();
+                let is_front = expected.kvs.starts_with(&response.kvs);
                 assert!(is_front, "{sort_target:?} {sort_order:?} limit {limit}");
-                assert_eq!(answer.returned, limit as usize);
-                assert_eq!(answer.more, limit < 4_000);
+                assert_eq!(response.returned, limit as usize);
+                assert_eq!(response.more, limit < 4_000);
             }
         }
     }
@@ -160,20 +162,20 @@ fn pieces_together_equal_the_whole_range() {
     }
 }
 
-/// Overwrites each block that has only bytes of values.
-fn damage_values(disk: &Sim, byte: u8) -> usize {
+/// Overwrites each block that contains only value bytes.
+fn corrupt_values(disk: &Sim, byte: u8) -> usize {
     const BLOCK: usize = 4096;
     let file = disk.open(Path::new(TREE), Open::existing(Access::Buffered)).expect("a file");
     let mut bytes = vec![0; file.len().expect("a length") as usize];
     file.read_exact_at(&mut bytes, 0).expect("a read");
     let blocks = bytes.chunks_exact(BLOCK).enumerate();
     let values = blocks.filter(|(_, block)| block.iter().all(|found| *found == byte));
-    let mut damaged = 0;
+    let mut corrupted = 0;
     for (at, _) in values {
         file.write_at(&[!byte; BLOCK], (at * BLOCK) as u64).expect("a write");
-        damaged += 1;
+        corrupted += 1;
     }
-    damaged
+    corrupted
 }
 
 #[test]
@@ -189,7 +191,7 @@ fn large_values_are_not_read_for_keys_counts_and_open() {
         store.checkpointed(written);
     }
     drop(store);
-    assert!(damage_values(&disk, 0xa5) >= 40 * 9);
+    assert!(corrupt_values(&disk, 0xa5) >= 40 * 9);
     let (store, _) = Store::open(Arc::new(disk), Path::new(TREE), options()).unwrap();
     let view = store.view();
     let read = |range: Range| -> Result<Ranged, ReadError> { View::range(&view, &range) };
@@ -205,7 +207,7 @@ fn large_values_are_not_read_for_keys_counts_and_open() {
         }
         let filtered = Range { min_create_revision: 2, max_mod_revision: 99, ..keys_only.clone() };
         assert_eq!(read(filtered).unwrap().returned, 20);
-        let refused = read(range).unwrap_err();
-        assert!(matches!(refused, ReadError::Fatal(_)), "the values were damaged: {refused}");
+        let error = read(range).unwrap_err();
+        assert!(matches!(error, ReadError::Fatal(_)), "the values were corrupted: {error}");
     }
 }

@@ -1,13 +1,13 @@
-//! The common parts of writing and read-only transactions: they decide which branches run before
-//! any operation runs, and check the ranges in these branches.
+//! Branch selection and range validation, shared by write and read-only transactions. Both happen
+//! before any operation runs.
 
-use super::{Reading, holds};
-use crate::answer::{OpDone, TxnDone};
+use super::{ReadContext, holds};
 use crate::error::{Fatal, ReadError, Rejected};
 use crate::key_value::Revision;
 use crate::request::{Op, Range, Txn};
+use crate::response::{OpDone, TxnDone};
 
-/// The branch of a transaction that runs, and those of its nested transactions.
+/// The selected branch of a transaction, and those of its nested transactions.
 pub(crate) struct Branch<'t> {
     pub(crate) succeeded: bool,
     pub(crate) ops: &'t [Op],
@@ -15,9 +15,9 @@ pub(crate) struct Branch<'t> {
     pub(crate) nested: Vec<Branch<'t>>,
 }
 
-/// Evaluates the conditions of a transaction, and of the nested ones that run, in the state before
-/// the transaction (rules 4.1, 4.7).
-pub(crate) fn branch<'t>(reading: &Reading<'_>, txn: &'t Txn) -> Result<Branch<'t>, Fatal> {
+/// Evaluates the conditions of a transaction and of its selected nested transactions, all against
+/// the state before the transaction.
+pub(crate) fn branch<'t>(reading: &ReadContext<'_>, txn: &'t Txn) -> Result<Branch<'t>, Fatal> {
     let at = reading.revision as u64;
     let mut succeeded = true;
     for compare in &txn.compare {
@@ -36,7 +36,7 @@ pub(crate) fn branch<'t>(reading: &Reading<'_>, txn: &'t Txn) -> Result<Branch<'
     Ok(Branch { succeeded, ops, nested })
 }
 
-/// Checks the revisions of all ranges that will run (rules 4.8, 4.11, 4.12).
+/// Checks that no selected range reads a future or compacted revision.
 pub(crate) fn check_ranges(
     branch: &Branch<'_>,
     revision: i64,
@@ -50,7 +50,7 @@ pub(crate) fn check_ranges(
                 return Err(Rejected::Compacted);
             }
             Op::Txn(_) => {
-                let inner = nested.next().expect("one branch for each nested transaction");
+                let inner = nested.next().expect("every nested txn has a selected branch");
                 check_ranges(inner, revision, compacted)?;
             }
             _ => {}
@@ -59,7 +59,7 @@ pub(crate) fn check_ranges(
     Ok(())
 }
 
-/// The revision at which a checked range in a transaction reads.
+/// The revision at which a validated range in a transaction reads.
 pub(crate) fn revision_of(range: &Range, newest: i64) -> u64 {
     if range.revision > 0 { range.revision as u64 } else { newest as u64 }
 }
@@ -74,7 +74,7 @@ pub(super) fn oldest_revision(txn: &Txn, newest: i64) -> u64 {
 }
 
 pub(super) fn read_only(
-    reading: &Reading<'_>,
+    reading: &ReadContext<'_>,
     compacted: i64,
     txn: &Txn,
 ) -> Result<TxnDone, ReadError> {

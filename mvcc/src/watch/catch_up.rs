@@ -1,10 +1,12 @@
-//! One bounded read of the history, for the watchers of a stream that are behind.
+//! Catch-up for a stream's unsynced watchers, which are behind the store's revision (etcd's
+//! `syncWatchers`). Their missing events are read from the stored history, a bounded amount at a
+//! time.
 //!
-//! The thread that reads the stream does this, so a slow client pays for itself. One read serves up
-//! to [`CHUNK_WATCHERS`] watchers. It begins at the revision that the longest waiting watcher
-//! needs. Every other watcher that needs the same or a later revision takes part. Afterwards all of
-//! them have read equally far, so watchers that fell behind together stay together. Each event is
-//! encoded once for all of them.
+//! Catch-up runs on the thread that polls the stream, so a slow client bears its own cost. One read
+//! serves up to [`CHUNK_WATCHERS`] watchers. It starts at the revision that the longest-waiting
+//! watcher needs, and includes other watchers that need the same or a later revision. The read
+//! advances all of them to the same revision, so watchers that fell behind together stay together.
+//! Each event is encoded once for all of them.
 
 use bytes::Bytes;
 
@@ -12,31 +14,32 @@ use super::event::{Replayed, Reserve, reserve};
 use super::history::{EventBound, History, PastEvent, Scanned};
 use super::key_index::{KeyIndex, Span};
 use super::request::WatchOptions;
-use super::roster::{Filter, Ticket, Watcher};
+use super::watchers::{Filter, Watcher, WatcherHandle};
 use crate::error::{Fatal, ReadError, Rejected};
 
-/// The most watchers that one read serves. This limits its memory to this number times
-/// `chunk_revisions` references to shared events, which is 2 MiB with the default options.
+/// The maximum number of watchers that one read serves. This bounds its memory to this number times
+/// `chunk_revisions` references to shared events, or 2 MiB with the default options.
 pub(super) const CHUNK_WATCHERS: usize = 64;
 
-/// A watcher that takes part in a read, and the events for it.
+/// An unsynced watcher that takes part in a read, and the events collected for it.
 #[derive(Debug)]
-pub(super) struct Laggard {
-    pub(super) ticket: Ticket,
+pub(super) struct UnsyncedWatcher {
+    pub(super) handle: WatcherHandle,
     pub(super) next: i64,
     span: Span,
     filter: Filter,
     prev_kv: bool,
     /// The events in ascending order of (main, sub), none of them below `next`.
     pub(super) events: Vec<Bytes>,
-    /// The memory of the events. One that several laggards share counts for the first of them.
+    /// The memory used by the events. A shared event is charged to the first watcher that receives
+    /// it.
     pub(super) bytes: usize,
 }
 
-impl Laggard {
-    pub(super) fn new(ticket: Ticket, watcher: &Watcher) -> Laggard {
-        Laggard {
-            ticket,
+impl UnsyncedWatcher {
+    pub(super) fn new(handle: WatcherHandle, watcher: &Watcher) -> UnsyncedWatcher {
+        UnsyncedWatcher {
+            handle,
             next: watcher.next,
             span: watcher.span.clone(),
             filter: watcher.filter,
@@ -56,19 +59,23 @@ pub(super) enum Chunk {
     Compacted,
 }
 
-/// Reads one chunk, from the next revision of the first laggard on. No other laggard may need an
+/// Reads one chunk, starting at the first watcher's next revision. No other watcher may need an
 /// earlier revision.
 pub(super) fn read_chunk(
     history: &dyn History,
-    laggards: &mut [Laggard],
+    unsynced: &mut [UnsyncedWatcher],
     options: &WatchOptions,
     memory: Reserve<'_>,
 ) -> Result<Chunk, Fatal> {
-    let from = laggards[0].next;
+    let from = unsynced[0].next;
     let mut index = KeyIndex::new();
-    for (place, laggard) in laggards.iter().enumerate() {
-        assert!(laggard.next >= from, "a laggard at {} in a read from {from}", laggard.next);
-        index.insert(&laggard.span, (place, laggard.next));
+    for (slot, entry) in unsynced.iter().enumerate() {
+        assert!(
+            entry.next >= from,
+            "a watcher needs revision {}, but the history read starts at {from}",
+            entry.next
+        );
+        index.insert(&entry.span, (slot, entry.next));
     }
     let bound = EventBound {
         revisions: options.chunk_revisions,
@@ -81,48 +88,52 @@ pub(super) fn read_chunk(
         is_wanted
     };
     let mut each = |event: &dyn PastEvent| {
-        let mut places = Vec::new();
-        index.visit(event.kv().key, &mut |(place, _)| places.push(*place));
-        hand_out(event, &places, laggards)?;
-        let bytes = laggards.iter().map(|laggard| laggard.bytes).sum();
+        let mut slots = Vec::new();
+        index.visit(event.kv().key, &mut |(slot, _)| slots.push(*slot));
+        dispatch(event, &slots, unsynced)?;
+        let bytes = unsynced.iter().map(|entry| entry.bytes).sum();
         Ok(reserve(memory, event.kv().mod_revision, bytes)?)
     };
     match history.events(from, bound, &mut wanted, &mut each) {
         Ok(scanned) => {
-            assert!(scanned.next >= from, "read from {from} came to {}", scanned.next);
+            assert!(
+                scanned.next >= from,
+                "a history read from revision {from} ended at the earlier revision {}",
+                scanned.next
+            );
             Ok(Chunk::Read(scanned))
         }
         Err(ReadError::Rejected(Rejected::Compacted)) => {
-            laggards.iter_mut().for_each(|laggard| laggard.events.clear());
+            unsynced.iter_mut().for_each(|entry| entry.events.clear());
             Ok(Chunk::Compacted)
         }
         Err(ReadError::Fatal(fatal)) => Err(fatal),
-        Err(other) => unreachable!("reading events from revision {from} was refused: {other}"),
+        Err(other) => unreachable!("reading events from revision {from} was rejected: {other}"),
     }
 }
 
-/// Gives an event to those of the laggards at `places` that want it.
-fn hand_out(
+/// Adds an event to those of the watchers at `slots` that want it.
+fn dispatch(
     event: &dyn PastEvent,
-    places: &[usize],
-    laggards: &mut [Laggard],
+    slots: &[usize],
+    unsynced: &mut [UnsyncedWatcher],
 ) -> Result<(), Fatal> {
     let main = event.kv().mod_revision;
-    let wants = |laggard: &Laggard| laggard.next <= main && laggard.filter.admits(event.is_put());
-    let takers = || places.iter().filter(|place| wants(&laggards[**place]));
-    if takers().next().is_none() {
+    let wants = |entry: &UnsyncedWatcher| entry.next <= main && entry.filter.admits(event.is_put());
+    let recipients = || slots.iter().filter(|slot| wants(&unsynced[**slot]));
+    if recipients().next().is_none() {
         return Ok(());
     }
-    let prev_kv = takers().any(|place| laggards[*place].prev_kv);
+    let prev_kv = recipients().any(|slot| unsynced[*slot].prev_kv);
     let replayed = Replayed::new(event, prev_kv)?;
     let mut unshared =
         replayed.plain.len() + if prev_kv { replayed.with_previous.len() } else { 0 };
-    for place in places {
-        let laggard = &mut laggards[*place];
-        if wants(laggard) {
-            let encoded = if laggard.prev_kv { &replayed.with_previous } else { &replayed.plain };
-            laggard.events.push(encoded.clone());
-            laggard.bytes += std::mem::take(&mut unshared) + 2 * size_of::<Bytes>();
+    for slot in slots {
+        let entry = &mut unsynced[*slot];
+        if wants(entry) {
+            let encoded = if entry.prev_kv { &replayed.with_previous } else { &replayed.plain };
+            entry.events.push(encoded.clone());
+            entry.bytes += std::mem::take(&mut unshared) + 2 * size_of::<Bytes>();
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! A change, encoded once for all watchers.
+//! Watch events, encoded once and shared by all watchers.
 
 use std::sync::OnceLock;
 
@@ -10,42 +10,41 @@ use crate::error::Fatal;
 use crate::events::Change;
 use crate::key_value::KeyValueRef;
 
-/// The tag of `prev_kv`, the third and last field of an event. So the field can be appended to an
-/// event without it.
+/// The tag of `prev_kv`. It is the last field of an event, so it can be appended to an already
+/// encoded one.
 const PREVIOUS: u8 = 3 << 3 | 2;
 
-/// Asked whether the events of one poll may take this many bytes in total.
+/// Decides whether the events of one poll may use this many bytes in total.
 pub(super) type Reserve<'a> = &'a mut dyn FnMut(usize) -> bool;
 
-/// Fails unless `reserve` allows `bytes` for the events up to one of `revision`.
+/// Fails with [`Fatal::EventsTooLarge`] unless `reserve` allows `bytes`.
 pub(super) fn reserve(reserve: Reserve<'_>, revision: i64, bytes: usize) -> Result<(), Fatal> {
     if reserve(bytes) { Ok(()) } else { Err(Fatal::EventsTooLarge { revision, bytes }) }
 }
 
-/// What an event counts for in the limit of a queue, besides its bytes.
+/// The bytes charged per event against a queue's limit, in addition to its encoded size.
 const EVENT_OVERHEAD: usize = 128;
 
-/// An event keeps its form with the previous version only if that is at most twice as long, plus
-/// this many bytes. Queues do not count that form, and a slow stream would keep it in memory.
+/// An event caches its encoding with `prev_kv` only if that is at most twice as long, plus this
+/// many bytes. Queue limits do not count that encoding, and a slow stream would keep it in memory.
 const SHARED_PREVIOUS_BYTES: usize = 1024;
 
-/// A live change in both of its encoded forms.
+/// A live change, encoded with and without `prev_kv`.
 ///
-/// It has copies of all data. The bytes of a [`Change`] may belong to a whole request, which a slow
-/// watcher must not keep in memory.
+/// It owns copies of all data. The bytes of a [`Change`] may be slices of a whole request, which a
+/// slow watcher must not keep in memory.
 #[derive(Debug)]
 pub(super) struct Event {
     plain: Bytes,
-    /// The key whose previous version can be requested; `None` for a creation, which has none
-    /// (5.25).
+    /// The key, for looking up its previous version; `None` if the event creates the key.
     replaced: Option<Bytes>,
-    /// The event with the previous version. The first stream that needs it creates it, on the
-    /// thread of its reader.
+    /// The encoding with `prev_kv`. The first stream that needs it builds it, on its polling
+    /// thread.
     with_previous: OnceLock<Bytes>,
 }
 
 impl Event {
-    /// About how much memory [`Event::new`] takes.
+    /// The approximate memory that [`Event::new`] allocates.
     pub(super) fn memory(change: &Change) -> usize {
         EVENT_OVERHEAD + 2 * change.kv.key.len() + change.kv.value.len()
     }
@@ -87,8 +86,8 @@ pub(super) struct Published {
     pub(super) main: i64,
     /// The events in ascending order of sub.
     events: Box<[Event]>,
-    /// What the events count for in the limit of a queue. Previous versions do not count, because
-    /// they are read only when a response is returned.
+    /// The bytes charged against a queue's limit. Previous versions are excluded, because they are
+    /// read only when a response is returned.
     pub(super) bytes: usize,
 }
 
@@ -98,17 +97,17 @@ impl Published {
         Published { main, events: events.into(), bytes }
     }
 
-    /// The encoded events with the numbers `picked`. With a `history`, they include the previous
+    /// The encoded events at `event_indexes`. If `history` is given, they include the previous
     /// versions.
     pub(super) fn encoded(
         &self,
-        picked: &[u32],
+        event_indexes: &[u32],
         history: Option<&dyn History>,
         memory: Reserve<'_>,
     ) -> Result<Vec<Bytes>, Fatal> {
-        let events = picked.iter().map(|index| &self.events[*index as usize]);
+        let events = event_indexes.iter().map(|index| &self.events[*index as usize]);
         let Some(history) = history else { return Ok(events.map(Event::plain).collect()) };
-        let (mut encoded, mut bytes) = (Vec::with_capacity(picked.len()), 0);
+        let (mut encoded, mut bytes) = (Vec::with_capacity(event_indexes.len()), 0);
         for event in events {
             let event = event.with_previous(self.main, history)?;
             bytes += event.len();

@@ -1,12 +1,12 @@
-//! What the hub needs from the store: the history, on any thread, without a lock that the writer
-//! needs.
+//! The interface through which watch streams read the store's history, on any thread and without
+//! blocking the writer.
 
 use std::fmt;
 
 use crate::error::{Fatal, ReadError};
 use crate::key_value::{KeyValue, KeyValueRef};
 
-/// The limits of a read of the history. A revision is always read completely, even if it exceeds a
+/// The limits of one history read. A revision is always read completely, even if it exceeds a
 /// limit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EventBound {
@@ -18,7 +18,7 @@ pub(crate) struct EventBound {
     pub(crate) records: usize,
 }
 
-/// How far a read of the history came.
+/// How far a history read got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Scanned {
     /// All wanted events below this revision were read. It is at least the first requested
@@ -42,8 +42,8 @@ pub(crate) trait PastEvent {
 
 /// The published history of a store.
 ///
-/// Streams call it on the threads of their readers, without any lock of the hub. Each call sees one
-/// published state. This state includes every revision that the hub had received before.
+/// Streams call it on their polling threads, without holding the hub's lock. Each call sees one
+/// published state, which includes every revision that the hub had received before the call.
 pub(crate) trait History: fmt::Debug + Send + Sync {
     /// The store's revision.
     fn revision(&self) -> i64;

@@ -1,4 +1,5 @@
-//! The hub, which connects the writer with the streams of watchers.
+//! The watch *hub*, which receives each batch of changes from the store's writer and distributes it
+//! to the watch streams.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,41 +14,42 @@ use super::history::History;
 use super::key_index::{KeyIndex, Span};
 use super::mailbox::{Hit, Mailbox};
 use super::request::{Watch, WatchOptions};
-use super::roster::{Filter, Ticket};
 use super::slots::Serial;
 use super::stream::WatchStream;
+use super::watchers::{Filter, WatcherHandle};
 use crate::events::{Batch, Change};
 use crate::lock::Mutex;
 use crate::view::View;
 
-/// The most bytes of events that the writer encodes for one revision. The watchers of a larger
-/// revision read it from the history, at their own cost.
+/// The maximum bytes of events that the writer encodes for one revision. Watchers read a larger
+/// revision from the history, on their own threads.
 const LIVE_REVISION_BYTES_MAX: usize = 16 << 20;
 
-/// The same for the pairs of a watcher and an event: this many, and [`LIVE_HITS_PER_WATCHER`] for
-/// each watcher. A deletion of many keys with many watchers has the product of both.
+/// The maximum number of (watcher, event) pairs that the writer distributes for one revision, plus
+/// [`LIVE_HITS_PER_WATCHER`] per watcher. Deleting many keys that have many watchers yields the
+/// product of both.
 const LIVE_HITS_MAX: usize = 1 << 18;
 const LIVE_HITS_PER_WATCHER: usize = 4;
 
-/// Gives the published changes to the watchers.
+/// Distributes published changes to watchers.
 ///
-/// This is a cheap handle, and all clones are the same hub. A slow stream never blocks the writer.
-/// The writer takes only short locks. If the queue of a stream is full, it skips the stream.
+/// This is a cheap handle, and all clones refer to the same hub. A slow stream never blocks the
+/// writer, which takes only short locks and skips streams whose queue is full.
 #[derive(Clone)]
 pub struct Hub {
     shared: Arc<Mutex<Core>>,
 }
 
 /// The state under the hub's lock. The writer holds the lock while it distributes a batch. Streams
-/// hold it while they add or remove a watcher, request progress, or change a watcher from behind to
-/// live. The lock of a mailbox may be taken while this one is held, but not the other way round.
+/// hold it while they add or remove a watcher, request progress, or mark a watcher as synced. A
+/// mailbox lock may be taken while this one is held, but not the other way round.
 #[derive(Debug)]
 pub(super) struct Core {
     /// The history of the store; replaced only by [`Hub::reset`].
     pub(super) history: Arc<dyn History>,
-    /// The last distributed revision. Every live watcher was offered everything up to it.
+    /// The last distributed revision. Every synced watcher was offered everything up to it.
     pub(super) published: i64,
-    /// All watchers by key, both live and behind.
+    /// All watchers by key, both synced and unsynced.
     watchers: KeyIndex<Subscriber>,
     streams: BTreeMap<u64, Arc<Mailbox>>,
     /// The last serial number of a stream or a watcher.
@@ -62,28 +64,28 @@ pub(super) struct Core {
 #[derive(Debug)]
 struct Subscriber {
     mailbox: Arc<Mailbox>,
-    ticket: Ticket,
+    handle: WatcherHandle,
     filter: Filter,
 }
 
 impl Serial for Subscriber {
     fn serial(&self) -> u64 {
-        self.ticket.serial
+        self.handle.serial
     }
 }
 
-/// Counters of a hub.
+/// Statistics about a hub.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HubStats {
     /// The number of open streams.
     pub streams: usize,
     /// The number of watchers on these streams.
     pub watchers: usize,
-    /// The number of watchers that are reading history.
+    /// The number of unsynced watchers, which are catching up from the history.
     pub behind: usize,
-    /// How often a live change has matched a watcher since the start.
+    /// The total number of times that a live change has matched a watcher.
     pub events: u64,
-    /// The number of responses with live events that wait for their streams.
+    /// The number of queued responses with live events.
     pub waiting: usize,
 }
 
@@ -134,8 +136,8 @@ impl Hub {
         stream
     }
 
-    /// Counts streams and watchers. Visits every watcher, one stream after the other, so that the
-    /// writer waits for one stream at most.
+    /// Counts streams and watchers. Visits every watcher, but locks one stream at a time, so that
+    /// the writer waits for at most one.
     #[must_use]
     pub fn stats(&self) -> HubStats {
         let core = self.lock();
@@ -151,8 +153,8 @@ impl Hub {
         for mailbox in mailboxes {
             let state = mailbox.lock();
             stats.waiting += state.waiting();
-            let watchers = state.roster.tickets().filter_map(|ticket| state.roster.get(ticket));
-            stats.behind += watchers.filter(|watcher| watcher.is_behind).count();
+            let watchers = state.watchers.handles().filter_map(|handle| state.watchers.get(handle));
+            stats.behind += watchers.filter(|watcher| watcher.is_unsynced).count();
         }
         stats
     }
@@ -165,7 +167,7 @@ impl Hub {
             let mut core = self.lock();
             assert!(
                 batch.revision >= core.published,
-                "published revision {} after {}",
+                "revisions must reach watchers in order, but got {} after {}",
                 batch.revision,
                 core.published
             );
@@ -174,14 +176,14 @@ impl Hub {
                 let of_one_revision =
                     |a: &Change, b: &Change| a.kv.mod_revision == b.kv.mod_revision;
                 for changes in batch.changes.chunk_by(of_one_revision) {
-                    core.spread(changes, &mut wakers);
+                    core.distribute(changes, &mut wakers);
                 }
             }
         }
         wake(wakers);
     }
 
-    /// Ends all current and future streams, after they have returned their remaining responses.
+    /// Closes all current and future streams, once they have returned their remaining responses.
     /// Nothing more will be published.
     pub(crate) fn close(&self) {
         let mut wakers = Vec::new();
@@ -193,9 +195,9 @@ impl Hub {
         wake(wakers);
     }
 
-    /// Continues with the history of another store that has replaced the key space, such as an
-    /// installed snapshot. All watchers are now behind, and continue from the next revision that
-    /// they need. If that is compacted in the new store, they end.
+    /// Switches to the history of another store that has replaced the key space, such as an
+    /// installed snapshot. All watchers become unsynced, and continue from the next revision that
+    /// they need. If that is compacted in the new store, they are cancelled.
     pub fn reset(&self, view: View) {
         self.reset_over(Arc::new(view));
     }
@@ -209,13 +211,13 @@ impl Hub {
             core.history = history;
             for mailbox in core.streams.values() {
                 let mut state = mailbox.lock();
-                let tickets: Vec<Ticket> = state.roster.tickets().collect();
-                for ticket in tickets {
-                    let Some(watcher) = state.roster.get_mut(ticket) else { continue };
-                    if !watcher.is_behind {
-                        watcher.is_behind = true;
+                let handles: Vec<WatcherHandle> = state.watchers.handles().collect();
+                for handle in handles {
+                    let Some(watcher) = state.watchers.get_mut(handle) else { continue };
+                    if !watcher.is_unsynced {
+                        watcher.is_unsynced = true;
                         watcher.next = watcher.next.max(before + 1);
-                        wakers.extend(state.push_behind(ticket));
+                        wakers.extend(state.push_unsynced(handle));
                     }
                 }
             }
@@ -243,16 +245,16 @@ impl Core {
     pub(super) fn subscribe(
         &mut self,
         mailbox: &Arc<Mailbox>,
-        ticket: Ticket,
+        handle: WatcherHandle,
         span: &Span,
         filter: Filter,
     ) {
-        let subscriber = Subscriber { mailbox: Arc::clone(mailbox), ticket, filter };
+        let subscriber = Subscriber { mailbox: Arc::clone(mailbox), handle, filter };
         self.watchers.insert(span, subscriber);
     }
 
-    pub(super) fn unsubscribe(&mut self, ticket: Ticket, span: &Span) {
-        self.watchers.remove(span, ticket.serial);
+    pub(super) fn unsubscribe(&mut self, handle: WatcherHandle, span: &Span) {
+        self.watchers.remove(span, handle.serial);
     }
 
     pub(super) fn forget(&mut self, mailbox: &Mailbox) {
@@ -260,24 +262,25 @@ impl Core {
     }
 
     /// Offers the changes of one revision to every stream with a watcher for them.
-    fn spread(&mut self, changes: &[Change], wakers: &mut Vec<Waker>) {
+    fn distribute(&mut self, changes: &[Change], wakers: &mut Vec<Waker>) {
         let mut events = Vec::new();
         let mut hits: Vec<(&Arc<Mailbox>, Hit)> = Vec::new();
         let (mut bytes, hits_max) =
             (0, LIVE_HITS_MAX + LIVE_HITS_PER_WATCHER * self.watchers.len());
         for change in changes {
             let before = hits.len();
-            let event = u32::try_from(events.len()).expect("fewer than 2^32 changes in a revision");
+            let event =
+                u32::try_from(events.len()).expect("a revision has fewer than 2^32 changes");
             self.watchers.visit(&change.kv.key, &mut |subscriber| {
                 if subscriber.filter.admits(change.is_put) {
-                    hits.push((&subscriber.mailbox, Hit { ticket: subscriber.ticket, event }));
+                    hits.push((&subscriber.mailbox, Hit { handle: subscriber.handle, event }));
                 }
             });
             if hits.len() > before {
                 bytes += Event::memory(change);
                 if bytes > LIVE_REVISION_BYTES_MAX || hits.len() > hits_max {
                     drop((events, hits));
-                    return self.leave_behind(changes, wakers);
+                    return self.mark_unsynced(changes, wakers);
                 }
                 events.push(Event::new(change));
             }
@@ -288,7 +291,7 @@ impl Core {
         self.events += hits.len() as u64;
         let published = Arc::new(Published::new(changes[0].kv.mod_revision, events));
         // This sort is stable, so the events of a watcher keep their order.
-        hits.sort_by_key(|(mailbox, hit)| (mailbox.serial, hit.ticket.serial));
+        hits.sort_by_key(|(mailbox, hit)| (mailbox.serial, hit.handle.serial));
         for hits in hits.chunk_by(|(a, _), (b, _)| a.serial == b.serial) {
             let mailbox = hits[0].0;
             let hits: Vec<Hit> = hits.iter().map(|(_, hit)| *hit).collect();
@@ -296,9 +299,9 @@ impl Core {
         }
     }
 
-    /// Makes every live watcher that wants one of these changes read their revision from the
-    /// history.
-    fn leave_behind(&self, changes: &[Change], wakers: &mut Vec<Waker>) {
+    /// Marks every synced watcher that wants one of these changes as unsynced, so that it reads the
+    /// revision from the history.
+    fn mark_unsynced(&self, changes: &[Change], wakers: &mut Vec<Waker>) {
         let main = changes[0].kv.mod_revision;
         let sorted = [false, true].map(|is_put| {
             let of_kind = changes.iter().filter(|change| change.is_put == is_put);
@@ -308,22 +311,23 @@ impl Core {
         });
         for mailbox in self.streams.values() {
             let mut state = mailbox.lock();
-            let tickets: Vec<Ticket> = state.roster.tickets().collect();
-            for ticket in tickets {
-                let Some(watcher) = state.roster.get_mut(ticket) else { continue };
+            let handles: Vec<WatcherHandle> = state.watchers.handles().collect();
+            for handle in handles {
+                let Some(watcher) = state.watchers.get_mut(handle) else { continue };
                 let wants = |(is_put, keys): &(bool, Vec<&Bytes>)| {
                     watcher.filter.admits(*is_put) && watcher.span.contains_any(keys)
                 };
-                if !watcher.is_behind && main >= watcher.next && sorted.iter().any(wants) {
-                    (watcher.is_behind, watcher.next) = (true, main);
-                    wakers.extend(state.push_behind(ticket));
+                if !watcher.is_unsynced && main >= watcher.next && sorted.iter().any(wants) {
+                    (watcher.is_unsynced, watcher.next) = (true, main);
+                    wakers.extend(state.push_unsynced(handle));
                 }
             }
         }
     }
 }
 
-/// Wakes tasks. Hold no lock here, because a waker may run anything, even a poll of the stream.
+/// Wakes tasks. Neither the hub's nor a mailbox's lock may be held, because a waker may run
+/// arbitrary code, even a poll of the stream.
 pub(super) fn wake(wakers: impl IntoIterator<Item = Waker>) {
     wakers.into_iter().for_each(Waker::wake);
 }

@@ -1,12 +1,11 @@
-//! An interval tree: it finds the half-open key ranges that contain a key.
+//! An interval tree that finds the half-open key ranges containing a key.
 //!
-//! This is a balanced tree (AVL), ordered by (start, end). Each node knows its *reach*, the largest
-//! end in its subtree. A search visits nodes whose start is not above the key, and skips every
-//! subtree whose reach is not above the key. In practice it takes O(log n + hits). The balance
-//! depends only on heights, not on random numbers. So no order of requests that a client may choose
-//! makes the tree deep.
+//! It is an AVL tree ordered by (start, end). Each node stores `max_end`, the largest end in its
+//! subtree. A search visits nodes whose start is not above the key, and skips every subtree whose
+//! `max_end` is not above the key. In practice it takes O(log n + hits). Balancing is
+//! deterministic, so no sequence of client requests can make the tree deep.
 //!
-//! Equal ranges share a node, so a thousand watchers of one prefix cost one comparison.
+//! Equal ranges share a node, so 1,000 watchers of one prefix cost one comparison.
 
 use std::cmp::Ordering;
 
@@ -14,8 +13,7 @@ use bytes::Bytes;
 
 use super::slots::{Serial, Slots};
 
-/// The upper end of a range, which is excluded. The order is that of the keys, with `Unbounded` as
-/// the highest.
+/// The exclusive upper bound of a range. Ordered like keys, with `Unbounded` last.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum End {
     /// These bytes are the first key after the range.
@@ -34,19 +32,19 @@ impl End {
 }
 
 /// The index of a node in `nodes`; `NONE` stands for an empty subtree.
-type Place = u32;
-const NONE: Place = Place::MAX;
+type NodeIndex = u32;
+const NONE: NodeIndex = NodeIndex::MAX;
 
 #[derive(Debug)]
 struct Node<T> {
     start: Bytes,
     end: End,
     /// The largest `end` in this subtree.
-    reach: End,
+    max_end: End,
     /// The height of this subtree; 1 for a leaf.
     height: u8,
-    left: Place,
-    right: Place,
+    left: NodeIndex,
+    right: NodeIndex,
     /// Only a free node has no values.
     values: Slots<T>,
 }
@@ -54,13 +52,13 @@ struct Node<T> {
 /// A collection of values, each with a half-open key range.
 ///
 /// Invariants, which [`IntervalTree::verify`] checks: the nodes are ordered by (start, end), and no
-/// two are equal; the heights of two siblings differ by one at most; the reach of a node is the
-/// maximum of its own end and the reaches of its children; every node has a value.
+/// two are equal; the heights of two siblings differ by at most one; a node's `max_end` is the
+/// maximum of its own end and its children's `max_end`; every node has a value.
 #[derive(Debug)]
 pub(super) struct IntervalTree<T> {
     nodes: Vec<Node<T>>,
-    free: Vec<Place>,
-    root: Place,
+    free: Vec<NodeIndex>,
+    root: NodeIndex,
 }
 
 impl<T: Serial> IntervalTree<T> {
@@ -82,20 +80,20 @@ impl<T: Serial> IntervalTree<T> {
         self.root = self.remove_below(self.root, start, end, serial);
     }
 
-    fn node(&self, at: Place) -> &Node<T> {
+    fn node(&self, at: NodeIndex) -> &Node<T> {
         &self.nodes[at as usize]
     }
 
-    fn node_mut(&mut self, at: Place) -> &mut Node<T> {
+    fn node_mut(&mut self, at: NodeIndex) -> &mut Node<T> {
         &mut self.nodes[at as usize]
     }
 
-    fn height(&self, at: Place) -> u8 {
+    fn height(&self, at: NodeIndex) -> u8 {
         if at == NONE { 0 } else { self.node(at).height }
     }
 
-    fn stab_below<'a>(&'a self, at: Place, key: &[u8], visit: &mut dyn FnMut(&'a T)) {
-        if at == NONE || !self.node(at).reach.is_above(key) {
+    fn stab_below<'a>(&'a self, at: NodeIndex, key: &[u8], visit: &mut dyn FnMut(&'a T)) {
+        if at == NONE || !self.node(at).max_end.is_above(key) {
             return;
         }
         let node = self.node(at);
@@ -108,7 +106,7 @@ impl<T: Serial> IntervalTree<T> {
         }
     }
 
-    fn insert_below(&mut self, at: Place, start: Bytes, end: End, value: T) -> Place {
+    fn insert_below(&mut self, at: NodeIndex, start: Bytes, end: End, value: T) -> NodeIndex {
         if at == NONE {
             return self.allocate(start, end, value);
         }
@@ -126,7 +124,7 @@ impl<T: Serial> IntervalTree<T> {
         self.balance(at)
     }
 
-    fn remove_below(&mut self, at: Place, start: &[u8], end: &End, serial: u64) -> Place {
+    fn remove_below(&mut self, at: NodeIndex, start: &[u8], end: &End, serial: u64) -> NodeIndex {
         if at == NONE {
             return NONE;
         }
@@ -149,29 +147,30 @@ impl<T: Serial> IntervalTree<T> {
         self.balance(at)
     }
 
-    fn allocate(&mut self, start: Bytes, end: End, value: T) -> Place {
-        let reach = end.clone();
+    fn allocate(&mut self, start: Bytes, end: End, value: T) -> NodeIndex {
+        let max_end = end.clone();
         let values = Slots::of(value);
-        let node = Node { start, end, reach, height: 1, left: NONE, right: NONE, values };
+        let node = Node { start, end, max_end, height: 1, left: NONE, right: NONE, values };
         match self.free.pop() {
-            Some(place) => {
-                *self.node_mut(place) = node;
-                place
+            Some(slot) => {
+                *self.node_mut(slot) = node;
+                slot
             }
             None => {
                 self.nodes.push(node);
-                Place::try_from(self.nodes.len() - 1).expect("fewer than 2^32 ranges fit in memory")
+                NodeIndex::try_from(self.nodes.len() - 1)
+                    .expect("fewer than 2^32 ranges fit in memory")
             }
         }
     }
 
     /// Removes a node from the tree, and returns the node that replaces it.
-    fn unlink(&mut self, at: Place) -> Place {
+    fn unlink(&mut self, at: NodeIndex) -> NodeIndex {
         let (left, right) = (self.node(at).left, self.node(at).right);
         let node = self.node_mut(at);
         node.start = Bytes::new();
         node.end = End::Unbounded;
-        node.reach = End::Unbounded;
+        node.max_end = End::Unbounded;
         self.free.push(at);
         if left == NONE {
             return right;
@@ -186,7 +185,7 @@ impl<T: Serial> IntervalTree<T> {
     }
 
     /// Removes the first node of a subtree. Returns it, and the rest of the subtree.
-    fn take_least(&mut self, at: Place) -> (Place, Place) {
+    fn take_least(&mut self, at: NodeIndex) -> (NodeIndex, NodeIndex) {
         let left = self.node(at).left;
         if left == NONE {
             return (at, self.node(at).right);
@@ -196,8 +195,8 @@ impl<T: Serial> IntervalTree<T> {
         (least, self.balance(at))
     }
 
-    /// Corrects height, reach and balance of a node whose children are correct.
-    fn balance(&mut self, at: Place) -> Place {
+    /// Restores the height, `max_end` and balance of a node whose children are valid.
+    fn balance(&mut self, at: NodeIndex) -> NodeIndex {
         let (left, right) = (self.node(at).left, self.node(at).right);
         if self.height(left) > self.height(right) + 1 {
             if self.height(self.node(left).right) > self.height(self.node(left).left) {
@@ -215,7 +214,7 @@ impl<T: Serial> IntervalTree<T> {
         at
     }
 
-    fn rotate_left(&mut self, at: Place) -> Place {
+    fn rotate_left(&mut self, at: NodeIndex) -> NodeIndex {
         let up = self.node(at).right;
         self.node_mut(at).right = self.node(up).left;
         self.node_mut(up).left = at;
@@ -224,7 +223,7 @@ impl<T: Serial> IntervalTree<T> {
         up
     }
 
-    fn rotate_right(&mut self, at: Place) -> Place {
+    fn rotate_right(&mut self, at: NodeIndex) -> NodeIndex {
         let up = self.node(at).left;
         self.node_mut(at).left = self.node(up).right;
         self.node_mut(up).right = at;
@@ -233,18 +232,18 @@ impl<T: Serial> IntervalTree<T> {
         up
     }
 
-    fn refresh(&mut self, at: Place) {
+    fn refresh(&mut self, at: NodeIndex) {
         let (left, right) = (self.node(at).left, self.node(at).right);
-        let mut reach = &self.node(at).end;
+        let mut max_end = &self.node(at).end;
         for child in [left, right] {
             if child != NONE {
-                reach = reach.max(&self.node(child).reach);
+                max_end = max_end.max(&self.node(child).max_end);
             }
         }
-        let reach = reach.clone();
+        let max_end = max_end.clone();
         let height = 1 + self.height(left).max(self.height(right));
         let node = self.node_mut(at);
-        node.reach = reach;
+        node.max_end = max_end;
         node.height = height;
     }
 }
@@ -270,7 +269,7 @@ mod tests {
 
         fn verify_below<'a>(
             &'a self,
-            at: Place,
+            at: NodeIndex,
             before: &mut Option<(&'a Bytes, &'a End)>,
         ) -> usize {
             if at == NONE {
@@ -285,8 +284,8 @@ mod tests {
             assert!(l.abs_diff(r) <= 1, "heights {l} and {r}");
             assert_eq!(node.height, 1 + l.max(r));
             let children = [node.left, node.right].into_iter().filter(|child| *child != NONE);
-            let reach = children.map(|child| &self.node(child).reach).max();
-            assert_eq!(Some(&node.reach), reach.max(Some(&node.end)));
+            let max_end = children.map(|child| &self.node(child).max_end).max();
+            assert_eq!(Some(&node.max_end), max_end.max(Some(&node.end)));
             assert!(!node.values.is_empty());
             1 + left + right
         }

@@ -1,7 +1,7 @@
-//! Finds the watchers of a key. Single keys are in a map, ranges are in an interval tree.
+//! An index from keys to their watchers: a map for single keys, and an interval tree for ranges.
 //!
-//! The map is a `BTreeMap`, because clients choose the keys. With a hash map they could choose keys
-//! that collide, since this crate allows no hash with a random seed.
+//! The map is a `BTreeMap`, because clients choose the keys. This crate is deterministic and cannot
+//! seed a hash function randomly, so clients could force collisions in a hash map.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +16,14 @@ use crate::interval::Interval;
 pub(super) enum Span {
     /// One key.
     Key(Bytes),
-    /// All keys from the start up to the end, which is excluded.
+    /// All keys from the start (inclusive) to the end (exclusive).
     Range(Bytes, End),
 }
 
 impl Span {
-    /// Reads the `key` and `range_end` of a request. `None` if the range can contain no key (5.12).
+    /// Parses a request's `key` and `range_end`. `None` if the range is empty.
     ///
-    /// An empty key means the one-byte key `\0` (5.9). The end has the same meaning as in other
-    /// requests (5.10).
+    /// An empty key means the one-byte key `\0`. The end has the same meaning as in other requests.
     pub(super) fn new(key: Bytes, range_end: &Bytes) -> Option<Span> {
         let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key };
         let interval = Interval::new(&key, range_end);
@@ -49,7 +48,7 @@ impl Span {
     }
 }
 
-/// A collection of values, each with the keys that it wants.
+/// A collection of values, each registered for a span of keys.
 #[derive(Debug)]
 pub(super) struct KeyIndex<T> {
     exact: BTreeMap<Bytes, Slots<T>>,
@@ -66,7 +65,7 @@ impl<T: Serial> KeyIndex<T> {
         self.len
     }
 
-    /// Calls `visit` with every value that wants `key`, in no particular order.
+    /// Calls `visit` with every value whose span contains `key`, in no particular order.
     pub(super) fn visit<'a>(&'a self, key: &[u8], visit: &mut dyn FnMut(&'a T)) {
         if let Some(values) = self.exact.get(key) {
             values.iter().for_each(&mut *visit);
@@ -88,7 +87,7 @@ impl<T: Serial> KeyIndex<T> {
         match span {
             Span::Range(start, end) => self.ranges.remove(start, end, serial),
             Span::Key(key) => {
-                let values = self.exact.get_mut(key).expect("a watcher is filed under its key");
+                let values = self.exact.get_mut(key).expect("the watcher's key is in the index");
                 values.remove(serial);
                 if values.is_empty() {
                     self.exact.remove(key);

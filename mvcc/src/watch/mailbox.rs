@@ -1,32 +1,41 @@
-//! The common state of the two sides of a stream: its watchers, and the queue from the hub to the
-//! reader.
+//! A watch stream's bounded response queue and its watchers, shared between the *hub*, which
+//! distributes the writer's changes to all streams, and the task that reads the stream. This module
+//! implements watch backpressure and watch coalescing.
 //!
-//! # The queue
+//! # Backpressure
 //!
-//! A single queue has everything, so nothing can overtake: answers to requests, live events and
-//! progress. It has a limit. A revision is queued if fewer than `queue_responses` responses wait
-//! and its bytes fit, or if no events wait at all. It is queued for all watchers of the stream that
-//! want it. So the queue exceeds its limit by at most one response for each watcher.
+//! Replies to requests, live events and progress notifications share one queue, so they stay in
+//! order. A revision is queued if fewer than `queue_responses` responses are waiting, its events
+//! fit in the queue's byte limit (or no events are waiting at all), and the stream's memory budget
+//! allows it. The revision is queued for all of the stream's watchers that want it, so the queue
+//! exceeds its limit by at most one response per watcher.
 //!
-//! If a revision is not queued, the watchers that want it are now *behind*. Each remembers the
-//! revision from which it must continue. A mark in the queue, after everything that was queued
-//! before, tells the reader to continue from the history.
+//! If a revision is not queued, the watchers that want it become *unsynced*, and the writer moves
+//! on. Each remembers the revision from which it must continue. A marker in the queue, after
+//! everything queued earlier, tells the task that reads the stream to fetch those watchers' events
+//! from the store's history.
 //!
-//! # Live and behind
+//! # Coalescing
+//!
+//! Consecutive queued responses that differ only in their watch id can be dequeued together
+//! ([`State::take_coalesced`]), so that the caller encodes them once.
+//!
+//! # Synced and unsynced watchers
 //!
 //! ```text
 //!             create (start 0 or future)            queue full
-//!        ┌──────────────────────────────► live ──────────────────┐
+//!        ┌─────────────────────────────► synced ─────────────────┐
 //!                                          ▲                     ▼
-//!        ┌─ create (start in the past) ────┼──────────────────► behind ──► ended by compaction
+//!        ┌─ create (start in the past) ────┼─────────────────► unsynced ──► cancelled (compacted)
 //!                                          └── history read up to the hub's revision
 //! ```
 //!
-//! A watcher changes from behind to live under the hub's lock. Suppose it has read the history up
-//! to `R`. If the hub has not published a revision after `R`, the watcher becomes live, and will be
-//! offered every later revision. Otherwise it stays behind and reads on. A revision below the
-//! watcher's `next` is never queued, because the watcher may have read it from the history before
-//! the hub published it. So no revision is missing or repeated.
+//! A watcher becomes synced under the hub's lock. Suppose it has read the history up to revision
+//! `R`. If the hub has not distributed a revision after `R`, the watcher becomes synced, and will
+//! be offered every later revision. Otherwise it stays unsynced and continues reading. A revision
+//! below the next one that the watcher expects (`next`) is never queued, because the watcher may
+//! have read it from the history before the hub distributed it. So no revision is missed or
+//! repeated.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,21 +46,21 @@ use parking_lot::MutexGuard;
 use super::budget::QueueBudget;
 use super::event::Published;
 use super::request::{WatchOptions, WatchResponse};
-use super::roster::{Roster, Ticket};
+use super::watchers::{WatcherHandle, WatcherSet};
 use crate::lock::Mutex;
 use crate::planted::{Bug, planted};
 
 /// A watcher that wants an event of a [`Published`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Hit {
-    pub(super) ticket: Ticket,
+    pub(super) handle: WatcherHandle,
     pub(super) event: u32,
 }
 
 /// The part of a stream that the hub uses.
 #[derive(Debug)]
 pub(super) struct Mailbox {
-    /// A number that no other stream ever has.
+    /// A unique id for the stream.
     pub(super) serial: u64,
     state: Mutex<State>,
 }
@@ -60,12 +69,12 @@ impl Mailbox {
     pub(super) fn new(serial: u64, options: WatchOptions) -> Mailbox {
         let state = State {
             options,
-            roster: Roster::default(),
+            watchers: WatcherSet::default(),
             queue: VecDeque::new(),
             live: 0,
             live_bytes: 0,
             budget: None,
-            answers: 0,
+            replies: 0,
             reader: None,
             requester: None,
             is_closed: false,
@@ -83,101 +92,99 @@ impl Mailbox {
 /// An element of the queue for the reader.
 #[derive(Debug)]
 enum Item {
-    /// The answer to a request.
-    Answer(WatchResponse),
-    /// Progress, either periodic or requested for all watchers.
+    /// The reply to a create, cancel or progress request.
+    Reply(WatchResponse),
+    /// A periodic progress notification.
     Progress(WatchResponse),
     /// The events of a revision, for the watchers of this stream that want them.
     Live(Live),
-    /// From here on, the events of this watcher come from the history.
-    Behind(Ticket),
+    /// From here on, this watcher's events come from the history.
+    Unsynced(WatcherHandle),
 }
 
 #[derive(Debug)]
 struct Live {
     published: Arc<Published>,
     /// One for each watcher that wants the revision.
-    deliveries: VecDeque<Share>,
+    deliveries: VecDeque<Recipient>,
 }
 
-/// What one watcher gets of a revision. It has everything that is needed to send it, because the
-/// watcher may be cancelled meanwhile. Its queued events are still sent, since progress that was
-/// queued after them may include them.
+/// One watcher's part of a revision. It is self-contained, because the watcher may be cancelled
+/// meanwhile. Its queued events are still sent, since a later progress notification may cover them.
 #[derive(Debug)]
-struct Share {
-    ticket: Ticket,
+struct Recipient {
+    handle: WatcherHandle,
     id: i64,
     prev_kv: bool,
     fragment: bool,
-    picked: Picked,
+    event_indexes: EventIndexes,
 }
 
-impl Share {
-    /// Whether two watchers get the same bytes of a revision, but for their ids.
-    fn is_alike(&self, other: &Share) -> bool {
-        let form = |share: &Share| (share.prev_kv, share.fragment);
-        form(self) == form(other) && self.picked == other.picked
+impl Recipient {
+    /// Whether two watchers get identical responses, apart from their ids.
+    fn has_same_payload(&self, other: &Recipient) -> bool {
+        let form = |recipient: &Recipient| (recipient.prev_kv, recipient.fragment);
+        form(self) == form(other) && self.event_indexes == other.event_indexes
     }
 }
 
-/// The numbers of the events that a watcher gets, in order. It is nearly always one.
+/// The indexes of the events that a watcher gets, in order. There is nearly always just one.
 #[derive(Debug, PartialEq, Eq)]
-enum Picked {
+enum EventIndexes {
     One([u32; 1]),
     Many(Box<[u32]>),
 }
 
-impl Picked {
-    fn new(hits: &[Hit]) -> Picked {
+impl EventIndexes {
+    fn new(hits: &[Hit]) -> EventIndexes {
         match hits {
-            [hit] => Picked::One([hit.event]),
-            _ => Picked::Many(hits.iter().map(|hit| hit.event).collect()),
+            [hit] => EventIndexes::One([hit.event]),
+            _ => EventIndexes::Many(hits.iter().map(|hit| hit.event).collect()),
         }
     }
 
     fn as_slice(&self) -> &[u32] {
         match self {
-            Picked::One(one) => one,
-            Picked::Many(many) => many,
+            EventIndexes::One(one) => one,
+            EventIndexes::Many(many) => many,
         }
     }
 }
 
-/// Live events on their way to a client, with everything that is needed to encode them without a
-/// lock.
+/// Dequeued live events, with everything needed to encode them without a lock.
 #[derive(Debug)]
 pub(super) struct Delivery {
     pub(super) published: Arc<Published>,
-    share: Share,
+    recipient: Recipient,
 }
 
 impl Delivery {
     pub(super) fn id(&self) -> i64 {
-        self.share.id
+        self.recipient.id
     }
 
     pub(super) fn prev_kv(&self) -> bool {
-        self.share.prev_kv
+        self.recipient.prev_kv
     }
 
     pub(super) fn fragment(&self) -> bool {
-        self.share.fragment
+        self.recipient.fragment
     }
 
-    pub(super) fn picked(&self) -> &[u32] {
-        self.share.picked.as_slice()
+    pub(super) fn event_indexes(&self) -> &[u32] {
+        self.recipient.event_indexes.as_slice()
     }
 }
 
-/// The first element of the queue.
+/// The result of dequeuing.
 #[derive(Debug)]
-pub(super) enum Taken {
+pub(super) enum Dequeued {
     /// A response that can be returned as it is.
     Response(WatchResponse),
     /// Events that must be encoded.
     Delivery(Delivery),
     /// The watcher must read the history from now on.
-    Behind(Ticket),
+    Unsynced(WatcherHandle),
     /// The queue is empty.
     Nothing,
     /// The queue is empty, and nothing more will come.
@@ -188,16 +195,16 @@ pub(super) enum Taken {
 #[derive(Debug)]
 pub(super) struct State {
     options: WatchOptions,
-    pub(super) roster: Roster,
+    pub(super) watchers: WatcherSet,
     queue: VecDeque<Item>,
     /// The number of responses in the `Live` items of the queue.
     live: usize,
     /// The bytes in the `Live` items of the queue. Each revision counts once.
     live_bytes: usize,
-    /// A further limit for these bytes.
+    /// An additional limit on these bytes.
     pub(super) budget: Option<Box<dyn QueueBudget>>,
-    /// The number of `Answer` items in the queue.
-    answers: usize,
+    /// The number of `Reply` items in the queue.
+    replies: usize,
     /// Wakes the task that reads responses.
     reader: Option<Waker>,
     /// Wakes the task that makes requests.
@@ -207,27 +214,27 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Queues the answer to a request. Returns the task to wake when no lock is held.
+    /// Queues the reply to a request. Returns the waker to call after releasing the locks.
     #[must_use]
-    pub(super) fn push_answer(&mut self, response: WatchResponse) -> Option<Waker> {
-        self.answers += 1;
-        self.queue.push_back(Item::Answer(response));
+    pub(super) fn push_reply(&mut self, response: WatchResponse) -> Option<Waker> {
+        self.replies += 1;
+        self.queue.push_back(Item::Reply(response));
         self.reader.take()
     }
 
-    /// Queues progress for every watcher that has asked for it, has had no event since the last
-    /// time, and was offered everything up to `published` (5.29 to 5.32). If the queue is full,
-    /// this is skipped until the next time.
+    /// Queues a progress notification for every watcher that requested them, has had no event since
+    /// the last interval, and was offered everything up to `published`. If the queue is full, this
+    /// interval is skipped.
     #[must_use]
     pub(super) fn push_progress(&mut self, published: i64) -> Option<Waker> {
         let is_full = self.queue.len() >= self.options.queue_responses;
-        let tickets: Vec<Ticket> = self.roster.tickets().collect();
+        let handles: Vec<WatcherHandle> = self.watchers.handles().collect();
         let mut is_changed = false;
-        for ticket in tickets {
-            let Some(watcher) = self.roster.get_mut(ticket) else { continue };
+        for handle in handles {
+            let Some(watcher) = self.watchers.get_mut(handle) else { continue };
             let was_quiet = std::mem::replace(&mut watcher.is_quiet, true);
             if watcher.progress_notify && was_quiet && !is_full && watcher.has_seen(published) {
-                let response = WatchResponse::about(watcher.id, published);
+                let response = WatchResponse::empty(watcher.id, published);
                 self.queue.push_back(Item::Progress(response));
                 is_changed = true;
             }
@@ -237,7 +244,7 @@ impl State {
 
     /// True if there are watchers, and all of them were offered everything up to `published`.
     pub(super) fn have_all_seen(&self, published: i64) -> bool {
-        let mut watchers = self.roster.tickets().filter_map(|ticket| self.roster.get(ticket));
+        let mut watchers = self.watchers.handles().filter_map(|handle| self.watchers.get(handle));
         let mut is_any = false;
         watchers.all(|watcher| {
             is_any = true;
@@ -245,75 +252,75 @@ impl State {
         }) && is_any
     }
 
-    /// Queues the mark for a watcher that is behind. From there on it reads the history.
+    /// Queues the marker from which an unsynced watcher reads the history.
     #[must_use]
-    pub(super) fn push_behind(&mut self, ticket: Ticket) -> Option<Waker> {
-        self.queue.push_back(Item::Behind(ticket));
+    pub(super) fn push_unsynced(&mut self, handle: WatcherHandle) -> Option<Waker> {
+        self.queue.push_back(Item::Unsynced(handle));
         self.reader.take()
     }
 
-    /// Queues one revision for the watchers of this stream that want it, or leaves them behind.
-    /// `hits` are sorted by watcher, then by event.
+    /// Queues one revision for this stream's watchers that want it, or marks them unsynced if the
+    /// queue is full. `hits` are sorted by watcher, then by event.
     #[must_use]
     pub(super) fn offer(&mut self, published: &Arc<Published>, hits: &[Hit]) -> Option<Waker> {
-        let is_room = self.live < self.options.queue_responses
+        let has_capacity = self.live < self.options.queue_responses
             && (self.live == 0 || self.live_bytes + published.bytes <= self.options.queue_bytes)
             && self.reserve(self.live_bytes + published.bytes);
         let mut deliveries = VecDeque::new();
         let mut is_changed = false;
-        for hits in hits.chunk_by(|a, b| a.ticket == b.ticket) {
-            let ticket = hits[0].ticket;
-            let Some(watcher) = self.roster.get_mut(ticket) else { continue };
-            if watcher.is_behind || published.main < watcher.next {
+        for hits in hits.chunk_by(|a, b| a.handle == b.handle) {
+            let handle = hits[0].handle;
+            let Some(watcher) = self.watchers.get_mut(handle) else { continue };
+            if watcher.is_unsynced || published.main < watcher.next {
                 continue;
             }
             is_changed = true;
-            if is_room {
-                deliveries.push_back(Share {
-                    ticket,
+            if has_capacity {
+                deliveries.push_back(Recipient {
+                    handle,
                     id: watcher.id,
                     prev_kv: watcher.prev_kv,
                     fragment: watcher.fragment,
-                    picked: Picked::new(hits),
+                    event_indexes: EventIndexes::new(hits),
                 });
             } else if !planted(Bug::DropWhenQueueIsFull) {
-                watcher.is_behind = true;
+                watcher.is_unsynced = true;
                 watcher.next = published.main;
-                self.queue.push_back(Item::Behind(ticket));
+                self.queue.push_back(Item::Unsynced(handle));
             }
         }
         if !deliveries.is_empty() {
             self.live += deliveries.len();
             self.live_bytes += published.bytes;
             self.queue.push_back(Item::Live(Live { published: Arc::clone(published), deliveries }));
-        } else if is_room {
+        } else if has_capacity {
             self.reserve(self.live_bytes);
         }
         if is_changed && !planted(Bug::ForgetToWake) { self.reader.take() } else { None }
     }
 
-    /// Asks the budget for a queue of this size.
+    /// Requests a queue size of `bytes` from the budget.
     fn reserve(&mut self, bytes: usize) -> bool {
         self.budget.as_mut().is_none_or(|budget| budget.resize(bytes))
     }
 
-    /// Removes up to `most` further deliveries that are the same as `first`, which was taken just
-    /// now, but for the watcher. Adds the ids of their watchers, and returns how many there are.
-    pub(super) fn take_alike(
+    /// Dequeues up to `count_max` further deliveries that differ from `first`, which was just
+    /// dequeued, only in their watcher. Appends their watch ids to `ids`, and returns their number.
+    pub(super) fn take_coalesced(
         &mut self,
         first: &Delivery,
-        most: usize,
+        count_max: usize,
         ids: &mut Vec<i64>,
     ) -> usize {
         let Some(Item::Live(live)) = self.queue.front_mut() else { return 0 };
         if !Arc::ptr_eq(&live.published, &first.published) {
             return 0;
         }
-        let is_alike = |next: &&Share| next.is_alike(&first.share);
-        let count = live.deliveries.iter().take(most).take_while(is_alike).count();
-        for share in live.deliveries.drain(..count) {
-            ids.push(share.id);
-            if let Some(watcher) = self.roster.get_mut(share.ticket) {
+        let has_same_payload = |next: &&Recipient| next.has_same_payload(&first.recipient);
+        let count = live.deliveries.iter().take(count_max).take_while(has_same_payload).count();
+        for recipient in live.deliveries.drain(..count) {
+            ids.push(recipient.id);
+            if let Some(watcher) = self.watchers.get_mut(recipient.handle) {
                 watcher.is_quiet = false;
             }
         }
@@ -326,39 +333,40 @@ impl State {
         count
     }
 
-    /// Removes the first element of the queue. If there is none, `reader` is woken when there is
-    /// one. The second result is the task to wake when no lock is held.
-    pub(super) fn take(&mut self, reader: Option<&Waker>) -> (Taken, Option<Waker>) {
+    /// Dequeues the first item. If the queue is empty, registers `reader` to be woken. Also returns
+    /// a waker to call after releasing the locks.
+    pub(super) fn take(&mut self, reader: Option<&Waker>) -> (Dequeued, Option<Waker>) {
         if let Some(delivery) = self.take_delivery() {
-            return (Taken::Delivery(delivery), None);
+            return (Dequeued::Delivery(delivery), None);
         }
         match self.queue.pop_front() {
-            Some(Item::Behind(ticket)) => (Taken::Behind(ticket), None),
-            Some(Item::Progress(response)) => (Taken::Response(response), None),
-            Some(Item::Answer(response)) => {
-                self.answers -= 1;
-                (Taken::Response(response), self.requester.take())
+            Some(Item::Unsynced(handle)) => (Dequeued::Unsynced(handle), None),
+            Some(Item::Progress(response)) => (Dequeued::Response(response), None),
+            Some(Item::Reply(response)) => {
+                self.replies -= 1;
+                (Dequeued::Response(response), self.requester.take())
             }
-            Some(Item::Live(_)) => unreachable!("a live item without a delivery is never kept"),
-            None if self.is_closed && reader.is_some() => (Taken::Closed, None),
+            Some(Item::Live(_)) => {
+                unreachable!("a queued event batch always has a watcher to go to")
+            }
+            None if self.is_closed && reader.is_some() => (Dequeued::Closed, None),
             None => {
                 self.reader = reader.cloned();
-                (Taken::Nothing, None)
+                (Dequeued::Nothing, None)
             }
         }
     }
 
-    /// Notes that nothing more will come. Returns the task to wake when no lock is held.
+    /// Marks the stream as closed. Returns the waker to call after releasing the locks.
     #[must_use]
     pub(super) fn close(&mut self) -> Option<Waker> {
         self.is_closed = true;
         self.reader.take()
     }
 
-    /// True if there is room for the answer to another request. Otherwise `requester` is woken when
-    /// there is.
+    /// Whether the queue has capacity for another reply. If not, registers `requester` to be woken.
     pub(super) fn is_ready(&mut self, requester: &Waker) -> bool {
-        let is_ready = self.answers < self.options.pending_requests;
+        let is_ready = self.replies < self.options.pending_requests;
         self.requester = if is_ready { None } else { Some(requester.clone()) };
         is_ready
     }
@@ -377,7 +385,7 @@ impl State {
     /// Removes the next delivery, if the first element of the queue is a live item.
     fn take_delivery(&mut self) -> Option<Delivery> {
         let Some(Item::Live(live)) = self.queue.front_mut() else { return None };
-        let share = live.deliveries.pop_front()?;
+        let recipient = live.deliveries.pop_front()?;
         let published = Arc::clone(&live.published);
         self.live -= 1;
         if live.deliveries.is_empty() {
@@ -385,9 +393,9 @@ impl State {
             self.queue.pop_front();
             self.reserve(self.live_bytes);
         }
-        if let Some(watcher) = self.roster.get_mut(share.ticket) {
+        if let Some(watcher) = self.watchers.get_mut(recipient.handle) {
             watcher.is_quiet = false;
         }
-        Some(Delivery { published, share })
+        Some(Delivery { published, recipient })
     }
 }

@@ -1,35 +1,35 @@
-//! Watches: clients receive changes of the key space as they happen.
+//! Watches: streams that deliver changes to the key space as they happen.
 //!
-//! The writer of the store publishes each batch of revisions to the [`Hub`]. A client has a
-//! [`WatchStream`], which takes requests for watchers and returns responses. A watcher may start in
-//! the past. Then the stream reads the history until the watcher has caught up, and continues with
-//! live events. No event is missing or repeated (`mailbox` explains why).
+//! The store's writer passes (*publishes*) each batch of revisions to the [`Hub`], which
+//! distributes the changes to a queue (*mailbox*) for each stream. A client has a [`WatchStream`],
+//! which accepts watch requests and returns responses. As in etcd, a watcher is either *synced* and
+//! receives live events, or *unsynced* and reads the history until it has caught up, for example
+//! because it started in the past. No event is missed or repeated (`mailbox` explains why).
 //!
 //! ```text
 //! writer ──publish──► Hub ──which watchers? (key_index)──► mailbox of each stream ──┐
 //!                                                          bounded queue            ▼
-//! client ──create, cancel, progress──────────────────────► answers        WatchStream::poll_next
+//! client ──create, cancel, progress──────────────────────► replies        WatchStream::poll_next
 //!                                                                                   ▲
 //! history of the store ──bounded chunks, on the reader's thread (catch_up)──────────┘
 //! ```
 //!
 //! The design has three principles:
-//! - **The writer never waits for a reader.** It skips a full queue. The watchers of that stream
-//!   are then behind, and read the history later, at their own cost.
-//! - **Each event is encoded once.** All watchers share its bytes, one version with the previous
-//!   record and one without.
-//! - **Everything has a limit:** the queue of each stream, in responses and bytes; and each read of
-//!   the history, in revisions, bytes and records.
+//! - **Backpressure never reaches the writer.** The writer skips a stream whose queue is full. That
+//!   stream's watchers become unsynced, and read the history later, on their own thread.
+//! - **Each event is encoded once.** All watchers share its bytes, in one encoding with `prev_kv`
+//!   and one without. Watch coalescing ([`WatchStream::poll_alike`]) also merges identical
+//!   responses for watchers on the same stream.
+//! - **Everything is bounded:** each stream's queue, in responses and bytes; and each history read,
+//!   in revisions, bytes and records.
 //!
-//! The module has no clock and no transport. The caller decides when to report progress, and waits
-//! with a [`std::task::Waker`], a future or a blocked thread. It also has no users, so the caller
-//! checks permissions.
+//! The module has no clock, transport or authorization. The caller decides when to report progress,
+//! checks permissions, and waits with a [`std::task::Waker`], a future or a blocked thread.
 //!
-//! **Locks, in the order in which they may be taken:** the *reader* of a stream (held for one
-//! poll), the *hub* (for one batch), the *mailbox* of a stream (for a few pushes). The writer takes
-//! the last two. Tasks are woken when neither is held.
+//! **Lock order:** first a stream's *reader* lock (held for one poll), then the *hub* lock (held
+//! for one batch), then a stream's *mailbox* lock (held while a few responses are queued). The
+//! writer takes the last two locks. Tasks are woken only when neither of those two is held.
 
-mod bell;
 mod budget;
 mod catch_up;
 mod event;
@@ -39,11 +39,12 @@ mod interval_tree;
 mod key_index;
 mod mailbox;
 mod request;
-mod roster;
 mod slots;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod thread_waker;
+mod watchers;
 
 pub use budget::QueueBudget;
 pub(crate) use history::{EventBound, History, PastEvent, Scanned};

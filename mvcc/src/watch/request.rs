@@ -1,4 +1,4 @@
-//! The requests and responses of a stream, and its limits.
+//! Watch requests, watch responses, and per-stream limits.
 
 use std::borrow::Cow;
 
@@ -10,10 +10,11 @@ use crate::encode::varint_len;
 use crate::events::Event;
 use crate::interval::Interval;
 
-/// The id in the answer to a refused request, and in a response about all watchers of a stream.
+/// The watch id in the response to a rejected request, and in a response that applies to all
+/// watchers of a stream.
 pub const NO_WATCHER: i64 = -1;
 
-/// A request for a watcher.
+/// A request to create a watcher.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Watch {
     /// The key, or the first key of a range. An empty key means the one-byte key `\0`.
@@ -21,20 +22,20 @@ pub struct Watch {
     /// Empty: only `key`. `\0`: every key from `key` on. Otherwise the end of the range, which is
     /// excluded.
     pub range_end: Bytes,
-    /// The first wanted revision, which may be in the future. 0: all later changes.
+    /// The first revision to deliver, which may be in the future. 0: all changes from now on.
     pub start_revision: i64,
     /// The id that the client has chosen. 0: the stream chooses one.
     pub watch_id: i64,
     /// Events include the previous version of the key.
     pub prev_kv: bool,
-    /// Very large responses are split.
+    /// Allow very large responses to be split into fragments.
     pub fragment: bool,
-    /// While the watcher has no events, it gets the revision at each
+    /// While the watcher has no events, send it a progress notification at each
     /// [`crate::WatchStream::notify_progress`].
     pub progress_notify: bool,
-    /// Leave out puts.
+    /// Filter out puts.
     pub no_put: bool,
-    /// Leave out deletions.
+    /// Filter out deletions.
     pub no_delete: bool,
 }
 
@@ -47,29 +48,29 @@ impl Watch {
     }
 }
 
-/// One response of a stream. Its flags tell what it is:
+/// One response on a watch stream. Its flags determine its meaning:
 ///
 /// | flags | meaning |
 /// | --- | --- |
 /// | `created` | the watcher was created |
-/// | `created` and `canceled` | the request was refused |
-/// | `canceled` | the watcher has ended |
-/// | neither | events, or progress if there are none |
+/// | `created` and `canceled` | the request was rejected |
+/// | `canceled` | the watcher was cancelled |
+/// | neither | events, or a progress notification if there are none |
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WatchResponse {
     /// The id of the watcher, or [`NO_WATCHER`].
     pub watch_id: i64,
-    /// The revision for the header: that of the events if they are live, otherwise the store's
-    /// revision; 0 if compaction has ended the watcher. It marks progress only in a response
-    /// without events and flags.
+    /// The header revision: that of the events if they are live, otherwise the store's revision; 0
+    /// if the watcher was cancelled by compaction. It indicates progress only in a response without
+    /// events and flags.
     pub revision: i64,
-    /// This is the answer to a request for a watcher.
+    /// This is the response to a create request.
     pub created: bool,
-    /// The watcher has ended, or was never created.
+    /// The watcher was cancelled, or never created.
     pub canceled: bool,
-    /// The compaction floor that has ended the watcher; otherwise 0.
+    /// The compaction floor, if compaction cancelled the watcher; otherwise 0.
     pub compact_revision: i64,
-    /// Why a request was refused; otherwise empty.
+    /// Why a request was rejected; otherwise empty.
     pub cancel_reason: Cow<'static, str>,
     /// The response was split, and more of it follows.
     pub fragment: bool,
@@ -78,43 +79,43 @@ pub struct WatchResponse {
 }
 
 impl WatchResponse {
-    /// The events of this response, decoded one after the other.
+    /// Decodes the events of this response lazily.
     pub fn changes(&self) -> impl Iterator<Item = Event> + '_ {
         self.events.iter().filter_map(|event| decode::event(event.clone()))
     }
 
-    /// A response about one watcher, without flags and events.
-    pub(super) fn about(watch_id: i64, revision: i64) -> Self {
+    /// A response for one watcher, without flags or events.
+    pub(super) fn empty(watch_id: i64, revision: i64) -> Self {
         WatchResponse { watch_id, revision, ..WatchResponse::default() }
     }
 
-    /// The answer to a refused request for a watcher.
-    pub(super) fn refused(reason: Cow<'static, str>, revision: i64) -> Self {
+    /// The response to a rejected create request.
+    pub(super) fn rejected(reason: Cow<'static, str>, revision: i64) -> Self {
         WatchResponse {
             created: true,
             canceled: true,
             cancel_reason: reason,
-            ..WatchResponse::about(NO_WATCHER, revision)
+            ..WatchResponse::empty(NO_WATCHER, revision)
         }
     }
 
-    /// The bytes of the encoded response, or a few more.
+    /// A close upper bound on the encoded size of the response.
     pub(super) fn bytes(&self) -> usize {
         FRAME_BYTES + self.events.iter().map(event_bytes).sum::<usize>()
     }
 
-    /// Splits the response so that each part stays below `limit` encoded bytes (5.27). An event is
-    /// never split, so a part with a single event may exceed the limit (5.28).
+    /// Splits the response into fragments below `limit` encoded bytes. An event is never split, so
+    /// a fragment with a single event may exceed the limit.
     pub(super) fn split(self, limit: usize) -> Vec<WatchResponse> {
         let part = || WatchResponse {
             fragment: true,
-            ..WatchResponse::about(self.watch_id, self.revision)
+            ..WatchResponse::empty(self.watch_id, self.revision)
         };
         let mut parts = vec![part()];
         let mut size = FRAME_BYTES;
         for event in self.events {
             size += event_bytes(&event);
-            let open = parts.last_mut().expect("there is always at least one part");
+            let open = parts.last_mut().expect("the list of fragments is never empty");
             if size < limit || open.events.is_empty() {
                 open.events.push(event);
             } else {
@@ -122,15 +123,15 @@ impl WatchResponse {
                 parts.push(WatchResponse { events: vec![event], ..part() });
             }
         }
-        parts.last_mut().expect("there is always at least one part").fragment = false;
+        parts.last_mut().expect("the list of fragments is never empty").fragment = false;
         parts
     }
 }
 
-/// The most bytes of an encoded response besides its events. These are the header (tag and length,
-/// then four numbers, each with a tag and at most ten bytes), the watch id, and the fragment flag.
-/// The header's numbers are not known here. To assume the most splits a response 59 bytes too early
-/// at worst.
+/// The maximum encoded size of a response without its events: the header (tag and length, then four
+/// numbers, each with a tag and at most 10 bytes), the watch id, and the fragment flag. The
+/// header's values are not known here. Assuming the maximum splits a response at most 59 bytes
+/// early.
 const FRAME_BYTES: usize = (2 + 4 * 11) + 11 + 2;
 
 /// The bytes of one element of `events`: tag, length, message.
@@ -141,26 +142,26 @@ fn event_bytes(event: &Bytes) -> usize {
 /// The limits of one stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchOptions {
-    /// The most live responses that wait for the reader. A revision is queued for all watchers of
-    /// the stream or for none, so there may be one more response for each watcher. Default: 128, as
-    /// in etcd.
+    /// The maximum number of queued live responses. A revision is queued for all of the stream's
+    /// watchers or for none, so the limit may be exceeded by one response per watcher. Default:
+    /// 128, as in etcd.
     pub queue_responses: usize,
-    /// The most bytes of live events that wait for the reader. A single revision may exceed this.
-    /// Events that are shared with other streams count fully. Default: 8 MiB.
+    /// The maximum bytes of queued live events. A single revision may exceed this. Events shared
+    /// with other streams count fully. Default: 8 MiB.
     pub queue_bytes: usize,
-    /// The most requests whose answers wait for the reader. [`crate::WatchStream::poll_ready`]
-    /// holds back further ones. Default: 16, as in etcd.
+    /// The maximum number of requests whose replies are still queued.
+    /// [`crate::WatchStream::poll_ready`] holds back further ones. Default: 16, as in etcd.
     pub pending_requests: usize,
-    /// The most revisions in one response from the history. Default: 1000, as in etcd.
+    /// The maximum number of revisions in one response from the history. Default: 1000, as in etcd.
     pub chunk_revisions: usize,
-    /// The most bytes of events in one read of the history. The last revision is always read
+    /// The maximum bytes of events in one history read. The last revision is always read
     /// completely. Default: 2 MiB.
     pub chunk_bytes: usize,
-    /// The most records that one read of the history visits, wanted or not. Default: 2048, which
-    /// takes some tenths of a millisecond. The other streams on the same thread wait for that long.
+    /// The maximum number of records that one history read visits, matching or not. Other streams
+    /// on the same thread wait meanwhile. Default: 2048, which takes a few hundred microseconds.
     pub chunk_records: usize,
-    /// The size from which a response is split, if its watcher has asked for that. Default: 2 MiB,
-    /// which is etcd's largest request of 1.5 MiB plus 512 KiB.
+    /// The size at which a response is split, if its watcher requested fragments. Default: 2 MiB,
+    /// which is etcd's maximum request size of 1.5 MiB plus 512 KiB.
     pub fragment_bytes: usize,
 }
 
@@ -191,7 +192,7 @@ impl WatchOptions {
     /// Checks that no limit is zero.
     ///
     /// # Errors
-    /// Names the first limit that is zero.
+    /// Returns the first limit that is zero.
     pub fn validate(&self) -> Result<(), WatchOptionsError> {
         let bounds = [
             ("queue_responses", self.queue_responses),

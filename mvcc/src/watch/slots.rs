@@ -1,5 +1,5 @@
-//! The values that are filed under one key or range. A client can create very many watchers of the
-//! same key, so removing one must not visit or move the others.
+//! The list of watchers registered for one key or range. A client can create very many watchers for
+//! the same key, so removing one must not scan or shift the others.
 
 /// A value with a unique number.
 pub(super) trait Serial {
@@ -16,7 +16,8 @@ impl<T> Serial for (usize, T) {
 /// Values in ascending order of their serial numbers.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
-    /// A removed value leaves its number, until half of the slots are like that.
+    /// A removed value leaves its serial number as a tombstone, until half of the slots are
+    /// tombstones.
     slots: Vec<Result<T, u64>>,
     removed: usize,
 }

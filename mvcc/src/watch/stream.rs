@@ -1,4 +1,5 @@
-//! The stream of one client, with its watchers.
+//! [`WatchStream`]: one client's watchers, the requests that manage them, and polling for
+//! responses, with optional watch coalescing.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -8,16 +9,16 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use super::bell::Bell;
 use super::budget::QueueBudget;
-use super::catch_up::{CHUNK_WATCHERS, Chunk, Laggard, read_chunk};
+use super::catch_up::{CHUNK_WATCHERS, Chunk, UnsyncedWatcher, read_chunk};
 use super::event::Reserve;
 use super::history::{History, Scanned};
 use super::hub::{Core, Hub, wake};
 use super::key_index::Span;
-use super::mailbox::{Delivery, Mailbox, Taken};
+use super::mailbox::{Delivery, Dequeued, Mailbox};
 use super::request::{Watch, WatchOptions, WatchResponse};
-use super::roster::{Filter, Freed, Ticket, Watcher};
+use super::thread_waker::ThreadWaker;
+use super::watchers::{Filter, Removed, Watcher, WatcherHandle};
 use crate::error::Fatal;
 use crate::lock::Mutex;
 use crate::planted::{Bug, planted};
@@ -26,30 +27,30 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/// How many responses are taken from the queue between two reads of the history. Marks do not
-/// count, so one read serves the watchers that fell behind together.
-const QUEUE_TURN: usize = 128;
+/// The number of responses dequeued between two history reads. Unsynced markers do not count, so
+/// one read serves the watchers that fell behind together.
+const RESPONSES_PER_CATCH_UP: usize = 128;
 
-/// A stream of watchers. It takes requests, and returns all responses in one order.
+/// A stream of watchers. It accepts requests, and returns all responses in a single order.
 ///
-/// It is made for two tasks. One turns the client's requests into calls of
+/// It is designed for two tasks. One turns the client's requests into calls to
 /// [`create`](Self::create), [`cancel`](Self::cancel) and
 /// [`request_progress`](Self::request_progress), and waits for [`poll_ready`](Self::poll_ready)
-/// before each. The other polls [`poll_next`](Self::poll_next). When the stream is dropped, its
-/// watchers end.
+/// before each. The other polls [`poll_next`](Self::poll_next). Dropping the stream cancels its
+/// watchers.
 ///
-/// Promises for each watcher:
-/// - Its `created` answer comes first. Answers come in the order of the requests.
-/// - Its events come once, in ascending order of (main, sub). None is missing between the first
-///   wanted revision and the last response, unless a response says that compaction has ended the
+/// Guarantees for each watcher:
+/// - Its `created` response comes first. Replies come in request order.
+/// - Its events come once, in ascending order of (main, sub). None is missing between the start
+///   revision and the last response, unless a response reports that compaction cancelled the
 ///   watcher.
-/// - All events of a revision come in one response, or in the parts of one.
-/// - Progress at a revision comes after every event up to it.
+/// - All events of a revision come in one response, or in the fragments of one.
+/// - A progress notification for a revision comes after every event up to it.
 ///
-/// The memory has limits: [`WatchOptions`] for the queue, and the caller's requests for the
-/// watchers and answers.
+/// Memory is bounded: by [`WatchOptions`] for the queue, and by the caller's requests for the
+/// watchers and replies.
 ///
-/// A task without a loop of its own awaits [`next`](Self::next), with any runtime. A thread calls
+/// Async code can await [`next`](Self::next) on any runtime. Blocking code calls
 /// [`next_blocking`](Self::next_blocking).
 ///
 /// ```
@@ -74,33 +75,31 @@ pub struct WatchStream {
     hub: Hub,
     mailbox: Arc<Mailbox>,
     options: WatchOptions,
-    /// Held during a whole poll, including a read of the history. Taken before the hub's lock.
+    /// Held during a whole poll, including a history read. Taken before the hub's lock.
     reader: Mutex<Reader>,
 }
 
 /// The state that only `poll_next` uses.
 #[derive(Debug, Default)]
 struct Reader {
-    /// The remaining parts of a response that was split. They come before everything else.
+    /// The remaining fragments of a split response. They come before everything else.
     parts: VecDeque<WatchResponse>,
     /// The size of that response.
     parts_bytes: usize,
-    /// Responses from the last read of the history.
+    /// Responses from the last history read.
     ready: VecDeque<Ready>,
     /// The size of that read.
     ready_bytes: usize,
-    /// Watchers that are behind and whose mark was taken from the queue. The first has waited
-    /// longest.
-    behind: VecDeque<Ticket>,
-    /// Responses taken from the queue since the last read of the history, so that both get their
-    /// turn.
+    /// Unsynced watchers whose marker has been dequeued, longest-waiting first.
+    unsynced: VecDeque<WatcherHandle>,
+    /// Responses dequeued since the last history read, used to alternate fairly between the two.
     taken: usize,
 }
 
 /// A response from the history.
 #[derive(Debug)]
 enum Ready {
-    Events { ticket: Ticket, fragment: bool, response: WatchResponse },
+    Events { handle: WatcherHandle, fragment: bool, response: WatchResponse },
     Compacted(WatchResponse),
 }
 
@@ -109,16 +108,16 @@ impl WatchStream {
         WatchStream { hub, mailbox, options, reader: Mutex::new(Reader::default()) }
     }
 
-    /// Limits the queue by a budget, in addition to the options. To be called before the first
-    /// watcher is created.
+    /// Limits the queue with a budget, in addition to the options. Call this before creating the
+    /// first watcher.
     #[must_use]
     pub fn with_budget(self, budget: Box<dyn QueueBudget>) -> WatchStream {
         self.mailbox.lock().budget = Some(budget);
         self
     }
 
-    /// The memory of the responses that polls have prepared but not returned yet, outside of the
-    /// queue: the rest of a read of the history, or of a split response. Only a poll changes it.
+    /// The memory held by responses that polls have prepared but not returned yet, outside the
+    /// queue: the rest of a history read or of a split response. Only a poll changes it.
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         let reader = self.reader.lock();
@@ -126,56 +125,57 @@ impl WatchStream {
         parts + if reader.ready.is_empty() { 0 } else { reader.ready_bytes }
     }
 
-    /// Requests a watcher. [`Self::poll_next`] returns the answer.
+    /// Creates a watcher. [`Self::poll_next`] returns the reply.
     ///
-    /// If you check permissions, do it before this call and use [`Self::refuse`]. The exception is
-    /// a negative `start_revision`, which must be refused first, so call this method for it.
+    /// If you check permissions, do so before this call, and use [`Self::refuse`] to deny the
+    /// request. The exception is a negative `start_revision`, which etcd rejects first, so pass
+    /// such a request to this method.
     pub fn create(&self, watch: Watch) {
         let wakers = {
             let mut core = self.hub.lock();
             match self.subscribe(&mut core, watch) {
                 Ok(wakers) => wakers,
                 Err(reason) => {
-                    let response = WatchResponse::refused(Cow::Borrowed(reason), core.published);
-                    [self.mailbox.lock().push_answer(response), None]
+                    let response = WatchResponse::rejected(Cow::Borrowed(reason), core.published);
+                    [self.mailbox.lock().push_reply(response), None]
                 }
             }
         };
         wake(wakers.into_iter().flatten());
     }
 
-    /// Refuses a request for a watcher. The answer comes in the order of the requests.
+    /// Rejects a create request. The reply is delivered in request order.
     pub fn refuse(&self, reason: impl Into<Cow<'static, str>>) {
         let waker = {
             let core = self.hub.lock();
-            let response = WatchResponse::refused(reason.into(), core.published);
-            self.mailbox.lock().push_answer(response)
+            let response = WatchResponse::rejected(reason.into(), core.published);
+            self.mailbox.lock().push_reply(response)
         };
         wake(waker);
     }
 
-    /// Ends the watcher `id`. There is an answer unless the id is not in use. Queued events may
-    /// still come before the answer, but none after it.
+    /// Cancels the watcher `id`. There is a reply unless the id is not in use. Queued events may
+    /// still come before the reply, but none after it.
     pub fn cancel(&self, id: i64) {
         let waker = {
             let mut core = self.hub.lock();
             let mut state = self.mailbox.lock();
-            match state.roster.remove(id) {
-                Some(Freed::Watcher(ticket, watcher)) => core.unsubscribe(ticket, &watcher.span),
-                // The client already knows that the watcher has ended. The answer tells that the id
-                // is free again (5.14).
-                Some(Freed::Reservation) => {}
+            match state.watchers.remove(id) {
+                Some(Removed::Watcher(handle, watcher)) => core.unsubscribe(handle, &watcher.span),
+                // The client already knows that the watcher was cancelled. The reply tells it that
+                // the id is free again.
+                Some(Removed::Reservation) => {}
                 None => return,
             }
-            let response = WatchResponse::about(id, core.published);
-            state.push_answer(WatchResponse { canceled: true, ..response })
+            let response = WatchResponse::empty(id, core.published);
+            state.push_reply(WatchResponse { canceled: true, ..response })
         };
         wake(waker);
     }
 
-    /// Requests one response about the progress of all watchers. It comes only if there are
-    /// watchers, none is behind, and none starts in the future. Otherwise the client has to ask
-    /// again (5.33, 5.34).
+    /// Requests one progress notification for all watchers. As in etcd, it is sent only if there
+    /// are watchers, all are synced, and none starts in the future. Otherwise the client has to
+    /// retry.
     pub fn request_progress(&self) {
         let waker = {
             let core = self.hub.lock();
@@ -183,12 +183,12 @@ impl WatchStream {
             if !state.have_all_seen(core.published) {
                 return;
             }
-            state.push_answer(WatchResponse::about(super::NO_WATCHER, core.published))
+            state.push_reply(WatchResponse::empty(super::NO_WATCHER, core.published))
         };
         wake(waker);
     }
 
-    /// Reports periodic progress. Call this whenever your timer for it fires.
+    /// Sends periodic progress notifications. Call this whenever your progress timer fires.
     pub fn notify_progress(&self) {
         let waker = {
             let core = self.hub.lock();
@@ -197,14 +197,14 @@ impl WatchStream {
         wake(waker);
     }
 
-    /// Ready when there is room for the answer to another request. Otherwise `waker` is woken when
-    /// there is, during a call of [`Self::poll_next`]. It replaces an earlier waker.
+    /// Backpressure for requests: ready when the queue has capacity for another reply. Otherwise a
+    /// later [`Self::poll_next`] wakes `waker`, which replaces any earlier waker.
     pub fn poll_ready(&self, waker: &Waker) -> Poll<()> {
         if self.mailbox.lock().is_ready(waker) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Waits for the next response, with any runtime. If the future is dropped, no response is
-    /// lost. Only one task can wait.
+    /// Waits for the next response, on any runtime. Cancel safe: dropping the future loses no
+    /// response. Only one task can wait.
     ///
     /// # Errors
     /// As [`Self::poll_next`].
@@ -218,36 +218,36 @@ impl WatchStream {
     /// # Errors
     /// As [`Self::poll_next`].
     pub fn next_blocking(&self, timeout: Duration) -> Result<Option<WatchResponse>, Fatal> {
-        let bell = Arc::new(Bell::default());
-        let waker = Waker::from(Arc::clone(&bell));
+        let thread_waker = Arc::new(ThreadWaker::default());
+        let waker = Waker::from(Arc::clone(&thread_waker));
         loop {
             if let Poll::Ready(response) = self.poll_next(&waker) {
                 return response.map(Some);
             }
-            if !bell.is_rung_within(timeout) {
+            if !thread_waker.wait_timeout(timeout) {
                 return Ok(None);
             }
         }
     }
 
-    /// The next response. If there is none, `waker` is woken when there may be one. It replaces an
-    /// earlier waker.
+    /// Polls for the next response. If there is none, `waker` is woken when there may be one. It
+    /// replaces any earlier waker.
     ///
-    /// For watchers that are behind, this reads the history, but only one bounded chunk in each
-    /// poll. So the streams on a thread take turns, and neither a stream nor a watcher that is
-    /// behind holds up live events.
+    /// For unsynced watchers this reads the history, but only one bounded chunk per poll. Streams
+    /// therefore share a thread fairly, and unsynced watchers do not hold up live events.
     ///
     /// # Errors
-    /// [`Fatal::Closed`] after the store was dropped and all remaining responses were returned.
-    /// With any other error, storage has failed during a read of the history or of a previous
-    /// version. Events may be missing afterwards, so drop the stream.
+    /// [`Fatal::Closed`] after the store was dropped and all remaining responses were returned. Any
+    /// other error means that storage failed while reading the history or a previous version.
+    /// Events may be missing afterwards, so drop the stream.
     pub fn poll_next(&self, waker: &Waker) -> Poll<Result<WatchResponse, Fatal>> {
         self.poll_alike(waker, 0, &mut Vec::new())
     }
 
-    /// As [`Self::poll_next`], but returns at once what many watchers of the same keys get alike.
-    /// The response is meant for its own watcher and for those whose ids are added to `others`. All
-    /// their responses together have at most `bytes` when encoded, unless a single one has more.
+    /// Like [`Self::poll_next`], with watch coalescing: identical responses for several watchers
+    /// are returned as one. The response applies to its own watcher and to those whose ids are
+    /// appended to `others`. Their combined encoded size is at most `bytes`, unless a single
+    /// response is larger.
     ///
     /// # Errors
     /// As [`Self::poll_next`].
@@ -260,9 +260,9 @@ impl WatchStream {
         self.poll_within(waker, bytes, others, &mut |_| true)
     }
 
-    /// As [`Self::poll_alike`], with limited memory. A response has all events of a revision, and
+    /// Like [`Self::poll_alike`], with a memory limit. A response has all events of a revision, and
     /// their previous versions, so one deletion can make it as large as the key space. After each
-    /// event that is read from the store, `reserve` gets the bytes that the poll holds in total.
+    /// event read from the store, `reserve` is called with the total bytes that the poll holds.
     ///
     /// # Errors
     /// [`Fatal::EventsTooLarge`] if `reserve` returns false. Otherwise as [`Self::poll_next`].
@@ -292,15 +292,16 @@ impl WatchStream {
                 continue;
             }
             match self.take(&mut reader, waker) {
-                Taken::Response(response) => return Poll::Ready(Ok(response)),
-                Taken::Delivery(delivery) => {
+                Dequeued::Response(response) => return Poll::Ready(Ok(response)),
+                Dequeued::Delivery(delivery) => {
                     let response = match self.encode(&delivery, reserve) {
                         Ok(response) => response,
                         Err(fatal) => return Poll::Ready(Err(fatal)),
                     };
-                    let most = (bytes / response.bytes()).saturating_sub(1);
-                    if most > 0 && !delivery.fragment() {
-                        let taken = self.mailbox.lock().take_alike(&delivery, most, others);
+                    let count_max = (bytes / response.bytes()).saturating_sub(1);
+                    if count_max > 0 && !delivery.fragment() {
+                        let taken =
+                            self.mailbox.lock().take_coalesced(&delivery, count_max, others);
                         reader.taken = reader.taken.saturating_add(taken);
                     }
                     let response = self.first_part(&mut reader, response, delivery.fragment());
@@ -308,10 +309,10 @@ impl WatchStream {
                         return Poll::Ready(Ok(response));
                     }
                 }
-                Taken::Behind(ticket) => reader.behind.push_back(ticket),
-                Taken::Nothing if reader.behind.is_empty() => return Poll::Pending,
-                Taken::Nothing => reader.taken = usize::MAX,
-                Taken::Closed => return Poll::Ready(Err(Fatal::Closed)),
+                Dequeued::Unsynced(handle) => reader.unsynced.push_back(handle),
+                Dequeued::Nothing if reader.unsynced.is_empty() => return Poll::Pending,
+                Dequeued::Nothing => reader.taken = usize::MAX,
+                Dequeued::Closed => return Poll::Ready(Err(Fatal::Closed)),
             }
         }
     }
@@ -322,8 +323,8 @@ impl WatchStream {
         self.mailbox.lock().load()
     }
 
-    /// Registers a watcher and queues the answer. If it starts in the past, also queues the mark to
-    /// read the history.
+    /// Registers a watcher and queues the reply. If it starts in the past, also queues its unsynced
+    /// marker.
     fn subscribe(&self, core: &mut Core, watch: Watch) -> Result<[Option<Waker>; 2], &'static str> {
         if watch.start_revision < 0 {
             return Err(COMPACTED);
@@ -331,11 +332,11 @@ impl WatchStream {
         let span = Span::new(watch.key, &watch.range_end).ok_or(EMPTY_RANGE)?;
         let mut state = self.mailbox.lock();
         let id = match watch.watch_id {
-            0 => state.roster.choose_id(),
-            id if state.roster.is_in_use(id) => return Err(DUPLICATE_ID),
+            0 => state.watchers.choose_id(),
+            id if state.watchers.is_in_use(id) => return Err(DUPLICATE_ID),
             id => id,
         };
-        let is_behind = (1..=core.published).contains(&watch.start_revision);
+        let is_unsynced = (1..=core.published).contains(&watch.start_revision);
         let filter = Filter { no_put: watch.no_put, no_delete: watch.no_delete };
         let watcher = Watcher {
             id,
@@ -346,40 +347,39 @@ impl WatchStream {
             progress_notify: watch.progress_notify,
             start_revision: watch.start_revision,
             next: if watch.start_revision == 0 { core.published + 1 } else { watch.start_revision },
-            is_behind,
+            is_unsynced,
             is_quiet: true,
         };
-        let ticket = state.roster.insert(core.next_serial(), watcher);
-        core.subscribe(&self.mailbox, ticket, &span, filter);
-        let response = WatchResponse::about(id, core.published);
-        let answered = state.push_answer(WatchResponse { created: true, ..response });
-        let marked = if is_behind { state.push_behind(ticket) } else { None };
-        Ok([answered, marked])
+        let handle = state.watchers.insert(core.next_serial(), watcher);
+        core.subscribe(&self.mailbox, handle, &span, filter);
+        let response = WatchResponse::empty(id, core.published);
+        let replied = state.push_reply(WatchResponse { created: true, ..response });
+        let marked = if is_unsynced { state.push_unsynced(handle) } else { None };
+        Ok([replied, marked])
     }
 
-    /// Takes the first element of the queue. If there is none and no watcher is behind, `waker` is
-    /// woken later.
-    fn take(&self, reader: &mut Reader, waker: &Waker) -> Taken {
-        let waits = reader.behind.is_empty().then_some(waker);
+    /// Dequeues the first item. If the queue is empty and all watchers are synced, registers
+    /// `waker`.
+    fn take(&self, reader: &mut Reader, waker: &Waker) -> Dequeued {
+        let waits = reader.unsynced.is_empty().then_some(waker);
         let (taken, requester) = self.mailbox.lock().take(waits);
         wake(requester);
-        if !matches!(taken, Taken::Behind(_)) {
+        if !matches!(taken, Dequeued::Unsynced(_)) {
             reader.taken = reader.taken.saturating_add(1);
         }
         taken
     }
 
-    /// The next response that is ready. Its watcher may have been cancelled meanwhile. It still
-    /// gets the response, before the answer to the cancellation, because queued progress may
-    /// include it.
+    /// Returns the next prepared response. If its watcher has been cancelled meanwhile, it is still
+    /// delivered, before the cancel reply, because a queued progress notification may cover it.
     fn take_ready(&self, reader: &mut Reader) -> Option<WatchResponse> {
         if let Some(part) = reader.parts.pop_front() {
             return Some(part);
         }
         match reader.ready.pop_front()? {
             Ready::Compacted(response) => Some(response),
-            Ready::Events { ticket, fragment, response } => {
-                if let Some(watcher) = self.mailbox.lock().roster.get_mut(ticket) {
+            Ready::Events { handle, fragment, response } => {
+                if let Some(watcher) = self.mailbox.lock().watchers.get_mut(handle) {
                     watcher.is_quiet = false;
                 }
                 self.first_part(reader, response, fragment)
@@ -387,15 +387,15 @@ impl WatchStream {
         }
     }
 
-    /// Encodes live events. The header has the revision of the events (5.23).
+    /// Encodes live events. The header carries the revision of the events.
     fn encode(&self, delivery: &Delivery, reserve: Reserve<'_>) -> Result<WatchResponse, Fatal> {
         let published = &delivery.published;
         let history = delivery.prev_kv().then(|| self.history());
-        let events = published.encoded(delivery.picked(), history.as_deref(), reserve)?;
-        Ok(WatchResponse { events, ..WatchResponse::about(delivery.id(), published.main) })
+        let events = published.encoded(delivery.event_indexes(), history.as_deref(), reserve)?;
+        Ok(WatchResponse { events, ..WatchResponse::empty(delivery.id(), published.main) })
     }
 
-    /// Splits a response if necessary, and returns its first part.
+    /// Splits a response if necessary, and returns its first fragment.
     fn first_part(
         &self,
         reader: &mut Reader,
@@ -417,96 +417,103 @@ impl WatchStream {
     /// Reads one chunk of the history, for the watchers that have waited longest.
     fn catch_up(&self, reader: &mut Reader, reserve: Reserve<'_>) -> Result<(), Fatal> {
         reader.taken = 0;
-        let mut laggards = self.choose_laggards(reader);
-        if laggards.is_empty() {
+        let mut unsynced = self.choose_unsynced(reader);
+        if unsynced.is_empty() {
             return Ok(());
         }
         let history = self.history();
-        match read_chunk(&*history, &mut laggards, &self.options, reserve) {
-            Ok(Chunk::Read(scanned)) => self.settle(reader, laggards, scanned),
-            Ok(Chunk::Compacted) => self.end_compacted(reader, &laggards, history.compacted()),
+        match read_chunk(&*history, &mut unsynced, &self.options, reserve) {
+            Ok(Chunk::Read(scanned)) => self.finish_catch_up(reader, unsynced, scanned),
+            Ok(Chunk::Compacted) => self.end_compacted(reader, &unsynced, history.compacted()),
             Err(fatal) => {
-                reader.behind.extend(laggards.iter().map(|laggard| laggard.ticket));
+                reader.unsynced.extend(unsynced.iter().map(|entry| entry.handle));
                 return Err(fatal);
             }
         }
         Ok(())
     }
 
-    /// Removes the watchers from the waiting list that the next read serves: the first one, and
+    /// Takes the watchers that the next read serves from the unsynced list: the first one, and
     /// others that need the same or a later revision.
-    fn choose_laggards(&self, reader: &mut Reader) -> Vec<Laggard> {
+    fn choose_unsynced(&self, reader: &mut Reader) -> Vec<UnsyncedWatcher> {
         let state = self.mailbox.lock();
-        reader.behind.retain(|ticket| state.roster.get(*ticket).is_some());
-        let mut laggards: Vec<Laggard> = Vec::new();
-        reader.behind.retain(|ticket| {
-            let Some(watcher) = state.roster.get(*ticket) else { return false };
-            let from = laggards.first().map_or(watcher.next, |first| first.next);
-            let is_chosen = laggards.len() < CHUNK_WATCHERS && watcher.next >= from;
+        reader.unsynced.retain(|handle| state.watchers.get(*handle).is_some());
+        let mut unsynced: Vec<UnsyncedWatcher> = Vec::new();
+        reader.unsynced.retain(|handle| {
+            let Some(watcher) = state.watchers.get(*handle) else { return false };
+            let from = unsynced.first().map_or(watcher.next, |first| first.next);
+            let is_chosen = unsynced.len() < CHUNK_WATCHERS && watcher.next >= from;
             if is_chosen {
-                laggards.push(Laggard::new(*ticket, watcher));
+                unsynced.push(UnsyncedWatcher::new(*handle, watcher));
             }
             !is_chosen
         });
-        laggards
+        unsynced
     }
 
-    /// Queues the events that were read. Watchers that have read everything become live.
+    /// Prepares responses from the events that were read. Watchers that have caught up become
+    /// synced.
     ///
-    /// A publish and this step exclude each other with the hub's lock. So a later revision is
-    /// either published already, and the watcher reads on, or the watcher will be offered it.
-    fn settle(&self, reader: &mut Reader, laggards: Vec<Laggard>, scanned: Scanned) {
-        reader.ready_bytes = laggards.iter().map(|laggard| laggard.bytes).sum();
+    /// The hub's lock serializes this with publishing. So a later revision is either already
+    /// published, and the watcher continues reading, or it will be offered to the watcher.
+    fn finish_catch_up(
+        &self,
+        reader: &mut Reader,
+        unsynced: Vec<UnsyncedWatcher>,
+        scanned: Scanned,
+    ) {
+        reader.ready_bytes = unsynced.iter().map(|entry| entry.bytes).sum();
         let core = self.hub.lock();
         let mut state = self.mailbox.lock();
         let mut unserved = Vec::new();
-        for Laggard { ticket, next, events, .. } in laggards {
-            let Some(watcher) = state.roster.get_mut(ticket) else { continue };
+        for UnsyncedWatcher { handle, next, events, .. } in unsynced {
+            let Some(watcher) = state.watchers.get_mut(handle) else { continue };
             watcher.next = watcher.next.max(scanned.next);
             let skipped = i64::from(planted(Bug::SkipRevisionAtCatchUp));
             if core.published < scanned.next + skipped {
-                watcher.is_behind = false;
+                watcher.is_unsynced = false;
             } else if next < scanned.next {
-                reader.behind.push_back(ticket);
+                reader.unsynced.push_back(handle);
             } else {
-                // The read did not reach this watcher. It stays first in the list, so the next read
-                // begins with it.
-                unserved.push(ticket);
+                // The read did not reach this watcher's revision. It stays first in the list, so
+                // the next read starts with it.
+                unserved.push(handle);
             }
             if !events.is_empty() {
-                let response = WatchResponse::about(watcher.id, scanned.revision);
+                let response = WatchResponse::empty(watcher.id, scanned.revision);
                 let response = WatchResponse { events, ..response };
                 let fragment = watcher.fragment;
-                reader.ready.push_back(Ready::Events { ticket, fragment, response });
+                reader.ready.push_back(Ready::Events { handle, fragment, response });
             }
         }
-        unserved.into_iter().rev().for_each(|ticket| reader.behind.push_front(ticket));
+        unserved.into_iter().rev().for_each(|handle| reader.unsynced.push_front(handle));
     }
 
-    /// Ends the watchers that need a revision below `floor` (5.5, 5.39). The others wait again.
-    fn end_compacted(&self, reader: &mut Reader, laggards: &[Laggard], floor: i64) {
+    /// Cancels the watchers that need a revision below `floor`, and requeues the others.
+    fn end_compacted(&self, reader: &mut Reader, unsynced: &[UnsyncedWatcher], floor: i64) {
         let mut core = self.hub.lock();
         let mut state = self.mailbox.lock();
-        for Laggard { ticket, next, .. } in laggards {
+        for UnsyncedWatcher { handle, next, .. } in unsynced {
             if *next >= floor {
-                reader.behind.push_back(*ticket);
+                reader.unsynced.push_back(*handle);
                 continue;
             }
-            let Some(watcher) = state.roster.retire(*ticket) else { continue };
-            core.unsubscribe(*ticket, &watcher.span);
+            let Some(watcher) = state.watchers.retire(*handle) else { continue };
+            core.unsubscribe(*handle, &watcher.span);
             reader.ready.push_back(Ready::Compacted(WatchResponse {
                 canceled: true,
                 compact_revision: floor,
-                ..WatchResponse::about(watcher.id, 0)
+                ..WatchResponse::empty(watcher.id, 0)
             }));
         }
     }
 }
 
 impl Reader {
-    /// True if watchers are behind, and enough responses were taken from the queue.
+    /// Whether there are unsynced watchers, and enough responses were dequeued since the last
+    /// history read.
     fn is_history_due(&self) -> bool {
-        !self.behind.is_empty() && self.taken >= QUEUE_TURN
+        !self.unsynced.is_empty() && self.taken >= RESPONSES_PER_CATCH_UP
     }
 }
 
@@ -514,9 +521,9 @@ impl Drop for WatchStream {
     fn drop(&mut self) {
         let mut core = self.hub.lock();
         let state = self.mailbox.lock();
-        for ticket in state.roster.tickets() {
-            if let Some(watcher) = state.roster.get(ticket) {
-                core.unsubscribe(ticket, &watcher.span);
+        for handle in state.watchers.handles() {
+            if let Some(watcher) = state.watchers.get(handle) {
+                core.unsubscribe(handle, &watcher.span);
             }
         }
         core.forget(&self.mailbox);

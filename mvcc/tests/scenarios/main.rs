@@ -1,12 +1,12 @@
-//! Short tests of the public API. They are part of the quick tier.
+//! Fast tests of the public API, which `cargo quick` runs.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod outlived;
-mod repeat;
-mod room;
+mod full_disk;
+mod replay;
+mod resilience;
 mod rules;
-mod values;
-mod waiting;
+mod typed_api;
 mod watch;
+mod watch_wait;
 mod wire;

@@ -1,8 +1,9 @@
-//! Watches on a whole store: history from the tree, compaction and sweeps, checkpoints, and
-//! reopening.
+//! Tests of watches on a real store: reading past events from disk, and watching across
+//! compactions, checkpoints and reopening.
 //!
-//! The hub has tests of its own, with a history in memory. Here the model gives the exact bytes of
-//! the events that a watcher must receive.
+//! The unit tests in `src/watch` replace the store with an in-memory list. These tests use the
+//! store itself, and compare the bytes of each received event with those that a reference model
+//! predicts.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,14 +24,14 @@ const PATH: &str = "tree";
 
 /// A change in the model.
 #[derive(Debug, Clone)]
-struct Past {
+struct ModelChange {
     is_put: bool,
     kv: KeyValue,
     previous: Option<KeyValue>,
 }
 
 /// All changes, in order.
-type Log = Arc<Mutex<Vec<Past>>>;
+type Log = Arc<Mutex<Vec<ModelChange>>>;
 
 /// A store, and the list of all its changes.
 struct KeySpace {
@@ -96,7 +97,7 @@ impl KeySpace {
         } else {
             self.live.remove(&key);
         }
-        self.log.lock().push(Past { is_put, kv, previous });
+        self.log.lock().push(ModelChange { is_put, kv, previous });
     }
 
     fn put(&mut self, key: &str, value: &str) -> i64 {
@@ -156,7 +157,7 @@ fn operation(key: &str, value: Option<&str>) -> Op {
     }
 }
 
-fn encoded(past: &Past, prev_kv: bool) -> Bytes {
+fn encoded(past: &ModelChange, prev_kv: bool) -> Bytes {
     let previous = past.previous.as_ref().filter(|_| prev_kv).map(KeyValue::as_ref);
     let mut out = Vec::new();
     encode_event(past.is_put, past.kv.as_ref(), previous, &mut out);
@@ -279,9 +280,9 @@ fn rule_5_25_the_previous_version_is_sent_until_it_is_compacted() {
 }
 
 /// A small random generator (xorshift with a multiplier), which is enough to vary the steps.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -290,31 +291,31 @@ impl Chance {
     }
 }
 
-/// Watches everything from random revisions on, at random speed, until `is_over`. Each watcher ends
-/// after some time, or when compaction overtakes it. Adds the received events to `count`. Returns
-/// how often a watcher was overtaken.
+/// Watches all keys from random revisions, at a random pace, until `is_over`. Each watcher stops
+/// after a while, or when compaction overtakes it. Adds the number of received events to `count`,
+/// and returns how many watchers were overtaken.
 fn watch_at_random(
     (hub, log): (&Hub, &Log),
     is_over: &AtomicBool,
     count: &AtomicUsize,
     seed: u64,
 ) -> usize {
-    let mut chance = Chance(seed);
+    let mut rng = Rng(seed);
     let mut overtaken = 0;
     loop {
         let is_last = is_over.load(Ordering::Acquire);
         let options = WatchOptions {
-            queue_responses: 1 + chance.below(20) as usize,
-            chunk_revisions: 1 + chance.below(100) as usize,
+            queue_responses: 1 + rng.below(20) as usize,
+            chunk_revisions: 1 + rng.below(100) as usize,
             ..WatchOptions::default()
         };
         let stream = hub.stream(options);
         let now = log.lock().last().map_or(1, |past| past.kv.mod_revision);
-        let from = (now - chance.below(400) as i64).max(1);
+        let from = (now - rng.below(400) as i64).max(1);
         stream.create(all_from(from));
         let mut received = Vec::new();
         let mut is_overtaken = false;
-        let rounds = if is_last { u64::MAX } else { chance.below(200) };
+        let rounds = if is_last { u64::MAX } else { rng.below(200) };
         for _ in 0..rounds {
             match try_next(&stream) {
                 Some(response) if response.canceled => {
@@ -326,7 +327,7 @@ fn watch_at_random(
                 None if is_last => break,
                 None => std::thread::yield_now(),
             }
-            if chance.below(8) == 0 {
+            if rng.below(8) == 0 {
                 std::thread::yield_now();
             }
         }
@@ -343,7 +344,7 @@ fn watch_at_random(
 }
 
 /// How many events the watchers must compare in total.
-const ENOUGH: usize = 5000;
+const EVENTS_MIN: usize = 5000;
 
 #[test]
 fn watchers_from_random_revisions_get_every_event_during_other_work() {
@@ -357,21 +358,20 @@ fn watchers_from_random_revisions_get_every_event_during_other_work() {
             scope.spawn(move || watch_at_random(shared, is_over, count, seed))
         };
         let readers = [11, 12, 13].map(reading);
-        let mut chance = Chance(7);
+        let mut rng = Rng(7);
         let names: Vec<String> = (0..20).map(|number| format!("key{number}")).collect();
-        // Goes on until the watchers have received enough events, but has a limit for busy
-        // machines.
+        // Run until the watchers have received enough events, with a step limit for busy machines.
         for step in 1..=30_000 {
-            if step > 2000 && count.load(Ordering::Relaxed) > ENOUGH {
+            if step > 2000 && count.load(Ordering::Relaxed) > EVENTS_MIN {
                 break;
             }
             if step % 20 == 0 {
                 std::thread::sleep(Duration::from_micros(200));
             }
             let mut changes = BTreeMap::new();
-            for _ in 0..=chance.below(3) {
-                let name = names[chance.below(20) as usize].as_str();
-                let is_delete = space.live.contains_key(name.as_bytes()) && chance.below(4) == 0;
+            for _ in 0..=rng.below(3) {
+                let name = names[rng.below(20) as usize].as_str();
+                let is_delete = space.live.contains_key(name.as_bytes()) && rng.below(4) == 0;
                 changes.insert(name, (!is_delete).then_some("some value of a key"));
             }
             let changes: Vec<_> = changes.into_iter().collect();
@@ -380,7 +380,7 @@ fn watchers_from_random_revisions_get_every_event_during_other_work() {
                 checkpoint(&mut space.store);
             }
             if step % 150 == 0 {
-                space.compact(now - chance.below(200) as i64 / 2);
+                space.compact(now - rng.below(200) as i64 / 2);
             }
             if let Some(job) = space.store.sweep() {
                 let done = job.run().unwrap();
@@ -391,7 +391,7 @@ fn watchers_from_random_revisions_get_every_event_during_other_work() {
         readers.map(|reader| reader.join().unwrap())
     });
     println!("{count:?} events, overtaken {overtaken:?} times");
-    assert!(count.into_inner() > ENOUGH);
+    assert!(count.into_inner() > EVENTS_MIN);
     space.store.verify().unwrap();
     assert_eq!(hub.stats().watchers, 0);
 }

@@ -1,4 +1,4 @@
-//! The encoders of this crate produce the same bytes as the generated ones, for any record.
+//! Property tests: this crate's protobuf encoders produce the same bytes as prost's generated code.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,4 +1,5 @@
-//! Simulations with many seeds or faults. The standard tier runs a sample of the large ones.
+//! Deterministic simulation, fault injection and stress tests of the store. By default, the
+//! long-running tests use only a subset of their random seeds.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

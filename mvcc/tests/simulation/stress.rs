@@ -1,10 +1,10 @@
-//! The whole store with several threads, as in a server. There is one writer, whose sweeps and
-//! checkpoints run on other threads. Readers read the same revisions again and again. Watchers
-//! sleep until they are woken. The answers at a revision must never change, and no watcher may miss
-//! a revision.
+//! A multithreaded stress test that uses the store as a server does. There is one writer. Other
+//! threads write checkpoints and remove compacted records, readers reread the same revisions, and
+//! watchers sleep until they are woken. A read at a given revision must always return the same
+//! data, and no watcher may miss a revision.
 //!
-//! The scheduler decides on the order, so a failure need not repeat itself. `WRITES=1000000` makes
-//! a run longer.
+//! The OS scheduler determines the interleaving, so a failure may not be reproducible. Set
+//! `WRITES=1000000` for a longer run.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::support::wire;
 
 const WRITES: u64 = 200_000;
 const KEYS: u64 = 300;
-/// A thread that sleeps longer than this was not woken.
-const FOREVER: Duration = Duration::from_secs(120);
+/// A thread that sleeps longer than this has missed a wakeup.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(120);
 
 fn options() -> Options {
     let mut options = Options::new([5; 16]);
@@ -100,8 +100,8 @@ impl Writer {
         }
     }
 
-    /// Takes finished jobs back, and hands out new ones.
-    fn upkeep(&mut self, number: u64) {
+    /// Collects finished jobs, and starts new ones.
+    fn maintain(&mut self, number: u64) {
         while let Ok(done) = self.done.try_recv() {
             self.take(done);
         }
@@ -144,7 +144,7 @@ impl Writer {
     fn run(&mut self, writes: u64, shared: &Shared) {
         for number in 0..writes {
             self.write(number);
-            self.upkeep(number);
+            self.maintain(number);
             if number.is_multiple_of(3) || number + 1 == writes {
                 self.store.publish();
                 shared.newest.store(self.store.revision().0, Ordering::Release);
@@ -229,32 +229,32 @@ impl Wake for Unpark {
     }
 }
 
-/// Watches all keys from the beginning on, with a small queue, until the revision `last`.
+/// Watches all keys from the first revision until revision `last`, with a small queue.
 fn watch(store_hub: &revd_mvcc::Hub, shared: &Shared, queue: usize, last: &AtomicI64) {
     let options = WatchOptions { queue_responses: queue, ..WatchOptions::default() };
     let stream = store_hub.stream(options);
     let (key, range_end) = (Bytes::from_static(b"a"), Bytes::from_static(b"\0"));
     stream.create(Watch { key, range_end, prev_kv: queue.is_multiple_of(2), ..Watch::default() });
-    let bell = Arc::new(Unpark(thread::current(), AtomicBool::new(false)));
+    let wake_flag = Arc::new(Unpark(thread::current(), AtomicBool::new(false)));
     let (mut seen, mut first) = (0, None);
     loop {
         let end = last.load(Ordering::Acquire);
         if end > 0 && seen >= end {
             return;
         }
-        let response = match stream.poll_next(&Waker::from(Arc::clone(&bell))) {
+        let response = match stream.poll_next(&Waker::from(Arc::clone(&wake_flag))) {
             Poll::Ready(response) => response.unwrap(),
             Poll::Pending => {
                 // The writer sets `last` when it has finished. Then there must be no more
                 // responses.
-                while !bell.1.swap(false, Ordering::AcqRel) {
+                while !wake_flag.1.swap(false, Ordering::AcqRel) {
                     let end = last.load(Ordering::Acquire);
                     if end > 0 && seen >= end {
                         return;
                     }
                     let begun = std::time::Instant::now();
-                    thread::park_timeout(FOREVER);
-                    assert!(begun.elapsed() < FOREVER, "nobody woke the watcher at {seen}");
+                    thread::park_timeout(WAKE_TIMEOUT);
+                    assert!(begun.elapsed() < WAKE_TIMEOUT, "the watcher was not woken at {seen}");
                 }
                 continue;
             }
@@ -283,7 +283,7 @@ fn watch(store_hub: &revd_mvcc::Hub, shared: &Shared, queue: usize, last: &Atomi
 }
 
 #[test]
-fn answers_at_a_revision_never_change_under_load() {
+fn reads_at_a_revision_never_change_under_load() {
     let writes = std::env::var("WRITES").map_or(WRITES, |text| text.parse().unwrap());
     let disk = Sim::new(1);
     let files = Arc::new(disk.clone());

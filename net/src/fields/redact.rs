@@ -1,13 +1,14 @@
-//! Hides passwords in command lines, option values and URLs.
+//! Redacts passwords in command lines, option values and URLs.
 //!
-//! The URLs are not parsed: a malformed one is quoted in an error, and has a password all the same.
+//! URLs are not parsed, because a malformed URL that is quoted in an error may still have a
+//! password.
 
 use std::borrow::Cow;
 
 /// What is shown instead of a password.
 const HIDDEN: &str = "***";
 
-/// A command line without passwords, whether they follow `--flag=` or `--flag `.
+/// Redacts the passwords in a command line, in both `--flag=value` and `--flag value` form.
 pub fn arguments(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut previous = String::new();
     let redact = |argument: String| {
@@ -23,8 +24,8 @@ pub fn arguments(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
     arguments.into_iter().map(redact).collect()
 }
 
-/// Whether a flag, variable or key holds a password. This goes by the name, so that it also covers
-/// misspelled options and those of other programs, such as `ETCD_ROOT_PASSWORD`.
+/// Whether a flag, variable or key holds a password. This is decided by the name, so that it also
+/// covers misspelled options and those of other tools, such as `ETCD_ROOT_PASSWORD`.
 #[must_use]
 pub fn is_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
@@ -52,7 +53,7 @@ pub fn addresses(text: &str) -> Cow<'_, str> {
     userinfo(text, true)
 }
 
-/// The same for free text, in which only what follows `://` is taken for an address.
+/// Like [`addresses`] for free text, in which only what follows `://` counts as an address.
 #[must_use]
 pub fn urls(text: &str) -> Cow<'_, str> {
     userinfo(text, false)

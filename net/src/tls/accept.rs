@@ -1,4 +1,4 @@
-//! Accepting connections at a port.
+//! The server side of TLS: performs the handshake on an accepted socket, and logs rejections.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -11,29 +11,29 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::context::TlsContext;
 use super::hello::{ClientHello, HANDSHAKE_RECORD};
 use super::rejection::{Attempt, is_disconnect};
-use super::side::Side;
 use super::{HANDSHAKE, address, sni, timed_out};
 use crate::connection::{Accepted, Connection};
 use crate::socket::Socket;
 
-/// How long, and how much, a listener reads from a client after it has sent a fatal alert.
+/// The limits for discarding a client's input after sending it a fatal alert.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const DRAIN_BYTES_MAX: u64 = 256 << 10;
 
-/// The first byte of a TLS connection. No request of HTTP begins with it.
+/// The first byte of a TLS connection. No HTTP request starts with it.
 pub const TLS_FIRST: u8 = HANDSHAKE_RECORD;
 
-/// Makes connections of what a port has accepted. [`Acceptor::default`] is for a port without TLS.
-/// Cheap to clone.
+/// Turns accepted sockets into connections. [`Acceptor::default`] is for a port without TLS. Cheap
+/// to clone.
 #[derive(Clone, Default)]
-pub struct Acceptor(Option<Secure>);
+pub struct Acceptor(Option<TlsPort>);
 
-/// A port with TLS.
+/// The settings of a port with TLS.
 #[derive(Clone)]
-struct Secure {
-    side: Side,
+struct TlsPort {
+    context: TlsContext,
     also_plain: bool,
     checks_address: bool,
 }
@@ -45,29 +45,30 @@ impl std::fmt::Debug for Acceptor {
 }
 
 impl Acceptor {
-    pub(super) const fn new(side: Side, also_plain: bool, checks_address: bool) -> Self {
-        Self(Some(Secure { side, also_plain, checks_address }))
+    pub(super) const fn new(context: TlsContext, also_plain: bool, checks_address: bool) -> Self {
+        Self(Some(TlsPort { context, also_plain, checks_address }))
     }
 
-    /// Also checks that a certificate is shown from an address in it.
+    /// Also requires that a client certificate is valid for the client's IP address.
     #[must_use]
     pub fn checking_address(self) -> Self {
-        Self(self.0.map(|secure| Secure { checks_address: true, ..secure }))
+        Self(self.0.map(|port| TlsPort { checks_address: true, ..port }))
     }
 
-    /// Takes over what a listener has accepted, and shakes hands. The connection then belongs to
-    /// the current runtime. `None` if it is refused, which is logged.
+    /// Registers an accepted socket with the current runtime, and performs the TLS handshake if the
+    /// port has TLS. The socket must be in non-blocking mode. Returns `None`, and logs the reason,
+    /// if the connection is rejected.
     pub async fn accept(&self, accepted: impl Into<Accepted>) -> Option<Connection> {
         let socket = match Socket::accepted(accepted.into()) {
             Ok(socket) => socket,
             Err(error) => {
-                tracing::warn!(error = %error, "cannot serve a connection");
+                tracing::warn!(error = %error, "cannot set up an accepted connection");
                 return None;
             }
         };
-        let Some(secure) = &self.0 else { return Some(socket.into()) };
+        let Some(port) = &self.0 else { return Some(socket.into()) };
         // Boxed, because the task of a connection would otherwise keep this size for its lifetime.
-        Box::pin(secure.accept(socket)).await
+        Box::pin(port.accept(socket)).await
     }
 }
 
@@ -80,7 +81,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl Secure {
+impl TlsPort {
     async fn accept(&self, socket: Socket) -> Option<Connection> {
         let mut attempt = Attempt { from: socket.peer_address().ok(), ..Attempt::default() };
         let result = timeout(HANDSHAKE, self.establish(socket, &mut attempt)).await;
@@ -89,7 +90,7 @@ impl Secure {
             Ok(Err(failure)) => failure,
             Err(_) => timed_out().into(),
         };
-        attempt.log(self.side.towards(), &error);
+        attempt.log(self.context.role(), &error);
         // Closing a socket with unread data resets the connection, and the client loses the alert.
         if let Some(mut socket) = socket.filter(|_| !is_disconnect(&error)) {
             let drain = async {
@@ -134,12 +135,12 @@ impl Secure {
     ) -> Result<TlsStream<Socket>, Failure> {
         let mut hello = ClientHello::read(&mut socket).await?;
         let mut is_masked = false;
-        if let Some((name, is_alone)) = hello.server_name()? {
+        if let Some((name, is_only_entry)) = hello.server_name()? {
             attempt.server_name =
                 String::from_utf8_lossy(&name[..name.len().min(255)]).into_owned();
-            is_masked = !is_alone || ServerName::try_from(name).is_err();
+            is_masked = !is_only_entry || ServerName::try_from(name).is_err();
         }
-        let (config, verifier) = self.side.server_config(is_masked)?;
+        let (config, verifier) = self.context.server_config(is_masked)?;
         let config = Arc::new(config);
         let mut tls = ServerConnection::new(Arc::clone(&config)).map_err(io::Error::other)?;
         let is_fallback = hello.is_fallback();
@@ -153,7 +154,7 @@ impl Secure {
             respond(&mut tls, &hello, &mut socket).await?;
         }
         if is_fallback
-            && self.side.offers_tls13()
+            && self.context.offers_tls13()
             && tls.protocol_version() == Some(ProtocolVersion::TLSv1_2)
         {
             return Err(
@@ -170,7 +171,7 @@ impl Secure {
     }
 }
 
-/// Passes a hello to rustls and sends its response, which is an alert if this fails.
+/// Passes a `ClientHello` to rustls and sends its response, which is an alert on failure.
 async fn respond(
     tls: &mut ServerConnection,
     hello: &ClientHello,
@@ -201,26 +202,26 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::tls::{Protocol, Settings, Towards};
+    use crate::tls::{Protocol, Settings, TlsRole};
 
     type Authority = CertifiedIssuer<'static, KeyPair>;
 
     fn authority(dir: &Path) -> Authority {
-        let mut about = CertificateParams::default();
-        about.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let issuer = CertifiedIssuer::self_signed(about, KeyPair::generate().unwrap()).unwrap();
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         std::fs::write(dir.join("ca"), issuer.pem()).unwrap();
         issuer
     }
 
-    /// The options of a member with a certificate for these names.
+    /// The settings of a member with a certificate for these names.
     fn member(dir: &Path, issuer: &Authority, common: &str, names: &[&str]) -> Settings {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let mut about = CertificateParams::new(names).unwrap();
-        about.distinguished_name.push(DnType::CommonName, common);
+        let mut params = CertificateParams::new(names).unwrap();
+        params.distinguished_name.push(DnType::CommonName, common);
         let key = KeyPair::generate().unwrap();
         let [cert_file, key_file] = ["crt", "key"].map(|end| dir.join(format!("{common}.{end}")));
-        std::fs::write(&cert_file, about.signed_by(&key, issuer).unwrap().pem()).unwrap();
+        std::fs::write(&cert_file, params.signed_by(&key, issuer).unwrap().pem()).unwrap();
         std::fs::write(&key_file, key.serialize_pem()).unwrap();
         of_files(&cert_file, &key_file, &dir.join("ca"))
     }
@@ -235,21 +236,20 @@ mod tests {
         }
     }
 
-    fn side(settings: &Settings) -> Side {
-        Side::open(Towards::Members, settings.clone(), &Protocol::default()).unwrap()
+    fn context(settings: &Settings) -> TlsContext {
+        TlsContext::open(TlsRole::Members, settings.clone(), &Protocol::default()).unwrap()
     }
 
-    /// Lets one member dial another. Returns the two ends of the connection, as far as there are
-    /// any.
+    /// Dials one member from another. Returns the result at each end.
     async fn dial(from: &Settings, to: &Settings) -> (io::Result<Connection>, Option<Connection>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
-        let acceptor = side(to).acceptor(false);
+        let acceptor = context(to).acceptor(false);
         let accept = async {
             let (stream, _) = listener.accept().await.unwrap();
             acceptor.accept(stream.into_std().unwrap()).await
         };
-        let dialler = side(from).dialler();
+        let dialler = context(from).dialler();
         tokio::join!(dialler.dial(&url), accept)
     }
 
@@ -258,14 +258,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_carries_bytes_both_ways_and_knows_who_it_is() {
+    async fn a_connection_carries_bytes_in_both_directions_and_has_the_client_name() {
         let dir = tempfile::tempdir().unwrap();
         let issuer = authority(dir.path());
         let one = member(dir.path(), &issuer, "one", &["127.0.0.1"]);
         let (near, far) = dial(&one, &one).await;
         let (mut near, mut far) = (near.unwrap(), far.unwrap());
         assert_eq!((far.certificate_name(), near.certificate_name()), (Some("one"), None));
-        assert!(near.direct().is_none(), "nobody encrypts for the connection");
+        assert!(near.direct().is_none(), "direct writes would bypass TLS");
         let sent = vec![7; 300_000];
         let (written, mut found) = (
             async {
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_19_4_a_certificate_of_another_address_is_refused_unless_that_is_allowed() {
+    async fn rule_19_4_a_certificate_for_another_address_is_rejected_unless_the_check_is_off() {
         let dir = tempfile::tempdir().unwrap();
         let issuer = authority(dir.path());
         let here = member(dir.path(), &issuer, "here", &["127.0.0.1"]);
@@ -307,23 +307,23 @@ mod tests {
         assert!(dial(&there, &here).await.1.is_none());
         let lenient = Settings { skip_client_san_verification: true, ..here.clone() };
         assert!(dial(&there, &lenient).await.1.is_some());
-        assert!(dial(&here, &there).await.0.is_err(), "a port must have its own address");
+        assert!(dial(&here, &there).await.0.is_err(), "the server certificate must match");
         there.auto_tls = true;
-        assert!(dial(&there, &here).await.0.is_ok(), "who makes his own checks nobody's");
+        assert!(dial(&there, &here).await.0.is_ok(), "automatic TLS verifies no certificate");
     }
 
     #[tokio::test]
-    async fn rule_19_2_without_a_bundle_the_authorities_of_the_system_decide() {
+    async fn rule_19_2_without_a_ca_file_the_system_cas_are_trusted() {
         let dir = tempfile::tempdir().unwrap();
         let one = member(dir.path(), &authority(dir.path()), "one", &["127.0.0.1"]);
         let system =
             Settings { trusted_ca_file: String::new(), client_cert_auth: true, ..one.clone() };
-        assert!(dial(&one, &system).await.1.is_none(), "the system does not know the authority");
+        assert!(dial(&one, &system).await.1.is_none(), "the system does not trust the CA");
         assert!(dial(&system, &one).await.0.is_err());
     }
 
     #[tokio::test]
-    async fn a_name_can_take_the_place_of_the_host_that_is_dialled() {
+    async fn the_server_name_overrides_the_dialled_host() {
         let dir = tempfile::tempdir().unwrap();
         let issuer = authority(dir.path());
         let named = member(dir.path(), &issuer, "named", &["a.example"]);
@@ -333,21 +333,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rule_19_17_a_self_made_pair_is_its_own_authority_even_if_marked_as_one() {
+    async fn rule_19_17_a_self_signed_certificate_can_be_its_own_ca_with_or_without_the_ca_flag() {
         let dir = tempfile::tempdir().unwrap();
         for is_ca in [IsCa::Ca(BasicConstraints::Unconstrained), IsCa::NoCa] {
-            let mut about = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-            about.is_ca = is_ca;
-            // The curve of the keys that etcd makes.
+            let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+            params.is_ca = is_ca;
+            // The curve of the keys that etcd generates.
             let key = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).unwrap();
             let (cert, key_file) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
-            std::fs::write(&cert, about.self_signed(&key).unwrap().pem()).unwrap();
+            std::fs::write(&cert, params.self_signed(&key).unwrap().pem()).unwrap();
             std::fs::write(&key_file, key.serialize_pem()).unwrap();
             let pair = of_files(&cert, &key_file, &cert);
-            assert!(is_accepted(&pair, &pair).await, "{:?}", about.is_ca);
-            about.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-            std::fs::write(&cert, about.self_signed(&key).unwrap().pem()).unwrap();
-            assert!(dial(&pair, &pair).await.1.is_none(), "it is for servers alone");
+            assert!(is_accepted(&pair, &pair).await, "{:?}", params.is_ca);
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+            std::fs::write(&cert, params.self_signed(&key).unwrap().pem()).unwrap();
+            assert!(dial(&pair, &pair).await.1.is_none(), "the certificate lacks clientAuth");
         }
     }
 
@@ -355,13 +355,13 @@ mod tests {
     async fn cve_2026_73500_a_client_that_never_begins_a_handshake_is_closed() {
         let dir = tempfile::tempdir().unwrap();
         let one = member(dir.path(), &authority(dir.path()), "one", &["127.0.0.1"]);
-        for (also_plain, said) in [(false, &b""[..]), (true, b""), (false, &[TLS_FIRST, 3, 1])] {
+        for (also_plain, sent) in [(false, &b""[..]), (true, b""), (false, &[TLS_FIRST, 3, 1])] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            client.write_all(said).await.unwrap();
+            client.write_all(sent).await.unwrap();
             let (stream, _) = listener.accept().await.unwrap();
             let start = tokio::time::Instant::now();
-            let acceptor = side(&one).acceptor(also_plain);
+            let acceptor = context(&one).acceptor(also_plain);
             assert!(acceptor.accept(stream.into_std().unwrap()).await.is_none());
             assert!(start.elapsed() >= HANDSHAKE);
         }

@@ -1,4 +1,4 @@
-//! Whether a certificate belongs to the address from which it is shown.
+//! Checks that a client certificate's subject alternative names match the client's IP address.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,11 +17,11 @@ const LOOKUPS_MAX: usize = 16;
 /// How many failed lookups an error quotes.
 const QUOTED_FAILURES_MAX: usize = 3;
 
-/// Looks for an address in a certificate: among its IP addresses, the addresses of its DNS names,
-/// and by any reverse name. A certificate without names and addresses belongs everywhere.
-pub(super) async fn check(shown: &Certificate, from: IpAddr) -> Result<(), String> {
-    let Certificate { names, addresses, .. } = shown;
-    // A port for both families sees the addresses of the older one in the form of the newer one.
+/// Checks that `from` is one of the certificate's IP addresses, or matches one of its DNS names by
+/// a forward or reverse lookup. A certificate with neither names nor addresses passes.
+pub(super) async fn check(certificate: &Certificate, from: IpAddr) -> Result<(), String> {
+    let Certificate { names, addresses, .. } = certificate;
+    // A dual-stack listener reports IPv4 clients with IPv4-mapped IPv6 addresses.
     let from = from.to_canonical();
     let is_listed = addresses.iter().any(|address| address.to_canonical() == from);
     if is_listed || (names.is_empty() && addresses.is_empty()) {
@@ -44,11 +44,12 @@ pub(super) async fn check(shown: &Certificate, from: IpAddr) -> Result<(), Strin
     Err(format!("tls: \"{from}\" does not match any of DNSNames [{}]{cause}", names.join(" ")))
 }
 
-/// Whether DNS ties one of `names` to `address`. The lookups run concurrently, so that a reverse
-/// zone that does not respond cannot delay a forward match. Each yields names of the address.
+/// Whether DNS maps one of `names` to `address`, or the reverse. The lookups run concurrently, so
+/// that an unresponsive reverse zone cannot delay a forward match. Each returns the names that it
+/// found for the address.
 async fn has_name(names: &[String], address: IpAddr, failures: &mut Vec<String>) -> bool {
     let mut lookups = JoinSet::new();
-    // The system resolver knows every name service, but returns only one name.
+    // The system resolver supports every name service, but returns only one name.
     lookups.spawn_blocking(move || {
         let name = dns_lookup::lookup_addr(&address);
         name.map(|name| vec![name]).map_err(|error| format!("reverse lookup of {address}: {error}"))
@@ -60,13 +61,13 @@ async fn has_name(names: &[String], address: IpAddr, failures: &mut Vec<String>)
         for host in hosts.by_ref().take(LOOKUPS_MAX - lookups.len()).cloned() {
             lookups.spawn(async move {
                 let found = dns::lookup(&host, 0).await.map_err(|error| error.to_string())?;
-                let is_its = found.iter().any(|found| found.ip().to_canonical() == address);
-                Ok(if is_its { vec![host] } else { Vec::new() })
+                let has_address = found.iter().any(|found| found.ip().to_canonical() == address);
+                Ok(if has_address { vec![host] } else { Vec::new() })
             });
         }
         let Some(ended) = lookups.join_next().await else { return false };
         match ended.unwrap_or_else(|error| Err(error.to_string())) {
-            Ok(found) if found.iter().any(|host| names.iter().any(|n| is_meant(n, host))) => {
+            Ok(found) if found.iter().any(|host| names.iter().any(|n| matches_name(n, host))) => {
                 return true;
             }
             Ok(_) => {}
@@ -75,8 +76,8 @@ async fn has_name(names: &[String], address: IpAddr, failures: &mut Vec<String>)
     }
 }
 
-/// Whether a name in a certificate, perhaps with a star for its first part, means a host.
-fn is_meant(name: &str, host: &str) -> bool {
+/// Whether a certificate's DNS name, which may start with a wildcard, matches a host name.
+fn matches_name(name: &str, host: &str) -> bool {
     let (name, host) = (name.to_lowercase(), host.trim_end_matches('.').to_lowercase());
     match name.strip_prefix('*') {
         Some(rest) => rest.starts_with('.') && host.ends_with(rest),
@@ -88,7 +89,7 @@ fn is_meant(name: &str, host: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn shown(names: &[&str], addresses: &[&str]) -> Certificate {
+    fn certificate(names: &[&str], addresses: &[&str]) -> Certificate {
         Certificate {
             names: names.iter().map(|name| (*name).to_owned()).collect(),
             addresses: addresses.iter().map(|address| address.parse().unwrap()).collect(),
@@ -99,20 +100,20 @@ mod tests {
     #[tokio::test]
     async fn rule_19_4_an_address_is_found_without_a_name_server_if_it_is_listed() {
         let local: IpAddr = "::ffff:127.0.0.1".parse().unwrap();
-        assert_eq!(check(&shown(&[], &[]), local).await, Ok(()));
-        assert_eq!(check(&shown(&["a.invalid"], &["127.0.0.1"]), local).await, Ok(()));
-        let why = check(&shown(&[], &["10.0.0.1", "::1"]), local).await.unwrap_err();
+        assert_eq!(check(&certificate(&[], &[]), local).await, Ok(()));
+        assert_eq!(check(&certificate(&["a.invalid"], &["127.0.0.1"]), local).await, Ok(()));
+        let why = check(&certificate(&[], &["10.0.0.1", "::1"]), local).await.unwrap_err();
         assert_eq!(why, "x509: certificate is valid for 10.0.0.1, ::1, not 127.0.0.1");
-        // The system's own file of hosts has this name.
-        assert_eq!(check(&shown(&["localhost"], &["10.0.0.1"]), local).await, Ok(()));
+        // This name is in the hosts file.
+        assert_eq!(check(&certificate(&["localhost"], &["10.0.0.1"]), local).await, Ok(()));
     }
 
     #[test]
-    fn rule_19_4_a_star_stands_for_any_host_below_a_domain() {
-        assert!(is_meant("*.a.example", "x.A.example.") && is_meant("a", "A"));
+    fn rule_19_4_a_wildcard_matches_any_host_below_a_domain() {
+        assert!(matches_name("*.a.example", "x.A.example.") && matches_name("a", "A"));
         for host in ["a.example", "xa.example", "x.b.example"] {
-            assert!(!is_meant("*.a.example", host), "{host}");
+            assert!(!matches_name("*.a.example", host), "{host}");
         }
-        assert!(!is_meant("*", "a"));
+        assert!(!matches_name("*", "a"));
     }
 }

@@ -1,4 +1,4 @@
-//! Dialling others.
+//! The client side of TLS: dials a URL, and performs the handshake if its scheme requires TLS.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -8,17 +8,17 @@ use rustls::pki_types::ServerName;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use super::context::TlsContext;
 use super::rejection::{explain, is_disconnect};
-use super::side::Side;
 use super::{HANDSHAKE, timed_out};
 use crate::connection::Connection;
 use crate::socket::Socket;
 use crate::url::Url;
 
-/// Dials others, with TLS where their URLs ask for it. [`Dialler::default`] has no options for TLS
-/// and refuses such URLs. Cheap to clone.
+/// Opens outgoing connections, with TLS for `https` and `unixs` URLs. [`Dialler::default`] has no
+/// TLS settings, and rejects such URLs. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Dialler(Option<Side>, Option<IpAddr>);
+pub struct Dialler(Option<TlsContext>, Option<IpAddr>);
 
 impl std::fmt::Debug for Dialler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -26,7 +26,7 @@ impl std::fmt::Debug for Dialler {
     }
 }
 
-/// Two are equal if they have the same side and source address.
+/// Diallers are equal if they share one context and have the same source address.
 impl PartialEq for Dialler {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
@@ -40,8 +40,8 @@ impl PartialEq for Dialler {
 impl Eq for Dialler {}
 
 impl Dialler {
-    pub(super) const fn new(side: Side) -> Self {
-        Self(Some(side), None)
+    pub(super) const fn new(context: TlsContext) -> Self {
+        Self(Some(context), None)
     }
 
     /// Sets the local IP address of TCP connections. With `None`, the kernel chooses it.
@@ -50,22 +50,24 @@ impl Dialler {
         Self(self.0, source)
     }
 
-    /// Whether there are options for TLS, so that others can be expected to have it.
+    /// Whether a certificate or a CA file is configured, which suggests that peers use TLS, too.
     #[must_use]
     pub fn has_options(&self) -> bool {
-        self.0.as_ref().is_some_and(Side::has_options)
+        self.0.as_ref().is_some_and(TlsContext::has_options)
     }
 
-    /// Connects to the host and port of a URL, or to its Unix socket, and shakes hands.
+    /// Connects to the host and port of a URL, or to its Unix socket, and performs any TLS
+    /// handshake.
     ///
     /// # Errors
-    /// The text is no URL, nobody answers at the address, or its certificate is not accepted.
+    /// The URL is invalid, the connection or the handshake fails, or the server certificate is
+    /// rejected.
     pub async fn dial(&self, url: &str) -> io::Result<Connection> {
         self.dial_offering(url, &[]).await
     }
 
-    /// As [`Dialler::dial`], with other protocols than the side's own for the server to choose
-    /// from, such as `h2` and `http/1.1`. They count only with TLS.
+    /// Like [`Dialler::dial`], but offers these ALPN protocols, such as `h2` and `http/1.1`,
+    /// instead of the context's default. They are ignored without TLS.
     ///
     /// # Errors
     /// As [`Dialler::dial`].
@@ -74,17 +76,17 @@ impl Dialler {
         if !url.is_secure() {
             return Ok(Socket::dial(&url, self.1).await?.into());
         }
-        let Some(side) = &self.0 else {
-            return Err(io::Error::other(format!("no options for TLS, which {url} needs")));
+        let Some(context) = &self.0 else {
+            return Err(io::Error::other(format!("{url} requires TLS, which is not configured")));
         };
-        let host = match (side.server_name(), url.socket()) {
-            // A Unix socket has no host. Whoever listens there is on this machine.
+        let host = match (context.server_name(), url.socket()) {
+            // A Unix socket has no host name, and its server runs on this machine.
             ("", Some(_)) => "localhost",
             ("", None) => url.host(),
             (name, _) => name,
         };
         let socket = Socket::dial(&url, self.1).await?;
-        let (mut config, verifier) = side.client_config(host)?;
+        let (mut config, verifier) = context.client_config(host)?;
         if !protocols.is_empty() {
             config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         }

@@ -22,7 +22,7 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Presents this chain whatever the other side asks for, as etcd does.
+    /// Presents this chain regardless of the CAs that the remote side requests, as etcd does.
     pub(super) fn resolver(&self) -> Arc<SingleCertAndKey> {
         Arc::new(SingleCertAndKey::from(Arc::clone(&self.key)))
     }
@@ -30,7 +30,9 @@ impl Identity {
 
 /// Loads a chain from the first file, and its private key from the second.
 pub(super) fn identity(files: &[File]) -> Result<Arc<Identity>, String> {
-    let [chain_file, key_file] = files else { unreachable!("a certificate comes with its key") };
+    let [chain_file, key_file] = files else {
+        unreachable!("the caller passes exactly two files: a certificate and its key")
+    };
     let mut chain = blocks(chain_file);
     let has_key = chain.iter().any(is_key);
     chain.retain(|block| block.label == "CERTIFICATE");
@@ -51,14 +53,14 @@ pub(super) fn identity(files: &[File]) -> Result<Arc<Identity>, String> {
     let public = key.public_key().and_then(|info| PublicKey::read(&mut Der(&info)).ok());
     if public.as_ref() != Some(&leaf.key) {
         return Err(format!(
-            "the private key does not match {}, the first certificate in its file; the \
-             certificate of the key must come before those of its CAs",
+            "the private key does not match {}, the first certificate in the certificate file; \
+             the leaf certificate must come first, followed by its CA certificates",
             leaf.label()
         ));
     }
     if let Err(error) = leaf.check_validity(super::unix_time(UnixTime::now())) {
         let file = &chain_file.name;
-        tracing::warn!(file, %error, "loaded a certificate that others will reject");
+        tracing::warn!(file, %error, "loaded a certificate that clients and peers will reject");
     }
     let chain = chain.into_iter().map(|block| CertificateDer::from(block.der)).collect();
     Ok(Arc::new(Identity { leaf, key: Arc::new(CertifiedKey::new(chain, key)) }))
@@ -85,7 +87,8 @@ fn private_key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
     })
 }
 
-/// aws-lc accepts the parameters of a curve in place of its name, and etcd does not.
+/// Whether an EC key has explicit curve parameters instead of a curve name. aws-lc accepts such
+/// keys, and etcd does not.
 fn has_explicit_curve(key: &PrivateKeyDer<'_>) -> bool {
     let check = || {
         let mut fields = Der(key.secret_der()).read(SEQUENCE)?;
@@ -101,7 +104,7 @@ fn has_explicit_curve(key: &PrivateKeyDer<'_>) -> bool {
 
 /// Loads a CA file. As in etcd, every block must be a certificate, whatever its label.
 pub(super) fn trust_store(files: &[File]) -> Result<Arc<TrustStore>, String> {
-    let [file] = files else { unreachable!("there is one CA file") };
+    let [file] = files else { unreachable!("the caller passes exactly one CA file") };
     let certificates = blocks(file).iter().map(certificate).collect::<Result<Vec<_>, _>>()?;
     if certificates.is_empty() {
         return Err(missing("certificate", file));
@@ -109,7 +112,11 @@ pub(super) fn trust_store(files: &[File]) -> Result<Arc<TrustStore>, String> {
     for certificate in &certificates {
         if let Some(defect) = certificate.key.defect() {
             let error = format!("CA certificate {} has {defect}", certificate.label());
-            tracing::warn!(file = file.name, error, "certificates of this CA will be rejected");
+            tracing::warn!(
+                file = file.name,
+                error,
+                "certificates issued by this CA will be rejected"
+            );
         }
     }
     Ok(Arc::new(TrustStore { source: file.name.clone(), certificates }))
@@ -118,22 +125,22 @@ pub(super) fn trust_store(files: &[File]) -> Result<Arc<TrustStore>, String> {
 /// Loads the certificates that the system trusts.
 pub(super) fn system_trust_store() -> Result<Arc<TrustStore>, String> {
     let found = rustls_native_certs::load_native_certs();
-    // Systems have very old certificates, too, of which some are malformed.
+    // System stores include very old certificates, some of them malformed, which are skipped.
     let certificates: Vec<_> = found.certs.iter().flat_map(|der| Certificate::parse(der)).collect();
     if certificates.is_empty() {
         let why = found.errors.iter().map(|error| format!(": {error}")).collect::<String>();
         return Err(format!("no CA file is set, and the system has no trusted certificates{why}"));
     }
-    let source = "the system's CA store, and no CA file is set".to_owned();
+    let source = "the system's CA store (used because no CA file is set)".to_owned();
     Ok(Arc::new(TrustStore { source, certificates }))
 }
 
 /// Loads revocation lists in PEM format, or one in DER format.
 pub(super) fn revoked(files: &[File]) -> Result<Arc<Serials>, String> {
-    let [file] = files else { unreachable!("there is one revocation file") };
+    let [file] = files else { unreachable!("the caller passes exactly one revocation list file") };
     let pem = pem::parse(&file.bytes);
     // Skipping a block would admit the certificates that it revokes.
-    if let Some(line) = pem.damaged.first() {
+    if let Some(line) = pem.malformed.first() {
         return Err(format!("the PEM block at line {line} is truncated or malformed"));
     }
     let lists = pem.blocks.iter().filter(|block| block.label == "X509 CRL");
@@ -152,7 +159,7 @@ pub(super) fn revoked(files: &[File]) -> Result<Arc<Serials>, String> {
 
 fn blocks(file: &File) -> Vec<Block> {
     let pem = pem::parse(&file.bytes);
-    if let (Some(line), false) = (pem.damaged.first(), pem.blocks.is_empty()) {
+    if let (Some(line), false) = (pem.malformed.first(), pem.blocks.is_empty()) {
         tracing::warn!(file = file.name, line, "skipped a truncated or malformed PEM block");
     }
     pem.blocks
@@ -168,7 +175,7 @@ fn certificate(block: &Block) -> Result<Certificate, String> {
 
 /// The error for a file without the expected block.
 fn missing(what: &str, file: &File) -> String {
-    let hint = match (file.bytes.as_slice(), pem::parse(&file.bytes).damaged.first()) {
+    let hint = match (file.bytes.as_slice(), pem::parse(&file.bytes).malformed.first()) {
         ([], _) => "the file is empty".to_owned(),
         ([0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => {
             "the file starts with a byte order mark; save it as plain ASCII".to_owned()

@@ -1,4 +1,5 @@
-//! Reads a `ClientHello` before rustls does, because etcd's rules for it differ in a few points.
+//! Reads the TLS `ClientHello` before rustls does, so that revd accepts and rejects the same
+//! messages as etcd. rustls has different rules in a few cases, such as an invalid server name.
 
 use std::io::{self, ErrorKind};
 
@@ -8,7 +9,7 @@ const CHANGE_CIPHER_SPEC: u8 = 20;
 pub(super) const HANDSHAKE_RECORD: u8 = 22;
 const CLIENT_HELLO: u8 = 1;
 const RECORD_BYTES_MAX: usize = 1 << 14;
-/// The limit of rustls and of Go.
+/// The handshake message limit of both rustls and Go.
 const MESSAGE_BYTES_MAX: usize = 1 << 16;
 
 pub(super) const SERVER_NAME: u16 = 0;
@@ -61,10 +62,11 @@ impl ClientHello {
         }
     }
 
-    /// The message as records again.
+    /// Encodes the message as TLS records again.
     pub(super) fn records(&self) -> Vec<u8> {
         let record = |part: &[u8]| {
-            let length = u16::try_from(part.len()).expect("a record has at most 16 KiB");
+            let length = u16::try_from(part.len())
+                .expect("a TLS record is at most 16 KiB, so its length fits in a u16");
             [&[HANDSHAKE_RECORD][..], &self.version, &length.to_be_bytes(), part].concat()
         };
         self.message.chunks(RECORD_BYTES_MAX).flat_map(record).collect()
@@ -75,10 +77,10 @@ impl ClientHello {
             .is_some_and(|(suites, ..)| suites.as_chunks().0.contains(&FALLBACK_SCSV))
     }
 
-    /// The host name in the SNI extension, and whether that has no other entry.
+    /// The host name in the SNI extension, and whether it is the only entry.
     ///
     /// # Errors
-    /// etcd rejects the extension. It accepts any name that does not end in a dot.
+    /// The extension is one that etcd rejects: it is malformed, or the name ends in a dot.
     pub(super) fn server_name(&self) -> io::Result<Option<(&[u8], bool)>> {
         let Some(Extension { mut data, .. }) = extension(&self.message, SERVER_NAME) else {
             return Ok(None);
@@ -108,7 +110,7 @@ fn invalid(why: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why)
 }
 
-/// Finds an extension if `bytes` begin with a `ClientHello`.
+/// Finds an extension, if `bytes` starts with a `ClientHello`.
 pub(super) fn extension(bytes: &[u8], wanted: u16) -> Option<Extension<'_>> {
     let (_, mut list, end) = fields(bytes)?;
     loop {
@@ -134,7 +136,7 @@ fn fields(bytes: &[u8]) -> Option<(&[u8], &[u8], usize)> {
     rest.is_empty().then_some((suites, extensions, 4 + body.len()))
 }
 
-/// Takes a vector whose length has `N` bytes.
+/// Consumes a TLS vector with a length prefix of `N` bytes.
 fn vector<'a, const N: usize>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (digits, rest) = bytes.split_first_chunk::<N>()?;
     let length = digits.iter().fold(0, |sum, digit| sum << 8 | usize::from(*digit));

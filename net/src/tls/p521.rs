@@ -1,4 +1,4 @@
-//! Key exchange on the curve P-521, which etcd supports and the provider of rustls leaves out.
+//! Key exchange on the curve P-521, which etcd supports and rustls's crypto provider lacks.
 
 use aws_lc_rs::agreement::{ECDH_P521, PrivateKey, PublicKey, UnparsedPublicKey, agree};
 use rustls::crypto::{ActiveKeyExchange, GetRandomFailed, SharedSecret, SupportedKxGroup};

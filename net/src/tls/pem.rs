@@ -1,6 +1,7 @@
 //! Splits a PEM file into blocks (RFC 7468).
 //!
-//! etcd skips a damaged block and uses the others. The PEM crates fail on the whole file instead.
+//! Like etcd, this skips a malformed block and uses the others. The PEM crates reject the whole
+//! file instead.
 
 use base64::Engine;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
@@ -23,7 +24,7 @@ pub(super) struct Block {
 pub(super) struct Pem {
     pub(super) blocks: Vec<Block>,
     /// The first lines of blocks that are truncated, indented or not valid base64.
-    pub(super) damaged: Vec<usize>,
+    pub(super) malformed: Vec<usize>,
 }
 
 pub(super) fn parse(file: &[u8]) -> Pem {
@@ -37,20 +38,20 @@ pub(super) fn parse(file: &[u8]) -> Pem {
         if let Some((_, rest)) = text.rsplit_once("-----BEGIN ")
             && !text.starts_with("-----END ")
         {
-            pem.damaged.extend(open.take().map(|block| block.line));
+            pem.malformed.extend(open.take().map(|block| block.line));
             match label("-----BEGIN ").filter(|label| label.len() < rest.len()) {
                 Some(label) => {
                     let label = label.to_owned();
                     open = Some(Block { label, line, has_headers: false, der: Vec::new() });
                 }
-                None => pem.damaged.push(line),
+                None => pem.malformed.push(line),
             }
         } else if let Some(block) = open.take_if(|_| text.starts_with("-----END ")) {
             match BASE64.decode(&block.der) {
                 Ok(der) if label("-----END ") == Some(&block.label) => {
                     pem.blocks.push(Block { der, ..block });
                 }
-                _ => pem.damaged.push(block.line),
+                _ => pem.malformed.push(block.line),
             }
         } else if let Some(block) = &mut open {
             if block.der.is_empty() && text.contains(':') {
@@ -60,6 +61,6 @@ pub(super) fn parse(file: &[u8]) -> Pem {
             }
         }
     }
-    pem.damaged.extend(open.map(|block| block.line));
+    pem.malformed.extend(open.map(|block| block.line));
     pem
 }

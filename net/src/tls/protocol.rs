@@ -1,7 +1,7 @@
-//! Versions and cipher suites, under the names that etcd's flags have for them.
+//! TLS versions and cipher suites, configured with the names that etcd's flags use.
 //!
-//! All suites of the library are strong. Suites that only older programs have are known by name, so
-//! that a list for etcd works: they are left out, with a warning.
+//! rustls implements only strong suites. The names of Go's weak suites are accepted and ignored
+//! with a warning, so that a list written for etcd still works.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use rustls::version::{TLS12, TLS13};
 
 use super::p521::P521;
 
-/// The versions and cipher suites of all connections.
+/// The TLS versions and cipher suites for all connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
-    /// The suites for TLS 1.2; all if empty. Those of TLS 1.3 cannot be chosen.
+    /// The allowed TLS 1.2 suites; all if empty. TLS 1.3 suites are not configurable.
     pub cipher_suites: Vec<String>,
-    /// The oldest version, `TLS1.2` or `TLS1.3`.
+    /// The minimum version, `TLS1.2` or `TLS1.3`.
     pub min_version: String,
-    /// The newest version; the newest that there is if empty.
+    /// The maximum version; the newest supported one if empty.
     pub max_version: String,
 }
 
@@ -27,22 +27,22 @@ impl Default for Protocol {
     fn default() -> Self {
         Self {
             cipher_suites: Vec::new(),
-            min_version: OLDEST.to_owned(),
+            min_version: TLS_1_2.to_owned(),
             max_version: String::new(),
         }
     }
 }
 
-const OLDEST: &str = "TLS1.2";
-const NEWEST: &str = "TLS1.3";
+const TLS_1_2: &str = "TLS1.2";
+const TLS_1_3: &str = "TLS1.3";
 
-/// One of these is needed, because HTTP/2 demands it.
-const NEEDED: [&str; 2] =
+/// HTTP/2 requires at least one of these.
+const HTTP2_SUITES: [&str; 2] =
     ["TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"];
 
-/// Suites that etcd takes and revd does not have: they are weak, or belong to TLS 1.3, where
-/// nothing is chosen.
-const LEFT_OUT: [&str; 19] = [
+/// Suites that etcd accepts and revd ignores: weak ones, and those of TLS 1.3, which are not
+/// configurable.
+const IGNORED_SUITES: [&str; 19] = [
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA",
@@ -64,44 +64,44 @@ const LEFT_OUT: [&str; 19] = [
     "TLS_CHACHA20_POLY1305_SHA256",
 ];
 
-/// Why versions or suites are refused.
+/// An invalid choice of TLS versions or cipher suites.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProtocolError {
-    /// There is no such version.
+    /// The version is unknown.
     #[error("--{flag} {version:?} is unknown; it must be TLS1.2 or TLS1.3")]
     Version {
-        /// The option.
+        /// The flag's name, without dashes.
         flag: &'static str,
         /// Its value.
         version: String,
     },
-    /// No version is left.
+    /// The minimum version is above the maximum.
     #[error("--tls-min-version {0} is newer than --tls-max-version {1}")]
     Reversed(String, String),
-    /// Suites are chosen, but no version has them.
-    #[error("--cipher-suites chooses for TLS1.2 alone, which --tls-min-version TLS1.3 excludes")]
+    /// Cipher suites are set, but TLS 1.2, the only version to which they apply, is disabled.
+    #[error("--cipher-suites applies only to TLS1.2, which --tls-min-version TLS1.3 disables")]
     NoChoice,
-    /// There is no such suite.
+    /// The cipher suite is unknown.
     #[error("unexpected TLS cipher suite {0:?} in --cipher-suites")]
     Suite(String),
-    /// HTTP/2 would not work.
+    /// The list has none of the suites that HTTP/2 requires.
     #[error(
         "--cipher-suites is missing an HTTP/2-required AES_128_GCM_SHA256 cipher (need at least \
          one of {} or {})",
-        NEEDED[0], NEEDED[1]
+        HTTP2_SUITES[0], HTTP2_SUITES[1]
     )]
     NotEnough,
 }
 
-/// The versions and suites in the library's form.
+/// The versions and suites that rustls offers in a handshake.
 pub(super) struct Offer {
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
 }
 
 impl Protocol {
-    /// Checks the names.
+    /// Validates the versions and cipher suites.
     ///
     /// # Errors
     /// [`ProtocolError`].
@@ -109,28 +109,29 @@ impl Protocol {
         self.offer().map(drop)
     }
 
-    /// The names among the suites that have no effect.
+    /// The configured cipher suites that are ignored.
     #[must_use]
     pub fn left_out(&self) -> Vec<&str> {
         let names = self.cipher_suites.iter().map(String::as_str);
-        names.filter(|name| LEFT_OUT.contains(name)).collect()
+        names.filter(|name| IGNORED_SUITES.contains(name)).collect()
     }
 
     pub(super) fn offer(&self) -> Result<Offer, ProtocolError> {
-        let min = version("tls-min-version", &self.min_version, OLDEST)?;
-        let max = version("tls-max-version", &self.max_version, NEWEST)?;
+        let min = version("tls-min-version", &self.min_version, TLS_1_2)?;
+        let max = version("tls-max-version", &self.max_version, TLS_1_3)?;
         if min > max {
             return Err(ProtocolError::Reversed(min.to_owned(), max.to_owned()));
         }
-        let all = [(OLDEST, &TLS12), (NEWEST, &TLS13)];
+        let all = [(TLS_1_2, &TLS12), (TLS_1_3, &TLS13)];
         let versions = all.iter().filter(|(name, _)| (min..=max).contains(name));
         let versions = versions.map(|(_, version)| *version).collect();
         let mut provider = aws_lc_rs::default_provider();
-        // The remaining groups of etcd. They come last, so outgoing connections do not prefer them.
+        // The other key exchange groups that etcd supports. They come last, so outgoing connections
+        // do not prefer them.
         let more: [&dyn SupportedKxGroup; 3] = [&P521, SECP256R1MLKEM768, SECP384R1MLKEM1024];
         provider.kx_groups.extend(more);
         if !self.cipher_suites.is_empty() {
-            if min == NEWEST {
+            if min == TLS_1_3 {
                 return Err(ProtocolError::NoChoice);
             }
             let chosen = self.chosen()?;
@@ -142,21 +143,21 @@ impl Protocol {
         Ok(Offer { provider: Arc::new(provider), versions })
     }
 
-    /// The chosen suites under their full names.
+    /// The full names of the configured suites that rustls implements.
     fn chosen(&self) -> Result<Vec<String>, ProtocolError> {
         let known = aws_lc_rs::DEFAULT_CIPHER_SUITES;
         let known: Vec<String> = known.iter().map(|suite| format!("{:?}", suite.suite())).collect();
         let mut chosen = Vec::new();
         for name in &self.cipher_suites {
-            // Go once had a shorter name for two of them.
+            // Go also accepts the two ChaCha20 suites without the `_SHA256` suffix.
             let full = [name.clone(), format!("{name}_SHA256")];
             match full.into_iter().find(|name| known.contains(name)) {
                 Some(name) => chosen.push(name),
-                None if LEFT_OUT.contains(&name.as_str()) => {}
+                None if IGNORED_SUITES.contains(&name.as_str()) => {}
                 None => return Err(ProtocolError::Suite(name.clone())),
             }
         }
-        if chosen.iter().any(|name| NEEDED.contains(&name.as_str())) {
+        if chosen.iter().any(|name| HTTP2_SUITES.contains(&name.as_str())) {
             Ok(chosen)
         } else {
             Err(ProtocolError::NotEnough)
@@ -164,16 +165,16 @@ impl Protocol {
     }
 }
 
-/// The version that a text names; `usual` if it is empty.
+/// Parses a version name. An empty one means `default`.
 fn version(
     flag: &'static str,
     text: &str,
-    usual: &'static str,
+    default: &'static str,
 ) -> Result<&'static str, ProtocolError> {
     match text {
-        "" => Ok(usual),
-        OLDEST => Ok(OLDEST),
-        NEWEST => Ok(NEWEST),
+        "" => Ok(default),
+        TLS_1_2 => Ok(TLS_1_2),
+        TLS_1_3 => Ok(TLS_1_3),
         _ => Err(ProtocolError::Version { flag, version: text.to_owned() }),
     }
 }
@@ -207,17 +208,20 @@ mod tests {
     fn ghsa_5x4g_q5rc_36jp_weak_suites_are_never_used() {
         let weak = "TLS_RSA_WITH_RC4_128_SHA";
         assert_eq!(protocol(&[weak], "", "").check(), Err(ProtocolError::NotEnough));
-        let beside = protocol(&[weak, NEEDED[0]], "", "");
-        assert_eq!(offered(&beside), (3 + 1, 2), "the suites of TLS 1.3, and one");
-        assert_eq!(beside.left_out(), [weak]);
+        let mixed = protocol(&[weak, HTTP2_SUITES[0]], "", "");
+        assert_eq!(offered(&mixed), (3 + 1, 2), "three TLS 1.3 suites, and one for TLS 1.2");
+        assert_eq!(mixed.left_out(), [weak]);
     }
 
     #[test]
     fn suites_have_the_names_of_go() {
         let short = "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305";
-        assert_eq!(offered(&protocol(&[short, NEEDED[1]], "", "")), (3 + 2, 2));
-        let unknown = protocol(&["TLS_X", NEEDED[1]], "", "").check();
+        assert_eq!(offered(&protocol(&[short, HTTP2_SUITES[1]], "", "")), (3 + 2, 2));
+        let unknown = protocol(&["TLS_X", HTTP2_SUITES[1]], "", "").check();
         assert_eq!(unknown, Err(ProtocolError::Suite("TLS_X".to_owned())));
-        assert_eq!(protocol(&[NEEDED[1]], "TLS1.3", "").check(), Err(ProtocolError::NoChoice));
+        assert_eq!(
+            protocol(&[HTTP2_SUITES[1]], "TLS1.3", "").check(),
+            Err(ProtocolError::NoChoice)
+        );
     }
 }

@@ -1,4 +1,8 @@
-//! Explains failed handshakes. Each text begins as etcd's does, because operators search for those.
+//! Logs rejected connections, and explains TLS errors.
+//!
+//! Each text starts with etcd's wording, because operators search for it. revd-client classifies
+//! these errors by that wording, too (`PHRASES` in its `connect/diagnosis.rs`), so keep the two in
+//! sync.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -7,11 +11,11 @@ use rustls::{
     AlertDescription as Alert, CertificateError, Error, InvalidMessage, PeerIncompatible,
 };
 
-use super::settings::Towards;
+use super::settings::TlsRole;
 use super::x509::Certificate;
 use crate::fields::list;
 
-/// The most names of an unverified certificate that a log line contains, of each type.
+/// The maximum number of DNS names, and of IP addresses, logged from an unverified certificate.
 const NAMES_MAX: usize = 16;
 
 /// What is known about an incoming connection when it is rejected.
@@ -23,16 +27,16 @@ pub(super) struct Attempt {
     pub(super) certificate: Option<Certificate>,
 }
 
-/// Whether the other side closed the connection or stayed silent, as port probes do.
+/// Whether the remote side closed the connection or stayed silent, as port probes do.
 pub(super) fn is_disconnect(error: &io::Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionReset, TimedOut, UnexpectedEof};
     matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe | TimedOut)
 }
 
 impl Attempt {
-    pub(super) fn log(&self, towards: Towards, error: &io::Error) {
+    pub(super) fn log(&self, role: TlsRole, error: &io::Error) {
         let from = self.from.map(|address| address.to_string()).unwrap_or_default();
-        let message = format!("rejected connection on {} endpoint", towards.endpoint());
+        let message = format!("rejected connection on {} endpoint", role.endpoint());
         let (server_name, is_disconnect, error) =
             (&self.server_name, is_disconnect(error), explain(error));
         if is_disconnect {
@@ -55,8 +59,8 @@ impl Attempt {
     }
 }
 
-/// Replaces an error of rustls with its explanation. With TLS 1.3, a client learns only at its
-/// first read that the server rejected its certificate.
+/// Replaces a rustls error with its explanation. Reads need this, because with TLS 1.3 a client
+/// learns only at its first read that the server rejected its certificate.
 pub(crate) fn explained(error: io::Error) -> io::Error {
     match error.get_ref() {
         Some(inner) if inner.is::<Error>() => io::Error::new(error.kind(), explain(&error)),
@@ -139,12 +143,15 @@ fn alert_text(alert: Alert) -> String {
         Alert::CertificateExpired => {
             ("expired certificate", "renew our certificate and its CAs, or correct the clocks")
         }
-        Alert::CertificateRevoked => {
-            ("revoked certificate", "our certificate is revoked, or the list cannot be read")
-        }
-        Alert::BadCertificate | Alert::CertificateUnknown => {
-            ("bad certificate", "the other side rejected our certificate, or got none; see its log")
-        }
+        Alert::CertificateRevoked => (
+            "revoked certificate",
+            "our certificate is revoked, or the other side cannot read its revocation list",
+        ),
+        Alert::BadCertificate | Alert::CertificateUnknown => (
+            "bad certificate",
+            "the other side rejected our certificate, or received no certificate; see the other \
+             side's log output",
+        ),
         Alert::HandshakeFailure => {
             ("handshake failure", "a client certificate is missing, or no cipher suite is shared")
         }
@@ -156,7 +163,7 @@ fn alert_text(alert: Alert) -> String {
     format!("{name} ({hint})")
 }
 
-/// A variant such as `BadRecordMac` as "bad record mac".
+/// Turns a variant name such as `BadRecordMac` into "bad record mac".
 fn words(variant: &impl std::fmt::Debug) -> String {
     let mut words = String::new();
     for letter in format!("{variant:?}").chars().take_while(char::is_ascii_alphanumeric) {

@@ -1,4 +1,4 @@
-//! Certificate reload: a value that is loaded from files, and again when they change.
+//! Certificate reload: a value that is loaded from files, and reloaded when they change.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Read;
@@ -8,7 +8,7 @@ use super::TlsError;
 
 /// A file that was modified this recently can change again without getting a new modification
 /// time, so the next check reads it again.
-const SETTLED: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// The size limit of a file. A revocation list of a million entries fits.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -21,10 +21,10 @@ pub(super) struct File {
     pub(super) bytes: Vec<u8>,
 }
 
-/// Some files, and the value that was last loaded from them.
+/// A set of files, and the value that was last loaded from them.
 pub(super) struct Reloadable<T> {
     /// The flag and the path of each file.
-    named: Vec<(String, String)>,
+    paths: Vec<(String, String)>,
     load: fn(&[File]) -> Result<T, String>,
     value: Option<T>,
     /// The modification times and sizes at the last read.
@@ -35,12 +35,12 @@ pub(super) struct Reloadable<T> {
 }
 
 impl<T> Reloadable<T> {
-    /// Reads nothing yet: [`Reloadable::refresh`] does.
+    /// Does not read the files; [`Reloadable::refresh`] does.
     pub(super) fn new(
-        named: Vec<(String, String)>,
+        paths: Vec<(String, String)>,
         load: fn(&[File]) -> Result<T, String>,
     ) -> Self {
-        Self { named, load, value: None, stamps: Vec::new(), digest: 0, is_settled: false }
+        Self { paths, load, value: None, stamps: Vec::new(), digest: 0, is_settled: false }
     }
 
     /// The value, if the files were ever valid.
@@ -55,25 +55,25 @@ impl<T> Reloadable<T> {
 
     /// The path of the first file.
     pub(super) fn path(&self) -> &str {
-        self.named.first().map_or("", |(_, path)| path)
+        self.paths.first().map_or("", |(_, path)| path)
     }
 
-    /// Loads the value again if the files have changed. Returns whether it did.
+    /// Reloads the value if the files have changed. Returns whether it did.
     ///
     /// # Errors
-    /// The changed files are invalid, and the value stays. Each change is reported once.
+    /// The changed files are invalid. The old value is kept, and each change is reported once.
     pub(super) fn refresh(&mut self) -> Result<bool, TlsError> {
-        let stamps: Vec<_> = self.named.iter().map(|(_, path)| stamp(path)).collect();
+        let stamps: Vec<_> = self.paths.iter().map(|(_, path)| stamp(path)).collect();
         if self.is_settled && stamps == self.stamps {
             return Ok(false);
         }
         let now = SystemTime::now();
         let is_old = |(changed, _): (SystemTime, u64)| {
-            now.duration_since(changed).is_ok_and(|age| age > SETTLED)
+            now.duration_since(changed).is_ok_and(|age| age > SETTLE_TIME)
         };
         self.is_settled = stamps.iter().all(|stamp| stamp.is_none_or(is_old));
         self.stamps = stamps;
-        let files = self.named.iter().map(read).collect::<Result<Vec<_>, _>>();
+        let files = self.paths.iter().map(read).collect::<Result<Vec<_>, _>>();
         // An error can go away without a new modification time, as after `chmod`.
         self.is_settled &= files.is_ok();
         let mut hasher = DefaultHasher::new();
@@ -84,8 +84,9 @@ impl<T> Reloadable<T> {
             return Ok(false);
         }
         self.digest = digest;
-        let files = files.map_err(|(named, why)| TlsError::about(&[named], why))?;
-        self.value = Some((self.load)(&files).map_err(|why| TlsError::about(&self.named, why))?);
+        let files = files.map_err(|(paths, why)| TlsError::for_files(&[paths], why))?;
+        self.value =
+            Some((self.load)(&files).map_err(|why| TlsError::for_files(&self.paths, why))?);
         Ok(true)
     }
 }
@@ -95,8 +96,8 @@ fn stamp(path: &str) -> Option<(SystemTime, u64)> {
     Some((metadata.modified().ok()?, metadata.len()))
 }
 
-fn read(named: &(String, String)) -> Result<File, ((String, String), String)> {
-    let (flag, path) = named;
+fn read(paths: &(String, String)) -> Result<File, ((String, String), String)> {
+    let (flag, path) = paths;
     let mut bytes = Vec::new();
     let result = std::fs::File::open(path).and_then(|file| {
         let size = file.metadata()?.len();
@@ -108,7 +109,7 @@ fn read(named: &(String, String)) -> Result<File, ((String, String), String)> {
         }
         Ok(File { name: format!("{flag} {path}"), bytes })
     });
-    result.map_err(|error| (named.clone(), error.to_string()))
+    result.map_err(|error| (paths.clone(), error.to_string()))
 }
 
 #[cfg(test)]
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_becomes_useless_keeps_its_value_and_is_reported_once() {
+    fn a_file_that_becomes_invalid_keeps_its_value_and_is_reported_once() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a").display().to_string();
         let mut file = Reloadable::new(vec![("--a-file".to_owned(), path.clone())], length);
@@ -139,7 +140,7 @@ mod tests {
         assert!(file.refresh().is_err());
         assert!(matches!(file.refresh(), Ok(false)));
         assert_eq!(file.value(), Some(&3));
-        // The same size, within the same tick of the clock perhaps.
+        // A change of the same size, possibly with the same modification time.
         std::fs::write(&path, "abcd").unwrap();
         assert!(matches!(file.refresh(), Ok(true)));
         std::fs::write(&path, "efgh").unwrap();
@@ -150,8 +151,8 @@ mod tests {
     fn a_file_beyond_the_limit_is_rejected() {
         let large = tempfile::NamedTempFile::new().unwrap();
         large.as_file().set_len(FILE_BYTES_MAX + 1).unwrap();
-        let named = vec![("--a-file".to_owned(), large.path().display().to_string())];
-        let why = Reloadable::new(named, length).refresh().unwrap_err().to_string();
+        let paths = vec![("--a-file".to_owned(), large.path().display().to_string())];
+        let why = Reloadable::new(paths, length).refresh().unwrap_err().to_string();
         assert!(why.ends_with("the file must be smaller than 64 MiB"), "{why}");
     }
 }

@@ -1,22 +1,23 @@
-//! The options of one side.
+//! The TLS settings of one [`TlsContext`](super::TlsContext), and the flags that they come from.
 
-/// Whom a side faces.
+/// The remote party of a [`TlsContext`](super::TlsContext). It selects the flag names in errors,
+/// the ALPN protocols, and whether client addresses are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Towards {
+pub enum TlsRole {
     /// Clients and monitoring.
     Clients,
-    /// The other members.
+    /// Peers: the other members of the cluster.
     Members,
-    /// A running cluster through which the members of a new one meet. Nobody comes from there.
+    /// The discovery service, with which the members of a new cluster register. Outgoing only.
     Registry,
-    /// The servers behind a proxy. Nobody comes from there.
+    /// The servers behind a proxy. Outgoing only.
     Servers,
-    /// The cluster that a new one follows. Nobody comes from there.
+    /// The source cluster of a live migration. Outgoing only.
     Source,
 }
 
-impl Towards {
-    /// The name in the log.
+impl TlsRole {
+    /// The name of this role in log lines.
     pub(super) const fn endpoint(self) -> &'static str {
         match self {
             Self::Clients => "client",
@@ -27,7 +28,7 @@ impl Towards {
         }
     }
 
-    /// The flag of an option, by its name without a prefix.
+    /// This role's flag for a setting: `cert-file` becomes `--peer-cert-file` for peers.
     #[must_use]
     pub fn flag(self, name: &str) -> String {
         match (self, name) {
@@ -46,39 +47,38 @@ impl Towards {
     }
 }
 
-/// The TLS options of one side. A file is named by its path; an empty one means none.
+/// The TLS settings of one context. Files are given by path, and an empty path means none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// The certificate that the ports show, with its intermediate ones, in PEM form.
+    /// The certificate that listeners present, followed by its intermediates, in PEM format.
     pub cert_file: String,
-    /// Its key.
+    /// The private key for `cert_file`.
     pub key_file: String,
-    /// The certificate that is shown to whom this side dials, if not the same.
+    /// The client certificate for outgoing connections; `cert_file` if empty.
     pub client_cert_file: String,
-    /// Its key.
+    /// The private key for `client_cert_file`.
     pub client_key_file: String,
-    /// Whether whoever connects must show a certificate.
+    /// Whether clients must present a certificate (mutual TLS).
     pub client_cert_auth: bool,
-    /// The certificates that others' ones must come from; those of the system if empty. Others must
-    /// show one if this is set.
+    /// The CA bundle for verifying remote certificates; the system's CAs if empty. Setting it makes
+    /// client certificates mandatory.
     pub trusted_ca_file: String,
-    /// A list of revoked certificates, in PEM or DER form.
+    /// A certificate revocation list, in PEM or DER format.
     pub crl_file: String,
-    /// The common names that others' certificates may have; any if empty.
+    /// The common names allowed in remote certificates; any if empty.
     pub allowed_cn: Vec<String>,
-    /// Host names of which others' certificates must have one; any will do if empty.
+    /// A remote certificate must be valid for one of these host names, unless the list is empty.
     pub allowed_hostname: Vec<String>,
-    /// Whether the server makes a certificate for itself. Then nobody is asked for one, and
-    /// nobody's is checked.
+    /// Whether to use a self-signed certificate. Client certificates are then not requested, and
+    /// server certificates are not verified.
     pub auto_tls: bool,
-    /// The host name that the certificates of those must have who are dialled; the one at which
-    /// they are dialled if empty.
+    /// The name to verify server certificates against; the dialled host if empty.
     pub server_name: String,
-    /// Whether a certificate may come from an address that is not in it.
+    /// Whether to accept a peer's client certificate that does not match its IP address.
     pub skip_client_san_verification: bool,
 }
 
-/// Why the options of a side cannot go together.
+/// An invalid combination of TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SettingsError {
@@ -87,10 +87,10 @@ pub enum SettingsError {
     Half {
         /// The flag of the file that is given.
         given: String,
-        /// The flag of the other one.
+        /// The flag of the missing file.
         missing: String,
     },
-    /// Others' certificates are to be chosen in two ways.
+    /// Both allowed common names and allowed host names are set.
     #[error("{cn} and {hostname} cannot both be set: choose one of them")]
     TwoNames {
         /// The flag for common names.
@@ -101,28 +101,28 @@ pub enum SettingsError {
 }
 
 impl Settings {
-    /// Whether there is a certificate for ports with TLS.
+    /// Whether a server certificate is configured, or will be generated.
     #[must_use]
     pub const fn has_certificate(&self) -> bool {
         self.auto_tls || !self.cert_file.is_empty()
     }
 
-    /// Whether whoever connects must show a certificate.
+    /// Whether clients must present a certificate (mutual TLS).
     #[must_use]
     pub const fn asks_for_certificate(&self) -> bool {
         !self.auto_tls && (self.client_cert_auth || !self.trusted_ca_file.is_empty())
     }
 
-    /// Checks what can be checked without the files.
+    /// Validates the combination of settings, without reading the files.
     ///
     /// # Errors
     /// [`SettingsError`].
-    pub fn check(&self, towards: Towards) -> Result<(), SettingsError> {
+    pub fn check(&self, role: TlsRole) -> Result<(), SettingsError> {
         for (certificate, key, prefix) in [
             (&self.cert_file, &self.key_file, ""),
             (&self.client_cert_file, &self.client_key_file, "client-"),
         ] {
-            let flag = |name: &str| towards.flag(&format!("{prefix}{name}"));
+            let flag = |name: &str| role.flag(&format!("{prefix}{name}"));
             let (given, missing) = match (certificate.is_empty(), key.is_empty()) {
                 (false, true) => (flag("cert-file"), flag("key-file")),
                 (true, false) => (flag("key-file"), flag("cert-file")),
@@ -131,8 +131,7 @@ impl Settings {
             return Err(SettingsError::Half { given, missing });
         }
         if !self.allowed_cn.is_empty() && !self.allowed_hostname.is_empty() {
-            let (cn, hostname) =
-                (towards.flag("cert-allowed-cn"), towards.flag("cert-allowed-hostname"));
+            let (cn, hostname) = (role.flag("cert-allowed-cn"), role.flag("cert-allowed-hostname"));
             return Err(SettingsError::TwoNames { cn, hostname });
         }
         Ok(())
@@ -143,29 +142,29 @@ impl Settings {
 mod tests {
     use super::*;
 
-    fn refused(towards: Towards, settings: Settings) -> String {
-        settings.check(towards).expect_err("they do not go together").to_string()
+    fn rejection(role: TlsRole, settings: Settings) -> String {
+        settings.check(role).expect_err("the settings are invalid").to_string()
     }
 
     #[test]
-    fn half_a_pair_is_refused_by_the_names_of_its_flags() {
+    fn an_incomplete_key_pair_is_rejected_with_its_flag_names() {
         let cert_file = "a.pem".to_owned();
         let half = Settings { cert_file: cert_file.clone(), ..Settings::default() };
-        let why = refused(Towards::Clients, half.clone());
+        let why = rejection(TlsRole::Clients, half.clone());
         assert_eq!(why, "--cert-file is set, but --key-file is not: set both, or none");
-        let why = refused(Towards::Members, half);
+        let why = rejection(TlsRole::Members, half);
         assert_eq!(why, "--peer-cert-file is set, but --peer-key-file is not: set both, or none");
         let half = Settings { client_key_file: cert_file, ..Settings::default() };
-        let why = refused(Towards::Members, half);
+        let why = rejection(TlsRole::Members, half);
         assert!(why.starts_with("--peer-client-key-file is set, but --peer-client-cert"), "{why}");
     }
 
     #[test]
-    fn names_are_allowed_in_one_way() {
+    fn allowed_common_names_and_host_names_exclude_each_other() {
         let list = vec!["a".to_owned()];
         let both =
             Settings { allowed_cn: list.clone(), allowed_hostname: list, ..Settings::default() };
-        let why = refused(Towards::Members, both);
+        let why = rejection(TlsRole::Members, both);
         assert!(
             why.starts_with("--peer-cert-allowed-cn and --peer-cert-allowed-hostname"),
             "{why}"

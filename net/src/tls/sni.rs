@@ -1,9 +1,11 @@
 //! Lets a handshake succeed although its server name (SNI) is not a DNS name.
 //!
 //! Older gRPC clients send `host:port`, which etcd ignores and rustls 0.23 rejects. revd does not
-//! select anything by that name, so it hides the extension from rustls by giving it a type that
-//! rustls does not know. Both sides must still sign and hash the same transcript, so the connection
-//! gets hash functions that restore the type. Other connections use the unchanged provider.
+//! select anything by that name, so it hides the SNI extension from rustls: in the received
+//! ClientHello, it changes the extension's type to one that rustls does not know. That alters the
+//! handshake transcript, which client and server must hash identically for the handshake to
+//! succeed. So such a connection uses a rustls crypto provider whose hash functions first restore
+//! the original extension type. Other connections use the unchanged provider.
 //!
 //! `InvalidSniPolicy` of rustls 0.24 will replace this module.
 

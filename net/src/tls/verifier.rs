@@ -1,4 +1,5 @@
-//! Decides whether a presented certificate is accepted, for incoming and outgoing connections.
+//! Certificate verification: checks server certificates, and client certificates for mutual TLS,
+//! against the trusted CAs, the revocation list and the allowed names.
 
 use std::sync::{Arc, OnceLock};
 
@@ -48,7 +49,7 @@ pub(super) enum Revocation {
     Unreadable,
 }
 
-/// The rules for the certificates that one [`Side`](super::Side) accepts.
+/// The rules for the certificates that one [`TlsContext`](super::TlsContext) accepts.
 #[derive(Debug)]
 pub(super) struct Rules {
     pub(super) trust: Trust,
@@ -85,7 +86,7 @@ type Failure = (CertificateError, String);
 const BAD: CertificateError = CertificateError::BadEncoding;
 
 impl Trust {
-    /// The CA names from which a client chooses its certificate. Without any, it may send any.
+    /// The CA names that help a client choose its certificate. If there are none, it may send any.
     pub(super) fn hints(&self) -> Vec<DistinguishedName> {
         let Self::File(store) = self else { return Vec::new() };
         let subjects = store.certificates.iter().map(|certificate| &certificate.subject);
@@ -141,7 +142,8 @@ impl Verifier {
     }
 
     fn check(&self, chain: &[Certificate], usage: Usage, now: UnixTime) -> Result<(), Failure> {
-        let (leaf, others) = chain.split_first().expect("rustls passes at least the leaf");
+        let (leaf, others) =
+            chain.split_first().expect("rustls always passes at least the leaf certificate");
         let Rules { trust, revocation, common_names, host_names, .. } = &*self.rules;
         let failed = |alert, why: &dyn ToString| {
             (alert, format!("tls: failed to verify certificate: x509: {}", why.to_string()))
@@ -184,7 +186,7 @@ impl Verifier {
         Err((BAD, format!("client certificate authentication failed: certificate {label} {why}")))
     }
 
-    /// Verifies that the other side has the private key of the certificate that it presented.
+    /// Verifies that the remote side has the private key of the certificate that it presented.
     fn verify_signature(
         &self,
         message: &[u8],
@@ -220,7 +222,9 @@ impl Revocation {
         match self {
             Self::None => Ok(()),
             Self::Unreadable => {
-                Err("the list of revoked certificates cannot be read, so none is accepted".into())
+                Err("the list of revoked certificates cannot be read, so all certificates are \
+                     rejected"
+                    .into())
             }
             Self::Listed(serials) => match chain.iter().find(|one| serials.contains(&one.serial)) {
                 Some(one) => {

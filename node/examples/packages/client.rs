@@ -26,7 +26,7 @@ impl Client {
         Ok(Self(Channel::from_shared(format!("http://{address}"))?.connect().await?))
     }
 
-    /// A client of the service KV that accepts answers of any size.
+    /// A KV client that accepts responses of any size.
     pub(crate) fn kv(&self) -> KvClient<Channel> {
         KvClient::new(self.0.clone()).max_decoding_message_size(usize::MAX)
     }
@@ -44,8 +44,7 @@ impl Client {
         Ok(kvs.into_iter().map(|kv| (name_of(&kv.key), kv.value)).collect())
     }
 
-    /// Collects the events of a watch on all packages, from the first revision on, until this many
-    /// packages have come.
+    /// Watches all packages from the first revision, until `expected` packages have arrived.
     pub(crate) async fn follow(self, expected: usize) -> Result<Packages, Failure> {
         let create = WatchCreateRequest {
             key: PREFIX.into(),
@@ -54,15 +53,15 @@ impl Client {
             ..WatchCreateRequest::default()
         };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The stream of requests stays open, because its end would end the watch.
+        // The request stream stays open, because closing it would end the watch.
         let open = tokio_stream::pending();
         let requests = tokio_stream::StreamExt::chain(tokio_stream::once(request), open);
         let mut client = WatchClient::new(self.0).max_decoding_message_size(usize::MAX);
-        let mut answers = client.watch(requests).await?.into_inner();
+        let mut responses = client.watch(requests).await?.into_inner();
         let mut packages = Packages::new();
         while packages.len() < expected {
-            let answer = answers.message().await?.ok_or("the watch has ended")?;
-            for event in answer.decode_events()? {
+            let response = responses.message().await?.ok_or("the watch has ended")?;
+            for event in response.decode_events()? {
                 let kv = event.kv.ok_or("an event without a record")?;
                 packages.insert(name_of(&kv.key), kv.value);
             }
@@ -70,7 +69,7 @@ impl Client {
         Ok(packages)
     }
 
-    /// Deletes all packages whose names begin with `start`. Returns how many they were.
+    /// Deletes all packages whose names start with `start`, and returns their number.
     pub(crate) async fn delete_those_with(&self, start: &str) -> Result<i64, Failure> {
         let key = key_of(start);
         let mut range_end = key.clone().into_bytes();
@@ -80,7 +79,7 @@ impl Client {
         Ok(self.kv().delete_range(delete).await?.into_inner().deleted)
     }
 
-    /// Gives up all history before a revision. Returns when its room is free.
+    /// Compacts the history before a revision, and waits until it is physically removed.
     pub(crate) async fn compact(&self, revision: i64) -> Result<(), Failure> {
         self.kv().compact(CompactionRequest { revision, physical: true }).await?;
         Ok(())

@@ -1,13 +1,13 @@
-//! Real input: stores every package that apt knows in a real server, one key each.
+//! Example with real data: stores apt's package list in an embedded server, one key per package.
 //!
 //! ```text
 //! apt-get update
 //! cargo run --release -p revd --example packages
 //! ```
 //!
-//! Reads the output of `apt-cache dumpavail`, or a file with such output. Writes each stanza to
-//! `/packages/<name>` while a watch follows, lists all by prefix, changes some, compacts, restarts
-//! the server, and compares the result after every step.
+//! Reads the output of `apt-cache dumpavail`, or a file with that output. Writes each stanza to
+//! `/packages/<name>` while watching the prefix, lists all keys, changes some, compacts and
+//! restarts the server. The data is verified after every step.
 
 mod client;
 mod stanzas;

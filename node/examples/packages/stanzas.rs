@@ -1,4 +1,4 @@
-//! The packages that apt knows.
+//! Reads and parses apt's package list.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -15,7 +15,7 @@ pub(crate) type Packages = BTreeMap<String, Bytes>;
 pub(crate) fn read(file: Option<&str>) -> Result<Packages, Failure> {
     let dump = match file {
         Some(file) => std::fs::read(file).map_err(|e| format!("cannot read {file}: {e}"))?,
-        None => ask_apt()?,
+        None => dump_apt_cache()?,
     };
     let text = String::from_utf8_lossy(&dump);
     let stanza = |stanza: &str| {
@@ -38,7 +38,7 @@ pub(crate) fn change_each_tenth(packages: &mut Packages) -> Packages {
     changed.collect()
 }
 
-fn ask_apt() -> Result<Vec<u8>, Failure> {
+fn dump_apt_cache() -> Result<Vec<u8>, Failure> {
     let output = Command::new("apt-cache").arg("dumpavail").output();
     let output = output.map_err(|e| format!("cannot run apt-cache: {e}"))?;
     if !output.status.success() {

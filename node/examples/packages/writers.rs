@@ -1,4 +1,4 @@
-//! Many writers at the same time. Each waits for its last call before it makes the next.
+//! Writes the packages with concurrent writers, each with one put in flight.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::Failure;
 use crate::client::{Client, key_of};
 use crate::stanzas::Packages;
 
-/// How many writers there are.
+/// The number of writers.
 pub(crate) const COUNT: usize = 64;
 
 /// Writes all packages. Returns the last revision.
@@ -43,8 +43,8 @@ async fn run(
     loop {
         let n = next.fetch_add(1, Relaxed);
         let Some(put) = puts.get(n) else { return Ok(revision) };
-        let answer = kv.put(put.clone()).await?.into_inner();
-        revision = answer.header.ok_or("an answer without a header")?.revision;
+        let response = kv.put(put.clone()).await?.into_inner();
+        revision = response.header.ok_or("a response without a header")?.revision;
         show(n + 1, puts.len());
     }
 }
@@ -53,7 +53,7 @@ async fn run(
 fn show(done: usize, all: usize) {
     if done.is_multiple_of(1000) && std::io::stderr().is_terminal() {
         eprint!("\r{done} of {all}\r");
-        // If the terminal is gone, nobody misses the progress.
+        // Progress output is best effort.
         let _ = std::io::stderr().flush();
     }
 }

@@ -1,21 +1,21 @@
-//! The options of discovery: how a new member finds the other members.
+//! The `--discovery*` options, with which the members of a new cluster find each other.
 
 use std::time::Duration;
 
 use revd_server::auto_compaction::duration;
 use revd_server::config::{Discovery, Registry, RegistryUser, Service, Srv, TlsSettings};
-use revd_server::member::tls::Towards;
+use revd_server::member::tls::TlsRole;
 
 use super::Error;
-use super::given::Given;
+use super::option_values::OptionValues;
 
-/// Assembles the options of discovery; `None` if none was given.
+/// Builds the discovery settings, or returns `None` if no discovery method is configured.
 ///
 /// # Errors
-/// One of two options that need each other is missing, or the options name two ways to find the
-/// members.
-pub(crate) fn assemble(given: &Given) -> Result<Option<Discovery>, Error> {
-    let text = |name| given.text(name).filter(|text: &&str| !text.is_empty());
+/// An option is set without one that it requires, an endpoint is invalid, or more than one
+/// bootstrap method is configured.
+pub(crate) fn assemble(values: &OptionValues) -> Result<Option<Discovery>, Error> {
+    let text = |name| values.text(name).filter(|text: &&str| !text.is_empty());
     let (cluster, srv) = (text("initial-cluster"), text("discovery-srv"));
     let registry = text("discovery-endpoints").or(text("discovery-token"));
     let service = text("discovery");
@@ -50,11 +50,11 @@ pub(crate) fn assemble(given: &Given) -> Result<Option<Discovery>, Error> {
         cert_file: file("discovery-cert"),
         key_file: file("discovery-key"),
         trusted_ca_file: file("discovery-cacert"),
-        auto_tls: given.is_on("discovery-insecure-skip-tls-verify"),
+        auto_tls: values.is_on("discovery-insecure-skip-tls-verify"),
         ..TlsSettings::default()
     };
-    tls.check(Towards::Registry).map_err(|error| Error::Invalid(error.into()))?;
-    // Without a scheme, options for TLS tell that it is meant.
+    tls.check(TlsRole::Registry).map_err(|error| Error::Invalid(error.into()))?;
+    // Any TLS option makes `https` the default scheme.
     let is_secure =
         tls != TlsSettings::default() || text("discovery-insecure-transport") == Some("false");
     let complete = |endpoint: String| match endpoint.contains("://") {
@@ -73,12 +73,12 @@ pub(crate) fn assemble(given: &Given) -> Result<Option<Discovery>, Error> {
     })))
 }
 
-/// The user at `--discovery-endpoints`.
+/// The credentials for `--discovery-endpoints`.
 ///
 /// # Errors
-/// The name or the password is missing.
-pub(crate) fn user(given: &Given) -> Result<Option<RegistryUser>, Error> {
-    let text = |name| given.text(name).filter(|text: &&str| !text.is_empty()).map(str::to_owned);
+/// Only one of the user name and the password is set.
+pub(crate) fn user(values: &OptionValues) -> Result<Option<RegistryUser>, Error> {
+    let text = |name| values.text(name).filter(|text: &&str| !text.is_empty()).map(str::to_owned);
     match (text("discovery-user"), text("discovery-password")) {
         (None, None) => Ok(None),
         (Some(name), Some(password)) => Ok(Some(RegistryUser { name, password })),

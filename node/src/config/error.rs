@@ -1,91 +1,93 @@
-//! Why the process ends instead of starting a server, and what is logged about settings that it
-//! accepts.
+//! Configuration errors, and the notices that are logged about an accepted configuration.
 
 use super::{Invalid, UrlError};
 use crate::log::{InvalidOutputs, list};
 
-/// Why no server is started. The exit code follows from the variant.
+/// Why reading the configuration did not lead to a server start. The variant determines the exit
+/// code.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Stop {
-    /// The flags ask for help: exit 0.
+    /// `--help` was given: exit code 0.
     Help,
-    /// The flags ask for the version: exit 0.
+    /// `--version` was given: exit code 0.
     Version,
-    /// A flag does not exist or has an invalid value. The message and the usage are printed: exit
+    /// A flag is unknown or has an invalid value. The message and the usage are printed: exit code
     /// 2.
     Usage(String),
-    /// A setting is refused: exit 1.
+    /// The configuration is invalid: exit code 1.
     Refused(Error),
-    /// The flags ask what a start would use. The report goes to standard output: exit 0.
+    /// `--check-config` was given. The report goes to stdout: exit code 0.
     Checked {
-        /// One line for each setting: name, value and origin.
+        /// One line for each option: its name, value and origin.
         report: String,
-        /// What a start would log about the settings.
+        /// The notices that the server would log at startup.
         notices: Vec<Notice>,
     },
 }
 
-/// Why a setting is refused.
+/// Why a configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// An argument is no flag.
+    /// An argument is not a flag.
     #[error("'{0}' is not a valid flag; see 'revd --help'")]
     Positional(String),
-    /// The argument is a command, behind flags of the server.
-    #[error("the command '{0}' must be the first word, as in 'revd {0} start'")]
+    /// A proxy subcommand appears after server flags.
+    #[error("the command '{0}' must be the first argument, as in 'revd {0} start'")]
     Command(String),
-    /// An option asks for security that is not built.
-    #[deprecated(note = "all of etcd's options for security are built")]
-    #[error("this is not built yet; start without {origin}")]
+    /// A security option is not implemented.
+    #[deprecated(
+        note = "revd now implements all of etcd's security options, so this error never occurs"
+    )]
+    #[error("this feature is not implemented; remove {origin}")]
     NotBuilt {
         /// The name of the first such option.
         name: &'static str,
-        /// All that the operator has to leave out: flags, variables or keys in the file.
+        /// The flags, variables or file keys that the operator must remove.
         origin: String,
     },
-    /// Two places give one option different values.
+    /// Two sources give the same option different values.
     #[error("{first} and {second} contradict each other; keep one of them")]
     Contradiction {
-        /// The first place and its value.
+        /// The first source and its value.
         first: String,
-        /// The second place and its value.
+        /// The second source and its value.
         second: String,
     },
-    /// A client URL of the followed cluster is none.
-    #[error("--follow {0:?} is no client URL; write it as http://HOST:PORT")]
+    /// An item of `--follow` is not an HTTP or HTTPS URL.
+    #[error("--follow {0:?} is not a client URL; write it as http://HOST:PORT")]
     Follow(String),
-    /// Options for following another cluster lack one that they need.
-    #[error("{0} needs {1}, too")]
+    /// The first live migration flag is set without the second, which it requires.
+    #[error("{0} requires {1}")]
     HalfFollow(&'static str, &'static str),
-    /// More calls than there are cannot be sampled.
+    /// The tracing sampling rate is above 1,000,000 per million.
     #[error("--distributed-tracing-sampling-rate {0} must be between 0 and 1000000")]
     SamplingRate(u32),
-    /// A feature gate has no value.
-    #[error("--feature-gates {0:?} does not have the form Name=true or Name=false")]
+    /// A feature gate has no boolean value.
+    #[error("--feature-gates {0:?} must be Name=true or Name=false")]
     Gate(String),
-    /// A feature gate needs another one.
-    #[error("feature gate LeaseCheckpointPersist needs LeaseCheckpoint=true, too")]
+    /// `LeaseCheckpointPersist` is enabled without `LeaseCheckpoint`.
+    #[error("feature gate LeaseCheckpointPersist requires LeaseCheckpoint=true")]
     HalfCheckpoint,
-    /// The v2 proxy is asked for, which is another program.
+    /// `--proxy` requests etcd's v2 proxy, which revd does not have.
     #[error(
-        "--proxy={0}: the v2 proxy was removed from etcd, and a member in its place would be a \
-         store of its own; leave the option out to start a member"
+        "--proxy={0}: the v2 proxy was removed from etcd, and revd does not have it; remove the \
+         option only if this process should be a member that stores its own data"
     )]
     Proxy(String),
-    /// The environment has a variable for an option that a flag sets, too.
+    /// An environment variable and a flag give the same option different values.
     #[error(
         "conflicting environment variable {0} is shadowed by corresponding command-line flag \
          (either unset environment variable or disable flag)"
     )]
     Shadowed(String),
-    /// The variable has an invalid value.
+    /// An environment variable has an invalid value.
     #[error("invalid value {value:?} for {variable}: {reason}")]
     Variable {
         /// The name of the variable.
         variable: String,
-        /// Its value.
+        /// The value, with any password redacted.
         value: String,
         /// What is wrong with the value.
         reason: String,
@@ -93,116 +95,119 @@ pub enum Error {
     /// The configuration file cannot be read.
     #[error("cannot read configuration file {path}: {reason}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: String,
         /// What is wrong with the file.
         reason: String,
     },
-    /// A key of the configuration file has an invalid value.
+    /// A key in the configuration file has an invalid value.
     #[error("configuration file {path}: {key}: {reason}")]
     Key {
-        /// The file.
+        /// The path of the file, and the line number if it is known.
         path: String,
-        /// The key, with the keys of its sections.
+        /// The full key, such as `client-transport-security.cert-file`.
         key: String,
         /// What is wrong with the value.
         reason: String,
     },
-    /// The options name more than one way to find the members.
+    /// More than one bootstrap method is configured.
     #[error(
         "multiple discovery or bootstrap flags are set; choose one of --initial-cluster, \
          --discovery-endpoints, --discovery-srv and --discovery"
     )]
     ManyBootstraps,
-    /// Discovery needs two options, and this one is missing.
+    /// Only one of `--discovery-endpoints` and `--discovery-token` is set. The field is the missing
+    /// flag.
     #[error("--discovery-endpoints and --discovery-token must both be set; {0} is missing")]
     HalfDiscovery(&'static str),
-    /// A user at the discovery service needs two options, and this one is missing.
+    /// Only one of `--discovery-user` and `--discovery-password` is set. The field is the missing
+    /// flag.
     #[error("--discovery-user and --discovery-password must both be set; {0} is missing")]
     HalfDiscoveryUser(&'static str),
-    /// A list of addresses for discovery has an empty item.
+    /// `--discovery-endpoints` has an empty item.
     #[error("--discovery-endpoints has an empty item")]
     EmptyEndpoint,
-    /// An address for discovery has another scheme.
-    #[error("--discovery-endpoints {0} must begin with http:// or https://, or have no scheme")]
+    /// A discovery endpoint has a scheme other than `http` or `https`.
+    #[error("--discovery-endpoints {0} must start with http:// or https://, or have no scheme")]
     DiscoveryScheme(String),
-    /// The list needs at least one item.
+    /// The flag with this name needs at least one URL.
     #[error("--{0} must not be empty")]
     Empty(&'static str),
-    /// The server does not accept a setting.
+    /// The server's own validation rejected the configuration.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// The logger does not exist.
+    /// `--logger` has an unknown value.
     #[error("unknown logger option {0:?}; it must be 'zap'")]
     Logger(String),
-    /// The log cannot go where it should.
+    /// `--log-outputs` or the log rotation settings are invalid.
     #[error(transparent)]
     LogOutputs(#[from] InvalidOutputs),
-    /// The log format does not exist.
+    /// `--log-format` has an unknown value.
     #[error("unknown log format {0:?}; it must be 'json' or 'console'")]
     LogFormat(String),
-    /// The detail of metrics does not exist.
-    #[error("unknown detail of metrics {0:?}; 'basic' and 'extensive' are the only ones")]
+    /// `--metrics` has an unknown value.
+    #[error("unknown --metrics value {0:?}; it must be 'basic' or 'extensive'")]
     Metrics(String),
-    /// The mode of automatic compaction does not exist.
+    /// `--auto-compaction-mode` has an unknown value.
     #[error("unknown auto-compaction mode {0:?}; it must be 'periodic' or 'revision'")]
     CompactionMode(String),
-    /// The retention is neither a number nor a duration.
+    /// `--auto-compaction-retention` is neither a number nor a duration.
     #[error("--auto-compaction-retention {0:?} is neither a number nor a duration such as 8h")]
     Retention(String),
-    /// A URL turned out to be invalid only when the settings were assembled.
+    /// A URL is invalid.
     #[error(transparent)]
     Url(#[from] UrlError),
 }
 
-/// Something worth a log line that was found while the settings were read.
+/// A warning or an informational message about the configuration, to be logged at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// A variable is named like an option, but there is no such option.
+    /// An `ETCD_*` variable matches no option.
     UnknownVariable(String),
-    /// A variable was used.
+    /// An environment variable set an option.
     UsedVariable {
-        /// Its name.
+        /// The name of the variable.
         name: String,
-        /// Its value.
+        /// The value, with any password redacted.
         value: String,
     },
-    /// `ETCD_VERSION` is set. It is not read, because it would be the flag `--version`.
+    /// `ETCD_VERSION` is set. It is ignored, because it would act as `--version`.
     VersionVariable,
-    /// The settings come from this file.
+    /// The configuration was read from this file.
     ConfigFile(String),
-    /// The file sets nothing.
+    /// The configuration file at this path is empty.
     EmptyFile(String),
-    /// This line of the file asks for so few nanoseconds that another unit was probably meant.
+    /// This line of the file has a duration without a unit, and below 1 ms when read as
+    /// nanoseconds. The operator probably meant another unit.
     Nanoseconds(String),
-    /// There is a configuration file, so these flags and variables do not count.
+    /// These flags and variables are ignored because a configuration file is used.
     NotCounted(Vec<String>),
-    /// These options are accepted, but nothing happens for them.
+    /// These etcd options are accepted but have no effect.
     WithoutEffect {
-        /// Those on which nothing in revd depends.
+        /// The options that revd does not need.
         meaningless: Vec<String>,
-        /// Those that ask for something that is not built yet.
+        /// The options for features that revd does not implement.
         not_built: Vec<String>,
     },
-    /// There are no such feature gates.
+    /// These feature gates are unknown.
     UnknownGates(Vec<String>),
-    /// A key of the file names no option.
+    /// A key in the configuration file matches no option.
     UnknownKey(String),
-    /// A flag was given that etcd itself ignores.
+    /// A flag is set that etcd also ignores.
     IgnoredFlag(String),
-    /// No data directory was named, so this one is used.
+    /// `--data-dir` is not set, so this default directory is used.
     DefaultDataDir(String),
-    /// The address to advertise was detected.
+    /// This address of the default route is advertised for a wildcard listener.
     DefaultHost(String),
     /// The member has the default name.
     DefaultName,
-    /// The settings allow requests of a size that harms the cluster.
+    /// `--max-request-bytes` is above the recommended 10 MiB.
     LargeRequests(u32),
 }
 
 impl Notice {
-    /// Writes the log line.
+    /// Logs the notice.
     pub fn log(&self) {
         match self {
             Notice::UnknownVariable(name) => tracing::warn!(
@@ -224,20 +229,20 @@ impl Notice {
                  environment variables will be ignored if provided"
             ),
             Notice::EmptyFile(path) => {
-                tracing::warn!(path = %path, "the configuration file is empty: all is by default");
+                tracing::warn!(path = %path, "the configuration file is empty; using the defaults");
             }
             Notice::Nanoseconds(line) => tracing::warn!(
                 line = %line,
-                "a duration without a unit counts nanoseconds; write 5s or 5ms for others"
+                "a duration without a unit is in nanoseconds; add a unit, as in 5s or 5ms"
             ),
             Notice::NotCounted(names) => tracing::warn!(
                 options = list(names).as_slice(),
-                "options beside a configuration file do not count"
+                "ignoring flags and environment variables because a configuration file is used"
             ),
             Notice::WithoutEffect { meaningless, not_built } => tracing::warn!(
                 "without-meaning" = list(meaningless).as_slice(),
                 "not-built-yet" = list(not_built).as_slice(),
-                "some options of etcd have no effect here"
+                "some etcd options have no effect in revd"
             ),
             Notice::UnknownGates(names) => {
                 tracing::warn!(gates = list(names).as_slice(), "unrecognized feature gates");
@@ -246,10 +251,18 @@ impl Notice {
                 tracing::warn!(key = %key, "unrecognized key in the configuration file");
             }
             Notice::IgnoredFlag(name) => {
-                tracing::warn!(flag = %name, "flag is no longer supported, and ignored");
+                tracing::warn!(flag = %name, "ignoring a flag that etcd no longer supports");
             }
             Notice::DefaultDataDir(path) => {
                 tracing::warn!("data-dir" = %path, "'data-dir' was empty; using default");
+                let of_etcd = std::path::Path::new(path).with_extension("etcd");
+                if of_etcd.join("member").exists() && !std::path::Path::new(path).exists() {
+                    tracing::warn!(
+                        "etcd-data-dir" = %of_etcd.display(),
+                        "starting without the data in etcd's default data directory; to import \
+                         it, set --data-dir to that directory"
+                    );
+                }
             }
             Notice::DefaultHost(host) => {
                 tracing::info!(host = %host, "detected default host for advertise");

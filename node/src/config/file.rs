@@ -1,23 +1,23 @@
-//! `--config-file`: reads the options from a YAML file. JSON will do, because it is valid YAML.
+//! `--config-file`: reads the options from a YAML file, or from JSON, which is valid YAML.
 //!
-//! If there is a file, flags and variables do not count, as in etcd: the file has all settings. Its
-//! keys are the names of the flags, or etcd's keys in sections, in any letter case and with `_` or
-//! `-`. A key that names no option is ignored with a warning. An empty value sets nothing.
+//! As in etcd, a configuration file replaces all other flags and environment variables. A key is
+//! either a flag name or one of etcd's nested keys. Keys are case-insensitive, and `_` may replace
+//! `-`. An unknown key is ignored with a warning. An empty value leaves the option unset.
 
 use std::path::Path;
 
 use revd_server::fields::redact;
 use serde_json::{Map, Number, Value};
 
-use super::given::{Given, Origin, Unfit};
-use super::value::{self, Kind, bare};
-use super::{Error, Notice, Stop, options, text};
+use super::option_values::{AddError, OptionValues, Origin};
+use super::value::{self, Kind, unquote};
+use super::{Error, Notice, Stop, file_text, options};
 
-/// The largest file that is read, in bytes. Settings are never as long.
-const LARGEST: u64 = 1 << 20;
+/// The size limit for the file, far above any real configuration.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Options whose keys are in sections: the path of the key, and the name of the option.
-const IN_SECTIONS: &[(&str, &str)] = &[
+/// etcd's nested keys: the dotted path of each, and the option that it sets.
+const NESTED_KEYS: &[(&str, &str)] = &[
     ("socket-options.reuse-port", "socket-reuse-port"),
     ("socket-options.reuse-address", "socket-reuse-address"),
     ("discovery-config.token", "discovery-token"),
@@ -57,15 +57,17 @@ const IN_SECTIONS: &[(&str, &str)] = &[
     ("peer-transport-security.skip-client-san-verification", "peer-skip-client-san-verification"),
 ];
 
-/// Reads the options that a file sets.
+/// Reads the options from the file at `path`.
 ///
 /// # Errors
-/// [`Stop::Refused`], with the file, the line and the key.
-pub(crate) fn read(path: &Path) -> Result<Given, Stop> {
+/// [`Stop::Refused`], with the path and, for an invalid value, the line and the key.
+pub(crate) fn read(path: &Path) -> Result<OptionValues, Stop> {
     let unreadable = |reason: String| file_error(path, &reason);
     let size = std::fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.len();
-    if size > LARGEST {
-        return Err(unreadable(format!("it has {size} bytes; at most {LARGEST} are read")));
+    if size > FILE_BYTES_MAX {
+        return Err(unreadable(format!(
+            "the file has {size} bytes; the limit is {FILE_BYTES_MAX}"
+        )));
     }
     let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
     parse(path, &bytes)
@@ -75,43 +77,45 @@ fn file_error(path: &Path, reason: &str) -> Stop {
     Stop::Refused(Error::File { path: path.display().to_string(), reason: one_line(reason) })
 }
 
-/// Parses the content of a file. The path is only for messages.
-pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<Given, Stop> {
+/// Parses the content of a file. `path` is used only in messages.
+pub(super) fn parse(path: &Path, bytes: &[u8]) -> Result<OptionValues, Stop> {
     let unreadable = |reason: String| file_error(path, &reason);
-    let text = text::decode(bytes).map_err(unreadable)?;
+    let text = file_text::decode(bytes).map_err(unreadable)?;
     let value: Value =
         serde_saphyr::from_str(&text).map_err(|error| unreadable(syntax_error(&error, &text)))?;
-    let mut file = File { path, text: &text, given: Given::default() };
-    file.given.notices.push(Notice::ConfigFile(path.display().to_string()));
+    let mut file = FileParser { path, text: &text, values: OptionValues::default() };
+    file.values.notices.push(Notice::ConfigFile(path.display().to_string()));
     match &value {
-        Value::Null => file.given.notices.push(Notice::EmptyFile(path.display().to_string())),
+        Value::Null => file.values.notices.push(Notice::EmptyFile(path.display().to_string())),
         Value::Object(keys) => file.add_all("", keys)?,
         Value::String(line) if line.contains('=') => {
-            let reason = "its lines have the form NAME=value. Such a file is for the service \
-                          manager or the shell; here, write name: value";
+            let reason = "it looks like an environment file (NAME=value), but must be YAML \
+                          (name: value)";
             return Err(unreadable(reason.to_owned()));
         }
-        _ => return Err(unreadable("it holds no keys with values".to_owned())),
+        _ => return Err(unreadable("it is not a YAML mapping of keys to values".to_owned())),
     }
-    Ok(file.given)
+    Ok(file.values)
 }
 
-/// The parser's message, unless it could quote a password, as it does for `password: *word`.
+/// The YAML parser's error message, unless it could quote a password, as it does for `password:
+/// *word`.
 fn syntax_error(error: &serde_saphyr::Error, text: &str) -> String {
     let number = error.location().map_or(0, |location| location.line() as usize);
     let line = number.checked_sub(1).and_then(|index| text.lines().nth(index)).unwrap_or_default();
     if line.rsplit_once(':').is_some_and(|(keys, _)| keys.split(':').any(redact::is_secret)) {
         return format!(
-            "line {number} is not valid YAML; give the password once, and put it in quotes"
+            "line {number} is not valid YAML; make sure that the password key appears only once, \
+             and put its value in quotes"
         );
     }
     error.without_snippet().to_string()
 }
 
-/// The value of a key as an error may quote it.
+/// A copy of `value` without passwords, for use in error messages.
 fn redacted(key: &str, value: &Value) -> Value {
     match value {
-        // The section `auth` may have been mistaken for `name:password`.
+        // The operator may have written `name:password` as the value of the `auth` section.
         _ if redact::is_secret(key)
             || key.ends_with("auth") && value.is_string() && is_section(key) =>
         {
@@ -126,15 +130,15 @@ fn redacted(key: &str, value: &Value) -> Value {
     }
 }
 
-/// A file that is being read.
-struct File<'a> {
+/// Collects the option values of one parsed file.
+struct FileParser<'a> {
     path: &'a Path,
     text: &'a str,
-    given: Given,
+    values: OptionValues,
 }
 
-impl File<'_> {
-    /// Reads the keys of a section, or of the whole file if the section has no name.
+impl FileParser<'_> {
+    /// Adds all keys of a section. The top level is the section with an empty name.
     fn add_all(&mut self, section: &str, keys: &Map<String, Value>) -> Result<(), Stop> {
         for (key, value) in keys {
             let key = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
@@ -143,100 +147,105 @@ impl File<'_> {
         Ok(())
     }
 
-    /// Reads one key, or all keys of a section.
+    /// Adds one key, recursively if it is a section.
     fn add(&mut self, key: &str, value: &Value) -> Result<(), Stop> {
-        let name = known_form(key);
+        let name = canonical_key(key);
         if is_section(&name) {
             return match value {
                 Value::Null => Ok(()),
                 Value::Object(keys) => self.add_all(key, keys),
                 other => {
                     let other = redacted(&name, other);
-                    Err(self
-                        .wrong(key, format!("it is a section with keys of its own, not {other}")))
+                    Err(self.key_error(
+                        key,
+                        format!("expected a section with nested keys, found {other}"),
+                    ))
                 }
             };
         }
         let Some(option) = option_of(&name) else {
-            // Without a space after the colon, YAML takes the value for a part of the key.
+            // Without a space after the colon, YAML makes the value part of the key, so the key may
+            // contain a password.
             let key = match key.split_once([':', '=']) {
                 Some((name, text)) => format!("{name}:{}", redact::value(name, text)),
                 None => key.to_owned(),
             };
-            self.given.notices.push(Notice::UnknownKey(key));
+            self.values.notices.push(Notice::UnknownKey(key));
             return Ok(());
         };
         let kind = options::kind(option);
-        let line = text::line_of(self.text, key);
+        let line = file_text::line_of(self.text, key);
         let found = text_of(kind, value, line.map_or("", |(_, line)| line));
-        let Some(text) = found.map_err(|reason| self.wrong(key, reason))? else { return Ok(()) };
+        let Some(text) = found.map_err(|reason| self.key_error(key, reason))? else {
+            return Ok(());
+        };
         let count = text.strip_suffix("ns").and_then(|count| count.parse::<u64>().ok());
         let is_tiny = count.is_some_and(|count| (1..1_000_000).contains(&count));
         if kind == Kind::Duration && is_tiny && !value.to_string().contains("ns") {
-            self.given.notices.push(Notice::Nanoseconds(format!("{key}: {value}")));
+            self.values.notices.push(Notice::Nanoseconds(format!("{key}: {value}")));
         }
         let origin =
             Origin::Key { line: line.map_or(0, |(number, _)| number), key: key.to_owned() };
-        self.given.add(option, &text, origin).map_err(|unfit| match unfit {
-            Unfit::Refused(error) => Stop::Refused(error),
-            Unfit::Value(reason) => {
-                self.wrong(key, format!("found {}; {reason}", redacted(option, value)))
+        self.values.add(option, &text, origin).map_err(|error| match error {
+            AddError::Conflict(error) => Stop::Refused(error),
+            AddError::InvalidValue(reason) => {
+                self.key_error(key, format!("found {}; {reason}", redacted(option, value)))
             }
         })
     }
 
-    fn wrong(&self, key: &str, reason: String) -> Stop {
+    fn key_error(&self, key: &str, reason: String) -> Stop {
         let mut path = self.path.display().to_string();
-        if let Some((line, _)) = text::line_of(self.text, key) {
+        if let Some((line, _)) = file_text::line_of(self.text, key) {
             path = format!("{path}, line {line}");
         }
         Stop::Refused(Error::Key { path, key: key.to_owned(), reason: one_line(&reason) })
     }
 }
 
-/// The key with etcd's spelling: small letters, with dashes between the words.
-fn known_form(key: &str) -> String {
+/// The key in etcd's spelling: lower case, with dashes between the words.
+fn canonical_key(key: &str) -> String {
     key.trim().trim_start_matches('-').to_lowercase().replace(['_', ' '], "-")
 }
 
-/// Whether a key is a section with further keys.
+/// Whether `key` is a section, which contains other keys.
 fn is_section(key: &str) -> bool {
     let inner =
         |(path, _): &(&str, &str)| path.strip_prefix(key).is_some_and(|rest| rest.starts_with('.'));
-    IN_SECTIONS.iter().any(inner)
+    NESTED_KEYS.iter().any(inner)
 }
 
-/// The option that a key sets. Options in sections can also be named as their flags.
+/// The option that `key` sets. A nested option can also be set at the top level, by its flag name.
 fn option_of(key: &str) -> Option<&'static str> {
-    let in_section = IN_SECTIONS.iter().find(|(path, _)| *path == key).map(|(_, name)| *name);
+    let in_section = NESTED_KEYS.iter().find(|(path, _)| *path == key).map(|(_, name)| *name);
     let by_name = || options::names().find(|name| *name == key);
     in_section.or_else(by_name).filter(|name| !matches!(*name, "config-file" | "version"))
 }
 
-/// The value as text, as a flag would have it; `None` if it sets nothing. `line` is the line of the
-/// file that has the key.
+/// Converts a YAML value to the text that a flag would have, or to `None` if it is empty. `line` is
+/// the source line that contains the key.
 fn text_of(kind: Kind, value: &Value, line: &str) -> Result<Option<String>, String> {
     let text = match value {
         Value::Null => return Ok(None),
-        Value::String(text) if bare(text).is_empty() => return Ok(None),
-        // A number in quotes means what it means without them.
-        Value::String(text) if kind == Kind::Duration => match bare(text).parse::<u64>() {
+        Value::String(text) if unquote(text).is_empty() => return Ok(None),
+        // A quoted number is nanoseconds, like an unquoted one.
+        Value::String(text) if kind == Kind::Duration => match unquote(text).parse::<u64>() {
             Ok(number) => return nanoseconds(&number.into()).map(Some),
             Err(_) => text.clone(),
         },
         Value::String(text) => text.clone(),
-        Value::Bool(on) if kind == Kind::Switch => on.to_string(),
+        Value::Bool(on) if kind == Kind::Bool => on.to_string(),
         Value::Number(number) if kind == Kind::Duration => return nanoseconds(number).map(Some),
         Value::Number(_) | Value::Bool(_) => {
-            // The parser has read a number or a truth value, and may have changed its text: 1.10 is
-            // the same number as 1.1, but another name.
+            // Parsing a number or a boolean can change its text: 1.10 and 1.1 are the same number,
+            // but different member names.
             let text = value.to_string();
             let words = |c: char| !c.is_ascii_alphanumeric() && !".+-_".contains(c);
             let is_verbatim = line.split(words).any(|word| word == text);
             if matches!(kind, Kind::Text | Kind::Secret | Kind::List) && !is_verbatim {
                 return Err(format!(
-                    "found {}, which may be written otherwise; put it in quotes",
-                    value::shown(kind, &text)
+                    "YAML reads this value as {}; put it in quotes to keep its spelling",
+                    value::masked(kind, &text)
                 ));
             }
             text
@@ -252,13 +261,13 @@ fn text_of(kind: Kind, value: &Value, line: &str) -> Result<Option<String>, Stri
         }
         Value::Array(_) | Value::Object(_) => {
             let value = if kind == Kind::Secret { "***".into() } else { redacted("", value) };
-            return Err(format!("found {value}; {}", value::wanted(kind)));
+            return Err(format!("found {value}; {}", value::expectation(kind)));
         }
     };
     Ok(Some(text))
 }
 
-/// A duration without a unit counts nanoseconds, as in etcd's files.
+/// Reads a duration without a unit as nanoseconds, as etcd does in its configuration file.
 fn nanoseconds(number: &Number) -> Result<String, String> {
     let count = number.as_u64().or_else(|| {
         let float = number.as_f64().filter(|float| float.fract() == 0.0 && *float >= 0.0)?;
@@ -266,11 +275,11 @@ fn nanoseconds(number: &Number) -> Result<String, String> {
     });
     match count {
         Some(count) => Ok(format!("{count}ns")),
-        None => Err(format!("found {number}; {}", value::wanted(Kind::Duration))),
+        None => Err(format!("found {number}; {}", value::expectation(Kind::Duration))),
     }
 }
 
-/// The explanation of a mistake in one line. The parser may draw it over several lines.
+/// Joins an error message into one line. The YAML parser's messages may span several.
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
@@ -281,7 +290,7 @@ mod tests {
 
     #[test]
     fn every_key_in_a_section_sets_an_option() {
-        for (path, name) in IN_SECTIONS {
+        for (path, name) in NESTED_KEYS {
             assert!(options::look_up(name).is_some(), "{path} sets no option");
             assert_eq!(option_of(path), Some(*name));
         }

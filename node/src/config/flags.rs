@@ -1,8 +1,8 @@
-//! Reads the command line, with the syntax of Go's flag package.
+//! Parses the server's command line, which has the syntax of Go's `flag` package.
 //!
-//! A flag has one dash or two, and its value follows as `--name value` or `--name=value`. The first
-//! word that is no flag ends the flags. [`normalise`]
-//! rewrites all of this to `--name=value`. clap parses and checks that form, and writes the help.
+//! A flag has one or two dashes, and is written `--name value` or `--name=value`. The first
+//! argument that is not a flag ends the flags. [`normalize`] rewrites every flag to `--name=value`,
+//! and clap parses that form.
 
 use std::ffi::{OsStr, OsString};
 
@@ -10,37 +10,24 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 use revd_server::fields::redact;
 
-use super::given::{Given, Origin, Unfit};
-use super::options;
-use super::table::KNOWN;
-use super::value::{self, FORMS, Kind};
+use super::option_values::{AddError, OptionValues, Origin};
+use super::options::{self, OptionSpec, Support};
+use super::table;
+use super::value::{self, FORMATS, Kind};
 use super::{Error, Stop};
 
-/// The part of the help that lists the commands.
-const COMMANDS: &str = "\
-Commands:
-  follow             Start a member that copies a running etcd cluster
-  follow-status      Show how far a live migration is
-  take-over          End a live migration and take the place of etcd
-  snapshot           Save a snapshot of a running cluster
-  restore            Create a member of a new cluster from a snapshot
-  revert-to-etcd     Put etcd's files back into a converted data directory; drops later writes
-  rotate-token-keys  Replace the keys that sign simple tokens
-  gateway start      Run a TCP proxy
-  grpc-proxy start   Run a gRPC proxy
-";
-
-/// Parses the arguments after the program's name.
-pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Given, Stop> {
+/// Parses the arguments that follow the name of the binary.
+pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<OptionValues, Stop> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let shown = visible(arguments.iter().map(|raw| raw.to_string_lossy().into_owned()));
-    // A word is a password by its position, so errors quote it from the whole redacted line.
+    // Whether an argument is a password depends on the flag in front of it, so errors quote
+    // arguments from the redacted command line.
     let quote = |word: &OsStr| {
         let position = arguments.iter().rposition(|argument| argument == word);
         position.map_or_else(String::new, |position| shown[position].clone())
     };
-    let (tokens, positional) = normalise(arguments.iter().cloned(), &quote)?;
-    let mut matches = match command().try_get_matches_from(tokens) {
+    let (tokens, positional) = normalize(arguments.iter().cloned(), &quote)?;
+    let mut matches = match command().args_override_self(true).try_get_matches_from(tokens) {
         Ok(matches) => matches,
         Err(error) if error.kind() == ErrorKind::DisplayHelp => return Err(Stop::Help),
         Err(error) => return Err(Stop::Usage(message(&error))),
@@ -48,35 +35,35 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Giv
     if let Some(word) = positional {
         let word = quote(word.as_ref());
         let command = word == "gateway" || word == "grpc-proxy";
-        let refused = if command { Error::Command(word) } else { Error::Positional(word) };
-        return Err(Stop::Refused(refused));
+        let error = if command { Error::Command(word) } else { Error::Positional(word) };
+        return Err(Stop::Refused(error));
     }
-    let mut given = Given::default();
+    let mut values = OptionValues::default();
     for name in options::names() {
         let Some(text) = matches.remove_one::<String>(name) else { continue };
-        given.add(name, &text, Origin::Flag(name)).map_err(|unfit| match unfit {
-            Unfit::Refused(error) => Stop::Refused(error),
-            Unfit::Value(reason) => {
+        values.add(name, &text, Origin::Flag(name)).map_err(|error| match error {
+            AddError::Conflict(error) => Stop::Refused(error),
+            AddError::InvalidValue(reason) => {
                 let text = redact::value(name, &text);
                 Stop::Usage(format!("invalid value {text:?} for --{name}: {reason}"))
             }
         })?;
     }
-    if given.take_switch("version") {
+    if values.take_bool("version") {
         return Err(Stop::Version);
     }
-    Ok(given)
+    Ok(values)
 }
 
-/// The arguments as a log may show them: without passwords.
+/// The arguments with all passwords redacted, for logging.
 pub fn visible(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
     redact::arguments(arguments)
 }
 
-/// Rewrites the arguments to `--name=value`, and returns the first word that is no flag.
+/// Rewrites the flags to `--name=value`. Also returns the first argument that is not a flag.
 ///
-/// Unknown flags pass unchanged, and clap refuses them.
-fn normalise(
+/// Unknown flags are passed on for clap to reject.
+fn normalize(
     arguments: impl IntoIterator<Item = OsString>,
     quote: &impl Fn(&OsStr) -> String,
 ) -> Result<(Vec<String>, Option<String>), Stop> {
@@ -99,88 +86,89 @@ fn normalise(
             return Err(Stop::Usage(format!("bad flag syntax: {}", quote(argument.as_ref()))));
         }
         let is_option = !flag.contains('=') && options::names().any(|name| name == flag);
-        // A switch needs no value, but many write one as if it did.
+        // A boolean flag needs no value, but `--flag true` is common enough to accept.
         let is_value = |next: &Result<String, Stop>| {
-            let is_truth = matches!(next.as_deref(), Ok("true" | "false"));
-            is_option && (is_truth || options::kind(flag) != Kind::Switch)
+            let is_bool = matches!(next.as_deref(), Ok("true" | "false"));
+            is_option && (is_bool || options::kind(flag) != Kind::Bool)
         };
         let token = match arguments.next_if(is_value).transpose()? {
             Some(value) => format!("--{flag}={value}"),
             None if flag == "h" => "--help".to_owned(),
             None => format!("--{flag}"),
         };
-        add_up(&mut tokens, token);
+        push_flag(&mut tokens, token);
     }
     Ok((tokens, None))
 }
 
-/// Adds a flag to those before it. Of most flags, the last one counts, but feature gates add up.
-fn add_up(tokens: &mut Vec<String>, token: String) {
+/// Appends a flag. If a flag is repeated, the last value wins, except that `--feature-gates`
+/// accumulates.
+fn push_flag(tokens: &mut Vec<String>, token: String) {
     const GATES: &str = "--feature-gates=";
-    let before = tokens.iter_mut().find(|before| before.starts_with(GATES));
-    match (before, token.strip_prefix(GATES)) {
-        (Some(before), Some(gates)) => {
-            before.push(',');
-            before.push_str(gates);
+    let earlier = tokens.iter_mut().find(|earlier| earlier.starts_with(GATES));
+    match (earlier, token.strip_prefix(GATES)) {
+        (Some(earlier), Some(gates)) => {
+            earlier.push(',');
+            earlier.push_str(gates);
         }
         _ => tokens.push(token),
     }
 }
 
-/// The options in clap's form.
-fn command() -> Command {
-    let shown = KNOWN.iter().map(|option| {
-        argument(option.name, option.place.kind())
-            .help(option.help)
+/// The server's flags as a clap command, which is also the root of the command tree.
+pub(crate) fn command() -> Command {
+    let shown = table::options().map(|option| {
+        argument(option.name, option.field.kind())
+            .help(help_text(option))
             .help_heading(option.group)
-            .default_value_if_shown(option.default)
     });
     let hidden = options::names()
-        .filter(|name| !KNOWN.iter().any(|option| option.name == *name))
-        .map(|name| argument(name, options::kind(name)).hide(true));
+        .filter(|name| !table::options().any(|option| option.name == *name))
+        .map(|name| {
+            let argument = argument(name, options::kind(name)).hide(true);
+            match options::look_up(name) {
+                Some(Support::NoEffect(option)) => argument.help(option.reason),
+                _ => argument,
+            }
+        });
     Command::new("revd")
-        .args_override_self(true)
         .disable_version_flag(true)
-        .override_usage("revd [--flag value | --flag=value ...]\n       revd COMMAND [--help]")
-        .about(
-            "revd is a strongly consistent key-value store that speaks etcd's v3 API. Without any \
-             flag it\nserves clients at http://localhost:2379, and keeps its data in default.revd.",
+        .override_usage(
+            "revd [--flag value | --flag=value ...]\n       revd <COMMAND> [ARGUMENTS]\n       \
+             revd help [COMMAND]",
         )
-        .help_template(format!(
-            "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{COMMANDS}\n{{all-args}}{{after-help}}"
-        ))
-        .after_help(forms())
+        .about(
+            "revd is a strongly consistent key-value store that implements the etcd v3 API. \
+             Without a command, it runs a cluster member. By default, that member serves clients \
+             at http://localhost:2379 and stores its data in ./default.revd.",
+        )
+        .after_help(epilogue())
         .args(shown)
         .args(hidden)
 }
 
-/// The end of the help: how values are written, and where else they may come from.
-fn forms() -> String {
-    let rows = FORMS
+/// The help of one flag. The default is only part of the text: if clap knew it, every option would
+/// appear to be set.
+fn help_text(option: &OptionSpec) -> String {
+    let default = match option.default {
+        "" => String::new(),
+        default => format!(" [default: {default}]"),
+    };
+    let marker = if option.is_revd_only { " [revd only]" } else { "" };
+    format!("{}{default}{marker}", option.help)
+}
+
+/// The end of the help: value formats, environment variables and the configuration file.
+fn epilogue() -> String {
+    let rows = FORMATS
         .iter()
-        .map(|(_, name, form, example)| format!("  {name:<7} {form}, such as {example}\n"));
+        .map(|(_, name, format, example)| format!("  {name:<9} {format}, such as {example}\n"));
     format!(
-        "Values:\n{}\nEach flag can also be set by an environment variable: ETCD_ and the name in \
-         capitals, with _ for -,\nas in ETCD_DATA_DIR; or in the file that --config-file names. \
-         etcd's other flags are accepted, too.\n",
+        "Value formats:\n{}\nA flag can also be set with an environment variable (ETCD_DATA_DIR \
+         for --data-dir), or in the file given by --config-file. etcd flags that are not listed \
+         here are accepted too: they are former names, or have no effect.\n",
         rows.collect::<String>()
     )
-}
-
-trait ShowDefault {
-    fn default_value_if_shown(self, text: &'static str) -> Self;
-}
-
-impl ShowDefault for Arg {
-    /// The default is only a part of the help text. If clap knew it, an option that was not given
-    /// would look as if it was.
-    fn default_value_if_shown(self, text: &'static str) -> Arg {
-        if text.is_empty() {
-            return self;
-        }
-        let help = self.get_help().map(ToString::to_string).unwrap_or_default();
-        self.help(format!("{help} [default: {text}]"))
-    }
 }
 
 fn argument(name: &'static str, kind: Kind) -> Arg {
@@ -188,14 +176,14 @@ fn argument(name: &'static str, kind: Kind) -> Arg {
         .long(name)
         .action(ArgAction::Set)
         .require_equals(true)
-        .value_name(value::form(kind).0);
+        .value_name(value::format_of(kind).0);
     match kind {
-        Kind::Switch => argument.num_args(0..=1).default_missing_value("true"),
+        Kind::Bool => argument.num_args(0..=1).default_missing_value("true"),
         _ => argument,
     }
 }
 
-/// clap's message without its hints, which describe another syntax.
+/// clap's error message without the usage and the hints, which describe clap's syntax.
 fn message(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let lines: Vec<&str> = text.lines().take_while(|line| !line.starts_with("Usage:")).collect();
@@ -206,16 +194,10 @@ fn message(error: &clap::Error) -> String {
     lines.trim_end().to_owned()
 }
 
-/// The line that shows how to call the program.
+/// The usage lines, which are printed after an invalid flag.
 #[must_use]
 pub fn usage() -> String {
     format!("{}\n", command().render_usage())
-}
-
-/// The help: all flags.
-#[must_use]
-pub fn help() -> String {
-    command().render_help().to_string()
 }
 
 /// The text of `--version`: revd's own version first, then etcd's four lines.

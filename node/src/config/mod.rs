@@ -1,32 +1,38 @@
-//! Reads the settings at the start: etcd's flags and `ETCD_*` variables, or a configuration file.
+//! Reads the configuration from etcd's flags and `ETCD_*` environment variables, or from a
+//! configuration file.
 //!
-//! The checks come in etcd's order, because scripts rely on the exit codes: first the syntax and
-//! the value of every flag (exit 2), then words that are no flags (1), `--version` (0), the
-//! environment (1), and the rules between options (1). If a flag and a variable give one option
-//! different values, the start is refused, so that nobody believes in a setting without effect.
-//! With `--config-file`, only the options in the file count; flags and variables do not.
+//! The checks run in etcd's order, because scripts rely on the exit codes:
 //!
-//! The way of a value: `flags`, `environment` and `file` find it, `value` reads its text, `given`
-//! collects it under its name, `options` and `table` know its place, and `validate` assembles the
-//! settings.
+//! 1. the syntax and the value of every flag (exit code 2);
+//! 2. arguments that are not flags (1);
+//! 3. `--version` (0);
+//! 4. the environment variables (1);
+//! 5. the rules between options (1).
+//!
+//! If a flag and a variable give an option different values, startup fails, so that neither is
+//! silently ignored. With `--config-file`, the other flags and all `ETCD_*` variables are ignored.
+//!
+//! An *option* is a named setting, whatever its source. `flags`, `environment` and `file` read the
+//! three sources, `value` normalizes each value, `option_values` collects the values by name,
+//! `table` maps each option to its field, and `validate` builds and checks the [`Config`].
 
-mod accepted;
 mod discovery;
 mod environment;
 mod error;
+pub(crate) mod feature_gates;
 mod file;
+mod file_text;
 mod flags;
-mod follow;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-mod gates;
-mod given;
-mod old;
-mod options;
+pub(crate) mod legacy;
+mod migration;
+pub(crate) mod no_effect;
+mod option_values;
+pub(crate) mod options;
 mod report;
-mod table;
-mod text;
+pub(crate) mod table;
 mod validate;
 pub(crate) mod value;
 
@@ -36,31 +42,36 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 pub use error::{Error, Notice, Stop};
-pub use flags::{help, usage, version, visible};
+pub(crate) use flags::command;
+pub use flags::{usage, version, visible};
 pub use revd_server::config::{
     AutoCompaction, ClusterError, ClusterState, CompactionMode, DEFAULT_QUOTA, Discovery,
     InitialCluster, Invalid, Registry, RegistryUser, Scheme, Srv, Url, UrlError, Urls,
 };
 
+// The help also lists the subcommands, so it is rendered from the command tree.
+#[doc(no_inline)]
+pub use crate::commands::help;
+
 use crate::log;
 use environment::Variable;
-use given::Given;
+use option_values::OptionValues;
 
-/// A larger limit on requests is warned about, as in etcd.
-const LARGE_REQUEST: u32 = 10 * 1024 * 1024;
+/// A larger `--max-request-bytes` causes a warning, as in etcd.
+const RECOMMENDED_REQUEST_BYTES_MAX: u32 = 10 * 1024 * 1024;
 
-/// The settings of the process: those of its server, whose fields can be used directly, and those
-/// of its log. `Config::default()` has the values of a start without any flag.
+/// The configuration of the process: the server's settings, to which it dereferences, plus log
+/// output and memory locking. `Config::default()` is the configuration without any flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
-    /// The settings of the server.
+    /// The server's settings.
     pub server: revd_server::Config,
-    /// The level and the form of the log.
+    /// The log level and format.
     pub log: log::Settings,
-    /// Where the log goes.
+    /// Where log lines are written.
     pub log_outputs: log::Outputs,
-    /// Whether the memory of the process is locked, so that it is never paged out.
+    /// Whether to lock the process's memory, so that it is never paged out.
     pub lock_memory: bool,
 }
 
@@ -90,90 +101,92 @@ impl From<Config> for revd_server::member::Options {
     }
 }
 
-/// Settings that have passed all checks, and what is to be logged about them.
+/// A validated configuration, and the notices to log about it.
 #[derive(Debug)]
 pub struct Parsed {
-    /// The settings.
+    /// The configuration.
     pub config: Config,
-    /// The notices in the order in which they came up. The log does not exist yet while flags are
-    /// read.
+    /// The notices, in the order in which they arose. The caller logs them, because the log outputs
+    /// are not known until the configuration has been read.
     pub notices: Vec<Notice>,
 }
 
 impl Config {
-    /// Reads the settings from the arguments, without the program's name, and the environment.
+    /// Reads the configuration from the arguments (without the name of the binary), the environment
+    /// and any configuration file that they name.
     ///
     /// # Errors
-    /// [`Stop`]: the request for help, the version or a report, which is no failure; an invalid
-    /// flag; a refused setting.
+    /// A [`Stop`] if a flag or the configuration is invalid. `--help`, `--version` and
+    /// `--check-config` also return one, although they are not failures.
     pub fn read(
         arguments: impl IntoIterator<Item = OsString>,
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Parsed, Stop> {
-        let mut given = flags::parse(arguments)?;
-        let only_checks = given.take_switch("check-config");
+        let mut values = flags::parse(arguments)?;
+        let is_check_only = values.take_bool("check-config");
         let environment: Vec<(String, String)> = environment.into_iter().collect();
         let name_server = name_server(&environment).map_err(Stop::Refused)?;
         let mut notices = Vec::new();
         let variables = environment::variables(environment, &mut notices);
-        if let Some(path) = config_file(&given, &variables) {
-            let beside = beside(&given, &variables);
-            given = file::read(&path)?;
+        if let Some(path) = config_file(&values, &variables) {
+            let ignored = ignored(&values, &variables);
+            values = file::read(&path)?;
             notices.clear();
-            if !beside.is_empty() {
-                notices.push(Notice::NotCounted(beside));
+            if !ignored.is_empty() {
+                notices.push(Notice::NotCounted(ignored));
             }
         } else {
-            variables.into_iter().try_for_each(|variable| variable.add(&mut given))?;
+            variables.into_iter().try_for_each(|variable| variable.add(&mut values))?;
         }
-        notices.append(&mut given.notices);
-        let gates = gates::parse(&given, &mut notices).map_err(Stop::Refused)?;
-        let mut config = validate::assemble(&given, &gates, &mut notices)?;
+        notices.append(&mut values.notices);
+        let gates = feature_gates::parse(&values, &mut notices).map_err(Stop::Refused)?;
+        let mut config = validate::assemble(&values, &gates, &mut notices)?;
         if let Some(Discovery::Srv(srv)) = &mut config.discovery {
             srv.name_server = name_server;
         }
-        validate::complete(&mut config, &given, &mut notices);
+        validate::complete(&mut config, &values, &mut notices);
         if gates.member_local_address {
             config.peer_source_address =
                 validate::source_address(&config.initial_advertise_peer_urls);
         }
         validate::check(&config)?;
-        if only_checks {
-            return Err(Stop::Checked { report: report::table(&config, &given), notices });
+        if is_check_only {
+            return Err(Stop::Checked { report: report::table(&config, &values), notices });
         }
         Ok(Parsed { config, notices })
     }
 }
 
-/// The variable with the name server that is asked for SRV records instead of the system's.
-const NAME_SERVER: &str = "REVD_NAME_SERVER";
+/// The variable that overrides the system's DNS server for SRV lookups.
+const NAME_SERVER_VARIABLE: &str = "REVD_NAME_SERVER";
 
-/// The name server that the environment names for SRV records.
+/// The DNS server for SRV lookups, if `REVD_NAME_SERVER` is set.
 ///
 /// # Errors
-/// [`Error`]: the variable has no address.
+/// The value is not of the form `ip:port`.
 pub fn name_server(environment: &[(String, String)]) -> Result<Option<SocketAddr>, Error> {
-    let Some((name, value)) = environment.iter().find(|(name, _)| name == NAME_SERVER) else {
+    let Some((name, value)) = environment.iter().find(|(name, _)| name == NAME_SERVER_VARIABLE)
+    else {
         return Ok(None);
     };
-    let reason = "it must be ip:port, such as 127.0.0.1:5353".to_owned();
-    let refused = |_| Error::Variable { variable: name.clone(), value: value.clone(), reason };
-    value.parse().map(Some).map_err(refused)
+    let reason = "expected ip:port, such as 127.0.0.1:5353".to_owned();
+    let invalid = |_| Error::Variable { variable: name.clone(), value: value.clone(), reason };
+    value.parse().map(Some).map_err(invalid)
 }
 
 /// The option that names the configuration file.
 const CONFIG_FILE: &str = "config-file";
 
-/// The configuration file that the flag or the variable names.
-fn config_file(given: &Given, variables: &[Variable]) -> Option<PathBuf> {
-    let flag = given.text(CONFIG_FILE).filter(|path| !path.is_empty());
+/// The path in `--config-file`, or else in `ETCD_CONFIG_FILE`.
+fn config_file(values: &OptionValues, variables: &[Variable]) -> Option<PathBuf> {
+    let flag = values.text(CONFIG_FILE).filter(|path| !path.is_empty());
     let variable = variables.iter().find(|variable| variable.option == CONFIG_FILE);
-    flag.or(variable.map(|variable| value::bare(&variable.value))).map(PathBuf::from)
+    flag.or(variable.map(|variable| value::unquote(&variable.value))).map(PathBuf::from)
 }
 
-/// The flags and variables that do not count, because there is a configuration file.
-fn beside(given: &Given, variables: &[Variable]) -> Vec<String> {
-    let flags = given.iter().filter(|(name, _)| *name != CONFIG_FILE);
+/// The flags and variables that a configuration file overrides.
+fn ignored(values: &OptionValues, variables: &[Variable]) -> Vec<String> {
+    let flags = values.iter().filter(|(name, _)| *name != CONFIG_FILE);
     let flags = flags.map(|(_, value)| value.origin.to_string());
     let variables = variables.iter().filter(|variable| variable.option != CONFIG_FILE);
     flags.chain(variables.map(|variable| variable.name.clone())).collect()

@@ -1,8 +1,8 @@
-//! What an option is, and how one is looked up. The options themselves are in two tables, `table`
-//! and `accepted`.
+//! The types that describe an option, and lookup by name. The options themselves are listed in
+//! `table`, `no_effect` and `legacy`.
 //!
-//! Parser, environment, file and help read the same tables, so none of them can miss an option that
-//! another one knows.
+//! Flags, environment variables, the configuration file, the help and the flag reference all use
+//! these tables, so they always cover the same options.
 
 use std::time::Duration;
 
@@ -10,195 +10,209 @@ use revd_server::Config;
 use revd_server::auto_compaction::duration;
 use revd_server::config::{UrlError, Urls};
 
-use super::accepted::OTHERS;
-use super::old::{IGNORED, OLD_GATES, OLD_NAMES, OLD_SWITCH};
-use super::table::KNOWN;
-use super::value::{Kind, switch};
+use super::legacy::{DEBUG_FLAG, IGNORED, LEGACY_GATE_FLAGS, RENAMED};
+use super::no_effect::NO_EFFECT;
+use super::table;
+use super::value::{Kind, boolean};
 
-/// The setting that an option sets. Its type also tells how the value is read.
+/// The field of [`Config`] that an option sets. The variant also determines how the value is
+/// parsed.
 #[derive(Clone, Copy)]
-pub(crate) enum Place {
+pub(crate) enum Field {
     Text(fn(&mut Config) -> &mut String),
     Urls(fn(&mut Config) -> &mut Urls),
     List(fn(&mut Config) -> &mut Vec<String>),
-    /// A number of 32 bits, of one of the kinds that have such numbers.
+    /// A `u32`. The kind determines which units are accepted.
     Number(Kind, fn(&mut Config) -> &mut u32),
     Bytes(fn(&mut Config) -> &mut i64),
     Duration(fn(&mut Config) -> &mut Duration),
-    Switch(fn(&mut Config) -> &mut bool),
-    /// The value means something only together with other options, so `assemble` reads it.
-    Apart(Kind),
+    Bool(fn(&mut Config) -> &mut bool),
+    /// No field is set directly: other code interprets the value, usually together with other
+    /// options.
+    Custom(Kind),
 }
 
-impl Place {
+impl Field {
     pub(crate) const fn kind(self) -> Kind {
         match self {
             Self::Text(_) => Kind::Text,
             Self::Urls(_) => Kind::Urls,
             Self::List(_) => Kind::List,
-            Self::Number(kind, _) | Self::Apart(kind) => kind,
+            Self::Number(kind, _) | Self::Custom(kind) => kind,
             Self::Bytes(_) => Kind::Bytes,
             Self::Duration(_) => Kind::Duration,
-            Self::Switch(_) => Kind::Switch,
+            Self::Bool(_) => Kind::Bool,
         }
     }
 
-    /// Writes a value into the settings. Its kind has been checked before; only for URLs does this
-    /// still tell what is wrong.
+    /// Stores a normalized value in `config`. The value has been validated, so other kinds than
+    /// URLs report no error.
     pub(crate) fn set(self, config: &mut Config, text: &str) -> Result<(), UrlError> {
         match self {
-            Self::Text(place) => text.clone_into(place(config)),
-            Self::Urls(place) => *place(config) = Urls::parse(text)?,
-            Self::List(place) => {
-                *place(config) =
+            Self::Text(field) => text.clone_into(field(config)),
+            Self::Urls(field) => *field(config) = Urls::parse(text)?,
+            Self::List(field) => {
+                *field(config) =
                     text.split(',').filter(|t| !t.is_empty()).map(Into::into).collect();
             }
-            Self::Number(_, place) => replace(place(config), text.parse().ok()),
-            Self::Bytes(place) => replace(place(config), text.parse().ok()),
-            Self::Duration(place) => {
-                replace(place(config), duration(text).map(Duration::from_nanos));
+            Self::Number(_, field) => replace(field(config), text.parse().ok()),
+            Self::Bytes(field) => replace(field(config), text.parse().ok()),
+            Self::Duration(field) => {
+                replace(field(config), duration(text).map(Duration::from_nanos));
             }
-            Self::Switch(place) => replace(place(config), switch(text)),
-            Self::Apart(_) => {}
+            Self::Bool(field) => replace(field(config), boolean(text)),
+            Self::Custom(_) => {}
         }
         Ok(())
     }
 
-    /// The setting as text; `None` if it is read apart.
+    /// The field's value as text, or `None` for [`Field::Custom`].
     pub(crate) fn show(self, config: &mut Config) -> Option<String> {
         Some(match self {
-            Self::Text(place) => place(config).clone(),
-            Self::Urls(place) => place(config).to_string(),
-            Self::List(place) => place(config).join(","),
-            Self::Number(_, place) => place(config).to_string(),
-            Self::Bytes(place) => place(config).to_string(),
-            Self::Duration(place) => format!("{:?}", place(config)),
-            Self::Switch(place) => place(config).to_string(),
-            Self::Apart(_) => return None,
+            Self::Text(field) => field(config).clone(),
+            Self::Urls(field) => field(config).to_string(),
+            Self::List(field) => field(config).join(","),
+            Self::Number(_, field) => field(config).to_string(),
+            Self::Bytes(field) => field(config).to_string(),
+            Self::Duration(field) => format!("{:?}", field(config)),
+            Self::Bool(field) => field(config).to_string(),
+            Self::Custom(_) => return None,
         })
     }
 }
 
-fn replace<T>(place: &mut T, value: Option<T>) {
+fn replace<T>(field: &mut T, value: Option<T>) {
     if let Some(value) = value {
-        *place = value;
+        *field = value;
     }
 }
 
-/// An option that revd has.
-pub(crate) struct Known {
+/// An option that revd supports.
+pub(crate) struct OptionSpec {
     pub(crate) name: &'static str,
-    pub(crate) place: Place,
-    /// The default as the help shows it. The real defaults are in `Config::default()`.
+    pub(crate) field: Field,
+    /// The default as shown in the help. The effective default is in `Config::default()`.
     pub(crate) default: &'static str,
     pub(crate) group: &'static str,
     pub(crate) help: &'static str,
+    /// Whether etcd has no flag with this name.
+    pub(crate) is_revd_only: bool,
 }
 
-/// A row of the table of options.
-pub(crate) const fn known(
+impl OptionSpec {
+    /// Marks an option for which etcd has no flag.
+    pub(crate) const fn revd_only(self) -> Self {
+        Self { is_revd_only: true, ..self }
+    }
+}
+
+/// Builds a row of the option table.
+pub(crate) const fn option(
     group: &'static str,
     name: &'static str,
-    place: Place,
+    field: Field,
     default: &'static str,
     help: &'static str,
-) -> Known {
-    Known { name, place, default, group, help }
+) -> OptionSpec {
+    OptionSpec { name, field, default, group, help, is_revd_only: false }
 }
 
-/// Why revd accepts an option of etcd without doing anything for it.
+/// Why an etcd option has no effect in revd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Without {
-    /// Nothing in revd depends on it.
-    Meaning,
-    /// What it asks for is not built yet, and a member does its work without it.
-    Effect,
+pub(crate) enum NoEffect {
+    /// revd does not need it.
+    NotNeeded,
+    /// The feature is not implemented, and a member works correctly without it.
+    NotImplemented,
 }
 
-/// An option of etcd that revd accepts, as long as its value asks for nothing that matters.
-pub(crate) struct Other {
+/// An etcd option that revd accepts, but that has no effect.
+pub(crate) struct NoEffectOption {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    /// The values that ask for nothing, besides an empty one and `false`.
+    /// etcd's default, normalized. It causes no warning, and neither do `false` and an empty value.
     pub(crate) default: &'static str,
-    pub(crate) without: Without,
+    pub(crate) category: NoEffect,
+    /// Why the option has no effect, for the flag reference.
+    pub(crate) reason: &'static str,
 }
 
-/// What the table says about a name.
+/// How revd treats an option.
 #[derive(Clone, Copy)]
-pub(crate) enum Standing {
-    /// An option that revd has.
-    Known(&'static Known),
-    /// An option of etcd that revd accepts.
-    Other(&'static Other),
-    /// A switch that etcd itself accepts and ignores.
+pub(crate) enum Support {
+    /// The option has an effect.
+    Supported(&'static OptionSpec),
+    /// The option is accepted, with a warning unless it has its default value.
+    NoEffect(&'static NoEffectOption),
+    /// The option is a boolean flag that etcd also ignores.
     Ignored,
 }
 
-impl Standing {
+impl Support {
     pub(crate) fn kind(self) -> Kind {
         match self {
-            Self::Known(option) => option.place.kind(),
-            Self::Other(option) => option.kind,
-            Self::Ignored => Kind::Switch,
+            Self::Supported(option) => option.field.kind(),
+            Self::NoEffect(option) => option.kind,
+            Self::Ignored => Kind::Bool,
         }
     }
 }
 
-/// Looks up the name of an option.
-pub(crate) fn look_up(name: &str) -> Option<Standing> {
-    let known = KNOWN.iter().find(|option| option.name == name).map(Standing::Known);
-    let other = || OTHERS.iter().find(|option| option.name == name).map(Standing::Other);
-    known.or_else(other).or_else(|| IGNORED.contains(&name).then_some(Standing::Ignored))
+/// Looks up an option by its current name.
+pub(crate) fn look_up(name: &str) -> Option<Support> {
+    let supported = table::options().find(|option| option.name == name).map(Support::Supported);
+    let no_effect = || NO_EFFECT.iter().find(|option| option.name == name).map(Support::NoEffect);
+    supported.or_else(no_effect).or_else(|| IGNORED.contains(&name).then_some(Support::Ignored))
 }
 
-/// What an option of an earlier etcd is called today.
-pub(crate) enum Today {
-    /// The option has this name.
+/// What replaces an option of an earlier etcd release.
+pub(crate) enum Replacement {
+    /// The option with this name.
     Option(&'static str),
-    /// The option is a feature gate of this name.
+    /// The feature gate with this name.
     Gate(&'static str),
-    /// If the switch is on, it gives this option this value.
+    /// An option and the value that it gets if the legacy flag is true.
     Value(&'static str, &'static str),
 }
 
-/// Looks up a name that an earlier etcd had.
-pub(crate) fn today(name: &str) -> Option<Today> {
+/// The replacement for a legacy name, or `None` if `name` is not one.
+pub(crate) fn replacement(name: &str) -> Option<Replacement> {
     let find = |pairs: &[(&str, &'static str)]| {
         pairs.iter().find(|(old, _)| *old == name).map(|(_, new)| *new)
     };
-    let (switch, option, value) = OLD_SWITCH;
-    if name == switch {
-        return Some(Today::Value(option, value));
+    let (flag, option, value) = DEBUG_FLAG;
+    if name == flag {
+        return Some(Replacement::Value(option, value));
     }
-    find(OLD_NAMES).map(Today::Option).or_else(|| find(OLD_GATES).map(Today::Gate))
+    find(RENAMED)
+        .map(Replacement::Option)
+        .or_else(|| find(LEGACY_GATE_FLAGS).map(Replacement::Gate))
 }
 
-/// The kind of an option's value, whether its name is of today or of an earlier etcd.
+/// The kind of an option's value. `name` may be a legacy name.
 pub(crate) fn kind(name: &str) -> Kind {
-    match today(name) {
-        Some(Today::Gate(_) | Today::Value(..)) => Kind::Switch,
-        Some(Today::Option(name)) => kind(name),
-        None => look_up(name).map_or(Kind::Text, Standing::kind),
+    match replacement(name) {
+        Some(Replacement::Gate(_) | Replacement::Value(..)) => Kind::Bool,
+        Some(Replacement::Option(name)) => kind(name),
+        None => look_up(name).map_or(Kind::Text, Support::kind),
     }
 }
 
-/// The environment variable of an option.
+/// The name of the environment variable for an option.
 pub(crate) fn variable(name: &str) -> String {
     format!("ETCD_{}", name.to_uppercase().replace('-', "_"))
 }
 
-/// All names of the tables, those of earlier releases of etcd included.
+/// The names of all accepted options, including legacy names.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    let old = OLD_NAMES.iter().chain(OLD_GATES).map(|(old, _)| *old);
-    let others = OTHERS.iter().map(|option| option.name);
-    KNOWN
-        .iter()
+    let old = RENAMED.iter().chain(LEGACY_GATE_FLAGS).map(|(old, _)| *old);
+    let no_effect = NO_EFFECT.iter().map(|option| option.name);
+    table::options()
         .map(|option| option.name)
-        .chain(others)
+        .chain(no_effect)
         .chain(IGNORED.iter().copied())
         .chain(old)
-        .chain([OLD_SWITCH.0])
+        .chain([DEBUG_FLAG.0])
 }
 
 #[cfg(test)]
@@ -215,8 +229,8 @@ mod tests {
     }
 
     #[test]
-    fn old_names_lead_to_options() {
-        for (old, new) in OLD_NAMES {
+    fn renamed_options_have_an_existing_replacement() {
+        for (old, new) in RENAMED {
             assert!(look_up(old).is_none(), "{old}");
             assert!(look_up(new).is_some(), "{old} leads to {new}, which is no option");
         }
@@ -231,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_follow_the_names() {
+    fn variable_names_are_derived_from_option_names() {
         assert_eq!(variable("listen-client-urls"), "ETCD_LISTEN_CLIENT_URLS");
     }
 }

@@ -1,31 +1,30 @@
-//! `--check-config`: what a start would use, and where each value comes from.
+//! The `--check-config` report: the effective value of each option, and where it comes from.
 
 use revd_server::fields::redact;
 
 use super::Config;
-use super::given::Given;
-use super::table::KNOWN;
+use super::option_values::OptionValues;
+use super::table;
 
-/// One line for each option: its name, its value, and who has set it.
-pub(crate) fn table(config: &Config, given: &Given) -> String {
+/// Formats one line for each option: its name, value and origin.
+pub(crate) fn table(config: &Config, values: &OptionValues) -> String {
     let mut config = config.clone();
     let default = &mut Config::default();
-    let rows: Vec<(&str, String, String)> = KNOWN
-        .iter()
+    let rows: Vec<(&str, String, String)> = table::options()
         .filter(|option| !matches!(option.name, "check-config" | "version" | "config-file"))
         .map(|option| {
-            let shown = option.place.show(&mut config.server);
-            let is_default = shown == option.place.show(&mut default.server);
-            let apart = || match option.name {
+            let shown = option.field.show(&mut config.server);
+            let is_default = shown == option.field.show(&mut default.server);
+            let custom = || match option.name {
                 "data-dir" => config.data_dir.display().to_string(),
-                name => given.text(name).unwrap_or(option.default).to_owned(),
+                name => values.text(name).unwrap_or(option.default).to_owned(),
             };
-            let origin = match given.origin(option.name) {
+            let origin = match values.origin(option.name) {
                 Some(origin) => origin.to_string(),
                 None if is_default && option.name != "data-dir" => "default".to_owned(),
-                None => "follows from other options".to_owned(),
+                None => "derived from other options".to_owned(),
             };
-            let shown = shown.unwrap_or_else(apart);
+            let shown = shown.unwrap_or_else(custom);
             (option.name, redact::value(option.name, &shown).into_owned(), origin)
         })
         .collect();

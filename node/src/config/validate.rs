@@ -1,4 +1,5 @@
-//! Assembles the settings from the options, and checks the rules between them.
+//! Builds the [`Config`] from the option values, derives missing settings, and validates the
+//! result.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::PathBuf;
@@ -6,67 +7,67 @@ use std::time::Duration;
 
 use revd_server::config::{InitialCluster, Spans};
 
-use super::gates::Gates;
-use super::given::{Given, Origin};
-use super::options::{self, Other, Standing, Without};
-use super::table::KNOWN;
+use super::feature_gates::FeatureGates;
+use super::option_values::{OptionValues, Origin};
+use super::options::{self, NoEffect, NoEffectOption, Support};
+use super::table;
 use super::{
-    AutoCompaction, ClusterState, CompactionMode, Config, Error, LARGE_REQUEST, Notice, Stop, Url,
-    Urls, discovery, follow, value,
+    AutoCompaction, ClusterState, CompactionMode, Config, Error, Notice,
+    RECOMMENDED_REQUEST_BYTES_MAX, Stop, Url, Urls, discovery, migration, value,
 };
 use crate::log;
 
-/// Builds the settings from the given options and the defaults.
+/// Applies the option values to the default configuration.
 pub(crate) fn assemble(
-    given: &Given,
-    gates: &Gates,
+    values: &OptionValues,
+    gates: &FeatureGates,
     notices: &mut Vec<Notice>,
 ) -> Result<Config, Stop> {
-    let refused = |error| Stop::Refused(error);
-    if let Some(other) = given.text("proxy").filter(|proxy| !matches!(*proxy, "" | "off")) {
-        return Err(refused(Error::Proxy(other.to_owned())));
+    let reject = |error| Stop::Refused(error);
+    if let Some(other) = values.text("proxy").filter(|proxy| !matches!(*proxy, "" | "off")) {
+        return Err(reject(Error::Proxy(other.to_owned())));
     }
     let mut config = Config::default();
-    for option in KNOWN {
-        if let Some(text) = given.text(option.name) {
-            option.place.set(&mut config, text).map_err(|error| refused(error.into()))?;
+    for option in table::options() {
+        if let Some(text) = values.text(option.name) {
+            option.field.set(&mut config, text).map_err(|error| reject(error.into()))?;
         }
     }
-    config.initial_cluster = value::members(&config.initial_cluster);
-    notices.extend(without_effect(given));
-    keep_defaults(&mut config, given);
-    config.data_dir = data_dir(given, &config.name, notices);
-    config.wal_dir = given.text("wal-dir").filter(|path| !path.is_empty()).map(PathBuf::from);
-    if given.text("initial-cluster-state") == Some("existing") {
+    config.initial_cluster = value::normalize_cluster(&config.initial_cluster);
+    notices.extend(no_effect_notice(values));
+    replace_zeros_with_defaults(&mut config, values);
+    config.data_dir = data_dir(values, &config.name, notices);
+    config.wal_dir = values.text("wal-dir").filter(|path| !path.is_empty()).map(PathBuf::from);
+    if values.text("initial-cluster-state") == Some("existing") {
         config.initial_cluster_state = ClusterState::Existing;
     }
-    config.discovery = discovery::assemble(given).map_err(refused)?;
-    config.registry_user = discovery::user(given).map_err(refused)?;
-    config.follow = follow::assemble(given).map_err(refused)?;
-    config.log = logging(given).map_err(refused)?;
-    config.log_outputs = log_outputs(given).map_err(|error| refused(error.into()))?;
-    config.extensive_metrics = match given.text("metrics") {
+    config.discovery = discovery::assemble(values).map_err(reject)?;
+    config.registry_user = discovery::user(values).map_err(reject)?;
+    config.follow = migration::assemble(values).map_err(reject)?;
+    config.log = logging(values).map_err(reject)?;
+    config.log_outputs = log_outputs(values).map_err(|error| reject(error.into()))?;
+    config.extensive_metrics = match values.text("metrics") {
         None | Some("basic") => false,
         Some("extensive") => true,
-        Some(other) => return Err(refused(Error::Metrics(other.to_owned()))),
+        Some(other) => return Err(reject(Error::Metrics(other.to_owned()))),
     };
     config.lease_checkpoint |= gates.lease_checkpoint;
-    config.lock_memory = given.is_on("memory-mlock");
-    let hash_check = given.text("compact-hash-check-time").and_then(value::time);
+    config.lock_memory = values.is_on("memory-mlock");
+    let hash_check = values.text("compact-hash-check-time").and_then(value::duration_nanos);
     if let Some(nanoseconds @ 1..) = hash_check {
         config.comparison_interval =
             config.comparison_interval.min(Duration::from_nanos(nanoseconds));
     }
-    config.spans = spans(given);
+    config.spans = spans(values);
     if let Some(spans) = config.spans.as_ref().filter(|spans| spans.sampling_rate > 1_000_000) {
-        return Err(refused(Error::SamplingRate(spans.sampling_rate)));
+        return Err(reject(Error::SamplingRate(spans.sampling_rate)));
     }
-    config.auto_compaction = auto_compaction(given).map_err(refused)?;
+    config.auto_compaction = auto_compaction(values).map_err(reject)?;
     Ok(config)
 }
 
-/// Puts back the defaults where 0 means them, as in etcd.
-fn keep_defaults(config: &mut Config, given: &Given) {
+/// Restores the default of the options for which 0 means "default", as in etcd.
+fn replace_zeros_with_defaults(config: &mut Config, values: &OptionValues) {
     let default = revd_server::Config::default();
     if config.warning_request.is_zero() {
         config.warning_request = default.warning_request;
@@ -74,8 +75,8 @@ fn keep_defaults(config: &mut Config, given: &Given) {
     if config.checkpoint_entries == 0 {
         config.checkpoint_entries = default.checkpoint_entries;
     }
-    // A flag with 0 is refused later on.
-    let validity = given.origin("self-signed-cert-validity");
+    // Only in a file does 0 mean the default. As a flag or a variable, it is rejected later.
+    let validity = values.origin("self-signed-cert-validity");
     if config.self_signed_cert_validity == 0 && matches!(validity, Some(Origin::Key { .. })) {
         config.self_signed_cert_validity = default.self_signed_cert_validity;
     }
@@ -87,29 +88,31 @@ fn keep_defaults(config: &mut Config, given: &Given) {
     }
 }
 
-/// The option with this name, if revd does nothing for it and the value asks for something.
-fn without(name: &str, text: &str) -> Option<&'static Other> {
-    let Some(Standing::Other(option)) = options::look_up(name) else { return None };
-    let asks = !matches!(text, "" | "false") && text != option.default;
-    asks.then_some(option)
+/// The option `name`, if it has no effect and `text` is not its default value.
+fn no_effect_option(name: &str, text: &str) -> Option<&'static NoEffectOption> {
+    let Some(Support::NoEffect(option)) = options::look_up(name) else { return None };
+    let is_changed = !matches!(text, "" | "false") && text != option.default;
+    is_changed.then_some(option)
 }
 
-/// Tells once which options have no effect.
-fn without_effect(given: &Given) -> Option<Notice> {
-    let names = |what: Without| -> Vec<String> {
-        let of = |name: &str, text: &str| without(name, text).is_some_and(|o| o.without == what);
-        let options = given.iter().filter(|(name, value)| of(name, &value.text));
+/// One notice that lists all options that are set but have no effect.
+fn no_effect_notice(values: &OptionValues) -> Option<Notice> {
+    let names = |category: NoEffect| -> Vec<String> {
+        let is_match = |name: &str, text: &str| {
+            no_effect_option(name, text).is_some_and(|o| o.category == category)
+        };
+        let options = values.iter().filter(|(name, value)| is_match(name, &value.text));
         options.map(|(_, value)| value.origin.to_string()).collect()
     };
-    let (meaningless, not_built) = (names(Without::Meaning), names(Without::Effect));
+    let (meaningless, not_built) = (names(NoEffect::NotNeeded), names(NoEffect::NotImplemented));
     let is_any = !meaningless.is_empty() || !not_built.is_empty();
     is_any.then_some(Notice::WithoutEffect { meaningless, not_built })
 }
 
-fn spans(given: &Given) -> Option<Spans> {
-    let text = |name, default: &str| given.text(name).unwrap_or(default).to_owned();
-    let rate = given.text("distributed-tracing-sampling-rate").and_then(|rate| rate.parse().ok());
-    given.is_on("enable-distributed-tracing").then(|| Spans {
+fn spans(values: &OptionValues) -> Option<Spans> {
+    let text = |name, default: &str| values.text(name).unwrap_or(default).to_owned();
+    let rate = values.text("distributed-tracing-sampling-rate").and_then(|rate| rate.parse().ok());
+    values.is_on("enable-distributed-tracing").then(|| Spans {
         address: text("distributed-tracing-address", "localhost:4317"),
         service_name: text("distributed-tracing-service-name", "etcd"),
         instance_id: text("distributed-tracing-instance-id", ""),
@@ -117,21 +120,21 @@ fn spans(given: &Given) -> Option<Spans> {
     })
 }
 
-fn auto_compaction(given: &Given) -> Result<AutoCompaction, Error> {
+fn auto_compaction(values: &OptionValues) -> Result<AutoCompaction, Error> {
     let default = AutoCompaction::default();
-    let mode = given.text("auto-compaction-mode").unwrap_or(default.mode.as_str());
-    // An empty text means the default.
-    let retention = given.text("auto-compaction-retention").filter(|text| !text.is_empty());
+    let mode = values.text("auto-compaction-mode").unwrap_or(default.mode.as_str());
+    // An empty value means the default.
+    let retention = values.text("auto-compaction-retention").filter(|text| !text.is_empty());
     let retention = retention.unwrap_or(&default.retention);
     let mode = CompactionMode::parse(&mode.to_lowercase())
         .ok_or_else(|| Error::CompactionMode(mode.to_owned()))?;
     AutoCompaction::new(mode, retention)
-        .or_else(|| AutoCompaction::new(mode, &format!("{}ns", value::time(retention)?)))
+        .or_else(|| AutoCompaction::new(mode, &format!("{}ns", value::duration_nanos(retention)?)))
         .ok_or_else(|| Error::Retention(retention.to_owned()))
 }
 
-fn data_dir(given: &Given, name: &str, notices: &mut Vec<Notice>) -> PathBuf {
-    match given.text("data-dir").filter(|path| !path.is_empty()) {
+fn data_dir(values: &OptionValues, name: &str, notices: &mut Vec<Notice>) -> PathBuf {
+    match values.text("data-dir").filter(|path| !path.is_empty()) {
         Some(path) => PathBuf::from(path),
         None => {
             let path = format!("{name}.revd");
@@ -141,24 +144,25 @@ fn data_dir(given: &Given, name: &str, notices: &mut Vec<Notice>) -> PathBuf {
     }
 }
 
-fn log_outputs(given: &Given) -> Result<log::Outputs, log::InvalidOutputs> {
-    let outputs = log::Outputs::parse(given.text("log-outputs").unwrap_or_default())?;
-    if !given.is_on("enable-log-rotation") {
+fn log_outputs(values: &OptionValues) -> Result<log::Outputs, log::InvalidOutputs> {
+    let outputs = log::Outputs::parse(values.text("log-outputs").unwrap_or_default())?;
+    if !values.is_on("enable-log-rotation") {
         return Ok(outputs);
     }
-    outputs.rotated(given.text("log-rotation-config-json").unwrap_or("{}"))
+    outputs.rotated(values.text("log-rotation-config-json").unwrap_or("{}"))
 }
 
-fn logging(given: &Given) -> Result<log::Settings, Error> {
-    // capnslog was the logger of etcd 3.4. What it asks for, lines of text, is --log-format now.
-    if let Some(logger) = given.text("logger").filter(|name| !matches!(*name, "zap" | "capnslog")) {
+fn logging(values: &OptionValues) -> Result<log::Settings, Error> {
+    // capnslog was etcd 3.4's logger. It is accepted, but only `--log-format` selects text lines.
+    if let Some(logger) = values.text("logger").filter(|name| !matches!(*name, "zap" | "capnslog"))
+    {
         return Err(Error::Logger(logger.to_owned()));
     }
     let mut settings = log::Settings::default();
-    if let Some(level) = given.text("log-level").and_then(|text| text.parse().ok()) {
+    if let Some(level) = values.text("log-level").and_then(|text| text.parse().ok()) {
         settings.level = level;
     }
-    if let Some(format) = given.text("log-format") {
+    if let Some(format) = values.text("log-format") {
         settings.format = match format {
             "json" => log::Format::Json,
             "console" => log::Format::Console,
@@ -168,7 +172,7 @@ fn logging(given: &Given) -> Result<log::Settings, Error> {
     Ok(settings)
 }
 
-/// The rules for the settings, in etcd's order.
+/// Validates the configuration, in the same order as etcd.
 pub(crate) fn check(config: &Config) -> Result<(), Stop> {
     for (name, urls) in [
         ("listen-peer-urls", &config.listen_peer_urls),
@@ -184,25 +188,25 @@ pub(crate) fn check(config: &Config) -> Result<(), Stop> {
     config.check_timing().map_err(|invalid| Stop::Refused(invalid.into()))
 }
 
-/// Completes settings that follow from others: the URLs to advertise from those to listen on, and
-/// the initial cluster of a member that names no other.
-pub(crate) fn complete(config: &mut Config, given: &Given, notices: &mut Vec<Notice>) {
+/// Derives the settings that were not given: the advertised URLs from the listen URLs, and the
+/// initial cluster from the member's own name and peer URLs.
+pub(crate) fn complete(config: &mut Config, values: &OptionValues, notices: &mut Vec<Notice>) {
     let (default, config) = (revd_server::Config::default(), &mut config.server);
     let host = std::cell::OnceCell::new();
-    let host_of =
-        |url: &Url| if is_everywhere(url) { *host.get_or_init(default_host) } else { None };
-    // Where nothing is said, the listeners tell. Where the default is written out, it still cannot
-    // be meant for a listener on all addresses.
-    let is_open = |name, urls: &Urls, default: &Urls, listen: &Urls| {
-        !given.has(name) || (urls == default && listen.iter().any(is_everywhere))
+    let host_of = |url: &Url| if is_wildcard(url) { *host.get_or_init(default_host) } else { None };
+    // An advertised URL is derived if it is not set. It is also derived if it is set to the default
+    // (localhost) while the listener has a wildcard address, which cannot be intended.
+    let must_derive = |name, urls: &Urls, default: &Urls, listen: &Urls| {
+        !values.has(name) || (urls == default && listen.iter().any(is_wildcard))
     };
-    let (urls, usual) = (&config.advertise_client_urls, &default.advertise_client_urls);
-    if is_open("advertise-client-urls", urls, usual, &config.listen_client_urls) {
+    let (urls, default_urls) = (&config.advertise_client_urls, &default.advertise_client_urls);
+    if must_derive("advertise-client-urls", urls, default_urls, &config.listen_client_urls) {
         config.advertise_client_urls = reachable(&config.listen_client_urls, host_of);
     }
-    let (urls, usual) = (&config.initial_advertise_peer_urls, &default.initial_advertise_peer_urls);
-    if is_open("initial-advertise-peer-urls", urls, usual, &config.listen_peer_urls) {
-        let listed = given.text("initial-cluster").and_then(|text| own_urls(text, &config.name));
+    let (urls, default_urls) =
+        (&config.initial_advertise_peer_urls, &default.initial_advertise_peer_urls);
+    if must_derive("initial-advertise-peer-urls", urls, default_urls, &config.listen_peer_urls) {
+        let listed = values.text("initial-cluster").and_then(|text| own_urls(text, &config.name));
         config.initial_advertise_peer_urls =
             listed.unwrap_or_else(|| reachable(&config.listen_peer_urls, host_of));
     }
@@ -212,24 +216,25 @@ pub(crate) fn complete(config: &mut Config, given: &Given, notices: &mut Vec<Not
     if config.name == default.name {
         notices.push(Notice::DefaultName);
     }
-    if !given.has("initial-cluster") {
+    if !values.has("initial-cluster") {
         let entries = config.initial_advertise_peer_urls.iter();
         let entries: Vec<String> = entries.map(|url| format!("{}={url}", config.name)).collect();
         config.initial_cluster = entries.join(",");
     }
-    if config.max_request_bytes > LARGE_REQUEST {
+    if config.max_request_bytes > RECOMMENDED_REQUEST_BYTES_MAX {
         notices.push(Notice::LargeRequests(config.max_request_bytes));
     }
 }
 
-/// The first advertised IP address that other machines can reach, as etcd chooses it.
+/// The source address for peer connections: as in etcd, the first advertised IP address that is
+/// neither loopback nor a wildcard.
 pub(crate) fn source_address(advertised: &Urls) -> Option<IpAddr> {
     let mut addresses = advertised.iter().filter_map(|url| url.host().parse::<IpAddr>().ok());
     addresses.find(|address| !address.is_loopback() && !address.is_unspecified())
 }
 
-/// Whether a listener takes connections for all addresses of the machine.
-fn is_everywhere(url: &Url) -> bool {
+/// Whether the URL has a wildcard address, which listens on all interfaces.
+fn is_wildcard(url: &Url) -> bool {
     matches!(url.host(), "0.0.0.0" | "::")
 }
 
@@ -239,24 +244,24 @@ fn own_urls(cluster: &str, name: &str) -> Option<Urls> {
     cluster.iter().find(|(member, _)| *member == name).map(|(_, urls)| urls.clone())
 }
 
-/// The URLs under which others reach these listeners. Those that only this machine reaches are left
-/// out if there are others.
+/// The URLs to advertise for these listeners. Loopback URLs are omitted if there is any other URL.
 fn reachable(listen: &Urls, host_of: impl Fn(&Url) -> Option<IpAddr>) -> Urls {
-    let local = |url: &Url| url.listen_address().is_some_and(|address| address.ip().is_loopback());
-    let is_far = listen.iter().any(|url| !local(url));
-    let urls = listen.iter().filter(|url| !is_far || !local(url));
+    let is_loopback =
+        |url: &Url| url.listen_address().is_some_and(|address| address.ip().is_loopback());
+    let has_external = listen.iter().any(|url| !is_loopback(url));
+    let urls = listen.iter().filter(|url| !has_external || !is_loopback(url));
     let urls = urls.map(|url| match host_of(url) {
         Some(host) => url.at(host, url.port()),
-        // Without any route, nobody else reaches this machine.
-        None if is_everywhere(url) => url.at(Ipv4Addr::LOCALHOST.into(), url.port()),
+        // Without a default route, fall back to loopback.
+        None if is_wildcard(url) => url.at(Ipv4Addr::LOCALHOST.into(), url.port()),
         None => url.clone(),
     });
     Urls::from(urls.collect::<Vec<Url>>())
 }
 
-/// The address that this machine uses for its default route, an IPv4 address if there is one.
+/// The local address of the default route, preferably IPv4.
 ///
-/// Connecting a UDP socket sends nothing, but makes the kernel choose the address.
+/// Connecting a UDP socket sends no packet, but makes the kernel choose the source address.
 fn default_host() -> Option<IpAddr> {
     [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")].iter().find_map(
         |(local, remote)| {

@@ -1,4 +1,4 @@
-//! The bytes of a log line.
+//! Encodes a `tracing` event as a log line in the JSON or console format.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -10,11 +10,11 @@ use tracing::field::{Field, Visit};
 
 use super::{Format, Level};
 
-/// The limit for the message and for each text field. Many fields quote what a client has sent.
+/// The length limit for the message and for each text field. Many fields quote client input.
 const TEXT_BYTES_MAX: usize = 4 * 1024;
 
-/// The limit for a field that is JSON already, such as the command line. A longer one is logged as
-/// truncated text.
+/// The length limit for a field that is already JSON, such as the command line. A longer one is
+/// logged as truncated text.
 const JSON_BYTES_MAX: usize = 16 * 1024;
 
 /// Appends a JSON string.
@@ -36,7 +36,7 @@ pub(crate) fn string(line: &mut Vec<u8>, text: &str) {
     line.push(b'"');
 }
 
-/// The fields of an event, as the inside of a JSON object, and its message.
+/// An event's message, and its fields encoded as a JSON object without the braces.
 #[derive(Debug, Default)]
 pub(crate) struct Fields {
     pub(crate) message: String,
@@ -55,8 +55,8 @@ impl Fields {
         self.json.push(b':');
     }
 
-    /// The fields of an event. The names of members come last, so that etcd's fields keep their
-    /// order.
+    /// Encodes the fields of `event`. Member names are appended last, so that etcd's fields keep
+    /// their order.
     pub(crate) fn of(event: &tracing::Event<'_>) -> Self {
         let mut fields = Self::default();
         event.record(&mut fields);
@@ -64,7 +64,8 @@ impl Fields {
         fields
     }
 
-    /// For the id of another member, adds its name: `remote-peer-name` for `remote-peer-id`.
+    /// If the field is another member's ID, adds a field with that member's name, such as
+    /// `remote-peer-name` for `remote-peer-id`.
     fn member_name(&mut self, field: &Field, value: &str) {
         let Some(role) = field.name().strip_suffix("-id") else { return };
         let is_member = ["member", "peer", "sender"].iter().any(|end| role.ends_with(end));
@@ -89,14 +90,14 @@ impl Fields {
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let mut text = String::new();
-        // Writing to a string cannot fail. If the value's own `Debug` fails, its output so far
-        // stays.
+        // Writing to a string cannot fail. If the value's `Debug` implementation fails, its partial
+        // output is kept.
         let _ = fmt::write(&mut text, format_args!("{value:?}"));
         self.record_str(field, &text);
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {
-        // In this order: a truncated URL would no longer be recognized.
+        // Redact first: a truncated URL might no longer be recognized.
         let value = redact::urls(value);
         let value = truncated(&value, TEXT_BYTES_MAX);
         if field.name() == "message" {
@@ -159,7 +160,7 @@ fn redact_json(json: &mut Value) {
     }
 }
 
-/// A whole line, with the line break at its end.
+/// Encodes a complete line, including the trailing newline.
 pub(crate) fn line(
     format: Format,
     level: Level,
@@ -187,7 +188,7 @@ pub(crate) fn line(
             line.push(b'}');
         }
         Format::Console => {
-            // A line break in the message must not make it look like two lines.
+            // Escape newlines, so that one event is always one line.
             let message = fields.message.replace('\n', "\\n");
             line.extend_from_slice(
                 format!("{time}\t{}\t{caller}\t{message}", level.as_str()).as_bytes(),

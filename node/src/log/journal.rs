@@ -1,4 +1,4 @@
-//! The journal of systemd: each line of the log is an entry, with its priority.
+//! Log output to the systemd journal: each line becomes an entry with a syslog priority.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -6,35 +6,35 @@ use std::path::{Path, PathBuf};
 
 use super::Level;
 
-/// Where the journal takes entries.
-pub(crate) const SOCKET: &str = "/run/systemd/journal/socket";
+/// The socket of journald's native protocol.
+pub(crate) const SOCKET_PATH: &str = "/run/systemd/journal/socket";
 
-/// A way to the journal.
+/// A client of journald.
 #[derive(Debug)]
 pub(crate) struct Journal {
     socket: UnixDatagram,
     path: PathBuf,
-    /// The name of the program, as it was called.
+    /// The file name with which the binary was started.
     identifier: String,
 }
 
 impl Journal {
-    /// The journal behind a socket.
+    /// Checks that journald listens at `path`, and returns a client for it.
     ///
     /// # Errors
-    /// Nobody listens there.
-    pub(crate) fn at(path: &Path) -> io::Result<Journal> {
+    /// The socket does not exist, or has no listener.
+    pub(crate) fn connect(path: &Path) -> io::Result<Journal> {
         UnixDatagram::unbound()?.connect(path)?;
-        let program = std::env::args_os().next().map(PathBuf::from);
-        let name = program.as_deref().and_then(Path::file_name);
+        let binary = std::env::args_os().next().map(PathBuf::from);
+        let name = binary.as_deref().and_then(Path::file_name);
         let identifier = name.map_or("revd".into(), |name| name.to_string_lossy().into_owned());
         Ok(Journal { socket: UnixDatagram::unbound()?, path: path.to_owned(), identifier })
     }
 
-    /// Hands over a line. `caller` is the place in the source that logs it, as `dir/file.rs:line`.
+    /// Sends one log line. `caller` is its source location, as `dir/file.rs:line`.
     ///
     /// # Errors
-    /// The journal does not run, or the line is too long for it.
+    /// journald is not running, or the line is too long for a datagram.
     pub(crate) fn send(&self, level: Level, caller: &str, line: &[u8]) -> io::Result<()> {
         let package = caller.split('/').next().unwrap_or(caller);
         let fields = format!(
@@ -42,14 +42,14 @@ impl Journal {
             priority(level),
             self.identifier
         );
-        // A line has no line break but the one at its end, which also ends the field.
+        // The line's only newline is at its end, where it also terminates the `MESSAGE` field.
         let entry = [fields.as_bytes(), line].concat();
-        // With its address each time, because the journal may have been restarted.
+        // The socket is not connected, so sending continues to work after journald restarts.
         self.socket.send_to(&entry, &self.path).map(drop)
     }
 }
 
-/// The priority of syslog that etcd gives to a level.
+/// The syslog priority that etcd uses for a level.
 fn priority(level: Level) -> u8 {
     match level {
         Level::Debug => 7,
@@ -68,9 +68,9 @@ mod tests {
     fn an_entry_has_the_line_and_its_priority() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
-        assert!(Journal::at(&path).is_err(), "there is no journal yet");
+        assert!(Journal::connect(&path).is_err(), "the socket does not exist yet");
         let listener = UnixDatagram::bind(&path).unwrap();
-        let journal = Journal::at(&path).unwrap();
+        let journal = Journal::connect(&path).unwrap();
         journal.send(Level::Warn, "server/life.rs:7", b"{\"msg\":\"m\"}\n").unwrap();
         let mut entry = [0; 1024];
         let length = listener.recv(&mut entry).unwrap();

@@ -1,7 +1,8 @@
-//! The log: lines of JSON or of tab-separated text, in etcd's form, on stderr or elsewhere.
+//! Log output in etcd's JSON or tab-separated console format, to stderr, stdout, files or the
+//! systemd journal.
 //!
-//! A line has `level`, `ts`, `caller` and `msg`, then the fields in the order in which the program
-//! gives them. Events come through `tracing`, whose macros take etcd's kebab-case names as string
+//! A line has `level`, `ts`, `caller` and `msg`, followed by the event's fields in source order.
+//! Events come from `tracing`, whose macros accept etcd's kebab-case field names as string
 //! literals:
 //!
 //! ```
@@ -15,19 +16,21 @@
 //! );
 //! ```
 //!
-//! - A field that is a byte slice holds JSON that is already encoded: see [`list`].
-//! - A field `…member-id`, `…peer-id` or `…sender-id` with another member's id adds a field
-//!   `…-name` with its name to the end of the line.
-//! - A fatal line is `revd::log::fatal!`, for which `tracing` has no level.
-//! - Events of revd's crates are logged from the set level on, those of other crates only from
-//!   warnings on.
-//! - Of the lines that come from one place in the source, the first 100 in a second are written,
-//!   then every hundredth. So a flood of failures cannot fill the disk.
-//! - Audit lines are exempt from both the level and the sampling.
-//! - Messages and text fields are truncated to 4 KiB, and passwords in URLs are hidden.
+//! - A field whose value is a byte slice is treated as JSON that is already encoded; see [`list`].
+//! - If a field `…member-id`, `…peer-id` or `…sender-id` has another member's ID, a field `…-name`
+//!   with that member's name is appended to the line.
+//! - `tracing` has no fatal level; use `revd::log::fatal!`.
+//! - Events from revd's crates are logged at the configured level and above. Events from other
+//!   crates are logged only if they also have the level `warn` or above.
+//! - Lines are sampled for each callsite: the first 100 in each second are written, then every
+//!   100th. This limits how fast a flood of errors can fill the disk.
+//! - Audit log lines are written at any configured level. They are not sampled, with one exception:
+//!   a line about a denied request is sampled if it has no `count` field, because nothing else
+//!   limits the rate of such lines.
+//! - Messages and text fields are truncated to 4 KiB, and passwords in URLs are redacted.
 //!
-//! The log is a layer of `tracing-subscriber`, so other layers can be used beside it. An event that
-//! is not logged costs one comparison.
+//! [`Log`] is a `tracing-subscriber` layer, so it can be combined with other layers. A disabled
+//! event costs one comparison.
 
 mod encode;
 mod journal;
@@ -48,26 +51,26 @@ pub use revd_server::fields::{causes, list, took};
 pub use rotation::InvalidRotation;
 pub use subscriber::Log;
 
-/// How severe a line is, with etcd's names and in etcd's order.
+/// The severity of a log line, with etcd's names and order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Details for finding a fault.
+    /// Details for troubleshooting.
     Debug,
-    /// Something that an operator may want to know.
+    /// Normal operation.
     #[default]
     Info,
     /// Something is wrong, but nothing has failed.
     Warn,
-    /// A call or a task failed.
+    /// A request or a task failed.
     Error,
-    /// The program has broken a promise of its own.
+    /// An internal invariant was violated.
     Panic,
-    /// The last line of the process.
+    /// The process cannot continue, and exits.
     Fatal,
 }
 
 impl Level {
-    /// The name of the level, as it stands in a line.
+    /// The name of the level, as it appears in a log line.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -81,22 +84,22 @@ impl Level {
     }
 }
 
-/// A text is not the name of a level.
+/// The error for a string that is not the name of a log level.
 #[derive(Debug, thiserror::Error)]
-#[error("it must be debug, info, warn, error, dpanic, panic or fatal")]
+#[error("unknown log level; expected debug, info, warn, error, dpanic, panic or fatal")]
 pub struct UnknownLevel;
 
 impl FromStr for Level {
     type Err = UnknownLevel;
 
-    /// Reads a name, in any letter case.
+    /// Parses a level name, ignoring case.
     fn from_str(text: &str) -> Result<Level, UnknownLevel> {
         match text.to_ascii_lowercase().as_str() {
             "debug" => Ok(Level::Debug),
             "info" => Ok(Level::Info),
             "warn" | "warning" => Ok(Level::Warn),
             "error" => Ok(Level::Error),
-            // etcd has two levels for broken promises, and lines of neither are common.
+            // etcd has two panic levels. Both are rare, so revd does not distinguish them.
             "dpanic" | "panic" => Ok(Level::Panic),
             "fatal" => Ok(Level::Fatal),
             _ => Err(UnknownLevel),
@@ -104,34 +107,36 @@ impl FromStr for Level {
     }
 }
 
-/// The form of a line.
+/// The format of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     /// One JSON object.
     #[default]
     Json,
-    /// Columns separated by tabs, the fields as one JSON object in the last.
+    /// Tab-separated columns. The last column has the fields as one JSON object.
     Console,
 }
 
-/// What to log and how.
+/// The log level and format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The lowest level that is written.
     pub level: Level,
-    /// The form of the lines.
+    /// The format of the lines.
     pub format: Format,
 }
 
-/// Starts logging to stderr for the whole process. A second call changes nothing.
+/// Installs the global subscriber, which logs to stderr. It does nothing if one is already
+/// installed.
 pub fn start(settings: Settings) {
     install(Log::new(settings, std::io::stderr()));
 }
 
-/// As [`start`], with other places for the lines.
+/// Like [`start`], but logs to `outputs`.
 ///
 /// # Errors
-/// [`Unusable`], for the first place that cannot be opened. Then there is no log yet.
+/// [`Unusable`], for the first output that cannot be opened. No subscriber is installed in that
+/// case.
 pub fn start_with(settings: Settings, outputs: &Outputs) -> Result<(), Unusable> {
     let Sinks { journal, streams } = outputs.open()?;
     install(Log::new(settings, streams).with_journal(journal));
@@ -139,7 +144,7 @@ pub fn start_with(settings: Settings, outputs: &Outputs) -> Result<(), Unusable>
 }
 
 fn install<W: Write + Send + 'static>(log: Log<W>) {
-    // An error means that there is a log already. It stays.
+    // An error means that a subscriber is already installed, and remains in use.
     drop(tracing::subscriber::set_global_default(tracing_subscriber::registry().with(log)));
 }
 
@@ -147,7 +152,7 @@ fn install<W: Write + Send + 'static>(log: Log<W>) {
 #[doc(hidden)]
 pub const FATAL: &str = "fatal";
 
-/// Logs the last line of a process that cannot go on, with the syntax of `tracing::error!`.
+/// Logs a fatal error, with the syntax of `tracing::error!`. It does not exit the process.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! __fatal {
@@ -162,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_have_etcds_names() {
+    fn levels_parse_from_etcd_names() {
         for (text, level) in
             [("info", Level::Info), ("WARN", Level::Warn), ("dpanic", Level::Panic)]
         {

@@ -1,120 +1,120 @@
-//! Where the lines of the log go.
+//! `--log-outputs`: parses and opens the destinations of log lines.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use super::journal::{self, Journal};
-use super::rotation::{InvalidRotation, Rotated, Rotation};
+use super::rotation::{InvalidRotation, RotatingFile, Rotation};
 
-/// Where the lines of the log go: all of these places get each line. By default it is stderr alone.
+/// The destinations of log lines. Every line goes to all of them. The default is stderr.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outputs {
-    places: Vec<Place>,
+    outputs: Vec<Output>,
     rotation: Option<Rotation>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Place {
+enum Output {
     Stderr,
     Stdout,
     Journal,
     File(PathBuf),
 }
 
-/// Why a text does not say where the log goes.
+/// Why the log outputs or their rotation settings are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidOutputs {
-    /// A place is a URL of some service.
+    /// An output is a URL with a scheme other than `file`.
     #[error(
-        "{0:?} is no place for the log: it must be stderr, stdout, systemd/journal or the path of \
-         a file, such as /var/log/revd.log"
+        "{0:?} is not a valid log output; expected stderr, stdout, systemd/journal or a file \
+         path, such as /var/log/revd.log"
     )]
     Scheme(String),
-    /// There is not exactly one file to rotate.
+    /// Rotation is enabled, but the number of file outputs is not one.
     #[error(
         "log rotation needs exactly one file among the log outputs, such as /var/log/revd.log; \
-         there are {0}"
+         found {0}"
     )]
     Files(usize),
-    /// The settings of the rotation are malformed.
+    /// The rotation settings are invalid.
     #[error(transparent)]
     Rotation(#[from] InvalidRotation),
 }
 
-/// A place for the log cannot be used.
+/// A log output cannot be opened.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot write the log to {}: {source}", place.display())]
+#[error("cannot open log output {}: {source}", place.display())]
 pub struct Unusable {
     /// The path of the file, or of the journal's socket.
     pub place: PathBuf,
-    /// The error of the system.
+    /// The underlying I/O error.
     #[source]
     pub source: io::Error,
 }
 
 impl Default for Outputs {
     fn default() -> Outputs {
-        Outputs { places: vec![Place::Stderr], rotation: None }
+        Outputs { outputs: vec![Output::Stderr], rotation: None }
     }
 }
 
 impl Outputs {
-    /// Reads a list with commas, as `--log-outputs` has it: `stderr` or `default`, `stdout`,
-    /// `systemd/journal`, and paths of files. An empty text means the default.
+    /// Parses the value of `--log-outputs`: a comma-separated list of `stderr` (or `default`),
+    /// `stdout`, `systemd/journal` and file paths. An empty string means the default.
     ///
     /// # Errors
-    /// [`InvalidOutputs::Scheme`].
+    /// [`InvalidOutputs::Scheme`] for an unsupported URL.
     pub fn parse(text: &str) -> Result<Outputs, InvalidOutputs> {
-        let mut places = Vec::new();
+        let mut outputs = Vec::new();
         for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-            let place = match name.strip_prefix("file://").unwrap_or(name) {
-                "default" | "stderr" => Place::Stderr,
-                "stdout" => Place::Stdout,
-                "systemd/journal" => Place::Journal,
+            let output = match name.strip_prefix("file://").unwrap_or(name) {
+                "default" | "stderr" => Output::Stderr,
+                "stdout" => Output::Stdout,
+                "systemd/journal" => Output::Journal,
                 path if path.contains("://") => {
                     return Err(InvalidOutputs::Scheme(name.to_owned()));
                 }
-                path => Place::File(PathBuf::from(path)),
+                path => Output::File(PathBuf::from(path)),
             };
-            if !places.contains(&place) {
-                places.push(place);
+            if !outputs.contains(&output) {
+                outputs.push(output);
             }
         }
-        if places.is_empty() {
+        if outputs.is_empty() {
             return Ok(Outputs::default());
         }
-        Ok(Outputs { places, rotation: None })
+        Ok(Outputs { outputs, rotation: None })
     }
 
-    /// The same places, with the one file among them rotated. `settings` is a JSON object, as
-    /// `--log-rotation-config-json` has it: `maxsize` in MB, `maxage` in days, `maxbackups`,
-    /// `localtime` and `compress`.
+    /// Enables rotation of the single file output. `settings` is the JSON object of
+    /// `--log-rotation-config-json`: `maxsize` in MiB, `maxage` in days, `maxbackups`, `localtime`
+    /// and `compress`.
     ///
     /// # Errors
-    /// [`InvalidOutputs`], if there is not exactly one file or the settings are malformed.
+    /// There is not exactly one file output, or the settings are invalid.
     pub fn rotated(self, settings: &str) -> Result<Outputs, InvalidOutputs> {
-        let files = self.places.iter().filter(|place| matches!(place, Place::File(_))).count();
+        let files = self.outputs.iter().filter(|output| matches!(output, Output::File(_))).count();
         if files != 1 {
             return Err(InvalidOutputs::Files(files));
         }
         Ok(Outputs { rotation: Some(Rotation::parse(settings)?), ..self })
     }
 
-    /// Opens all places.
+    /// Opens all outputs.
     pub(crate) fn open(&self) -> Result<Sinks, Unusable> {
-        let mut sinks = Sinks { journal: None, streams: Streams(Vec::new()) };
-        for place in &self.places {
-            let stream: Box<dyn Write + Send> = match place {
-                Place::Stderr => Box::new(io::stderr()),
-                Place::Stdout => Box::new(io::stdout()),
-                Place::File(path) => {
+        let mut sinks = Sinks { journal: None, streams: FanOut(Vec::new()) };
+        for output in &self.outputs {
+            let stream: Box<dyn Write + Send> = match output {
+                Output::Stderr => Box::new(io::stderr()),
+                Output::Stdout => Box::new(io::stdout()),
+                Output::File(path) => {
                     self.file(path).map_err(|source| Unusable { place: path.clone(), source })?
                 }
-                Place::Journal => {
-                    let place = PathBuf::from(journal::SOCKET);
-                    let journal = Journal::at(&place);
+                Output::Journal => {
+                    let place = PathBuf::from(journal::SOCKET_PATH);
+                    let journal = Journal::connect(&place);
                     sinks.journal = Some(journal.map_err(|source| Unusable { place, source })?);
                     continue;
                 }
@@ -126,38 +126,38 @@ impl Outputs {
 
     fn file(&self, path: &Path) -> io::Result<Box<dyn Write + Send>> {
         if let Some(rotation) = &self.rotation {
-            if let Some(folder) = path.parent() {
-                std::fs::create_dir_all(folder)?;
+            if let Some(directory) = path.parent() {
+                std::fs::create_dir_all(directory)?;
             }
             let file = append(path)?;
-            // Devices and pipes, such as /dev/null, have no size, and must keep their names.
+            // Never rotate a device or a pipe, such as /dev/null: it has no size, and must not be
+            // renamed.
             if file.metadata()?.is_file() {
-                return Ok(Box::new(Rotated::new(path, file, rotation)?));
+                return Ok(Box::new(RotatingFile::new(path, file, rotation)?));
             }
         }
         Ok(Box::new(append(path)?))
     }
 }
 
-/// Opens a file for adding lines, and makes it if there is none.
+/// Opens a file for appending, and creates it if necessary.
 pub(super) fn append(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).open(path)
 }
 
-/// The open places.
+/// The open outputs.
 pub(crate) struct Sinks {
     pub(crate) journal: Option<Journal>,
-    pub(crate) streams: Streams,
+    pub(crate) streams: FanOut,
 }
 
-/// Writes everything to each of several streams. One that fails does not keep the others from their
-/// lines.
-pub(crate) struct Streams(Vec<Box<dyn Write + Send>>);
+/// Writes the same bytes to several streams. A failure of one stream does not affect the others.
+pub(crate) struct FanOut(Vec<Box<dyn Write + Send>>);
 
-impl Write for Streams {
+impl Write for FanOut {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         for stream in &mut self.0 {
-            // If the log cannot be written, there is nobody to tell.
+            // There is nowhere to report a failure to write a log line.
             drop(Blocking(stream).write_all(bytes));
         }
         Ok(bytes.len())
@@ -168,8 +168,8 @@ impl Write for Streams {
     }
 }
 
-/// Waits while a stream is full. The parent process may have made stderr non-blocking, and a slow
-/// reader must not cause lost or torn lines.
+/// Retries a write that would block. The parent process may have made stderr non-blocking, and a
+/// slow reader must not cause lost or torn lines.
 struct Blocking<W>(W);
 
 impl<W: Write> Write for Blocking<W> {
@@ -193,41 +193,41 @@ impl<W: Write> Write for Blocking<W> {
 mod tests {
     use super::*;
 
-    fn places(text: &str) -> Vec<Place> {
-        Outputs::parse(text).unwrap().places
+    fn parse(text: &str) -> Vec<Output> {
+        Outputs::parse(text).unwrap().outputs
     }
 
     #[test]
-    fn places_are_read_as_the_flag_has_them() {
-        let file = |path| Place::File(PathBuf::from(path));
-        assert_eq!(places(""), [Place::Stderr]);
-        assert_eq!(places("default"), [Place::Stderr]);
+    fn outputs_parse_from_the_flag_value() {
+        let file = |path| Output::File(PathBuf::from(path));
+        assert_eq!(parse(""), [Output::Stderr]);
+        assert_eq!(parse("default"), [Output::Stderr]);
         assert_eq!(
-            places(" stdout, default,stderr ,/dev/null,systemd/journal,log,"),
-            [Place::Stdout, Place::Stderr, file("/dev/null"), Place::Journal, file("log")]
+            parse(" stdout, default,stderr ,/dev/null,systemd/journal,log,"),
+            [Output::Stdout, Output::Stderr, file("/dev/null"), Output::Journal, file("log")]
         );
-        assert_eq!(places("file:///var/log/x"), [file("/var/log/x")]);
-        let refused = Outputs::parse("stderr,syslog://host").unwrap_err().to_string();
-        assert!(refused.starts_with("\"syslog://host\" is no place for the log"), "{refused}");
+        assert_eq!(parse("file:///var/log/x"), [file("/var/log/x")]);
+        let error = Outputs::parse("stderr,syslog://host").unwrap_err().to_string();
+        assert!(error.starts_with("\"syslog://host\" is not a valid log output"), "{error}");
     }
 
     #[test]
     fn only_one_file_can_be_rotated() {
         for (text, files) in [("stderr", 0), ("a,b", 2)] {
-            let refused = Outputs::parse(text).unwrap().rotated("");
-            assert_eq!(refused, Err(InvalidOutputs::Files(files)));
+            let error = Outputs::parse(text).unwrap().rotated("");
+            assert_eq!(error, Err(InvalidOutputs::Files(files)));
         }
         assert!(Outputs::parse("stderr,a").unwrap().rotated("{}").is_ok());
     }
 
     #[test]
-    fn each_place_gets_each_line() {
+    fn every_output_gets_every_line() {
         let dir = tempfile::tempdir().unwrap();
         let paths = [dir.path().join("a"), dir.path().join("b")];
         std::fs::write(&paths[0], "earlier\n").unwrap();
         let text = format!("{},/dev/full,{}", paths[0].display(), paths[1].display());
         let mut sinks = Outputs::parse(&text).unwrap().open().unwrap();
-        // The full device in the middle loses its lines, and nobody else does.
+        // Writing to /dev/full fails, which must not affect the output after it.
         sinks.streams.write_all(b"line\n").unwrap();
         assert_eq!(std::fs::read_to_string(&paths[0]).unwrap(), "earlier\nline\n");
         assert_eq!(std::fs::read_to_string(&paths[1]).unwrap(), "line\n");
@@ -238,7 +238,7 @@ mod tests {
         let (writer, mut reader) = std::os::unix::net::UnixStream::pair().unwrap();
         writer.set_nonblocking(true).unwrap();
         let reading = std::thread::spawn(move || io::copy(&mut reader, &mut io::sink()).unwrap());
-        Streams(vec![Box::new(writer)]).write_all(&vec![b'x'; 8 << 20]).unwrap();
+        FanOut(vec![Box::new(writer)]).write_all(&vec![b'x'; 8 << 20]).unwrap();
         assert_eq!(reading.join().unwrap(), 8 << 20);
     }
 
@@ -248,9 +248,9 @@ mod tests {
         let path = dir.path().join("absent/log");
         let outputs = Outputs::parse(path.to_str().unwrap()).unwrap();
         let error = outputs.open().map(drop).unwrap_err().to_string();
-        let expected = format!("cannot write the log to {}: No such file", path.display());
+        let expected = format!("cannot open log output {}: No such file", path.display());
         assert!(error.starts_with(&expected), "{error}");
-        // The folder of a file that is rotated is made, as in etcd.
+        // With rotation, a missing parent directory is created, as in etcd.
         assert!(outputs.rotated("").unwrap().open().is_ok());
         assert!(path.exists());
     }

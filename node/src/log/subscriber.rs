@@ -1,4 +1,4 @@
-//! Writes the events of `tracing` as lines.
+//! The `tracing-subscriber` layer that filters, samples and writes log lines.
 
 use std::io::Write;
 use std::sync::{Mutex, PoisonError};
@@ -13,13 +13,13 @@ use tracing_subscriber::layer::Context;
 
 use super::encode::{self, Fields};
 use super::journal::Journal;
-use super::sampling::Sampling;
+use super::sampling::Sampler;
 use super::{FATAL, Level, Settings};
 
-/// Writes the events of the process to `sink`, one line at a time.
+/// A `tracing-subscriber` layer that writes each event to a sink as one line.
 ///
-/// The thread that logs writes the line itself, under a lock. So a sink that blocks also blocks the
-/// thread, as in etcd. If the sink fails, only the line is lost.
+/// The logging thread writes the line itself, under a lock, so a blocked sink blocks that thread,
+/// as in etcd. If a write fails, only that line is lost.
 #[derive(Debug)]
 pub struct Log<W> {
     settings: Settings,
@@ -30,45 +30,46 @@ pub struct Log<W> {
 struct Inner<W> {
     sink: W,
     journal: Option<Journal>,
-    sampling: Sampling<Identifier>,
+    sampler: Sampler<Identifier>,
 }
 
 impl<W: Write + Send + 'static> Log<W> {
-    /// A log that writes to `sink`.
+    /// Creates a layer that writes to `sink`.
     pub fn new(settings: Settings, sink: W) -> Log<W> {
-        let inner = Inner { sink, journal: None, sampling: Sampling::new() };
+        let inner = Inner { sink, journal: None, sampler: Sampler::new() };
         Log { settings, inner: Mutex::new(inner) }
     }
 
-    /// Sends the lines to the journal, too.
+    /// Also sends the lines to the systemd journal.
     pub(crate) fn with_journal(mut self, journal: Option<Journal>) -> Log<W> {
         self.inner.get_mut().unwrap_or_else(PoisonError::into_inner).journal = journal;
         self
     }
 
-    fn wants(&self, metadata: &Metadata<'_>) -> bool {
-        let ours = metadata.target() == FATAL || is_ours(metadata.target());
-        let least = if ours { self.settings.level } else { self.settings.level.max(Level::Warn) };
+    fn is_enabled(&self, metadata: &Metadata<'_>) -> bool {
+        let is_own = metadata.target() == FATAL || is_revd(metadata.target());
+        let threshold =
+            if is_own { self.settings.level } else { self.settings.level.max(Level::Warn) };
         metadata.is_event()
             && *metadata.level() <= tracing::Level::DEBUG
-            && (level(metadata) >= least || is_audit(metadata))
+            && (level(metadata) >= threshold || is_audit(metadata))
     }
 }
 
 /// Recognizes audit events by their fields: the message is not known yet when the level is checked.
 fn is_audit(metadata: &Metadata<'_>) -> bool {
     let has = |name: &&str| metadata.fields().field(name).is_some();
-    is_ours(metadata.target()) && ["user", "method", "subject", "outcome"].iter().all(has)
+    is_revd(metadata.target()) && ["user", "method", "subject", "outcome"].iter().all(has)
 }
 
-/// Whether the sampler may drop an event. Among audit events, that is only a denial without a
-/// `count`: nothing else limits the rate of those.
+/// Whether the sampler may drop an event. The only audit events that it may drop are denials
+/// without a `count`, because nothing else limits their rate.
 fn is_sampled(metadata: &Metadata<'_>, fields: &Fields) -> bool {
     !is_audit(metadata) || (fields.is_denial && metadata.fields().field("count").is_none())
 }
 
-fn is_ours(target: &str) -> bool {
-    // The crates of the process, of the server and of the member all have such names.
+fn is_revd(target: &str) -> bool {
+    // The names of all revd crates have this prefix.
     target.starts_with("revd")
 }
 
@@ -82,7 +83,7 @@ fn level(metadata: &Metadata<'_>) -> Level {
     }
 }
 
-/// The place of an event, as `dir/file.rs:line`, without the folder `src`.
+/// The source location of an event, as `dir/file.rs:line`. A `src` directory is skipped.
 fn caller(metadata: &Metadata<'_>) -> String {
     let parts: Vec<&str> = metadata
         .file()
@@ -96,11 +97,11 @@ fn caller(metadata: &Metadata<'_>) -> String {
 
 impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if self.wants(metadata) { Interest::always() } else { Interest::never() }
+        if self.is_enabled(metadata) { Interest::always() } else { Interest::never() }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        self.wants(metadata)
+        self.is_enabled(metadata)
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
@@ -118,16 +119,16 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Log<W> {
         let line = encode::line(format, level, SystemTime::now(), &caller, &fields);
         let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
         if is_sampled(metadata, &fields)
-            && !inner.sampling.admits(metadata.callsite(), Instant::now())
+            && !inner.sampler.admits(metadata.callsite(), Instant::now())
         {
             return;
         }
-        // If the log cannot be written, there is nobody to tell.
+        // There is nowhere to report a failure to write a log line.
         drop(inner.sink.write_all(&line));
         if let Some(journal) = &inner.journal
             && journal.send(level, &caller, &line).is_err()
         {
-            // For a service, systemd puts this into the journal once that runs again.
+            // systemd forwards a service's stderr to the journal once journald runs again.
             drop(std::io::stderr().write_all(&line));
         }
     }
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_below_the_set_level_are_left_out() {
+    fn lines_below_the_configured_level_are_dropped() {
         let events = || {
             tracing::trace!("t");
             tracing::debug!("d");
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn audit_lines_pass_the_level_and_the_sampler() {
+    fn audit_lines_bypass_the_level_and_the_sampler() {
         let (user, method, subject) = ("ada", "RoleAdd", "r");
         let text = logged(Settings { level: Level::Fatal, ..Settings::default() }, || {
             for _ in 0..500 {
@@ -279,13 +280,13 @@ mod tests {
     }
 
     #[test]
-    fn fatal_lines_have_a_level_of_their_own() {
+    fn fatal_lines_have_the_level_fatal() {
         let text = logged(Settings::default(), || crate::log::fatal!(error = "x", "end"));
         assert!(text.starts_with("{\"level\":\"fatal\""), "{text}");
     }
 
     #[test]
-    fn other_crates_are_logged_from_warnings_on() {
+    fn other_crates_are_logged_at_warn_and_above() {
         let text = logged(Settings { level: Level::Debug, ..Settings::default() }, || {
             tracing::info!(target: "h2::codec", "frame");
             tracing::warn!(target: "h2::codec", "trouble");
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_json_become_a_string() {
+    fn bytes_that_are_not_json_become_a_string() {
         let text = logged(Settings::default(), || {
             tracing::info!(raw = b"\"},{\"level\":\"x".as_slice(), "m");
         });

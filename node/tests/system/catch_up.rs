@@ -1,5 +1,5 @@
-//! Three real processes, one of which is away until the log no longer has the entries that it
-//! lacks. It gets a snapshot, and goes on like the others.
+//! Tests catching up by snapshot. One of three members is down or frozen until the others have
+//! discarded the Raft log entries that it lacks.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -20,11 +20,11 @@ use tonic::transport::Channel;
 use crate::support;
 use crate::support::Server;
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for any wait in a test.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How many mebibytes are written while a member is away. Fewer would not make it need a snapshot:
-/// the leader sends entries that it still has in memory, and some are already on their way.
+/// The MiB to write while a member is unavailable. With less it would not need a snapshot: the
+/// leader sends entries that it still has in memory, and some are already in flight.
 const BULK: usize = 96;
 const MEBIBYTE: usize = 1 << 20;
 
@@ -52,21 +52,21 @@ impl Cluster {
             |(n, member): (usize, &Member)| format!("m{n}=http://127.0.0.1:{}", member.ports.1);
         let initial = members.iter().enumerate().map(one).collect::<Vec<_>>().join(",");
         let mut cluster = Self { members, initial };
-        (0..3).for_each(|n| cluster.bring_up(n));
+        (0..3).for_each(|n| cluster.start_member(n));
         cluster
     }
 
-    fn bring_up(&mut self, n: usize) {
-        self.bring_up_with(n, &[]);
+    fn start_member(&mut self, n: usize) {
+        self.start_member_with(n, &[]);
     }
 
-    /// Starts a member that listens where no other member looks for it.
-    fn bring_up_hidden(&mut self, n: usize) {
+    /// Starts a member on a peer port that the other members do not know.
+    fn start_member_hidden(&mut self, n: usize) {
         let hidden = format!("http://127.0.0.1:{}", support::free_port());
-        self.bring_up_with(n, &["--listen-peer-urls", &hidden]);
+        self.start_member_with(n, &["--listen-peer-urls", &hidden]);
     }
 
-    fn bring_up_with(&mut self, n: usize, flags: &[&str]) {
+    fn start_member_with(&mut self, n: usize, flags: &[&str]) {
         let member = &mut self.members[n];
         let name = format!("m{n}");
         let mut more = vec![
@@ -111,12 +111,16 @@ impl Cluster {
         let start = Instant::now();
         while self.logged(n, line) == 0 {
             let log = || std::fs::read_to_string(self.members[n].dir.path().join("server.log"));
-            assert!(start.elapsed() < PATIENCE, "m{n} never says {line:?}; its log:\n{:?}", log());
+            assert!(
+                start.elapsed() < WAIT_TIMEOUT,
+                "m{n} never says {line:?}; its log:\n{:?}",
+                log()
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Writes until the other members have given up all entries that are in the log now.
+    /// Writes until the other members have released all entries that are in the log now.
     async fn let_the_log_go(&mut self, away: usize) {
         let others: Vec<usize> = (0..3).filter(|n| *n != away).collect();
         let mut kv = self.kv(others[0]).await;
@@ -124,7 +128,7 @@ impl Cluster {
         let status = client.status(StatusRequest {}).await.expect("a status").into_inner();
         let start = Instant::now();
         while !others.iter().all(|n| self.released(*n) >= status.raft_index) {
-            assert!(start.elapsed() < PATIENCE, "up to {}", status.raft_index);
+            assert!(start.elapsed() < WAIT_TIMEOUT, "up to {}", status.raft_index);
             put(&mut kv, "another", 1).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -141,7 +145,7 @@ impl Cluster {
         lines.filter_map(number).max().unwrap_or(0)
     }
 
-    /// The number of a member that does not lead.
+    /// The index of a follower.
     async fn follower(&mut self) -> usize {
         let mut client = MaintenanceClient::new(self.server(0).connect().await);
         let start = Instant::now();
@@ -151,7 +155,7 @@ impl Cluster {
             if status.leader != 0 {
                 return if status.leader == own { 1 } else { 0 };
             }
-            assert!(start.elapsed() < PATIENCE, "no leader");
+            assert!(start.elapsed() < WAIT_TIMEOUT, "no leader");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -165,11 +169,11 @@ impl Cluster {
             loop {
                 let hash = client.hash_kv(HashKvRequest { revision }).await;
                 match hash.map(tonic::Response::into_inner) {
-                    Ok(answer) => {
-                        hashes.push((answer.hash, answer.compact_revision));
+                    Ok(response) => {
+                        hashes.push((response.hash, response.compact_revision));
                         break;
                     }
-                    Err(status) => assert!(start.elapsed() < PATIENCE, "m{n}: {status}"),
+                    Err(status) => assert!(start.elapsed() < WAIT_TIMEOUT, "m{n}: {status}"),
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -178,14 +182,14 @@ impl Cluster {
     }
 }
 
-/// Tries to put a key until the put is acknowledged: the leader may change while a member is away.
+/// Puts a key, retrying until it is acknowledged: the leader may change while a member is down.
 async fn put(kv: &mut KvClient<Channel>, key: &str, length: usize) -> i64 {
     let start = Instant::now();
     loop {
         let (key, value) = (key.to_owned().into(), vec![b'v'; length].into());
         match kv.put(PutRequest { key, value, ..PutRequest::default() }).await {
-            Ok(answer) => return answer.into_inner().header.expect("a header").revision,
-            Err(status) => assert!(start.elapsed() < PATIENCE, "{status}"),
+            Ok(response) => return response.into_inner().header.expect("a header").revision,
+            Err(status) => assert!(start.elapsed() < WAIT_TIMEOUT, "{status}"),
         }
     }
 }
@@ -197,12 +201,12 @@ async fn watch(channel: Channel, key: &str) -> Streaming<WatchResponse> {
         ..WatchCreateRequest::default()
     };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    // The stream of requests stays open, because its end would end the watch.
+    // The request stream stays open, because closing it would end the watch.
     let requests =
         tokio_stream::StreamExt::chain(tokio_stream::iter([request]), tokio_stream::pending());
     let mut stream =
         WatchClient::new(channel).watch(requests).await.expect("a stream").into_inner();
-    let created = stream.message().await.expect("an answer").expect("one");
+    let created = stream.message().await.expect("a response").expect("one");
     assert!(created.created);
     stream
 }
@@ -211,8 +215,8 @@ async fn watch(channel: Channel, key: &str) -> Streaming<WatchResponse> {
 async fn events(stream: &mut Streaming<WatchResponse>, count: usize) -> Vec<String> {
     let mut keys = Vec::new();
     while keys.len() < count {
-        let next = tokio::time::timeout(PATIENCE, stream.message()).await.expect("more events");
-        let response = next.expect("the stream lives").expect("it goes on");
+        let next = tokio::time::timeout(WAIT_TIMEOUT, stream.message()).await.expect("more events");
+        let response = next.expect("the stream lives").expect("the stream is open");
         assert!(!response.canceled, "{response:?}");
         for event in response.events {
             let kv = Event::decode(event).expect("an event").kv.expect("a record");
@@ -266,24 +270,24 @@ async fn a_member_killed_while_it_receives_a_snapshot_gets_another() {
         put(&mut kv, &format!("bulk/{n}"), MEBIBYTE).await;
     }
     cluster.let_the_log_go(victim).await;
-    cluster.bring_up(victim);
+    cluster.start_member(victim);
     cluster.wait_for_log(victim, "receiving database snapshot").await;
     cluster.kill(victim);
-    // Now no other member can dial it, so it has to lend a connection for the snapshot.
-    cluster.bring_up_hidden(victim);
+    // No peer can dial it now, so the snapshot must use a reverse connection.
+    cluster.start_member_hidden(victim);
     let revision = put(&mut kv, "last", 1).await;
     cluster.assert_alike(revision).await;
     assert!(cluster.logged(victim, "applied snapshot") > 0);
     cluster.kill(victim);
-    cluster.bring_up(victim);
+    cluster.start_member(victim);
     cluster.assert_alike(revision).await;
     assert_eq!(leftovers(cluster.members[victim].dir.path()), Vec::<String>::new());
 }
 
-/// The files below a folder that an unfinished snapshot has left.
+/// The files that an unfinished snapshot transfer has left in a directory tree.
 fn leftovers(dir: &std::path::Path) -> Vec<String> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).expect("a folder") {
+    for entry in std::fs::read_dir(dir).expect("a directory") {
         let entry = entry.expect("an entry");
         let name = entry.file_name().to_string_lossy().into_owned();
         if entry.file_type().expect("a type").is_dir() {

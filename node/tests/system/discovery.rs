@@ -1,5 +1,5 @@
-//! The members of a new cluster find each other through a running one, of revd and of Debian's
-//! etcd, also through the v2 API.
+//! Tests cluster discovery through the v3 and v2 APIs, with revd and Debian's etcd as the discovery
+//! service.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -13,11 +13,11 @@ use revd_server::config::{Discovery, Service, Urls};
 use tonic::transport::Channel;
 
 use crate::support::users::{PASSWORD, add_users};
-use crate::support::v2::{ask, wait_for_v2};
+use crate::support::v2::{send, wait_for_v2};
 use crate::support::{Server, free_port, scratch};
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for any wait in a test.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn put(kv: &mut KvClient<Channel>, key: &str, value: &str) {
     let start = Instant::now();
@@ -25,7 +25,7 @@ async fn put(kv: &mut KvClient<Channel>, key: &str, value: &str) {
         let (key, value) = (key.to_owned().into(), value.to_owned().into());
         match kv.put(PutRequest { key, value, ..PutRequest::default() }).await {
             Ok(_) => return,
-            Err(status) => assert!(start.elapsed() < PATIENCE, "{status}"),
+            Err(status) => assert!(start.elapsed() < WAIT_TIMEOUT, "{status}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -44,7 +44,7 @@ fn revd() -> Command {
 }
 
 /// Starts a member that must fail, and returns the reason in its last line.
-fn refused(endpoints: &str, token: &str) -> String {
+fn rejected(endpoints: &str, token: &str) -> String {
     let (dir, peer) = (scratch(), format!("http://127.0.0.1:{}", free_port()));
     let client = format!("http://127.0.0.1:{}", free_port());
     let output = revd()
@@ -66,11 +66,11 @@ fn refused(endpoints: &str, token: &str) -> String {
 async fn find_each_other(mut registry: Server) {
     let mut kv = KvClient::new(registry.connect().await);
     let url = registry.client_url.clone();
-    // Nobody listens at the first address, so the next one is asked.
+    // Nothing listens on the first endpoint, so the member must try the next one.
     let endpoints = format!("127.0.0.1:{},{url}", free_port());
-    assert!(refused(&endpoints, "t").contains("no size of the cluster is written at /_etcd/"));
+    assert!(rejected(&endpoints, "t").contains("no size of the cluster is written at /_etcd/"));
     put(&mut kv, "/_etcd/registry/t/_config/size", "many").await;
-    let bad = refused(&endpoints, "t");
+    let bad = rejected(&endpoints, "t");
     assert!(bad.ends_with("/_etcd/registry/t/_config/size is \"many\""), "{bad}");
     put(&mut kv, "/_etcd/registry/t/_config/size", "3").await;
 
@@ -87,7 +87,7 @@ async fn find_each_other(mut registry: Server) {
         let list = ClusterClient::new(member.connect().await).member_list(list).await.unwrap();
         assert_eq!(list.into_inner().members.len(), 3);
     }
-    assert!(refused(&endpoints, "t").contains("discovery: cluster is full"));
+    assert!(rejected(&endpoints, "t").contains("discovery: cluster is full"));
     let prefix = "/_etcd/registry/t/members/";
     let all = RangeRequest {
         key: prefix.into(),
@@ -115,14 +115,14 @@ async fn members_find_each_other_in_etcd() {
 }
 
 #[tokio::test]
-async fn members_meet_in_a_cluster_that_has_users() {
+async fn discovery_works_with_authentication() {
     let dirs = [scratch(), scratch()];
     let mut registry = Server::start_with(revd(), dirs[0].path(), &["--bcrypt-cost=4"]);
     let channel = registry.connect().await;
     put(&mut KvClient::new(channel.clone()), "/_etcd/registry/t/_config/size", "1").await;
     add_users(channel, "finder", "/_etcd/registry/").await.unwrap();
     let url = registry.client_url.clone();
-    let nobody = refused(&url, "t");
+    let nobody = rejected(&url, "t");
     assert!(nobody.contains("user name is empty"), "{nobody}");
     assert!(nobody.contains("Check --discovery-user"), "{nobody}");
 
@@ -172,24 +172,24 @@ async fn find_each_other_by_v2(mut server: Server) {
     assert_eq!(&first.initial_cluster_token, url);
     assert_eq!(bootstrap::found(&first).unwrap().founders.len(), 2);
     assert_eq!(discover(url, "m3").await.unwrap_err(), DiscoveryError::Full);
-    // A member that has lost its directory may not found the cluster again.
+    // A member that has lost its data directory must not bootstrap the cluster again.
     let again = discover(url, "m1").await.unwrap_err();
     assert!(matches!(again, DiscoveryError::DuplicateId { .. }), "{again}");
 }
 
-/// Has revd make a directory for a new cluster, and returns its URL.
+/// Requests a new discovery URL from revd.
 async fn new_directory(registry: &mut Server, size: usize) -> String {
     registry.connect().await;
     wait_for_v2(&registry.client_url);
-    let mut answer = ask(&registry.client_url, &format!("GET /new?size={size}"));
-    let url = answer.rest();
-    assert!(url.contains("/v2/keys/_etcd/registry/"), "{} {url:?}", answer.status);
+    let mut response = send(&registry.client_url, &format!("GET /new?size={size}"));
+    let url = response.rest();
+    assert!(url.contains("/v2/keys/_etcd/registry/"), "{} {url:?}", response.status);
     url
 }
 
 #[requires(etcd)]
 #[tokio::test]
-async fn revd_makes_directories_for_new_clusters_of_revd_and_etcd() {
+async fn revd_creates_discovery_urls_for_revd_and_etcd_clusters() {
     let dir = scratch();
     let mut registry = Server::start_with(revd(), dir.path(), &["--enable-v2"]);
     for program in ["etcd", env!("CARGO_BIN_EXE_revd")] {

@@ -1,5 +1,5 @@
-//! The real server on each kind of file system that this machine can make: what was acknowledged
-//! survives a kill, and a full disk refuses growth and nothing else.
+//! Tests a server on each kind of file system: acknowledged writes survive a kill, and on a full
+//! disk only writes that need space are rejected.
 
 use std::time::{Duration, Instant};
 
@@ -13,10 +13,10 @@ use crate::support::disk::{Kind, SmallDisk};
 use crate::support::system::has_own_mounts;
 use crate::support::{Server, scratch};
 
-/// Log, reserve and the smallest XFS fit.
+/// Enough for the WAL, the space reserve and the smallest XFS.
 const MEGABYTES: u64 = 320;
 
-/// How long it may take until there is room again.
+/// The timeout for space to become available again.
 const LIMIT: Duration = Duration::from_secs(30);
 
 struct Client {
@@ -52,8 +52,8 @@ impl Client {
     }
 
     async fn disarm(&mut self) {
-        let standing = self.maintenance.alarm(pb::AlarmRequest::default()).await.unwrap();
-        for pb::AlarmMember { member_id, alarm } in standing.into_inner().alarms {
+        let active = self.maintenance.alarm(pb::AlarmRequest::default()).await.unwrap();
+        for pb::AlarmMember { member_id, alarm } in active.into_inner().alarms {
             let action = pb::alarm_request::AlarmAction::Deactivate as i32;
             let clear = pb::AlarmRequest { action, member_id, alarm };
             self.maintenance.alarm(clear).await.unwrap();
@@ -62,7 +62,7 @@ impl Client {
 }
 
 /// Puts, kills, restarts, fills the disk, kills, restarts, and empties the disk.
-async fn live_on(kind: Kind) {
+async fn exercise(kind: Kind) {
     if !has_own_mounts() {
         return;
     }
@@ -80,21 +80,21 @@ async fn live_on(kind: Kind) {
     client.check().await;
 
     disk.fill();
-    let refusal = loop {
+    let rejection = loop {
         match client.put(300_000).await {
             Ok(()) => assert!(client.written < 2_000, "the disk is never full"),
-            Err(refusal) => break refusal,
+            Err(rejection) => break rejection,
         }
     };
-    assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
+    assert_eq!(rejection.message(), "etcdserver: mvcc: database space exceeded");
     assert!(server.is_alive(), "a full disk ends no member");
     client.check().await;
     let delete = pb::DeleteRangeRequest { key: "k00000".into(), ..Default::default() };
     assert_eq!(client.kv.delete_range(delete).await.unwrap().into_inner().deleted, 1);
     server.kill();
-    // XFS needs a little room even for writes into reserved space, so there a start waits for it.
-    let needs_room = kind == Kind::Xfs;
-    if needs_room {
+    // XFS needs some free space even for writes to preallocated blocks, so a start would wait.
+    let needs_space = kind == Kind::Xfs;
+    if needs_space {
         disk.empty();
     }
     let mut server = Server::start(disk.path());
@@ -107,12 +107,12 @@ async fn live_on(kind: Kind) {
     };
     assert_eq!(client.kv.range(rest).await.unwrap().into_inner().count as u64, client.written - 1);
 
-    if !needs_room {
+    if !needs_space {
         disk.empty();
     }
     let emptied = Instant::now();
-    while let Err(refusal) = client.put(300_000).await {
-        assert!(emptied.elapsed() < LIMIT, "room does not come back: {refusal}");
+    while let Err(rejection) = client.put(300_000).await {
+        assert!(emptied.elapsed() < LIMIT, "no space is freed: {rejection}");
         client.disarm().await;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -122,41 +122,41 @@ async fn live_on(kind: Kind) {
 
 #[requires(ext4, loop_devices)]
 #[tokio::test]
-async fn a_member_lives_on_ext4() {
-    live_on(Kind::Ext4).await;
+async fn a_member_works_on_ext4() {
+    exercise(Kind::Ext4).await;
 }
 
 #[requires(ext4, loop_devices)]
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long file-systems"]
-async fn a_member_lives_on_ext2() {
-    live_on(Kind::Ext2).await;
+async fn a_member_works_on_ext2() {
+    exercise(Kind::Ext2).await;
 }
 
 #[requires(xfs, loop_devices)]
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long file-systems"]
-async fn a_member_lives_on_xfs() {
-    live_on(Kind::Xfs).await;
+async fn a_member_works_on_xfs() {
+    exercise(Kind::Xfs).await;
 }
 
 #[requires(btrfs, loop_devices)]
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long file-systems"]
-async fn a_member_lives_on_btrfs() {
-    live_on(Kind::Btrfs).await;
+async fn a_member_works_on_btrfs() {
+    exercise(Kind::Btrfs).await;
 }
 
 #[requires(mounts)]
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long file-systems"]
-async fn a_member_lives_in_memory() {
-    live_on(Kind::Tmpfs).await;
+async fn a_member_works_on_tmpfs() {
+    exercise(Kind::Tmpfs).await;
 }
 
 #[requires(ext4, loop_devices)]
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long file-systems"]
-async fn a_member_lives_on_an_overlay() {
-    live_on(Kind::Overlay).await;
+async fn a_member_works_on_overlayfs() {
+    exercise(Kind::Overlay).await;
 }

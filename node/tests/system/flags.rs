@@ -1,4 +1,5 @@
-//! What the program prints and how it exits if it does not start a server. Scripts rely on both.
+//! Tests the output and exit code of the binary when it does not start a server. Scripts rely on
+//! both.
 
 mod effects;
 
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{free_port, scratch};
 
-/// Runs the program to its end, in its own directory.
+/// Runs the binary to completion in `dir`.
 fn run(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
     for (name, _) in std::env::vars_os() {
@@ -28,7 +29,7 @@ fn run(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     ended(child, arguments)
 }
 
-/// Waits for the end of the process. A server that should have refused to start would run for ever.
+/// Waits for the process to exit, with a timeout: a server that wrongly starts would run forever.
 fn ended(mut child: std::process::Child, arguments: &[&str]) -> Output {
     let start = Instant::now();
     while child.try_wait().unwrap().is_none() {
@@ -46,8 +47,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// Runs the program with refused settings, and returns the error in its only line of output.
-fn refused(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> String {
+/// Runs the binary with invalid settings, and returns the error in its only line of output.
+fn rejected(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> String {
     let output = run(dir, arguments, environment);
     let stderr = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{arguments:?}: {stderr}");
@@ -58,8 +59,8 @@ fn refused(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Stri
     line["error"].as_str().unwrap().to_owned()
 }
 
-/// Runs the program with settings with which a server cannot start, and returns the error in its
-/// last line.
+/// Runs the binary with valid settings that fail at startup, and returns the error in its last
+/// line.
 fn failed(dir: &Path, arguments: &[&str]) -> String {
     let output = run(dir, arguments, &[]);
     let stderr = text(&output.stderr);
@@ -131,42 +132,42 @@ fn wrong_flags_and_values_exit_with_2_and_the_usage() {
 }
 
 #[test]
-fn refused_settings_exit_with_1_and_one_line() {
+fn invalid_settings_exit_with_1_and_one_line() {
     let dir = scratch();
-    let refused = |arguments: &[&str]| refused(dir.path(), arguments, &[]);
-    assert!(refused(&["--discovery-user=x"]).ends_with("--discovery-password is missing"));
-    assert!(refused(&["--cert-file=x"]).ends_with("--key-file is not: set both, or none"));
-    assert!(refused(&["foo"]).starts_with("'foo' is not a valid flag"));
-    assert!(refused(&["--listen-peer-urls=http://a.b:1"]).starts_with("expected IP in URL"));
-    assert!(refused(&["--election-timeout=499"]).contains("at least as 5 times"));
+    let rejected = |arguments: &[&str]| rejected(dir.path(), arguments, &[]);
+    assert!(rejected(&["--discovery-user=x"]).ends_with("--discovery-password is missing"));
+    assert!(rejected(&["--cert-file=x"]).ends_with("--key-file is not: set both, or none"));
+    assert!(rejected(&["foo"]).starts_with("'foo' is not a valid flag"));
+    assert!(rejected(&["--listen-peer-urls=http://a.b:1"]).starts_with("expected IP in URL"));
+    assert!(rejected(&["--election-timeout=499"]).contains("at least as 5 times"));
     assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none(), "nothing was made");
 }
 
 #[test]
-fn refused_variables_exit_with_1_and_one_line() {
+fn invalid_environment_variables_exit_with_1_and_one_line() {
     let dir = scratch();
-    let refused = |variable: (&str, &str)| refused(dir.path(), &["--name=y"], &[variable]);
-    assert!(refused(("ETCD_NAME", "x")).contains("ETCD_NAME is shadowed"));
-    assert!(refused(("ETCD_DISCOVERY_USER", "x")).ends_with("--discovery-password is missing"));
-    assert!(refused(("ETCD_MAX_TXN_OPS", "x")).starts_with("invalid value \"x\""));
+    let rejected = |variable: (&str, &str)| rejected(dir.path(), &["--name=y"], &[variable]);
+    assert!(rejected(("ETCD_NAME", "x")).contains("ETCD_NAME is shadowed"));
+    assert!(rejected(("ETCD_DISCOVERY_USER", "x")).ends_with("--discovery-password is missing"));
+    assert!(rejected(("ETCD_MAX_TXN_OPS", "x")).starts_with("invalid value \"x\""));
 }
 
 #[test]
-fn a_report_on_the_settings_starts_nothing() {
+fn check_config_starts_nothing() {
     let dir = scratch();
     let output = run(dir.path(), &["--check-config", "--name=x", "--max-wals=9"], &[]);
     assert_eq!(output.status.code(), Some(0));
     let is_name = |line: &str| line.split_whitespace().eq(["name", "x", "--name"]);
     assert!(text(&output.stdout).lines().any(is_name), "{}", text(&output.stdout));
-    assert!(text(&output.stderr).contains("some options of etcd have no effect here"));
+    assert!(text(&output.stderr).contains("some etcd options have no effect in revd"));
     assert!(std::fs::read_dir(dir.path()).unwrap().next().is_none(), "nothing was made");
     assert!(
-        refused(dir.path(), &["--check-config", "--election-timeout=1"], &[]).contains("5 times")
+        rejected(dir.path(), &["--check-config", "--election-timeout=1"], &[]).contains("5 times")
     );
 }
 
 #[test]
-fn an_impossible_initial_cluster_is_refused() {
+fn an_invalid_initial_cluster_is_rejected() {
     let dir = scratch();
     let ports = ports();
     let failed = |cluster: &str| {
@@ -185,7 +186,7 @@ fn an_impossible_initial_cluster_is_refused() {
 }
 
 #[test]
-fn directories_of_other_programs_are_refused() {
+fn foreign_data_directories_are_rejected() {
     let dir = scratch();
     let failed = |path: &Path| {
         let data_dir = format!("--data-dir={}", path.display());
@@ -196,12 +197,12 @@ fn directories_of_other_programs_are_refused() {
     };
     let etcd = dir.path().join("etcd");
     std::fs::create_dir_all(etcd.join("member/snap")).unwrap();
-    assert!(failed(&etcd).contains("there is no log of etcd in"));
+    assert!(failed(&etcd).contains("no etcd WAL found in"));
     let other = dir.path().join("other");
     std::fs::create_dir(&other).unwrap();
     std::fs::write(other.join("notes"), "").unwrap();
     std::fs::write(other.join("tree"), "").unwrap();
-    assert!(failed(&other).contains("holds something else (tree)"));
+    assert!(failed(&other).contains("application's files (tree)"));
     assert!(failed(&other.join("notes")).starts_with("cannot write to data directory"));
     assert!(failed(&other.join("notes/x")).starts_with("cannot write to data directory"));
 }
@@ -219,4 +220,11 @@ fn ports_in_use_are_named() {
         let error = failed(dir.path(), &arguments);
         assert!(error.starts_with(&format!("cannot listen on {url}: Address already in use")));
     }
+}
+
+#[test]
+fn etcdctls_snapshot_syntax_is_explained() {
+    let output = run(scratch().path(), &["snapshot", "save", "a.db"], &[]);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(text(&output.stderr).contains("run 'revd snapshot FILE'"), "{output:?}");
 }

@@ -1,4 +1,4 @@
-//! The real server on a small file system that fills up, and is emptied again.
+//! Tests a server on a small file system that fills up, and is emptied again.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use crate::support::disk::SmallDisk;
 use crate::support::{Server, scratch};
 
-/// How long it may take until there is room again.
+/// The timeout for space to become available again.
 const LIMIT: Duration = Duration::from_secs(60);
 
 async fn put(kv: &mut KvClient<Channel>, key: String, len: usize) -> Result<(), tonic::Status> {
@@ -32,7 +32,7 @@ fn everything() -> pb::DeleteRangeRequest {
 
 #[requires(ext4, loop_devices)]
 #[tokio::test]
-async fn a_full_disk_refuses_growth_and_nothing_else() {
+async fn a_full_disk_rejects_only_writes_that_need_space() {
     let dir = scratch();
     let disk = SmallDisk::new(dir.path(), 300);
     let mut server = Server::start(disk.path());
@@ -41,18 +41,18 @@ async fn a_full_disk_refuses_growth_and_nothing_else() {
 
     // Writes until the disk is full, which raises the alarm.
     let mut written = 0;
-    let refusal = loop {
+    let rejection = loop {
         match put(&mut kv, format!("k{written:05}"), 300_000).await {
             Ok(()) => written += 1,
             Err(status) => break status,
         }
         assert!(written < 3_000, "300 MB are never full");
     };
-    assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal}");
-    assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
-    let standing = alarms(&channel).await;
-    assert_eq!(standing.len(), 1, "{standing:?}");
-    assert_eq!(standing[0].alarm, pb::AlarmType::Nospace as i32);
+    assert_eq!(rejection.code(), Code::ResourceExhausted, "{rejection}");
+    assert_eq!(rejection.message(), "etcdserver: mvcc: database space exceeded");
+    let active = alarms(&channel).await;
+    assert_eq!(active.len(), 1, "{active:?}");
+    assert_eq!(active[0].alarm, pb::AlarmType::Nospace as i32);
     assert!(server.is_alive());
 
     // Reads, deletions and compaction still work, even after a restart.
@@ -69,30 +69,30 @@ async fn a_full_disk_refuses_growth_and_nothing_else() {
     let mut kv = KvClient::new(channel.clone());
     assert_eq!(kv.range(count.clone()).await.unwrap().into_inner().count, written);
     let still = put(&mut kv, "k".to_owned(), 10).await.unwrap_err();
-    assert_eq!(still.code(), Code::ResourceExhausted, "the alarm stands after a restart");
+    assert_eq!(still.code(), Code::ResourceExhausted, "the alarm is active after a restart");
     let deleted = kv.delete_range(everything()).await.unwrap().into_inner();
     assert_eq!(deleted.deleted, written);
     let revision = deleted.header.unwrap().revision;
     let compact = pb::CompactionRequest { revision, physical: true };
     kv.compact(compact).await.unwrap();
 
-    // The member clears its alarm only after a minute, so the test does. Then there is room.
+    // The member would clear its alarm only after a minute, so the test clears it.
     let disarm = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Deactivate as i32,
-        member_id: standing[0].member_id,
+        member_id: active[0].member_id,
         alarm: pb::AlarmType::Nospace as i32,
     };
     MaintenanceClient::new(channel.clone()).alarm(disarm).await.unwrap();
     let start = Instant::now();
     let mut again = 0;
-    // There is less room than before: the tree keeps a reserve for its largest checkpoint, and the
-    // last one was large.
+    // There is less space than before: the database keeps a reserve for its largest checkpoint, and
+    // the last one was large.
     while again < written / 3 {
         match put(&mut kv, format!("k{again:05}"), 300_000).await {
             Ok(()) => again += 1,
             Err(status) => {
                 assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
-                assert!(start.elapsed() < LIMIT, "room does not come back: {again} of {written}");
+                assert!(start.elapsed() < LIMIT, "no space is freed: {again} of {written}");
                 // The alarm is raised again if the deleted data is not freed yet.
                 MaintenanceClient::new(channel.clone()).alarm(disarm).await.unwrap();
                 tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,7 +1,7 @@
-//! The real program on a real disk is killed at random moments under load. After each restart no
-//! acknowledged write may be missing, and no transaction may be there in part.
+//! Fault injection by SIGKILL: kills a server on a real disk at random moments under load. After
+//! each restart, no acknowledged write may be missing, and no transaction may be partly applied.
 //!
-//! `REVD_KILL_ROUNDS` sets the number of rounds, `SEED` the moments of the kills.
+//! `REVD_KILL_ROUNDS` sets the number of rounds, and `SEED` the moments of the kills.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::support::Server;
 
 const CLIENTS: usize = 6;
 
-/// The writes of one client, which makes them one after the other.
+/// The progress of one client, which writes sequentially.
 #[derive(Default)]
 struct Journal {
     /// How many writes were acknowledged.
     acknowledged: AtomicU64,
-    /// The number of the write under way, or 0.
+    /// The number of the write in flight, or 0.
     in_flight: AtomicU64,
 }
 
@@ -69,8 +69,8 @@ async fn load(channel: Channel, client: usize, journal: Arc<Journal>) {
     }
 }
 
-/// Reads all keys and compares them with the journals. A write that was under way and has survived
-/// is added to its journal.
+/// Reads all keys and compares them with the journals. An in-flight write that has survived is
+/// added to its journal.
 async fn check(channel: Channel, journals: &[Arc<Journal>], round: usize) -> usize {
     let mut kv = KvClient::new(channel).max_decoding_message_size(usize::MAX);
     let all = RangeRequest {
@@ -78,9 +78,9 @@ async fn check(channel: Channel, journals: &[Arc<Journal>], round: usize) -> usi
         range_end: "client0".into(),
         ..RangeRequest::default()
     };
-    let answer = kv.range(all).await.expect("the restarted server reads").into_inner();
-    let revision = answer.header.as_ref().expect("a header").revision as u64;
-    let kvs = answer.kvs.decode().expect("records that decode");
+    let response = kv.range(all).await.expect("the restarted server reads").into_inner();
+    let revision = response.header.as_ref().expect("a header").revision as u64;
+    let kvs = response.kvs.decode().expect("records that decode");
     let found: BTreeMap<&[u8], &[u8]> = kvs.iter().map(|kv| (&kv.key[..], &kv.value[..])).collect();
     let (mut writes, mut keys, mut survived) = (0, 0, 0);
     for (client, journal) in journals.iter().enumerate() {
@@ -109,7 +109,7 @@ async fn check(channel: Channel, journals: &[Arc<Journal>], round: usize) -> usi
             }
         }
     }
-    assert_eq!(found.len(), keys, "round {round}: keys that nobody wrote");
+    assert_eq!(found.len(), keys, "round {round}: keys that no client wrote");
     assert_eq!(revision, 1 + writes, "round {round}: each write is one revision");
     survived
 }
@@ -132,7 +132,7 @@ fn nothing_acknowledged_is_lost_to_sigkill() {
 async fn run(rounds: usize, seed: u64) {
     let dir = support::scratch();
     let journals: Vec<Arc<Journal>> = (0..CLIENTS).map(|_| Arc::default()).collect();
-    let mut chance = seed;
+    let mut rng = seed;
     let mut in_flight_total = 0;
     let mut survived_total = 0;
     for round in 0..rounds {
@@ -146,8 +146,8 @@ async fn run(rounds: usize, seed: u64) {
                 tokio::spawn(load(channel.clone(), client, Arc::clone(journal)))
             })
             .collect();
-        chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
-        let pause = Duration::from_micros(1_000 + (chance >> 33) % 250_000);
+        rng = rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
+        let pause = Duration::from_micros(1_000 + (rng >> 33) % 250_000);
         tokio::time::sleep(pause).await;
         server.kill();
         for task in tasks {

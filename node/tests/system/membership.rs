@@ -1,5 +1,5 @@
-//! Members of real clusters are added, removed, replaced and promoted, and no acknowledged write is
-//! lost.
+//! Tests membership changes: members are added, removed, replaced and promoted, and no acknowledged
+//! write is lost.
 
 use std::process::Command;
 use std::time::Instant;
@@ -12,27 +12,27 @@ use tokio::task::JoinSet;
 
 use crate::support;
 use crate::support::Server;
-use crate::support::cluster::{Cluster, PATIENCE, get, put, put_at_last, wait_or_fail};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry, wait_or_fail};
 use crate::support::load::Load;
 
-/// Lets a test change the members of a cluster that has just changed, and may not be healthy yet.
+/// Allows a membership change right after another one, when the cluster may not be healthy yet.
 const UNCHECKED: &[&str] = &["--strict-reconfig-check=false"];
 
-const TOLD: &str = "the member has been permanently removed from the cluster";
+const REMOVED_MESSAGE: &str = "the member has been permanently removed from the cluster";
 
 #[tokio::test]
 async fn a_cluster_grows_from_one_to_five_under_load() {
     let mut cluster = Cluster::start(1);
-    put_at_last(&mut cluster.kv(0).await, "before", "x").await;
+    put_with_retry(&mut cluster.kv(0).await, "before", "x").await;
     let load = Load::start(cluster.client_urls());
     for size in 2..=5 {
-        // Asks the newest member, which passes the change on to the leader.
+        // Go through the newest member, which forwards the change to the leader.
         let through = size - 2;
-        let (n, id) = cluster.add_at_last(through).await;
-        let listed = cluster.list_there(through).await;
+        let (n, id) = cluster.add_with_retry(through).await;
+        let listed = cluster.list_local(through).await;
         let added = listed.iter().find(|member| member.id == id).expect("it is listed at once");
-        assert!(added.name.is_empty() && added.client_urls.is_empty(), "rule 9.3: {added:?}");
-        cluster.bring_up(n);
+        assert!(added.name.is_empty() && added.client_urls.is_empty(), "not started: {added:?}");
+        cluster.start_member(n);
         let mut kv = cluster.kv(n).await;
         assert_eq!(get(&mut kv, "before", false).await.as_deref(), Some("x"), "m{n}");
         assert_eq!(cluster.id(n).await, id);
@@ -57,15 +57,15 @@ async fn each_member_is_replaced_in_turn_under_load() {
     let load = Load::start(cluster.client_urls());
     for old in 0..3 {
         let id = cluster.id(old).await;
-        let left = cluster.remove_at_last(old + 1, id).await;
+        let left = cluster.remove_with_retry(old + 1, id).await;
         assert_eq!(left.len(), 2);
         let (status, log) = cluster.server(old).ended().await;
-        assert_eq!(status.code(), Some(0), "rule 9.17:\n{log}");
+        assert_eq!(status.code(), Some(0), "a removed member exits with 0:\n{log}");
         assert!(log.contains("data-dir used by this member must be removed"), "{log}");
         cluster.members[old].server = None;
         load.move_to(cluster.client_urls());
-        let (new, _) = cluster.add_at_last(old + 1).await;
-        cluster.bring_up(new);
+        let (new, _) = cluster.add_with_retry(old + 1).await;
+        cluster.start_member(new);
         assert_eq!(get(&mut cluster.kv(new).await, "none", false).await, None);
         load.move_to(cluster.client_urls());
         load.more(10).await;
@@ -77,14 +77,14 @@ async fn each_member_is_replaced_in_turn_under_load() {
 #[tokio::test]
 async fn rule_9_12_a_learner_is_promoted_as_soon_as_it_is_ready() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
-    put_at_last(&mut cluster.kv(0).await, "k", "v").await;
+    put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let (n, id) = cluster.add(leader, true).await.expect("one learner is allowed");
-    let refused = cluster.add(leader, true).await.expect_err("rule 9.11");
-    assert_eq!(refused.message(), "etcdserver: too many learner members in cluster");
+    let rejected = cluster.add(leader, true).await.expect_err("only one learner is allowed");
+    assert_eq!(rejected.message(), "etcdserver: too many learner members in cluster");
     let voter = cluster.id(follower).await;
-    // Rule 9.13: a follower passes a promotion on to the leader.
+    // A follower forwards a promotion to the leader.
     for through in [leader, follower] {
         for (id, text) in [
             (id, "can only promote a learner member which is in sync with leader"),
@@ -95,12 +95,12 @@ async fn rule_9_12_a_learner_is_promoted_as_soon_as_it_is_ready() {
             assert_eq!(status.message(), format!("etcdserver: {text}"), "through m{through}");
         }
     }
-    cluster.bring_up(n);
+    cluster.start_member(n);
     let mut learner = cluster.kv(n).await;
     assert_eq!(get(&mut learner, "k", true).await.as_deref(), Some("v"));
-    let refused = put(&mut learner, "k", "w").await.expect_err("rule 9.35");
-    assert_eq!(refused.message(), "etcdserver: rpc not supported for learner");
-    // It answers clients, so it has said that it is ready. Only the leader may have changed.
+    let rejected = put(&mut learner, "k", "w").await.expect_err("a learner rejects writes");
+    assert_eq!(rejected.message(), "etcdserver: rpc not supported for learner");
+    // The learner serves clients, so it has caught up. Only a leader change can fail the promotion.
     let start = Instant::now();
     let members = loop {
         match cluster.promote(follower, id).await {
@@ -109,17 +109,17 @@ async fn rule_9_12_a_learner_is_promoted_as_soon_as_it_is_ready() {
         }
     };
     assert!(members.iter().all(|member| !member.is_learner), "{members:?}");
-    put_at_last(&mut learner, "k", "w").await;
+    put_with_retry(&mut learner, "k", "w").await;
     assert_eq!(get(&mut cluster.kv(leader).await, "k", false).await.as_deref(), Some("w"));
 }
 
-/// Consensus takes one change at a time, and a leader silently drops a proposal from another member
-/// that comes too early. So other members ask the leader instead.
+/// Raft allows one pending configuration change, and a leader silently drops a forwarded proposal
+/// that comes too early. Followers therefore send the change to the leader as a peer RPC.
 #[tokio::test]
-async fn changes_at_the_same_moment_through_any_member_are_made_one_by_one() {
+async fn concurrent_changes_through_any_member_are_serialized() {
     let mut cluster =
         Cluster::start_with(3, &["--strict-reconfig-check=false", "--max-learners=3"]);
-    put_at_last(&mut cluster.kv(0).await, "k", "v").await;
+    put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     let mut adding = JoinSet::new();
     for n in 0..9 {
         let mut client = ClusterClient::new(cluster.connect(n % 3).await);
@@ -130,7 +130,7 @@ async fn changes_at_the_same_moment_through_any_member_are_made_one_by_one() {
     let (mut added, mut unknown) = (Vec::new(), 0);
     while let Some(outcome) = adding.join_next().await {
         match outcome.expect("the task ends") {
-            Ok(answer) => added.push(answer.into_inner().member.expect("a member").id),
+            Ok(response) => added.push(response.into_inner().member.expect("a member").id),
             // The leader may be lost meanwhile.
             Err(status) if status.code() == tonic::Code::Unavailable => unknown += 1,
             Err(status) => {
@@ -141,7 +141,7 @@ async fn changes_at_the_same_moment_through_any_member_are_made_one_by_one() {
     }
     let listed = cluster.list(1).await;
     let learners: Vec<u64> = listed.iter().filter(|m| m.is_learner).map(|m| m.id).collect();
-    assert!(learners.len() <= 3, "rule 9.11: {listed:?}");
+    assert!(learners.len() <= 3, "more than --max-learners: {listed:?}");
     assert!(added.iter().all(|id| learners.contains(id)), "{added:?}, {listed:?}");
     assert!(unknown > 0 || added.len() == 3, "{added:?}");
 
@@ -161,14 +161,14 @@ async fn changes_at_the_same_moment_through_any_member_are_made_one_by_one() {
 }
 
 #[tokio::test]
-async fn a_leader_promotes_learners_by_itself_if_the_flag_says_so() {
+async fn a_leader_promotes_learners_automatically_if_enabled() {
     let more = ["--strict-reconfig-check=false", "--experimental-promote-learners"];
     let mut cluster = Cluster::start_with(1, &more);
-    put_at_last(&mut cluster.kv(0).await, "k", "v").await;
+    put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     let (n, _) = cluster.add(0, true).await.expect("it is added");
-    cluster.bring_up(n);
+    cluster.start_member(n);
     let mut learner = cluster.kv(n).await;
-    put_at_last(&mut learner, "k", "w").await;
+    put_with_retry(&mut learner, "k", "w").await;
     assert!(cluster.list(n).await.iter().all(|member| !member.is_learner));
 }
 
@@ -177,19 +177,19 @@ async fn rule_9_18_the_leader_is_removed_and_another_takes_over() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
     let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
-    put_at_last(&mut cluster.kv(other).await, "k", "v").await;
+    put_with_retry(&mut cluster.kv(other).await, "k", "v").await;
     let id = cluster.id(leader).await;
-    let left = cluster.remove(leader, id).await.expect("it answers before it goes");
+    let left = cluster.remove(leader, id).await.expect("the leader responds before it exits");
     assert!(left.iter().all(|member| member.id != id), "{left:?}");
     let (status, log) = cluster.server(leader).ended().await;
     assert_eq!(status.code(), Some(0), "{log}");
-    put_at_last(&mut cluster.kv(other).await, "k", "w").await;
+    put_with_retry(&mut cluster.kv(other).await, "k", "w").await;
     assert_eq!(cluster.list(other).await.len(), 2);
 }
 
-/// Only the member itself would clear it.
+/// Otherwise the alarm would stay active: only the member that raised it clears it automatically.
 #[tokio::test]
-async fn the_alarm_of_a_removed_member_goes_with_it() {
+async fn removing_a_member_clears_its_alarm() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
     let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
@@ -197,36 +197,36 @@ async fn the_alarm_of_a_removed_member_goes_with_it() {
     let (action, alarm) = (AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
     let mut maintenance = MaintenanceClient::new(cluster.connect(leader).await);
     let raised = maintenance.alarm(pb::AlarmRequest { action, member_id, alarm }).await;
-    assert_eq!(raised.expect("it stands").into_inner().alarms.len(), 1);
+    assert_eq!(raised.expect("the alarm is raised").into_inner().alarms.len(), 1);
     let mut kv = cluster.kv(leader).await;
-    put(&mut kv, "k", "v").await.expect_err("an alarm stands");
-    cluster.remove_at_last(leader, member_id).await;
-    put_at_last(&mut kv, "k", "v").await;
+    put(&mut kv, "k", "v").await.expect_err("an alarm is active");
+    cluster.remove_with_retry(leader, member_id).await;
+    put_with_retry(&mut kv, "k", "v").await;
 }
 
 #[tokio::test]
-async fn rule_9_17_a_removed_member_that_comes_back_is_told_and_ends() {
+async fn rule_9_17_a_removed_member_that_restarts_learns_it_and_exits() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
-    put_at_last(&mut cluster.kv(0).await, "k", "v").await;
+    put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     let leader = cluster.leader().await;
     let (gone, stays) = ((leader + 1) % 3, (leader + 2) % 3);
     let id = cluster.id(gone).await;
-    // The member is down when it is removed, so only the others can tell it later.
+    // The member is down when it is removed, so it can learn that only from its peers.
     cluster.kill(gone);
     cluster.remove(stays, id).await.expect("two of three are a quorum");
     for flags in [&[][..], &["--initial-cluster-state=existing"]] {
-        cluster.bring_up_with(gone, flags);
+        cluster.start_member_with(gone, flags);
         let (status, log) = cluster.server(gone).ended().await;
         assert_eq!(status.code(), Some(0), "{log}");
-        assert!(log.contains(TOLD), "{log}");
+        assert!(log.contains(REMOVED_MESSAGE), "{log}");
     }
-    put_at_last(&mut cluster.kv(stays).await, "k", "w").await;
-    let refused = cluster.remove(leader, id).await.expect_err("it is gone already");
-    assert_eq!(refused.message(), "etcdserver: member not found");
+    put_with_retry(&mut cluster.kv(stays).await, "k", "w").await;
+    let rejected = cluster.remove(leader, id).await.expect_err("it is gone already");
+    assert_eq!(rejected.message(), "etcdserver: member not found");
 }
 
-/// Starts a server that must refuse to start, and returns the last line of its log.
-async fn refusal(dir: &std::path::Path, ports: (u16, u16), flags: &[&str]) -> String {
+/// Starts a server that must fail, and returns the last line of its log output.
+async fn rejection(dir: &std::path::Path, ports: (u16, u16), flags: &[&str]) -> String {
     let command = Command::new(env!("CARGO_BIN_EXE_revd"));
     let mut server = Server::start_on(ports, command, dir, flags);
     let (status, log) = server.ended().await;
@@ -235,9 +235,9 @@ async fn refusal(dir: &std::path::Path, ports: (u16, u16), flags: &[&str]) -> St
 }
 
 #[tokio::test]
-async fn the_classic_mistakes_of_a_joining_member_have_a_line_each() {
+async fn common_join_mistakes_each_have_a_specific_error() {
     let mut cluster = Cluster::start_with(1, UNCHECKED);
-    put_at_last(&mut cluster.kv(0).await, "k", "v").await;
+    put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
     let founder = cluster.members[0].peer_url();
     let (dir, ports) = (support::scratch(), (support::free_port(), support::free_port()));
     let own = format!("http://127.0.0.1:{}", ports.1);
@@ -252,35 +252,35 @@ async fn the_classic_mistakes_of_a_joining_member_have_a_line_each() {
     ] {
         let flags =
             ["--name=m2", "--initial-cluster-state=existing", "--initial-cluster", &initial];
-        let line = refusal(dir.path(), ports, &flags).await;
+        let line = rejection(dir.path(), ports, &flags).await;
         assert!(line.contains(text), "{initial}: {line}");
     }
-    // A member that has lost its data directory has also lost its promises.
-    cluster.bring_up(n);
+    // A member that has lost its data directory has also lost its vote and acknowledged entries.
+    cluster.start_member(n);
     let start = Instant::now();
     while cluster.list(0).await.iter().any(|member| member.id == id && member.name.is_empty()) {
-        assert!(start.elapsed() < PATIENCE, "it never starts");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "it never starts");
     }
     cluster.kill(n);
     let (ports, flags) = (cluster.members[n].ports, cluster.members[n].flags.clone());
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let line = refusal(dir.path(), ports, &flags).await;
+    let line = rejection(dir.path(), ports, &flags).await;
     assert!(line.contains("has already been started once"), "{line}");
     let mut founders = Cluster::start(2);
-    put_at_last(&mut founders.kv(1).await, "k", "v").await;
+    put_with_retry(&mut founders.kv(1).await, "k", "v").await;
     founders.kill(1);
     let lost = &founders.members[1];
     let flags: Vec<&str> = lost.flags.iter().map(String::as_str).collect();
     let dir = support::scratch();
-    let line = refusal(dir.path(), lost.ports, &flags).await;
+    let line = rejection(dir.path(), lost.ports, &flags).await;
     assert!(line.contains("has already been bootstrapped"), "{line}");
 }
 
 #[tokio::test]
-async fn rule_10_26_a_survivor_goes_on_alone_and_the_others_are_told() {
+async fn rule_10_26_force_new_cluster_keeps_the_survivor_and_removes_the_others() {
     let mut cluster = Cluster::start_with(3, UNCHECKED);
     for n in 0..3 {
-        put_at_last(&mut cluster.kv(n).await, &format!("k{n}"), "v").await;
+        put_with_retry(&mut cluster.kv(n).await, &format!("k{n}"), "v").await;
     }
     let survivor = cluster.leader().await;
     let lost = [(survivor + 1) % 3, (survivor + 2) % 3];
@@ -289,9 +289,9 @@ async fn rule_10_26_a_survivor_goes_on_alone_and_the_others_are_told() {
         cluster.kill(n);
     }
     cluster.kill(survivor);
-    cluster.bring_up_with(survivor, &["--force-new-cluster"]);
+    cluster.start_member_with(survivor, &["--force-new-cluster"]);
     let mut kv = cluster.kv(survivor).await;
-    put_at_last(&mut kv, "k3", "v").await;
+    put_with_retry(&mut kv, "k3", "v").await;
     for n in 0..4 {
         assert_eq!(get(&mut kv, &format!("k{n}"), false).await.as_deref(), Some("v"), "k{n}");
     }
@@ -299,15 +299,15 @@ async fn rule_10_26_a_survivor_goes_on_alone_and_the_others_are_told() {
     assert_eq!(cluster.list(survivor).await.len(), 1);
     // The other two would be a quorum of the old cluster.
     for n in lost {
-        cluster.bring_up(n);
+        cluster.start_member(n);
     }
     for n in lost {
         let (status, log) = cluster.server(n).ended().await;
         assert_eq!(status.code(), Some(0), "{log}");
-        assert!(log.contains(TOLD), "{log}");
+        assert!(log.contains(REMOVED_MESSAGE), "{log}");
     }
-    let (new, _) = cluster.add_at_last(survivor).await;
-    cluster.bring_up(new);
-    put_at_last(&mut cluster.kv(new).await, "k4", "v").await;
+    let (new, _) = cluster.add_with_retry(survivor).await;
+    cluster.start_member(new);
+    put_with_retry(&mut cluster.kv(new).await, "k4", "v").await;
     assert_eq!(cluster.list(new).await.len(), 2);
 }

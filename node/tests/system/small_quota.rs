@@ -1,8 +1,8 @@
-//! A quota of 13 pages, as etcd's own tests have it: revd holds something, and what makes room at
-//! etcd makes room at revd.
+//! Tests a very small storage quota of 13 database pages, which etcd's own tests use. revd must
+//! accept some writes, and the steps that free space in etcd must do so in revd too.
 //!
-//! The numbers of puts are printed, not compared: etcd looks at the size of its file, which grows
-//! ten times a second, so the faster the machine is, the more it takes.
+//! The numbers of puts are printed, not compared: etcd checks the size of its file, which grows
+//! only every 100 ms, so it accepts more puts on a faster machine.
 
 use std::path::Path;
 use std::process::Command;
@@ -27,8 +27,8 @@ async fn put(kv: &mut KvClient<Channel>, len: usize) -> Result<(), tonic::Status
 /// Puts until the quota is exceeded. Returns how many succeeded.
 async fn fill(kv: &mut KvClient<Channel>, len: usize) -> u64 {
     for n in 0..1_000 {
-        if let Err(refusal) = put(kv, len).await {
-            assert_eq!(refusal.message(), "etcdserver: mvcc: database space exceeded");
+        if let Err(rejection) = put(kv, len).await {
+            assert_eq!(rejection.message(), "etcdserver: mvcc: database space exceeded");
             return n;
         }
     }
@@ -44,8 +44,8 @@ async fn fill_twice(program: &Path, len: usize) -> [u64; 2] {
     let mut maintenance = MaintenanceClient::new(channel);
     put(&mut kv, 64).await.unwrap();
     let first = fill(&mut kv, len).await;
-    let standing = maintenance.alarm(pb::AlarmRequest::default()).await.unwrap().into_inner();
-    let [pb::AlarmMember { member_id, alarm }] = standing.alarms[..] else { panic!("one alarm") };
+    let active = maintenance.alarm(pb::AlarmRequest::default()).await.unwrap().into_inner();
+    let [pb::AlarmMember { member_id, alarm }] = active.alarms[..] else { panic!("one alarm") };
     put(&mut kv, 64).await.unwrap_err();
 
     let status = maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner();

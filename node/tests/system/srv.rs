@@ -1,4 +1,4 @@
-//! Members find each other by SRV records. The name server is a part of this test.
+//! Tests DNS SRV discovery against a name server that runs inside the test.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
@@ -14,13 +14,13 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{Member, MemberAddRequest, MemberListRequest};
 use revd_requires::requires;
 
-use crate::addresses::names::{Hosts, WAITING};
-use crate::support::cluster::{get, put_at_last};
+use crate::addresses::dns::{Hosts, WAITING};
+use crate::support::cluster::{get, put_with_retry};
 use crate::support::proxies::Proxy;
 use crate::support::{Server, free_port, scratch};
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for any wait in a test.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Service, port and target.
 type Service = (&'static str, u16, &'static str);
@@ -43,7 +43,7 @@ impl Names {
             loop {
                 let (length, from) = socket.recv_from(&mut buffer).unwrap();
                 let query = Message::from_vec(&buffer[..length]).unwrap();
-                socket.send_to(&server.answer(&query).to_vec().unwrap(), from).unwrap();
+                socket.send_to(&server.response(&query).to_vec().unwrap(), from).unwrap();
             }
         });
         names
@@ -53,21 +53,21 @@ impl Names {
         self.records.lock().unwrap().push((service, port, target));
     }
 
-    fn answer(&self, query: &Message) -> Message {
+    fn response(&self, query: &Message) -> Message {
         let asked = &query.queries[0];
-        let mut answer = Message::response(query.metadata.id, OpCode::Query);
-        answer.queries.push(asked.clone());
+        let mut response = Message::response(query.metadata.id, OpCode::Query);
+        response.queries.push(asked.clone());
         let records = self.records.lock().unwrap();
         let name = asked.name.to_ascii().to_lowercase();
         let known = |service: &str| asked.query_type == RecordType::SRV && service == name;
         for (_, port, target) in records.iter().filter(|(service, ..)| known(service)) {
             let data = RData::SRV(SRV::new(0, 0, *port, Name::from_ascii(target).unwrap()));
-            answer.add_answer(Record::from_rdata(asked.name.clone(), 60, data));
+            response.add_answer(Record::from_rdata(asked.name.clone(), 60, data));
         }
-        if answer.answers.is_empty() {
-            answer.metadata.response_code = ResponseCode::NXDomain;
+        if response.answers.is_empty() {
+            response.metadata.response_code = ResponseCode::NXDomain;
         }
-        answer
+        response
     }
 
     fn command(&self) -> Command {
@@ -91,7 +91,7 @@ async fn members(server: &mut Server) -> Vec<Member> {
     loop {
         match client.member_list(list).await {
             Ok(list) => return list.into_inner().members,
-            Err(status) => assert!(start.elapsed() < PATIENCE, "{status}"),
+            Err(status) => assert!(start.elapsed() < WAIT_TIMEOUT, "{status}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -112,7 +112,7 @@ async fn members_find_each_other_and_a_later_one_finds_them() {
         |n: usize, more: &[&str]| names.start(dirs[n].path(), ports[n], &format!("m{n}"), more);
     let mut servers: Vec<Server> = (0..3).map(|n| start(n, &[])).collect();
     for server in &mut servers {
-        put_at_last(&mut KvClient::new(server.connect().await), "k", "v").await;
+        put_with_retry(&mut KvClient::new(server.connect().await), "k", "v").await;
         assert_eq!(members(server).await.len(), 3);
     }
     let peer_urls = vec![format!("http://127.0.0.1:{}", ports[3])];
@@ -128,7 +128,7 @@ async fn members_find_each_other_and_a_later_one_finds_them() {
     assert_eq!(all, ["m0", "m1", "m2", "m3"]);
 }
 
-/// Kubernetes gives its containers such a list, and a service is named without its end.
+/// Kubernetes gives its containers such a search list, and services are named without the suffix.
 #[requires(mounts)]
 #[tokio::test]
 async fn a_short_domain_is_looked_up_below_those_of_the_search_list() {
@@ -167,7 +167,7 @@ async fn a_member_waits_for_its_record_and_for_the_address_of_every_target() {
 }
 
 /// Starts a member that must fail, and returns the reason in its last line.
-fn refused(mut command: Command, domain: &str) -> String {
+fn rejected(mut command: Command, domain: &str) -> String {
     let (dir, peer) = (scratch(), format!("http://127.0.0.1:{}", free_port()));
     let output = command
         .current_dir(dir.path())
@@ -191,24 +191,27 @@ fn mistakes_in_the_records_are_explained_in_one_line() {
     // This target says that the domain does not have the service (RFC 2782).
     names.add("_etcd-server-ssl._tcp.none.", 2380, ".");
     assert_eq!(
-        refused(names.command(), "empty.test"),
-        "discovery: no members are found below empty.test: _etcd-server-ssl._tcp.empty.test: no \
-         such name; _etcd-server._tcp.empty.test: no such name"
+        rejected(names.command(), "empty.test"),
+        "discovery: found no SRV records that list members for empty.test: \
+         _etcd-server-ssl._tcp.empty.test: no such name; _etcd-server._tcp.empty.test: no such name"
     );
     assert_eq!(
-        refused(names.command(), "others"),
+        rejected(names.command(), "others"),
         "cannot find local etcd member \"me\" in SRV records: they name http://127.0.0.7:2379, \
          http://127.0.0.7:2380, and this member is at --initial-advertise-peer-urls=OWN"
     );
-    let none = refused(names.command(), "none");
-    assert!(none.starts_with("discovery: no members are found below none: \"\": "), "{none}");
+    let none = rejected(names.command(), "none");
+    assert!(
+        none.starts_with("discovery: found no SRV records that list members for none: \"\": "),
+        "{none}"
+    );
 }
 
 #[tokio::test]
 async fn proxies_find_their_servers_by_the_records_for_clients() {
     let (names, dir) = (Names::serve(), scratch());
     let mut server = Server::start(dir.path());
-    put_at_last(&mut KvClient::new(server.connect().await), "k", "v").await;
+    put_with_retry(&mut KvClient::new(server.connect().await), "k", "v").await;
     let port = server.client_url.rsplit_once(':').unwrap().1.parse().unwrap();
     names.add("_etcd-client-blue._tcp.test.", port, "127.0.0.1.");
     let flags = ["--discovery-srv=test", "--discovery-srv-name=blue", "--insecure-discovery"];
@@ -220,10 +223,13 @@ async fn proxies_find_their_servers_by_the_records_for_clients() {
         assert_eq!(get(&mut KvClient::new(channel), "k", false).await.as_deref(), Some("v"));
     }
     let gateway = ["gateway", "start", "--experimental-dns-wait=200ms"];
-    let refused = names.command().args(gateway).args(&flags[..2]).output().unwrap();
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(refused.status.code() == Some(1) && said.contains("--insecure-discovery"), "{said}");
-    assert!(said.contains(WAITING), "{said}");
+    let rejected = names.command().args(gateway).args(&flags[..2]).output().unwrap();
+    let printed = String::from_utf8_lossy(&rejected.stderr).into_owned();
+    assert!(
+        rejected.status.code() == Some(1) && printed.contains("--insecure-discovery"),
+        "{printed}"
+    );
+    assert!(printed.contains(WAITING), "{printed}");
 }
 
 #[test]
@@ -236,8 +242,8 @@ fn a_record_of_another_scheme_is_named() {
     let (status, log) = runtime.block_on(server.ended());
     assert_eq!(status.code(), Some(1));
     let expected = format!(
-        "discovery: no members are found below Test: https://127.0.0.1:{port} is this member, but \
-         it advertises http; _etcd-server-green._tcp.Test: no such name"
+        "discovery: found no SRV records that list members for Test: https://127.0.0.1:{port} is \
+         this member, but it advertises http; _etcd-server-green._tcp.Test: no such name"
     );
     assert!(log.contains(&expected), "{log}");
 }

@@ -1,4 +1,5 @@
-//! `--endpoints-auto-sync-interval`: takes the endpoints from the cluster's member list.
+//! Endpoint auto-sync (`--endpoints-auto-sync-interval`): periodically replaces the endpoints with
+//! the client URLs in the cluster's member list.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tonic::{Code, Status};
 
 use super::identity::Identity;
 use super::upstream::{Connector, Upstream};
-use crate::places::refuse_itself;
+use crate::endpoints::reject_own_address;
 
 /// Keeps the endpoints of an [`Upstream`] up to date.
 pub(super) struct AutoSync {
@@ -19,7 +20,7 @@ pub(super) struct AutoSync {
     connector: Connector,
     /// The proxy's own addresses, which members may advertise as theirs.
     own: Vec<SocketAddr>,
-    /// The configured endpoints, for when no known member responds.
+    /// The configured endpoints, as a fallback when no known member responds.
     configured: Connection,
     /// If all configured endpoints use TLS, the member list cannot turn it off.
     needs_tls: bool,
@@ -69,9 +70,11 @@ impl AutoSync {
             }
         }
         if urls.is_empty() {
-            return Err("no voting member has a usable --advertise-client-urls: it must not lead \
-                        to this proxy, and must have TLS if --endpoints has"
-                .to_owned());
+            return Err(
+                "no voting member has a usable --advertise-client-urls: a URL must not point to \
+                 this proxy, and must use TLS if all URLs in --endpoints use TLS"
+                    .to_owned(),
+            );
         }
         if urls != self.upstream.urls() {
             let connection = self.connector.open(&urls).await.map_err(|error| error.to_string())?;
@@ -84,7 +87,7 @@ impl AutoSync {
 
     async fn is_own(&self, url: &Url) -> bool {
         for own in self.own.iter().filter(|own| own.port() == url.port()) {
-            if refuse_itself(*own, std::slice::from_ref(url)).await.is_err() {
+            if reject_own_address(*own, std::slice::from_ref(url)).await.is_err() {
                 return true;
             }
         }
@@ -93,15 +96,16 @@ impl AutoSync {
 }
 
 async fn member_list(connection: Connection) -> Result<MemberListResponse, Status> {
-    // A member that is cut off would return an outdated list.
-    let request = Identity::default().ask(MemberListRequest { linearizable: true });
+    // Linearizable, because a partitioned member would return a stale list.
+    let request = Identity::default().unary(MemberListRequest { linearizable: true });
     Ok(ClusterClient::new(connection).member_list(request).await?.into_inner())
 }
 
 fn explain(status: &Status) -> String {
     let remedy = match status.code() {
         Code::InvalidArgument | Code::Unauthenticated | Code::PermissionDenied => {
-            "; the proxy has no user, so with authentication on, list all members in --endpoints"
+            "; the proxy has no credentials of its own, so if authentication is enabled, list all \
+             members in --endpoints instead"
         }
         _ => "",
     };

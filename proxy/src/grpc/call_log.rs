@@ -1,5 +1,6 @@
-//! `--experimental-enable-grpc-logging`: one log line for each call, when it ends. Messages are not
-//! logged, because they hold passwords, tokens and values.
+//! Call logging (`--experimental-enable-grpc-logging`): one log line per completed gRPC call.
+//!
+//! Messages are not logged, because they contain passwords, tokens and values.
 
 use std::net::SocketAddr;
 use std::pin::Pin;

@@ -1,5 +1,7 @@
-//! The members that clients see: the proxies that have registered themselves, not the servers
-//! behind them. A client that follows the list so stays with the proxies.
+//! Proxy registration and `MemberList`: the proxy lists the registered proxies instead of the
+//! cluster members.
+//!
+//! Clients that sync their endpoints from the member list therefore keep using the proxies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,21 +21,21 @@ use super::namespace::Namespace;
 use super::renewals::Renewals;
 use super::upstream::Upstream;
 
-/// How many proxies a list has at most.
-const PROXIES: i64 = 1000;
+/// The maximum number of proxies in a member list.
+const PROXIES_MAX: i64 = 1000;
 
-/// How long to wait after a registration has failed.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The delay before a failed registration is retried.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Where proxies tell each other of themselves.
+/// How a proxy advertises itself to clients and registers with other proxies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Registration {
-    /// The address that clients are told, `host:port`. If it is empty, they get the members of the
-    /// cluster.
+    /// The address advertised to clients, as `host:port`. If empty, `MemberList` returns the
+    /// cluster members.
     pub advertise_client_url: String,
-    /// The first part of the keys at which proxies register; none if empty.
+    /// The key prefix under which proxies register. If empty, the proxy does not register.
     pub resolver_prefix: String,
-    /// After how many seconds without a sign of life a proxy is not named any more.
+    /// The TTL of the registration's lease, in seconds. A stopped proxy is listed until it expires.
     pub resolver_ttl: u32,
 }
 
@@ -54,21 +56,22 @@ impl Members {
         Self { registration, servers, namespace, host }
     }
 
-    /// Whether clients are told of proxies.
-    pub(super) fn are_proxies(&self) -> bool {
+    /// Whether `MemberList` returns proxies instead of cluster members.
+    pub(super) fn lists_proxies(&self) -> bool {
         !self.registration.advertise_client_url.is_empty()
     }
 
-    /// The list for a caller.
+    /// Lists the registered proxies, or only this one if there are none. Reads them with the
+    /// caller's token.
     pub(super) async fn list(&self, identity: &Identity) -> Result<MemberListResponse, Status> {
         let Registration { advertise_client_url, resolver_prefix, .. } = &self.registration;
         let mut members = Vec::new();
         if !resolver_prefix.is_empty() {
             let (mut key, mut range_end) =
                 (format!("{resolver_prefix}/").into(), format!("{resolver_prefix}0").into());
-            self.namespace.enter_range(&mut key, &mut range_end);
-            let range = RangeRequest { key, range_end, limit: PROXIES, ..Default::default() };
-            let found = KvClient::new(self.servers.clone()).range(identity.ask(range)).await?;
+            self.namespace.prefix_range(&mut key, &mut range_end);
+            let range = RangeRequest { key, range_end, limit: PROXIES_MAX, ..Default::default() };
+            let found = KvClient::new(self.servers.clone()).range(identity.unary(range)).await?;
             members.extend(found.into_inner().kvs.iter().filter_map(|kv| member(&kv.ok()?)));
         }
         if members.is_empty() {
@@ -78,15 +81,16 @@ impl Members {
         Ok(MemberListResponse { header: None, members })
     }
 
-    /// Registers this proxy for as long as it lives, if it is to register.
+    /// Keeps this proxy registered until the future is dropped. Returns at once if registration is
+    /// not configured.
     pub(super) async fn register(self: Arc<Self>, renewals: Renewals) {
-        if self.registration.resolver_prefix.is_empty() || !self.are_proxies() {
+        if self.registration.resolver_prefix.is_empty() || !self.lists_proxies() {
             return;
         }
         loop {
             let Err(status) = self.stay_registered(&renewals).await;
-            tracing::warn!(error = %status, "this proxy is not registered; it tries again");
-            sleep(PAUSE).await;
+            tracing::warn!(error = %status, "cannot register this proxy; retrying");
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -96,27 +100,28 @@ impl Members {
     ) -> Result<std::convert::Infallible, Status> {
         let Registration { advertise_client_url: own, resolver_prefix, resolver_ttl } =
             &self.registration;
-        let nobody = Identity::default();
+        let anonymous = Identity::default();
         let grant = LeaseGrantRequest { ttl: i64::from(*resolver_ttl), id: 0 };
-        let lease = LeaseClient::new(self.servers.clone()).lease_grant(nobody.ask(grant)).await?;
+        let lease =
+            LeaseClient::new(self.servers.clone()).lease_grant(anonymous.unary(grant)).await?;
         let lease = lease.into_inner().id;
-        // What etcd's proxies write and read.
+        // The same format as etcd's gRPC proxy.
         let metadata = json!({ "name": self.host }).to_string();
         let value = json!({ "Op": 0, "Addr": own, "Metadata": metadata }).to_string().into();
-        let key = self.namespace.enter(&format!("{resolver_prefix}/{own}").into());
+        let key = self.namespace.prefix_key(&format!("{resolver_prefix}/{own}").into());
         let put = PutRequest { key, value, lease, ..Default::default() };
-        KvClient::new(self.servers.clone()).put(nobody.ask(put)).await?;
+        KvClient::new(self.servers.clone()).put(anonymous.unary(put)).await?;
         tracing::info!(addr = own, "lease-ttl" = resolver_ttl, "registered session with lease");
         loop {
             sleep(Duration::from_secs(u64::from(*resolver_ttl)) / 3).await;
-            if renewals.renew(&nobody, lease).await?.ttl <= 0 {
-                return Err(Status::not_found("the lease of the registration has ended"));
+            if renewals.renew(&anonymous, lease).await?.ttl <= 0 {
+                return Err(Status::not_found("the lease of the proxy's registration has expired"));
             }
         }
     }
 }
 
-/// A registered proxy. What cannot be read was written by somebody else.
+/// Parses a registration; `None` if the value is not one.
 fn member(record: &KeyValue) -> Option<Member> {
     let value: Value = serde_json::from_slice(&record.value).ok()?;
     let address = value["Addr"].as_str()?.to_owned();

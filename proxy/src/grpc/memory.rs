@@ -1,7 +1,8 @@
-//! Limits the memory that the requests of one client connection take in the proxy.
+//! The memory budget for the requests of one client connection.
 //!
-//! Flow control does not: header fields are compressed, and a message that the proxy reads itself
-//! has left the window before it is complete.
+//! HTTP/2 flow control does not bound this memory: headers are compressed, and when the proxy
+//! buffers a message in order to decode it, it returns the flow-control credit before the whole
+//! message has arrived.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -9,15 +10,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tonic::Status;
 
-/// The memory for the header fields and the buffered messages of one connection. It has space for
-/// the largest message in a buffer that has just doubled.
+/// The budget for the headers and buffered messages of one connection. It fits the largest message
+/// in a buffer whose capacity has just doubled.
 pub(super) const CONNECTION_BYTES_MAX: usize = 160 << 20;
 
-/// The bytes that the requests of a connection hold. All clones count together.
+/// The bytes reserved by the requests of a connection. Clones share the counter.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ConnectionMemory(Arc<AtomicUsize>);
 
-/// A part of a connection's memory, until this is dropped.
+/// A share of a connection's memory budget, released on drop.
 #[derive(Debug, Default)]
 pub(super) struct Reservation {
     memory: ConnectionMemory,
@@ -39,8 +40,8 @@ impl Reservation {
         };
         if self.memory.0.fetch_update(Relaxed, Relaxed, resized).is_err() {
             return Err(Status::resource_exhausted(format!(
-                "the requests of this connection take more than {} MiB in the proxy; wait for \
-                 responses, and try again",
+                "the requests of this connection exceed the proxy's limit of {} MiB; wait for \
+                 responses, then retry",
                 CONNECTION_BYTES_MAX >> 20
             )));
         }

@@ -1,4 +1,4 @@
-//! The messages of gRPC in a body, and answers that the proxy makes itself.
+//! gRPC framing: reads messages from an HTTP body, and builds the proxy's own responses.
 
 use std::io::Read;
 
@@ -11,19 +11,17 @@ use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
+use revd_http2::grpc::{MessageTooLarge, PREFIX_BYTES, Prefix, frame};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::memory::{ConnectionMemory, Reservation};
 
-/// What comes before a message: whether it is compressed, and its length.
-pub(super) const HEAD: usize = 5;
-
-/// The largest request that the proxy reads itself. Servers take 1.5 MiB, if nothing else is set.
-pub(super) const LARGEST: usize = 64 << 20;
+/// The size limit for a request that the proxy decodes. The servers' default limit is 1.5 MiB.
+pub(super) const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 /// A read buffer of up to this size is kept for the next message.
-const KEPT_BYTES: usize = 4 << 10;
+const RETAINED_BYTES_MAX: usize = 4 << 10;
 
 /// How much is decompressed before more memory is reserved.
 const INFLATE_STEP_BYTES: usize = 64 << 10;
@@ -32,32 +30,37 @@ const INFLATE_STEP_BYTES: usize = 64 << 10;
 pub(super) struct Messages {
     body: Body,
     read: BytesMut,
-    /// The size of the allocation of `read`, of which earlier messages may have taken a part.
+    /// The size of the allocation behind `read`, including the parts split off for earlier
+    /// messages.
     allocated: usize,
-    largest: usize,
-    /// Pays for `read`, if the messages come from a client.
+    message_bytes_max: usize,
+    /// The memory reserved for `read`, if the messages come from a client.
     reservation: Option<Reservation>,
     /// The value of `grpc-encoding`.
     encoding: Option<HeaderValue>,
 }
 
 impl Messages {
-    pub(super) fn new(body: Body, largest: usize) -> Self {
+    pub(super) fn new(body: Body, message_bytes_max: usize) -> Self {
         Self {
             body,
             read: BytesMut::new(),
             allocated: 0,
-            largest,
+            message_bytes_max,
             reservation: None,
             encoding: None,
         }
     }
 
-    /// The messages of a client's request, which are charged to its connection.
-    pub(super) fn of_client(body: Body, head: &Parts) -> Self {
+    /// Reads a client's request, and charges the buffers to its connection's memory budget.
+    pub(super) fn from_client(body: Body, head: &Parts) -> Self {
         let encoding = head.headers.get("grpc-encoding").cloned();
         let memory = head.extensions.get::<ConnectionMemory>().cloned().unwrap_or_default();
-        Self { reservation: Some(memory.reservation()), encoding, ..Self::new(body, LARGEST) }
+        Self {
+            reservation: Some(memory.reservation()),
+            encoding,
+            ..Self::new(body, REQUEST_BYTES_MAX)
+        }
     }
 
     /// The next message; `None` at the end.
@@ -91,17 +94,17 @@ impl Messages {
         }
     }
 
-    /// Charges for the read buffer, and first frees what earlier messages have left of it.
+    /// Shrinks the read buffer if it is mostly unused, and updates the reservation.
     fn charge(&mut self) -> Result<(), Status> {
-        if self.allocated > KEPT_BYTES.max(4 * self.read.len()) {
+        if self.allocated > RETAINED_BYTES_MAX.max(4 * self.read.len()) {
             self.read = BytesMut::from(&self.read[..]);
             self.allocated = self.read.capacity();
         }
         self.reservation.as_mut().map_or(Ok(()), |reservation| reservation.resize(self.allocated))
     }
 
-    /// The next message, decoded. Its fields are copies: a watch keeps its key for long, and a
-    /// slice would keep the whole read buffer with it.
+    /// The next message, decoded. Its fields are copied: a watcher holds its key for a long time,
+    /// and a slice would retain the whole read buffer.
     pub(super) async fn decode<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         self.next().await?.map(|message| decoded(&message[..])).transpose()
     }
@@ -116,28 +119,26 @@ impl Messages {
         })
     }
 
-    /// The one message of a call that has one. It stays charged until `self` is dropped.
+    /// The single request message of a call. It stays charged until `self` is dropped.
     pub(super) async fn only(&mut self) -> Result<Bytes, Status> {
         let missing = || Status::internal("the request has no message");
         self.next().await?.ok_or_else(missing)
     }
 
     fn take(&mut self) -> Result<Option<Bytes>, Status> {
-        let Some((head, _)) = self.read.split_first_chunk::<HEAD>() else { return Ok(None) };
-        let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-        let is_compressed = head[0] != 0;
+        let Some(prefix) = Prefix::parse(&self.read) else { return Ok(None) };
+        let is_compressed = prefix.is_compressed;
         if is_compressed && self.encoding.as_ref().is_none_or(|encoding| encoding != "gzip") {
             return Err(Status::unimplemented(
-                "a compressed message needs grpc-encoding: gzip; use gzip or no compression",
+                "the message is compressed, but the grpc-encoding header is not gzip; use gzip or \
+                 no compression",
             ));
         }
-        if length > self.largest {
-            return Err(too_large(length, self.largest));
-        }
-        if self.read.len() < HEAD + length {
+        let total = prefix.framed_length(self.message_bytes_max).map_err(too_large)?;
+        if self.read.len() < total {
             return Ok(None);
         }
-        let message = self.read.split_to(HEAD + length).freeze().split_off(HEAD);
+        let message = self.read.split_to(total).freeze().split_off(PREFIX_BYTES);
         if is_compressed { self.inflate(&message).map(Some) } else { Ok(Some(message)) }
     }
 
@@ -151,10 +152,10 @@ impl Messages {
                     "grpc: failed to decompress the received message: {error}"
                 ))
             })?;
-            if message.len() > self.largest {
+            if message.len() > self.message_bytes_max {
                 return Err(Status::resource_exhausted(format!(
                     "grpc: received message after decompression larger than max {}",
-                    self.largest
+                    self.message_bytes_max
                 )));
             }
             if let Some(reservation) = &mut self.reservation {
@@ -167,50 +168,38 @@ impl Messages {
     }
 }
 
-/// The error for a received message above a limit, in grpc-go's words.
-pub(super) fn too_large(length: usize, largest: usize) -> Status {
-    Status::resource_exhausted(format!(
-        "grpc: received message larger than max ({length} vs. {largest})"
-    ))
+/// The error for an oversized message, with grpc-go's text.
+pub(super) fn too_large(error: MessageTooLarge) -> Status {
+    Status::resource_exhausted(error.to_string())
 }
 
 pub(super) fn decoded<M: Message + Default>(message: impl Buf) -> Result<M, Status> {
-    M::decode(message).map_err(|error| Status::internal(format!("cannot read a message: {error}")))
+    M::decode(message)
+        .map_err(|error| Status::internal(format!("cannot decode a message: {error}")))
 }
 
-/// An encoded message as it stands in a body.
-pub(super) fn frame(message: &[u8]) -> Bytes {
-    [&head(message.len())[..], message].concat().into()
-}
-
-/// What comes before a message of this length.
-pub(super) fn head(length: usize) -> [u8; HEAD] {
-    let [a, b, c, d] = u32::try_from(length).expect("messages are below 4 GiB").to_be_bytes();
-    [0, a, b, c, d]
-}
-
-/// An answer with these messages, each as it stands in a body.
-pub(super) fn answer_with(
+/// A gRPC response that streams already framed messages.
+pub(super) fn streaming_response(
     messages: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
 ) -> Response<Body> {
-    let end = stream::once(async { Ok(Frame::trailers(well())) });
-    respond(Body::new(StreamBody::new(messages.map_ok(Frame::data).chain(end))))
+    let end = stream::once(async { Ok(Frame::trailers(ok_trailers())) });
+    grpc_response(Body::new(StreamBody::new(messages.map_ok(Frame::data).chain(end))))
 }
 
-/// An answer with one message.
-pub(super) fn answer(message: &impl Message) -> Response<Body> {
-    answer_with(stream::iter([Ok(frame(&message.encode_to_vec()))]))
+/// A gRPC response with one message.
+pub(super) fn unary_response(message: &impl Message) -> Response<Body> {
+    streaming_response(stream::iter([Ok(frame(&message.encode_to_vec()))]))
 }
 
-/// An answer of gRPC with this body.
-pub(super) fn respond(body: Body) -> Response<Body> {
+/// A response with the gRPC content type and this body.
+pub(super) fn grpc_response(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
 }
 
-/// The fields behind an answer without an error.
-fn well() -> HeaderMap {
+/// The trailers of a successful call.
+fn ok_trailers() -> HeaderMap {
     HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))])
 }
 
@@ -234,7 +223,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_read_message_by_message_and_bad_ones_are_refused() {
+    async fn a_body_is_split_into_messages_and_malformed_ones_are_rejected() {
         let found = read(b"\0\0\0\0\x01a\0\0\0\0\0\0\0\0\0\x02bc").await;
         assert_eq!(found, [Ok("a".into()), Ok(Bytes::new()), Ok("bc".into())]);
         assert_eq!(read(b"").await, []);
@@ -250,11 +239,11 @@ mod tests {
         head.extensions.insert(memory.clone());
         let mut others = memory.reservation();
         others.resize(crate::grpc::memory::CONNECTION_BYTES_MAX - 150_000).unwrap();
-        let request = || Messages::of_client(Body::new(Full::new(frame(&[7; 100_000]))), &head);
+        let request = || Messages::from_client(Body::new(Full::new(frame(&[7; 100_000]))), &head);
         let mut first = request();
         assert!(first.only().await.is_ok());
         assert_eq!(request().only().await.unwrap_err().code(), Code::ResourceExhausted);
-        // A stream gives the memory back when it waits for its next message.
+        // A stream releases the memory when it waits for its next message.
         assert!(first.next().await.unwrap().is_none());
         assert!(request().only().await.is_ok());
     }
@@ -265,12 +254,13 @@ mod tests {
         let plain = vec![7; 3 * INFLATE_STEP_BYTES];
         let mut encoder = flate2::read::GzEncoder::new(&plain[..], flate2::Compression::fast());
         encoder.read_to_end(&mut compressed).unwrap();
-        let inflate = |compressed: &[u8], largest, free| {
+        let inflate = |compressed: &[u8], message_bytes_max, free| {
             let memory = ConnectionMemory::default();
             let mut others = memory.reservation();
             others.resize(crate::grpc::memory::CONNECTION_BYTES_MAX - free).unwrap();
             let reservation = Some(memory.reservation());
-            let mut messages = Messages { reservation, ..Messages::new(Body::empty(), largest) };
+            let mut messages =
+                Messages { reservation, ..Messages::new(Body::empty(), message_bytes_max) };
             messages.inflate(compressed).map_err(|status| status.code())
         };
         assert_eq!(inflate(&compressed, plain.len(), 1 << 20), Ok(plain.clone().into()));

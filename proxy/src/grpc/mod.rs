@@ -1,32 +1,33 @@
-//! Answers etcd's gRPC API before a cluster, for very many clients.
+//! The gRPC proxy: serves the etcd API to many clients, and forwards their calls to a cluster.
 //!
 //! ```text
-//!              ┌ Watch ──────────► watch: one at the servers for all on the same keys ─┐
-//! front ─ calls┼ LeaseKeepAlive ─► renewals: one stream for all ───────────────────────┼─ servers
-//!              └ all others ─────► as they are, or with the keys of a namespace ───────┘
+//!                     ┌ Watch ──────────► watch: one server watch per key range ─────┐
+//! transport ─ router ─┼ LeaseKeepAlive ─► renewals: one shared stream ───────────────┼─► servers
+//!                     └ other calls ────► forwarded, with a namespace prefix if set ─┘
 //! ```
 //!
-//! A call goes to the servers in the name of its caller: with its token, never with a name in the
-//! proxy's own certificate. So that certificate must have none. A client's certificate ends at the
-//! proxy: a user that is known by it alone has to log in.
+//! A call is forwarded with the caller's auth token, and never under the identity of the proxy's
+//! own client certificate. That certificate must not have a common name, because the servers would
+//! treat the name as a user. TLS terminates at the proxy, so a client that normally authenticates
+//! with its certificate has to log in instead.
 //!
-//! Answers are not cached. A serializable read may be old, but never older than one that the same
-//! client has had; with several proxies and servers, a cache could not promise that.
+//! Responses are not cached. With several proxies and servers, a cache could serve a serializable
+//! read with older data than the same client has already seen.
 
 mod auto_sync;
 mod call_log;
-mod calls;
-mod front;
 mod identity;
 mod members;
 mod memory;
 mod messages;
-mod meters;
+mod metrics;
+mod monitoring;
 mod namespace;
 mod ordering;
-mod pages;
 mod renewals;
 mod response_limit;
+mod router;
+mod transport;
 mod txn_size;
 mod upstream;
 mod watch;
@@ -39,70 +40,84 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use revd_client::ConnectError;
-use revd_net::tls::{Acceptor, Protocol, Settings, Side, TlsError, Towards, self_made};
+use revd_net::tls::{Acceptor, Protocol, Settings, TlsContext, TlsError, TlsRole, self_signed};
 use revd_net::url::{Url, UrlError, Urls};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::ExtraOptions;
+use crate::endpoints::{self, EndpointError, Endpoints};
 use crate::listener::{self, ListenError, Listener};
-use crate::places::{self, PlaceError, Places};
 use auto_sync::AutoSync;
-use calls::{Calls, Door};
-use front::Rules;
 use members::Members;
-use meters::Meters;
+use metrics::Metrics;
+use monitoring::Monitoring;
 use namespace::Namespace;
 use ordering::Ordering;
-use pages::Pages;
 use renewals::Renewals;
+use router::{Handlers, Router};
+use transport::ConnectionOptions;
 use upstream::{Connector, Upstream};
-use watch::Feeds;
+use watch::Broadcasts;
 
-pub use front::{CALL_WINDOW, CALLS, CONNECTION_WINDOW, UNSENT};
 pub use members::Registration;
-pub use renewals::{IDLE, OF_A_CALL, ON_A_STREAM};
+pub use renewals::{CALL_RENEWALS_MAX, IDLE, STREAM_RENEWALS_MAX};
+pub use revd_http2::Keepalive;
+pub use transport::{CALL_WINDOW, CALLS, CONNECTION_WINDOW, SEND_BUFFER_BYTES_MAX};
 pub use watch::{BYTES, MESSAGES, WATCHES};
 
-/// How many bytes of an answer the proxy takes from a server while the client does not take them.
-pub const ANSWER_WINDOW: u32 = 256 << 10;
+/// The HTTP/2 flow-control window for one response from a server: how many bytes the proxy buffers
+/// while the client is not reading.
+pub const RESPONSE_WINDOW: u32 = 256 << 10;
 
-/// How a proxy finds out that a silent client has gone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keepalive {
-    /// A client that says nothing for so long is asked for a sign of life.
-    pub interval: Duration,
-    /// So much time it has to give it.
-    pub timeout: Duration,
-}
+/// The former name of [`RESPONSE_WINDOW`].
+#[deprecated(note = "renamed to `RESPONSE_WINDOW`")]
+#[doc(hidden)]
+pub const ANSWER_WINDOW: u32 = RESPONSE_WINDOW;
 
-/// What a proxy does.
+/// The former name of [`SEND_BUFFER_BYTES_MAX`].
+#[deprecated(note = "renamed to `SEND_BUFFER_BYTES_MAX`")]
+#[doc(hidden)]
+pub const UNSENT: usize = SEND_BUFFER_BYTES_MAX;
+
+/// The former name of [`CALL_RENEWALS_MAX`].
+#[deprecated(note = "renamed to `CALL_RENEWALS_MAX`")]
+#[doc(hidden)]
+pub const OF_A_CALL: usize = CALL_RENEWALS_MAX;
+
+/// The former name of [`STREAM_RENEWALS_MAX`].
+#[deprecated(note = "renamed to `STREAM_RENEWALS_MAX`")]
+#[doc(hidden)]
+pub const ON_A_STREAM: usize = STREAM_RENEWALS_MAX;
+
+/// The configuration of a [`Proxy`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where clients come, `host:port`.
+    /// The address to listen on for clients, as `host:port`.
     pub listen_addr: String,
-    /// URLs with a port for monitoring alone, with commas between them; none if empty.
+    /// Comma-separated URLs of additional listeners that serve only metrics and health checks; may
+    /// be empty.
     pub metrics_addr: String,
-    /// Where the servers are.
-    pub places: Places,
-    /// What all keys of clients begin with at the servers.
+    /// The servers to forward to.
+    pub places: Endpoints,
+    /// A prefix that is added to all client keys before they reach the servers.
     pub namespace: String,
-    /// What clients are told of proxies.
+    /// How the proxy advertises itself in `MemberList` responses.
     pub registration: Registration,
-    /// TLS towards clients.
+    /// The TLS settings for connections from clients.
     pub clients: Settings,
-    /// TLS towards the servers. An address without a scheme has TLS if anything is set here.
+    /// The TLS settings for connections to the servers. If any is set, endpoints without a scheme
+    /// use TLS.
     pub servers: Settings,
-    /// The versions and cipher suites of both.
+    /// The TLS versions and cipher suites, for both clients and servers.
     pub protocol: Protocol,
-    /// Where a certificate is kept that the proxy makes for itself, and for how many years it is
-    /// made.
+    /// The directory in which the proxy stores its self-signed certificate.
     pub data_dir: PathBuf,
-    /// As `data_dir`.
+    /// The validity of the self-signed certificate, in years.
     pub self_signed_cert_validity: u32,
-    /// How many calls a client may have open, if not [`CALLS`].
+    /// The maximum number of concurrent calls per connection; [`CALLS`] if `None`.
     pub max_concurrent_streams: Option<u32>,
-    /// Whether silent clients are asked for signs of life.
+    /// The interval and timeout of HTTP/2 keepalive pings to idle clients; `None` disables them.
     pub keepalive: Option<Keepalive>,
 }
 
@@ -114,7 +129,7 @@ impl Default for Options {
         Self {
             listen_addr: "127.0.0.1:23790".to_owned(),
             metrics_addr: String::new(),
-            places: Places { endpoints: vec!["127.0.0.1:2379".to_owned()], discovery: None },
+            places: Endpoints { endpoints: vec!["127.0.0.1:2379".to_owned()], discovery: None },
             namespace: String::new(),
             registration: Registration {
                 advertise_client_url: "127.0.0.1:23790".to_owned(),
@@ -135,56 +150,56 @@ impl Default for Options {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// An address is in use, or belongs to another machine.
+    /// A listen address is invalid, in use, or not local.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// No servers are known.
+    /// The server endpoints are missing or invalid.
     #[error(transparent)]
-    Places(#[from] PlaceError),
-    /// A certificate, a key or a list cannot be used.
+    Places(#[from] EndpointError),
+    /// A certificate, key or revocation list cannot be loaded.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// Options for TLS do not go together.
-    #[error("the options for TLS do not go together: {0}")]
+    /// The TLS options are inconsistent.
+    #[error("invalid TLS options: {0}")]
     Settings(String),
-    /// The servers cannot be dialled.
+    /// The connection to the servers cannot be set up.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The certificate for the servers names somebody.
+    /// The proxy's client certificate has a common name, which the servers would treat as a user.
     #[error(
-        "the certificate {file} (--cert) has the common name {name:?}, so the servers would take \
-         every client for that user: use a certificate without one"
+        "the certificate {file} (--cert) has the common name {name:?}, so the servers would treat \
+         every client as that user: use a certificate without one"
     )]
     Named {
-        /// The file with the certificate.
+        /// The certificate file.
         file: String,
-        /// The name.
+        /// The common name.
         name: String,
     },
-    /// The address for monitoring is malformed.
-    #[error("--metrics-addr {url:?} is no URL: {why}; write it as http://host:port")]
+    /// The metrics address is malformed.
+    #[error("invalid URL {url:?} in --metrics-addr: {why}; expected http://host:port")]
     Metrics {
-        /// The address as it was given.
+        /// The address as configured.
         url: String,
-        /// What is wrong with it.
+        /// The parse error.
         #[source]
         why: UrlError,
     },
-    /// Proxies would register for no time.
+    /// A resolver prefix is set, but the registration TTL is 0.
     #[error("invalid resolver-ttl 0: with --resolver-prefix, set --resolver-ttl to 1 or more")]
     Ttl,
 }
 
-/// A proxy that runs. It ends, with all its connections, when this is dropped.
+/// A running gRPC proxy. Dropping it stops the proxy and closes all its connections.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
-    metrics: Vec<SocketAddr>,
+    metrics_addresses: Vec<SocketAddr>,
     _tasks: JoinSet<()>,
 }
 
 impl Proxy {
-    /// Starts a proxy. Clients can connect when this returns, also before any server answers.
+    /// Starts a proxy. Clients can connect when this returns, even if no server is reachable yet.
     ///
     /// # Errors
     /// [`StartError`].
@@ -192,7 +207,7 @@ impl Proxy {
         Self::start_with(options, ExtraOptions::default()).await
     }
 
-    /// As [`Proxy::start`], with further options.
+    /// Like [`Proxy::start`], with additional options.
     ///
     /// # Errors
     /// [`StartError`].
@@ -216,24 +231,24 @@ impl Proxy {
         }
         let has_tls = options.servers != Settings::default();
         let urls =
-            options.places.find(if has_tls { "https" } else { "http" }, extra.dns_wait).await?;
-        let side = clients_side(&options)?;
+            options.places.resolve(if has_tls { "https" } else { "http" }, extra.dns_wait).await?;
+        let tls = listener_tls(&options)?;
         let connector = Connector {
-            side: servers_side(&options)?,
+            tls: upstream_tls(&options)?,
             cert_file: options.servers.cert_file.clone(),
         };
         let (listener, address) =
             listener::listen(&options.listen_addr, "--listen-addr", extra.dns_wait).await?;
         for own in &listener.addresses {
-            places::refuse_itself(*own, &urls).await?;
+            endpoints::reject_own_address(*own, &urls).await?;
         }
-        let monitoring = monitoring(&options.metrics_addr, extra.dns_wait).await?;
+        let metrics_listeners = metrics_listeners(&options.metrics_addr, extra.dns_wait).await?;
 
         let connection = connector.open(&urls).await?;
         let servers = Upstream::new(urls, connection, extra.receive_bytes_max);
-        let calls = Arc::new(calls(&options, &extra, servers.clone(), &connector.side));
-        let rules = Rules {
-            calls: options.max_concurrent_streams.unwrap_or(CALLS),
+        let handlers = Arc::new(handlers(&options, &extra, servers.clone(), &connector.tls));
+        let connection_options = ConnectionOptions {
+            calls_max: options.max_concurrent_streams.unwrap_or(CALLS),
             keepalive: options.keepalive,
             ping_interval_min: extra.client_ping_interval_min,
         };
@@ -245,18 +260,28 @@ impl Proxy {
         if let Some(keepalive) = extra.server_keepalive {
             tasks.spawn(servers.keep_alive(keepalive));
         }
-        let acceptor = side.as_ref().map_or_else(Acceptor::default, |side| side.acceptor(false));
-        tasks.spawn(serve(listener, acceptor, Door::All(Arc::clone(&calls)), rules.clone()));
-        let mut metrics = Vec::new();
-        for (url, (listener, address)) in monitoring {
-            metrics.push(address);
-            let side = side.as_ref().filter(|_| url.is_secure());
-            let acceptor = side.map_or_else(Acceptor::default, |side| side.acceptor(false));
-            tasks.spawn(serve(listener, acceptor, Door::Pages(Arc::clone(&calls)), rules.clone()));
+        let acceptor = tls.as_ref().map_or_else(Acceptor::default, |tls| tls.acceptor(false));
+        tasks.spawn(serve(
+            listener,
+            acceptor,
+            Router::All(Arc::clone(&handlers)),
+            connection_options.clone(),
+        ));
+        let mut metrics_addresses = Vec::new();
+        for (url, (listener, address)) in metrics_listeners {
+            metrics_addresses.push(address);
+            let tls = tls.as_ref().filter(|_| url.is_secure());
+            let acceptor = tls.map_or_else(Acceptor::default, |tls| tls.acceptor(false));
+            tasks.spawn(serve(
+                listener,
+                acceptor,
+                Router::Monitoring(Arc::clone(&handlers)),
+                connection_options.clone(),
+            ));
         }
-        tasks.spawn(Arc::clone(&calls.members).register(calls.renewals.clone()));
+        tasks.spawn(Arc::clone(&handlers.members).register(handlers.renewals.clone()));
         tracing::info!(address = %address, "started gRPC proxy");
-        Ok(Self { address, metrics, _tasks: tasks })
+        Ok(Self { address, metrics_addresses, _tasks: tasks })
     }
 
     /// The address on which the proxy listens.
@@ -265,24 +290,25 @@ impl Proxy {
         self.address
     }
 
-    /// The addresses for monitoring alone.
+    /// The bound addresses of the listeners in [`Options::metrics_addr`].
     #[must_use]
     pub fn metrics(&self) -> &[SocketAddr] {
-        &self.metrics
+        &self.metrics_addresses
     }
 }
 
-/// What the ports show to clients; `None` without TLS.
-fn clients_side(options: &Options) -> Result<Option<Side>, StartError> {
+/// The TLS context for the proxy's listeners; `None` without TLS.
+fn listener_tls(options: &Options) -> Result<Option<TlsContext>, StartError> {
     let settings = options.clients.clone();
-    let refused = |error: &dyn std::fmt::Display| StartError::Settings(error.to_string());
-    settings.check(Towards::Clients).map_err(|error| refused(&error))?;
-    options.protocol.check().map_err(|error| refused(&error))?;
+    let invalid = |error: &dyn std::fmt::Display| StartError::Settings(error.to_string());
+    settings.check(TlsRole::Clients).map_err(|error| invalid(&error))?;
+    options.protocol.check().map_err(|error| invalid(&error))?;
     if !settings.has_certificate() {
         if !settings.trusted_ca_file.is_empty() {
-            return Err(refused(
-                &"--trusted-ca-file needs --cert-file and --key-file, or the proxy would serve \
-                  every client without TLS; the CA of the servers is --cacert",
+            return Err(invalid(
+                &"--trusted-ca-file needs --cert-file and --key-file: without them the proxy \
+                  serves clients without TLS and cannot verify their certificates. To verify the \
+                  servers' certificates, use --cacert instead",
             ));
         }
         return Ok(None);
@@ -290,25 +316,25 @@ fn clients_side(options: &Options) -> Result<Option<Side>, StartError> {
     let host = options.listen_addr.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
     let dir = options.data_dir.join("fixtures").join("proxy");
     let years = options.self_signed_cert_validity;
-    let settings = self_made::complete(settings, Towards::Clients, &dir, vec![host], years)?;
-    Ok(Some(Side::open(Towards::Clients, settings, &options.protocol)?))
+    let settings = self_signed::complete(settings, TlsRole::Clients, &dir, vec![host], years)?;
+    Ok(Some(TlsContext::open(TlsRole::Clients, settings, &options.protocol)?))
 }
 
-/// What the servers are shown.
-fn servers_side(options: &Options) -> Result<Side, StartError> {
+/// The TLS context for connections to the servers. Rejects a certificate with a common name.
+fn upstream_tls(options: &Options) -> Result<TlsContext, StartError> {
     let settings = options.servers.clone();
-    let refused = |error: &dyn std::fmt::Display| StartError::Settings(error.to_string());
-    settings.check(Towards::Servers).map_err(|error| refused(&error))?;
+    let invalid = |error: &dyn std::fmt::Display| StartError::Settings(error.to_string());
+    settings.check(TlsRole::Servers).map_err(|error| invalid(&error))?;
     let file = settings.cert_file.clone();
-    let side = Side::open(Towards::Servers, settings, &options.protocol)?;
-    match side.common_name() {
+    let tls = TlsContext::open(TlsRole::Servers, settings, &options.protocol)?;
+    match tls.common_name() {
         Some(name) => Err(StartError::Named { file, name }),
-        None => Ok(side),
+        None => Ok(tls),
     }
 }
 
-/// Listens on the addresses for monitoring.
-async fn monitoring(
+/// Binds the listeners for `--metrics-addr`.
+async fn metrics_listeners(
     addresses: &str,
     dns_wait: Duration,
 ) -> Result<Vec<(Url, (Listener, SocketAddr))>, StartError> {
@@ -322,33 +348,49 @@ async fn monitoring(
     Ok(listeners)
 }
 
-fn calls(options: &Options, extra: &ExtraOptions, servers: Upstream, side: &Side) -> Calls {
-    let (namespace, meters) = (Namespace::new(&options.namespace), Arc::new(Meters::default()));
-    let (registration, dialler) = (options.registration.clone(), side.dialler());
-    Calls {
-        feeds: Feeds::new(servers.clone(), namespace.clone(), Arc::clone(&meters)),
-        renewals: Renewals::new(servers.clone(), Arc::clone(&meters)),
+fn handlers(
+    options: &Options,
+    extra: &ExtraOptions,
+    servers: Upstream,
+    tls: &TlsContext,
+) -> Handlers {
+    let (namespace, metrics) = (Namespace::new(&options.namespace), Arc::new(Metrics::default()));
+    let (registration, dialler) = (options.registration.clone(), tls.dialler());
+    Handlers {
+        broadcasts: Broadcasts::new(servers.clone(), namespace.clone(), Arc::clone(&metrics)),
+        renewals: Renewals::new(servers.clone(), Arc::clone(&metrics)),
         members: Arc::new(Members::new(registration, servers.clone(), namespace.clone())),
-        pages: Pages { servers: servers.clone(), dialler, meters, turn: AtomicUsize::new(0) },
+        monitoring: Monitoring {
+            servers: servers.clone(),
+            dialler,
+            metrics,
+            next_server: AtomicUsize::new(0),
+        },
         servers,
         namespace,
         ordering: extra.serializable_ordering.then(Ordering::default),
-        send_bytes_max: extra.send_bytes_max.filter(|bytes| *bytes <= messages::LARGEST),
+        send_bytes_max: extra.send_bytes_max.filter(|bytes| *bytes <= messages::REQUEST_BYTES_MAX),
         log_calls: extra.log_calls,
         profiles: extra.profiles,
     }
 }
 
-/// Serves a port for as long as the proxy lives.
-async fn serve(listener: Listener, acceptor: Acceptor, door: Door, rules: Rules) {
+/// Accepts and serves connections on one listener until the proxy is dropped.
+async fn serve(
+    listener: Listener,
+    acceptor: Acceptor,
+    router: Router,
+    connection_options: ConnectionOptions,
+) {
     let serve = |stream: TcpStream| {
-        let (acceptor, door, rules) = (acceptor.clone(), door.clone(), rules.clone());
+        let (acceptor, router, connection_options) =
+            (acceptor.clone(), router.clone(), connection_options.clone());
         async move {
-            let meters = door.meters();
-            meters.clients.add(1);
-            front::serve(stream, acceptor, door, rules).await;
-            meters.clients.sub(1);
+            let metrics = router.metrics();
+            metrics.clients.add(1);
+            transport::serve(stream, acceptor, router, connection_options).await;
+            metrics.clients.sub(1);
         }
     };
-    listener::serve(listener, listener::most_clients(1), serve).await;
+    listener::serve(listener, listener::connections_max(1), serve).await;
 }

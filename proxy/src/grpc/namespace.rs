@@ -1,8 +1,7 @@
-//! Lets clients see a part of the key space as if it were all of it.
+//! Key namespacing (`--namespace`): clients see the keys under a prefix as the whole key space.
 //!
-//! All keys get a prefix on their way to the servers, and lose it on their way back. Permissions of
-//! roles, and what is about the whole store, such as snapshots, have the keys as the servers know
-//! them.
+//! The prefix is added to keys in requests and stripped from keys in responses. Role permissions
+//! and store-wide operations, such as snapshots, are not rewritten and use the full keys.
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
@@ -18,19 +17,19 @@ use revd_api::v3electionpb::{
 };
 use revd_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-/// Stands for the end of the key space, where the end of a range is asked for.
+/// The `range_end` that means "to the end of the key space".
 const END: &[u8] = b"\0";
 
 /// The prefix of all keys; may be empty.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Namespace(Bytes);
 
-/// How the messages of a method are changed.
+/// The functions that rewrite the encoded messages of one method.
 pub(super) struct Rewriting {
-    /// The request, on its way to the servers.
+    /// Adds the prefix to the request.
     pub(super) request: fn(&Namespace, Bytes) -> Result<Bytes, DecodeError>,
-    /// Each answer, on its way back.
-    pub(super) answer: fn(&Namespace, Bytes) -> Result<Bytes, DecodeError>,
+    /// Strips the prefix from each response.
+    pub(super) response: fn(&Namespace, Bytes) -> Result<Bytes, DecodeError>,
 }
 
 impl Namespace {
@@ -38,7 +37,7 @@ impl Namespace {
         Self(Bytes::copy_from_slice(prefix.as_bytes()))
     }
 
-    /// What is to be done with the messages of a method, if they have keys.
+    /// The rewriting for a method; `None` if the prefix is empty or the method is not namespaced.
     pub(super) fn rewriting(&self, path: &str) -> Option<Rewriting> {
         if self.0.is_empty() {
             return None;
@@ -66,25 +65,25 @@ impl Namespace {
         })
     }
 
-    /// The key as the servers know it.
-    pub(super) fn enter(&self, key: &Bytes) -> Bytes {
+    /// Returns the key with the prefix.
+    pub(super) fn prefix_key(&self, key: &Bytes) -> Bytes {
         if self.0.is_empty() { key.clone() } else { [&self.0[..], key].concat().into() }
     }
 
-    /// A range as the servers know it. One without a key stays so, because they refuse it.
-    pub(super) fn enter_range(&self, key: &mut Bytes, end: &mut Bytes) {
+    /// Adds the prefix to a range. An empty key stays empty, so that the servers reject it.
+    pub(super) fn prefix_range(&self, key: &mut Bytes, end: &mut Bytes) {
         if self.0.is_empty() || key.is_empty() {
             return;
         }
-        *key = self.enter(key);
+        *key = self.prefix_key(key);
         if end == END {
             *end = self.end();
         } else if !end.is_empty() {
-            *end = self.enter(end);
+            *end = self.prefix_key(end);
         }
     }
 
-    /// The first key behind all of the namespace.
+    /// The first key after the namespace.
     fn end(&self) -> Bytes {
         let kept = self.0.iter().rposition(|byte| *byte != u8::MAX);
         let Some(last) = kept else { return END.into() };
@@ -93,173 +92,179 @@ impl Namespace {
         end.into()
     }
 
-    /// The key as clients know it; `None` if it is outside of the namespace.
-    fn left(&self, key: &Bytes) -> Option<Bytes> {
+    /// Returns the key without the prefix; `None` if it is outside the namespace.
+    fn stripped(&self, key: &Bytes) -> Option<Bytes> {
         key.starts_with(&self.0).then(|| key.slice(self.0.len()..))
     }
 
-    pub(super) fn leave(&self, key: &mut Bytes) {
-        if let Some(left) = self.left(key) {
-            *key = left;
+    pub(super) fn strip_key(&self, key: &mut Bytes) {
+        if let Some(stripped) = self.stripped(key) {
+            *key = stripped;
         }
     }
 
-    fn leave_record(&self, record: &mut Option<KeyValue>) {
+    fn strip_record(&self, record: &mut Option<KeyValue>) {
         if let Some(record) = record {
-            self.leave(&mut record.key);
+            self.strip_key(&mut record.key);
         }
     }
 
-    pub(super) fn leave_event(&self, event: &mut Event) {
-        self.leave_record(&mut event.kv);
-        self.leave_record(&mut event.prev_kv);
+    pub(super) fn strip_event(&self, event: &mut Event) {
+        self.strip_record(&mut event.kv);
+        self.strip_record(&mut event.prev_kv);
     }
 }
 
-/// A request with keys.
-trait Enter: Message + Default {
-    fn enter(&mut self, namespace: &Namespace);
+/// A request whose keys get the prefix.
+trait AddPrefix: Message + Default {
+    fn add_prefix(&mut self, namespace: &Namespace);
 }
 
-/// An answer that may have keys.
-trait Leave: Message + Default {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError>;
+/// A response whose keys, if any, lose the prefix.
+trait StripPrefix: Message + Default {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError>;
 }
 
-fn rewriting<Q: Enter, A: Leave>() -> Rewriting {
+fn rewriting<Q: AddPrefix, A: StripPrefix>() -> Rewriting {
     Rewriting {
         request: |namespace, message| {
             let mut message = Q::decode(message)?;
-            message.enter(namespace);
+            message.add_prefix(namespace);
             Ok(message.encode_to_vec().into())
         },
-        answer: |namespace, message| {
+        response: |namespace, message| {
             let mut message = A::decode(message)?;
-            message.leave(namespace)?;
+            message.strip_prefix(namespace)?;
             Ok(message.encode_to_vec().into())
         },
     }
 }
 
-impl Enter for RangeRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        namespace.enter_range(&mut self.key, &mut self.range_end);
+impl AddPrefix for RangeRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        namespace.prefix_range(&mut self.key, &mut self.range_end);
     }
 }
 
-impl Enter for PutRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        namespace.enter_range(&mut self.key, &mut Bytes::new());
+impl AddPrefix for PutRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        namespace.prefix_range(&mut self.key, &mut Bytes::new());
     }
 }
 
-impl Enter for DeleteRangeRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        namespace.enter_range(&mut self.key, &mut self.range_end);
+impl AddPrefix for DeleteRangeRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        namespace.prefix_range(&mut self.key, &mut self.range_end);
     }
 }
 
-impl Enter for TxnRequest {
-    fn enter(&mut self, namespace: &Namespace) {
+impl AddPrefix for TxnRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
         for Compare { key, range_end, .. } in &mut self.compare {
-            namespace.enter_range(key, range_end);
+            namespace.prefix_range(key, range_end);
         }
         for RequestOp { request } in self.success.iter_mut().chain(&mut self.failure) {
             match request {
-                Some(request_op::Request::RequestRange(range)) => range.enter(namespace),
-                Some(request_op::Request::RequestPut(put)) => put.enter(namespace),
-                Some(request_op::Request::RequestDeleteRange(delete)) => delete.enter(namespace),
-                Some(request_op::Request::RequestTxn(inner)) => inner.enter(namespace),
+                Some(request_op::Request::RequestRange(range)) => range.add_prefix(namespace),
+                Some(request_op::Request::RequestPut(put)) => put.add_prefix(namespace),
+                Some(request_op::Request::RequestDeleteRange(delete)) => {
+                    delete.add_prefix(namespace)
+                }
+                Some(request_op::Request::RequestTxn(inner)) => inner.add_prefix(namespace),
                 None => {}
             }
         }
     }
 }
 
-impl Enter for LeaseTimeToLiveRequest {
-    fn enter(&mut self, _: &Namespace) {}
+impl AddPrefix for LeaseTimeToLiveRequest {
+    fn add_prefix(&mut self, _: &Namespace) {}
 }
 
-impl Enter for LockRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        self.name = namespace.enter(&self.name);
+impl AddPrefix for LockRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        self.name = namespace.prefix_key(&self.name);
     }
 }
 
-impl Enter for UnlockRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        namespace.enter_range(&mut self.key, &mut Bytes::new());
+impl AddPrefix for UnlockRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        namespace.prefix_range(&mut self.key, &mut Bytes::new());
     }
 }
 
-impl Enter for CampaignRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        self.name = namespace.enter(&self.name);
+impl AddPrefix for CampaignRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        self.name = namespace.prefix_key(&self.name);
     }
 }
 
-impl Enter for LeaderRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        self.name = namespace.enter(&self.name);
+impl AddPrefix for LeaderRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        self.name = namespace.prefix_key(&self.name);
     }
 }
 
-fn enter_leader(leader: &mut Option<LeaderKey>, namespace: &Namespace) {
+fn prefix_leader_key(leader: &mut Option<LeaderKey>, namespace: &Namespace) {
     if let Some(LeaderKey { name, key, .. }) = leader {
-        *name = namespace.enter(name);
-        namespace.enter_range(key, &mut Bytes::new());
+        *name = namespace.prefix_key(name);
+        namespace.prefix_range(key, &mut Bytes::new());
     }
 }
 
-impl Enter for ProclaimRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        enter_leader(&mut self.leader, namespace);
+impl AddPrefix for ProclaimRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        prefix_leader_key(&mut self.leader, namespace);
     }
 }
 
-impl Enter for ResignRequest {
-    fn enter(&mut self, namespace: &Namespace) {
-        enter_leader(&mut self.leader, namespace);
+impl AddPrefix for ResignRequest {
+    fn add_prefix(&mut self, namespace: &Namespace) {
+        prefix_leader_key(&mut self.leader, namespace);
     }
 }
 
-impl Leave for RangeResponse {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+impl StripPrefix for RangeResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
         let mut records = self.kvs.decode()?;
-        records.iter_mut().for_each(|record| namespace.leave(&mut record.key));
+        records.iter_mut().for_each(|record| namespace.strip_key(&mut record.key));
         self.kvs = Kvs::from_iter(&records);
         Ok(())
     }
 }
 
-impl Leave for RangeStreamResponse {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
-        self.range_response.as_mut().map_or(Ok(()), |range| range.leave(namespace))
+impl StripPrefix for RangeStreamResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+        self.range_response.as_mut().map_or(Ok(()), |range| range.strip_prefix(namespace))
     }
 }
 
-impl Leave for PutResponse {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
-        namespace.leave_record(&mut self.prev_kv);
+impl StripPrefix for PutResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+        namespace.strip_record(&mut self.prev_kv);
         Ok(())
     }
 }
 
-impl Leave for DeleteRangeResponse {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
-        self.prev_kvs.iter_mut().for_each(|record| namespace.leave(&mut record.key));
+impl StripPrefix for DeleteRangeResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+        self.prev_kvs.iter_mut().for_each(|record| namespace.strip_key(&mut record.key));
         Ok(())
     }
 }
 
-impl Leave for TxnResponse {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+impl StripPrefix for TxnResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
         for ResponseOp { response } in &mut self.responses {
             match response {
-                Some(response_op::Response::ResponseRange(range)) => range.leave(namespace)?,
-                Some(response_op::Response::ResponsePut(put)) => put.leave(namespace)?,
-                Some(response_op::Response::ResponseDeleteRange(gone)) => gone.leave(namespace)?,
-                Some(response_op::Response::ResponseTxn(inner)) => inner.leave(namespace)?,
+                Some(response_op::Response::ResponseRange(range)) => {
+                    range.strip_prefix(namespace)?
+                }
+                Some(response_op::Response::ResponsePut(put)) => put.strip_prefix(namespace)?,
+                Some(response_op::Response::ResponseDeleteRange(deleted)) => {
+                    deleted.strip_prefix(namespace)?
+                }
+                Some(response_op::Response::ResponseTxn(inner)) => inner.strip_prefix(namespace)?,
                 None => {}
             }
         }
@@ -267,43 +272,43 @@ impl Leave for TxnResponse {
     }
 }
 
-impl Leave for LeaseTimeToLiveResponse {
-    /// The names of keys outside of the namespace are nobody's business here.
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
-        self.keys = self.keys.iter().filter_map(|key| namespace.left(key)).collect();
+impl StripPrefix for LeaseTimeToLiveResponse {
+    /// Omits keys outside the namespace, so that their names do not leak.
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+        self.keys = self.keys.iter().filter_map(|key| namespace.stripped(key)).collect();
         Ok(())
     }
 }
 
-impl Leave for LockResponse {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
-        namespace.leave(&mut self.key);
+impl StripPrefix for LockResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+        namespace.strip_key(&mut self.key);
         Ok(())
     }
 }
 
-impl Leave for CampaignResponse {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+impl StripPrefix for CampaignResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
         if let Some(LeaderKey { name, key, .. }) = &mut self.leader {
-            namespace.leave(name);
-            namespace.leave(key);
+            namespace.strip_key(name);
+            namespace.strip_key(key);
         }
         Ok(())
     }
 }
 
-impl Leave for LeaderResponse {
-    fn leave(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
-        namespace.leave_record(&mut self.kv);
+impl StripPrefix for LeaderResponse {
+    fn strip_prefix(&mut self, namespace: &Namespace) -> Result<(), DecodeError> {
+        namespace.strip_record(&mut self.kv);
         Ok(())
     }
 }
 
-/// Answers without keys.
+/// Implements [`StripPrefix`] for responses without keys.
 macro_rules! without_keys {
-    ($($answer:ty),*) => {
-        $(impl Leave for $answer {
-            fn leave(&mut self, _: &Namespace) -> Result<(), DecodeError> {
+    ($($response:ty),*) => {
+        $(impl StripPrefix for $response {
+            fn strip_prefix(&mut self, _: &Namespace) -> Result<(), DecodeError> {
                 Ok(())
             }
         })*
@@ -318,7 +323,7 @@ mod tests {
 
     fn range(prefix: &[u8], key: &'static str, end: &'static str) -> (Bytes, Bytes) {
         let (mut key, mut end) = (Bytes::from(key), Bytes::from(end));
-        Namespace(Bytes::copy_from_slice(prefix)).enter_range(&mut key, &mut end);
+        Namespace(Bytes::copy_from_slice(prefix)).prefix_range(&mut key, &mut end);
         (key, end)
     }
 
@@ -329,12 +334,12 @@ mod tests {
         assert_eq!(range(b"a/", "\0", "\0"), ("a/\0".into(), "a0".into()));
         assert_eq!(range(b"a\xff\xff", "k", "\0").1, "b");
         assert_eq!(range(b"\xff", "k", "\0").1, "\0");
-        assert_eq!(range(b"a/", "", "l"), ("".into(), "l".into()), "the servers refuse it");
+        assert_eq!(range(b"a/", "", "l"), ("".into(), "l".into()), "the servers reject it");
         assert_eq!(range(b"", "k", "\0"), ("k".into(), "\0".into()));
     }
 
     #[test]
-    fn operations_within_operations_are_in_the_namespace() {
+    fn nested_operations_are_prefixed() {
         let put = PutRequest { key: "k".into(), ..Default::default() };
         let op = |request| RequestOp { request: Some(request) };
         let inner = TxnRequest {
@@ -347,7 +352,7 @@ mod tests {
             success: vec![op(request_op::Request::RequestTxn(inner))],
             ..Default::default()
         };
-        txn.enter(&Namespace::new("a/"));
+        txn.add_prefix(&Namespace::new("a/"));
         assert_eq!(
             (&txn.compare[0].key[..], &txn.compare[0].range_end[..]),
             (&b"a/c"[..], &b"a0"[..])
@@ -356,20 +361,20 @@ mod tests {
     }
 
     #[test]
-    fn keys_outside_of_the_namespace_are_not_named() {
+    fn keys_outside_the_namespace_are_hidden() {
         let keys = vec!["a/k".into(), "secret".into()];
         let mut lease = LeaseTimeToLiveResponse { keys, ..Default::default() };
-        lease.leave(&Namespace::new("a/")).unwrap();
+        lease.strip_prefix(&Namespace::new("a/")).unwrap();
         assert_eq!(lease.keys, ["k"]);
     }
 
     #[test]
-    fn locks_and_elections_are_those_of_the_namespace() {
+    fn lock_and_election_names_are_prefixed() {
         let namespace = Namespace::new("a/");
-        let change = |path: &str, request: Vec<u8>, answer: Vec<u8>| {
+        let change = |path: &str, request: Vec<u8>, response: Vec<u8>| {
             let rewriting = namespace.rewriting(path).unwrap();
             let request = (rewriting.request)(&namespace, request.into()).unwrap();
-            (request, (rewriting.answer)(&namespace, answer.into()).unwrap())
+            (request, (rewriting.response)(&namespace, response.into()).unwrap())
         };
         let name = |name: &'static str| LockRequest { name: name.into(), lease: 7 };
         let key = |key: &'static str| LockResponse { key: key.into(), header: None };
@@ -393,9 +398,9 @@ mod tests {
         assert_eq!(resigned.0, wanted.encode_to_vec());
     }
 
-    /// Whoever adds a method with keys has to say what a namespace does to it.
+    /// A new KV method with keys needs a rewriting, and an entry in this list.
     #[test]
-    fn each_method_of_the_key_space_is_rewritten() {
+    fn every_kv_method_with_keys_is_rewritten() {
         let namespace = Namespace::new("a/");
         for method in ["Range", "RangeStream", "Put", "DeleteRange", "Txn"] {
             assert!(

@@ -1,8 +1,9 @@
-//! `--experimental-serializable-ordering`: a serializable read never returns an older revision than
-//! an earlier KV response of this proxy, even after a failover to a member that lags behind.
+//! Monotonic serializable reads (`--experimental-serializable-ordering`).
 //!
-//! A stale read is repeated as a linearizable one. So is the first read after the proxy's start,
-//! because clients may have seen any revision before.
+//! A serializable read never returns an older revision than an earlier KV response of this proxy,
+//! even after a failover to a lagging member. A stale read is retried as a linearizable read. The
+//! first read after startup is also linearizable, because clients may already have seen any
+//! revision.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -31,14 +32,14 @@ struct WithHeader {
     header: Option<ResponseHeader>,
 }
 
-/// `RangeStreamResponse`, likewise.
+/// A `RangeStreamResponse`, decoded only as far as its header.
 #[derive(Message)]
 struct Chunk {
     #[prost(message, optional, tag = "1")]
     response: Option<WithHeader>,
 }
 
-/// The highest revision that clients have been sent; 0 before the first response.
+/// The highest revision returned to any client; 0 before the first response.
 #[derive(Default)]
 pub(super) struct Ordering(Arc<AtomicI64>);
 
@@ -48,7 +49,7 @@ impl Ordering {
         [RANGE, RANGE_STREAM, TXN].contains(&path) || WRITES.contains(&path)
     }
 
-    /// Makes a call with `send`: twice if a serializable read turns out to be stale.
+    /// Makes a call with `send`, and retries it once if it is a stale serializable read.
     pub(super) async fn call<F: Future<Output = Result<Responses, Status>>>(
         &self,
         path: &str,
@@ -85,7 +86,8 @@ impl Ordering {
             // A transaction without operations cannot be made linearizable.
             if *linearizable == request {
                 return Err(Status::unavailable(format!(
-                    "the server is at revision {found}, and this proxy has returned {floor}; retry"
+                    "the server is at revision {found}, but this proxy has already returned the \
+                     newer revision {floor}; retry the request"
                 )));
             }
         }
@@ -123,7 +125,7 @@ fn linearizable(path: &str, request: &Bytes) -> Result<Option<Bytes>, Status> {
     Ok(encoded.map(Bytes::from))
 }
 
-/// Whether an operation is a serializable read, which it then no longer is.
+/// Clears the `serializable` flag of a range operation. Returns whether it was set.
 fn take_serializable(operation: &mut RequestOp) -> bool {
     match &mut operation.request {
         Some(RequestRange(range)) => std::mem::take(&mut range.serializable),

@@ -1,14 +1,14 @@
-//! Renewals of leases. Those of all clients go to the servers on one stream, and a lease that many
-//! keep alive is renewed once for all who ask at the same time.
+//! Lease keepalive multiplexing: the renewals of many clients share one `LeaseKeepAlive` stream to
+//! the servers.
 //!
-//! Callers who have shown different tokens have streams of their own, because the servers judge a
-//! stream by its token.
+//! Concurrent renewals of the same lease are coalesced into one request. Each auth token has its
+//! own stream, because the servers authorize a stream by its token.
 //!
-//! | what | bound | at the bound |
+//! | resource | limit | at the limit |
 //! | --- | --- | --- |
-//! | renewals of one call under way | [`OF_A_CALL`] | the client's next requests wait |
-//! | leases under way on a stream | [`ON_A_STREAM`] | further ones wait |
-//! | time without a renewal | [`IDLE`] | the stream ends |
+//! | renewals in flight per client call | [`CALL_RENEWALS_MAX`] | the client's next requests wait |
+//! | leases in flight per server stream | [`STREAM_RENEWALS_MAX`] | further renewals wait |
+//! | idle time of a server stream | [`IDLE`] | the stream is closed |
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,55 +20,56 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use revd_http2::grpc::frame;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tonic::body::Body;
 use tonic::{Status, Streaming};
 
 use super::identity::Identity;
-use super::messages::{Messages, answer_with, decoded, frame};
-use super::meters::Meters;
+use super::messages::{Messages, decoded, streaming_response};
+use super::metrics::Metrics;
 use super::upstream::Upstream;
 
-/// How many renewals of one call are under way at a time.
-pub const OF_A_CALL: usize = 64;
+/// The maximum number of lease renewals in flight for one client call.
+pub const CALL_RENEWALS_MAX: usize = 64;
 
-/// How many leases are under way on a stream to the servers.
-pub const ON_A_STREAM: usize = 1024;
+/// The maximum number of leases with a renewal in flight on one stream to the servers.
+pub const STREAM_RENEWALS_MAX: usize = 1024;
 
-/// A stream to the servers ends when nobody has renewed anything for so long.
+/// How long a lease keepalive stream to the servers stays open without a renewal.
 pub const IDLE: Duration = Duration::from_secs(60);
 
-type Renewed = Result<LeaseKeepAliveResponse, Status>;
+type RenewalResult = Result<LeaseKeepAliveResponse, Status>;
 
-/// A lease to renew, and who wants to know.
-struct Wish {
+/// A request to renew a lease, with the channel for its result.
+struct Renewal {
     lease: i64,
-    answer: oneshot::Sender<Renewed>,
+    reply: oneshot::Sender<RenewalResult>,
 }
 
-/// All renewals. Cheap to clone.
+/// The shared keepalive streams, one per identity. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Renewals(Arc<Shared>);
 
 struct Shared {
     servers: Upstream,
-    meters: Arc<Meters>,
-    streams: Mutex<HashMap<Identity, mpsc::Sender<Wish>>>,
+    metrics: Arc<Metrics>,
+    streams: Mutex<HashMap<Identity, mpsc::Sender<Renewal>>>,
 }
 
 impl Renewals {
-    pub(super) fn new(servers: Upstream, meters: Arc<Meters>) -> Self {
-        Self(Arc::new(Shared { servers, meters, streams: Mutex::default() }))
+    pub(super) fn new(servers: Upstream, metrics: Arc<Metrics>) -> Self {
+        Self(Arc::new(Shared { servers, metrics, streams: Mutex::default() }))
     }
 
-    /// Answers a call of a client that keeps leases alive.
+    /// Serves a client's `LeaseKeepAlive` call.
     pub(super) fn serve(&self, request: Request<Body>) -> Response<Body> {
         let identity = Identity::of(request.headers());
         let (head, body) = request.into_parts();
-        let messages = Messages::of_client(body, &head);
+        let messages = Messages::from_client(body, &head);
         let renewals = self.clone();
-        let answers = messages.into_stream().map(move |message| {
+        let responses = messages.into_stream().map(move |message| {
             let (renewals, identity) = (renewals.clone(), identity.clone());
             let request = message.and_then(decoded);
             async move {
@@ -76,114 +77,116 @@ impl Renewals {
                 Ok(frame(&renewals.renew(&identity, id).await?.encode_to_vec()))
             }
         });
-        answer_with(answers.buffered(OF_A_CALL))
+        streaming_response(responses.buffered(CALL_RENEWALS_MAX))
     }
 
     /// Renews a lease.
-    pub(super) async fn renew(&self, identity: &Identity, lease: i64) -> Renewed {
-        self.0.meters.renewals.add(1);
-        let mut last = Status::unavailable("the renewals have ended");
-        // The stream may be an old one, whose server has gone. A renewal can be repeated.
+    pub(super) async fn renew(&self, identity: &Identity, lease: i64) -> RenewalResult {
+        self.0.metrics.renewals.add(1);
+        let mut last_error = Status::unavailable("the proxy's lease keepalive stream was closed");
+        // Retry once: the stream's server may have failed, and a renewal is idempotent.
         for _ in 0..2 {
-            let (answer, answered) = oneshot::channel();
+            let (reply, result) = oneshot::channel();
             let stream = self.stream(identity);
-            if stream.send(Wish { lease, answer }).await.is_err() {
+            if stream.send(Renewal { lease, reply }).await.is_err() {
                 continue;
             }
-            match answered.await {
+            match result.await {
                 Ok(Ok(renewed)) => return Ok(renewed),
-                Ok(Err(status)) => last = status,
+                Ok(Err(status)) => last_error = status,
                 Err(_) => {}
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
-    /// The stream for callers who show this, which begins if there is none.
-    fn stream(&self, identity: &Identity) -> mpsc::Sender<Wish> {
+    /// Returns the queue of the stream for `identity`, starting the stream if necessary.
+    fn stream(&self, identity: &Identity) -> mpsc::Sender<Renewal> {
         let mut streams = self.0.streams.lock();
         if let Some(stream) = streams.get(identity).filter(|stream| !stream.is_closed()) {
             return stream.clone();
         }
         streams.retain(|_, stream| !stream.is_closed());
-        let (sender, wishes) = mpsc::channel(ON_A_STREAM);
+        let (sender, queue) = mpsc::channel(STREAM_RENEWALS_MAX);
         streams.insert(identity.clone(), sender.clone());
-        let (servers, meters) = (self.0.servers.clone(), Arc::clone(&self.0.meters));
-        tokio::spawn(run(servers, meters, identity.clone(), wishes));
+        let (servers, metrics) = (self.0.servers.clone(), Arc::clone(&self.0.metrics));
+        tokio::spawn(run(servers, metrics, identity.clone(), queue));
         sender
     }
 }
 
-/// What is under way on a stream.
-struct Underway {
-    meters: Arc<Meters>,
+/// The renewals in flight on one stream.
+struct InFlight {
+    metrics: Arc<Metrics>,
     requests: mpsc::Sender<LeaseKeepAliveRequest>,
-    waiting: HashMap<i64, Vec<oneshot::Sender<Renewed>>>,
+    waiting: HashMap<i64, Vec<oneshot::Sender<RenewalResult>>>,
 }
 
-impl Underway {
-    fn ask(&mut self, Wish { lease, answer }: Wish) {
+impl InFlight {
+    fn add(&mut self, Renewal { lease, reply }: Renewal) {
         let waiting = self.waiting.entry(lease).or_default();
         if waiting.is_empty() {
-            self.meters.sent_renewals.add(1);
-            // There is room for all leases under way; without a reader, the answers fail.
+            self.metrics.sent_renewals.add(1);
+            // The channel has capacity for all leases in flight. If it is closed, the response
+            // stream reports the error.
             let _ = self.requests.try_send(LeaseKeepAliveRequest { id: lease });
         }
-        waiting.push(answer);
+        waiting.push(reply);
     }
 
-    /// Tells all who wait for a lease. One who has gone need not know.
-    fn tell(&mut self, lease: i64, renewed: &Renewed) {
+    /// Sends the result to all callers that wait for `lease`, ignoring those that have cancelled.
+    fn complete(&mut self, lease: i64, renewed: &RenewalResult) {
         let waiting = self.waiting.remove(&lease).unwrap_or_default();
-        waiting.into_iter().for_each(|answer| drop(answer.send(renewed.clone())));
+        waiting.into_iter().for_each(|reply| drop(reply.send(renewed.clone())));
     }
 }
 
-/// Renews leases on one stream, until it fails or nobody needs it.
+/// Runs one keepalive stream until it fails or becomes idle.
 async fn run(
     servers: Upstream,
-    meters: Arc<Meters>,
+    metrics: Arc<Metrics>,
     identity: Identity,
-    mut wishes: mpsc::Receiver<Wish>,
+    mut queue: mpsc::Receiver<Renewal>,
 ) {
-    let (requests, sent) = mpsc::channel(ON_A_STREAM);
-    let mut underway = Underway { meters, requests, waiting: HashMap::new() };
-    // Servers answer the call with the first renewal.
-    let Some(first) = wishes.recv().await else { return };
-    underway.ask(first);
+    let (requests, sent) = mpsc::channel(STREAM_RENEWALS_MAX);
+    let mut in_flight = InFlight { metrics, requests, waiting: HashMap::new() };
+    // Queue a renewal before opening the call: a server sends its response headers only with the
+    // first response.
+    let Some(first) = queue.recv().await else { return };
+    in_flight.add(first);
     let sent = stream::unfold(sent, |mut sent| async { Some((sent.recv().await?, sent)) });
-    let opened = LeaseClient::new(servers).lease_keep_alive(identity.stream(sent)).await;
+    let opened = LeaseClient::new(servers).lease_keep_alive(identity.request(sent)).await;
     let ended = match opened {
-        Ok(answers) => renew(&mut underway, answers.into_inner(), &mut wishes).await,
+        Ok(responses) => renew(&mut in_flight, responses.into_inner(), &mut queue).await,
         Err(status) => Err(status),
     };
-    // Whoever comes now begins another stream.
-    wishes.close();
+    // Later callers start a new stream.
+    queue.close();
     if let Err(status) = ended {
-        let leases: Vec<i64> = underway.waiting.keys().copied().collect();
-        leases.into_iter().for_each(|lease| underway.tell(lease, &Err(status.clone())));
-        // Queued callers have the same token, and need the reason to decide on a new login.
-        while let Some(wish) = wishes.recv().await {
-            drop(wish.answer.send(Err(status.clone())));
+        let leases: Vec<i64> = in_flight.waiting.keys().copied().collect();
+        leases.into_iter().for_each(|lease| in_flight.complete(lease, &Err(status.clone())));
+        // Queued callers have the same token, and need the error to decide whether to log in again.
+        while let Some(renewal) = queue.recv().await {
+            drop(renewal.reply.send(Err(status.clone())));
         }
     }
 }
 
 async fn renew(
-    underway: &mut Underway,
-    mut answers: Streaming<LeaseKeepAliveResponse>,
-    wishes: &mut mpsc::Receiver<Wish>,
+    in_flight: &mut InFlight,
+    mut responses: Streaming<LeaseKeepAliveResponse>,
+    queue: &mut mpsc::Receiver<Renewal>,
 ) -> Result<(), Status> {
     loop {
-        let has_room = underway.waiting.len() < ON_A_STREAM;
+        let has_capacity = in_flight.waiting.len() < STREAM_RENEWALS_MAX;
         tokio::select! {
-            Some(wish) = wishes.recv(), if has_room => underway.ask(wish),
-            answer = answers.message() => {
-                let ended = || Status::unavailable("the server has ended the renewals");
-                let renewed = answer?.ok_or_else(ended)?;
-                underway.tell(renewed.id, &Ok(renewed));
+            Some(renewal) = queue.recv(), if has_capacity => in_flight.add(renewal),
+            reply = responses.message() => {
+                let ended = || Status::unavailable("the server closed the lease keepalive stream");
+                let renewed = reply?.ok_or_else(ended)?;
+                in_flight.complete(renewed.id, &Ok(renewed));
             }
-            () = sleep(IDLE), if underway.waiting.is_empty() => return Ok(()),
+            () = sleep(IDLE), if in_flight.waiting.is_empty() => return Ok(()),
         }
     }
 }

@@ -1,16 +1,18 @@
-//! `--max-recv-bytes`: checks the length prefix of each message, without buffering the message.
+//! The response size limit (`--max-recv-bytes`): checks the length prefix of each message without
+//! buffering the message.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::Frame;
+use revd_http2::grpc::Prefix;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::messages::{HEAD, too_large};
+use super::messages::too_large;
 
-/// A body that fails in front of the first message above `bytes_max`.
+/// Wraps a body so that it fails just before the first message larger than `bytes_max`.
 pub(super) fn limited(body: Body, bytes_max: usize) -> Body {
     Body::new(Limited { body, bytes_max, unsent: Bytes::new(), message_left: 0 })
 }
@@ -19,7 +21,7 @@ struct Limited {
     body: Body,
     bytes_max: usize,
     unsent: Bytes,
-    /// The bytes of the current message that have not been passed on, with its prefix.
+    /// The bytes of the current message, including its prefix, that have not been forwarded yet.
     message_left: usize,
 }
 
@@ -33,14 +35,8 @@ impl http_body::Body for Limited {
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         loop {
-            if let (0, Some([_, length @ ..])) =
-                (this.message_left, this.unsent.first_chunk::<HEAD>())
-            {
-                let length = u32::from_be_bytes(*length) as usize;
-                if length > this.bytes_max {
-                    return Poll::Ready(Some(Err(too_large(length, this.bytes_max))));
-                }
-                this.message_left = HEAD + length;
+            if let (0, Some(prefix)) = (this.message_left, Prefix::parse(&this.unsent)) {
+                this.message_left = prefix.framed_length(this.bytes_max).map_err(too_large)?;
             }
             let ready = this.message_left.min(this.unsent.len());
             if ready > 0 {
@@ -66,8 +62,8 @@ impl http_body::Body for Limited {
 mod tests {
     use futures_util::stream;
     use http_body_util::{BodyExt, StreamBody};
+    use revd_http2::grpc::frame;
 
-    use super::super::messages::frame;
     use super::*;
 
     #[tokio::test]

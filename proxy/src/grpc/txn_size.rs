@@ -1,17 +1,19 @@
-//! Counts the parts of a transaction before it is decoded. An empty operation has 2 bytes on the
-//! wire and more than 100 in memory, so the limit on the size of a message is not enough.
+//! Limits the number of conditions and operations in a transaction before it is decoded.
+//!
+//! An empty operation takes 2 bytes on the wire and more than 100 in memory, so the message size
+//! limit is not enough.
 
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::Status;
 
-/// The most conditions and operations of a transaction, nested ones included.
+/// The maximum number of conditions and operations in a transaction, including nested ones.
 const PARTS_MAX: usize = 1 << 17;
 
 /// The nesting depth at which prost rejects a message.
 const DEPTH_MAX: usize = 100;
 
-/// The fields of a `TxnRequest`, and the one of a `RequestOp` that holds a nested transaction.
+/// Protobuf field numbers: three of `TxnRequest`, and `RequestOp.request_txn`.
 const COMPARE: u32 = 1;
 const SUCCESS: u32 = 2;
 const FAILURE: u32 = 3;
@@ -24,15 +26,15 @@ pub(super) fn check(mut message: &[u8]) -> Result<(), Status> {
     let _ = count(&mut message, 0, 0, &mut parts);
     if parts > PARTS_MAX {
         return Err(Status::resource_exhausted(format!(
-            "the transaction has {parts} conditions and operations, and the proxy accepts \
-             {PARTS_MAX} in a namespace; split it"
+            "the transaction has {parts} conditions and operations, but the proxy accepts at \
+             most {PARTS_MAX}; split it"
         )));
     }
     Ok(())
 }
 
-/// Counts in the message that ends where `rest` has `end` bytes left. Transactions are at even
-/// depths, operations at odd ones. As in prost, a field may run past the end of its parent.
+/// Counts the parts of the message that ends where `rest` has `end` bytes left. Transactions are at
+/// even depths, operations at odd ones. As in prost, a field may run past the end of its parent.
 fn count(rest: &mut &[u8], end: usize, depth: usize, parts: &mut usize) -> Result<(), DecodeError> {
     let is_txn = depth.is_multiple_of(2);
     while rest.len() > end {

@@ -11,15 +11,15 @@ use http::{Request, Response};
 use http_body_util::Full;
 use parking_lot::{Mutex, RwLock};
 use revd_client::{ConnectError, Connection};
-use revd_net::tls::Side;
+use revd_http2::grpc::frame;
+use revd_net::tls::TlsContext;
 use revd_net::url::Url;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower_service::Service;
 
-use super::messages::frame;
 use super::response_limit::limited;
-use super::{ANSWER_WINDOW, Keepalive, StartError};
+use super::{Keepalive, RESPONSE_WINDOW, StartError};
 
 /// The shortest time between two warnings about unreachable endpoints.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -27,27 +27,27 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Opens connections with the proxy's TLS options.
 #[derive(Clone)]
 pub(super) struct Connector {
-    pub(super) side: Side,
+    pub(super) tls: TlsContext,
     /// The file with the proxy's client certificate, for error messages.
     pub(super) cert_file: String,
 }
 
 impl Connector {
-    /// A connection that dials its servers on demand.
+    /// Opens a connection that dials `urls` on demand.
     pub(super) async fn open(&self, urls: &[Url]) -> Result<Connection, ConnectError> {
-        let Self { side, cert_file } = self.clone();
+        let Self { tls, cert_file } = self.clone();
         let dial = move |url: String| {
-            let (side, file) = (side.clone(), cert_file.clone());
+            let (tls, file) = (tls.clone(), cert_file.clone());
             async move {
-                // The file may have changed since the start.
-                let name = side.common_name();
+                // Check again: a certificate reload may have introduced a common name.
+                let name = tls.common_name();
                 let named = name.map(|name| io::Error::other(StartError::Named { file, name }));
                 named.map_or(Ok(()), Err)?;
-                side.dialler().dial(&url).await
+                tls.dialler().dial(&url).await
             }
         };
         let mut options = revd_client::Options::new(urls.iter().map(ToString::to_string));
-        options.unread_bytes = ANSWER_WINDOW;
+        options.unread_bytes = RESPONSE_WINDOW;
         Connection::open_with(options, dial).await
     }
 }
@@ -74,7 +74,7 @@ impl Upstream {
         self.current.read().0.clone()
     }
 
-    /// The current connection, without the limit on responses.
+    /// The current connection, which does not enforce the response size limit.
     pub(super) fn connection(&self) -> Connection {
         self.current.read().1.clone()
     }
@@ -95,7 +95,7 @@ impl Upstream {
                 .header(CONTENT_TYPE, "application/grpc")
                 .header(TE, "trailers")
                 .body(Body::new(Full::new(frame(&[]))))
-                .expect("the request is constant");
+                .expect("the health check request has a constant, valid URI and headers");
             probe.headers_mut().extend(deadline.into_parts().0.into_headers());
             if let Err(status) = self.connection().call(probe).await {
                 tracing::warn!(error = status.message(), "keepalive probe of a server failed");
@@ -126,7 +126,8 @@ impl Service<Request<Body>> for Upstream {
     }
 }
 
-/// Clients retry such calls and then report only a timeout, so the cause has to be in this log.
+/// Logs a rate-limited warning if no server is available. Clients retry such calls and then report
+/// only a timeout, so the cause has to appear in the proxy's log output.
 fn warn(warned_at: &Mutex<Option<Instant>>, status: &Status) {
     let mut warned_at = warned_at.lock();
     if status.code() == Code::Unavailable

@@ -1,3 +1,5 @@
+//! Tests of the gRPC proxy: forwarding, namespaces, leases, the member list and monitoring.
+
 use std::net::Shutdown;
 
 use bytes::Bytes;
@@ -16,36 +18,36 @@ use tower_service::Service;
 use super::*;
 
 #[tokio::test]
-async fn a_namespace_is_all_that_its_clients_see() {
+async fn clients_see_only_their_namespace() {
     let cluster = Cluster::start().await;
     let options = Options { namespace: "app/".to_owned(), ..cluster.options() };
     let proxy = Proxy::start(options).await.unwrap();
-    let (direct, through) = (connect(&cluster.address).await, connect(proxy.address()).await);
-    let mut watch = Watching::open(&through);
+    let (direct, proxied) = (connect(&cluster.address).await, connect(proxy.address()).await);
+    let mut watch = WatchStream::open(&proxied);
     watch.create(pb::WatchCreateRequest { range_end: "\0".into(), ..on("\0") });
     watch.next().await;
-    for (side, key) in [(&direct, "a"), (&direct, "b"), (&through, "k")] {
-        put(side, key, "v").await;
+    for (connection, key) in [(&direct, "a"), (&direct, "b"), (&proxied, "k")] {
+        put(connection, key, "v").await;
     }
     let seen = watch.next().await.decode_events().unwrap();
     assert_eq!(seen[0].kv.as_ref().unwrap().key, "k");
     let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let mut keys = Vec::new();
-    for side in [direct, through] {
-        let found = KvClient::new(side).range(all.clone()).await.unwrap().into_inner();
+    for connection in [direct, proxied] {
+        let found = KvClient::new(connection).range(all.clone()).await.unwrap().into_inner();
         keys.push(found.kvs.iter().map(|record| record.unwrap().key).collect::<Vec<_>>());
     }
     assert_eq!(keys, [vec!["a", "app/k", "b"], vec!["k"]]);
     let mut kv = KvClient::new(connect(proxy.address()).await);
-    let refused = kv.range(pb::RangeRequest::default()).await.unwrap_err();
+    let error = kv.range(pb::RangeRequest::default()).await.unwrap_err();
     assert_eq!(
-        (refused.code(), refused.message()),
+        (error.code(), error.message()),
         (Code::InvalidArgument, "etcdserver: key is not provided")
     );
 }
 
 #[tokio::test]
-async fn answers_that_nobody_reads_hold_up_nobody_else() {
+async fn unread_responses_do_not_block_other_clients() {
     let cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;
     let direct = connect(&cluster.address).await;
@@ -67,36 +69,36 @@ async fn answers_that_nobody_reads_hold_up_nobody_else() {
         let mut client = connect(proxy.address()).await;
         unread.push((client.call(request).await.unwrap(), client));
     }
-    let through = connect(proxy.address()).await;
-    let mut watch = Watching::open(&through);
+    let proxied = connect(proxy.address()).await;
+    let mut watch = WatchStream::open(&proxied);
     watch.create(on("k"));
     watch.next().await;
-    let revision = put(&through, "k", &value).await;
+    let revision = put(&proxied, "k", &value).await;
     assert_eq!(watch.events(1).await, [(revision, value)]);
     assert!(unread.iter().all(|(response, _)| response.status() == 200));
 }
 
-/// Tells when it is dropped.
-struct Guard(mpsc::UnboundedSender<()>);
+/// Sends a message when it is dropped.
+struct DropSignal(mpsc::UnboundedSender<()>);
 
-impl Drop for Guard {
+impl Drop for DropSignal {
     fn drop(&mut self) {
         let _ = self.0.send(());
     }
 }
 
 #[tokio::test]
-async fn a_call_reaches_the_server_as_it_is_and_ends_with_its_client() {
+async fn a_call_keeps_its_metadata_and_is_cancelled_with_its_client() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoints = vec![listener.local_addr().unwrap().to_string()];
     let (begin, mut begun) = mpsc::unbounded_channel();
     let (end, mut ended) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         let (stream, _) = listener.accept().await.unwrap();
-        // A server that never answers.
+        // A server that never responds.
         let service = service_fn(move |request: http::Request<Incoming>| {
             begin.send(request.headers().clone()).unwrap();
-            let guard = Guard(end.clone());
+            let guard = DropSignal(end.clone());
             async move {
                 let _guard = guard;
                 std::future::pending::<Result<http::Response<Body>, std::io::Error>>().await
@@ -107,15 +109,15 @@ async fn a_call_reaches_the_server_as_it_is_and_ends_with_its_client() {
     });
     let options = Options {
         listen_addr: "127.0.0.1:0".to_owned(),
-        places: Places { endpoints, discovery: None },
+        places: Endpoints { endpoints, discovery: None },
         ..Options::default()
     };
     let proxy = Proxy::start(options).await.unwrap();
     for is_cut in [false, true] {
-        let (connection, socket) = cuttable(proxy.address()).await;
+        let (connection, socket) = connect_with_socket(proxy.address()).await;
         let calling = tokio::spawn(async move {
             let mut request = tonic::Request::new(pb::PutRequest::default());
-            request.set_timeout(PATIENCE);
+            request.set_timeout(TIMEOUT);
             request.metadata_mut().insert("token", "mine".parse().unwrap());
             KvClient::new(connection).put(request).await
         });
@@ -127,14 +129,14 @@ async fn a_call_reaches_the_server_as_it_is_and_ends_with_its_client() {
         } else {
             calling.abort();
         }
-        tokio::time::timeout(PATIENCE, ended.recv()).await.expect("the server hears of it");
+        tokio::time::timeout(TIMEOUT, ended.recv()).await.expect("the call is cancelled");
     }
 }
 
 type Dialled = Arc<Mutex<Option<std::net::TcpStream>>>;
 
-/// A connection whose socket can be closed from outside.
-async fn cuttable(address: std::net::SocketAddr) -> (Connection, Dialled) {
+/// Opens a connection, and also returns its socket so that the test can close it.
+async fn connect_with_socket(address: std::net::SocketAddr) -> (Connection, Dialled) {
     let dialled = Dialled::default();
     let kept = Arc::clone(&dialled);
     let dial = move |_| {
@@ -158,12 +160,12 @@ async fn leases_of_many_clients_are_renewed_on_one_stream() {
     let id = leases.lease_grant(grant).await.unwrap().into_inner().id;
     for _ in 0..10 {
         let mut client = LeaseClient::new(connect(proxy.address()).await);
-        let asked = [id, 4711].map(|id| pb::LeaseKeepAliveRequest { id });
-        let answers = client.lease_keep_alive(tokio_stream::iter(asked)).await.unwrap();
-        let mut answers = answers.into_inner();
+        let requests = [id, 4711].map(|id| pb::LeaseKeepAliveRequest { id });
+        let responses = client.lease_keep_alive(tokio_stream::iter(requests)).await.unwrap();
+        let mut responses = responses.into_inner();
         let mut seen = Vec::new();
-        while let Some(answer) = answers.message().await.unwrap() {
-            seen.push((answer.id, answer.ttl));
+        while let Some(response) = responses.message().await.unwrap() {
+            seen.push((response.id, response.ttl));
         }
         assert_eq!(seen, [(id, 100), (4711, 0)]);
     }
@@ -178,7 +180,7 @@ async fn leases_of_many_clients_are_renewed_on_one_stream() {
 }
 
 #[tokio::test]
-async fn members_are_those_of_the_cluster_or_the_proxies() {
+async fn the_member_list_has_cluster_members_or_registered_proxies() {
     let cluster = Cluster::start().await;
     let list = async |proxy: &Proxy| {
         let mut client = ClusterClient::new(connect(proxy.address()).await);
@@ -205,11 +207,11 @@ async fn members_are_those_of_the_cluster_or_the_proxies() {
         };
         proxies.push(Proxy::start(Options { registration, ..cluster.options() }).await.unwrap());
     }
-    until("both are registered", async || list(&proxies[0]).await == ["a:1", "b:1"]).await;
+    wait_until("both are registered", async || list(&proxies[0]).await == ["a:1", "b:1"]).await;
     let registration =
         Registration { resolver_prefix: "proxies".into(), ..named.registration.clone() };
-    let refused = Proxy::start(Options { registration, ..named }).await.unwrap_err();
-    assert!(refused.to_string().starts_with("invalid resolver-ttl 0"), "{refused}");
+    let error = Proxy::start(Options { registration, ..named }).await.unwrap_err();
+    assert!(error.to_string().starts_with("invalid resolver-ttl 0"), "{error}");
 }
 
 #[tokio::test]
@@ -233,9 +235,9 @@ async fn monitoring_sees_the_servers_and_the_proxy() {
     assert!(status == 503 && text.contains(&cluster.address), "{text}");
     assert_eq!(get(&address, "/proxy/health").await.0, 503);
     assert_eq!(get(&address, "/proxy/metrics").await.0, 200);
-    let refused = KvClient::new(connect(&address).await).range(pb::RangeRequest::default()).await;
-    let refused = refused.unwrap_err();
-    assert!(refused.code() == Code::Unavailable && refused.message().contains(&cluster.address));
+    let error = KvClient::new(connect(&address).await).range(pb::RangeRequest::default()).await;
+    let error = error.unwrap_err();
+    assert!(error.code() == Code::Unavailable && error.message().contains(&cluster.address));
 }
 
 #[tokio::test]
@@ -261,5 +263,5 @@ async fn the_header_fields_of_open_calls_are_limited_for_each_connection() {
     assert_eq!(rejected.code(), Code::ResourceExhausted, "{rejected}");
     put(&connect(proxy.address()).await, "other", "connection").await;
     streams.clear();
-    until("the memory is released", async || open().await.is_ok()).await;
+    wait_until("the memory is released", async || open().await.is_ok()).await;
 }

@@ -1,4 +1,4 @@
-//! gzip, and the behaviour that [`ExtraOptions`] selects.
+//! Tests of gzip requests and of the features that [`ExtraOptions`] enables.
 
 use std::io::Read;
 
@@ -66,10 +66,10 @@ async fn messages_above_the_limits_are_rejected_in_both_directions() {
     let (send_bytes_max, receive_bytes_max) = (Some(1_000), Some(500));
     let extra = ExtraOptions { send_bytes_max, receive_bytes_max, ..ExtraOptions::default() };
     let proxy = Proxy::start_with(cluster.options(), extra).await.unwrap();
-    let through = connect(proxy.address()).await;
+    let proxied = connect(proxy.address()).await;
     // The key and the framing of both fields take 6 bytes.
-    assert_eq!(put(&through, "k", &"v".repeat(994)).await, 2);
-    let mut kv = KvClient::new(through.clone());
+    assert_eq!(put(&proxied, "k", &"v".repeat(994)).await, 2);
+    let mut kv = KvClient::new(proxied.clone());
     let large =
         pb::PutRequest { key: "k".into(), value: vec![0; 995].into(), ..Default::default() };
     let status = kv.put(large).await.unwrap_err();
@@ -78,7 +78,7 @@ async fn messages_above_the_limits_are_rejected_in_both_directions() {
     let status =
         kv.range(pb::RangeRequest { key: "k".into(), ..Default::default() }).await.unwrap_err();
     assert!(status.code() == Code::ResourceExhausted && status.message().ends_with("vs. 500)"));
-    assert_eq!(put(&through, "k", "v").await, 3);
+    assert_eq!(put(&proxied, "k", "v").await, 3);
 }
 
 #[tokio::test]
@@ -87,13 +87,13 @@ async fn ordered_reads_return_what_unordered_ones_do() {
     let extra = ExtraOptions { serializable_ordering: true, ..ExtraOptions::default() };
     let options = Options { namespace: "app/".to_owned(), ..cluster.options() };
     let proxy = Proxy::start_with(options, extra).await.unwrap();
-    let through = connect(proxy.address()).await;
-    let revision = put(&through, "k", "v").await;
+    let proxied = connect(proxy.address()).await;
+    let revision = put(&proxied, "k", "v").await;
     let range = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
-    let found = KvClient::new(through.clone()).range(range).await.unwrap().into_inner();
+    let found = KvClient::new(proxied.clone()).range(range).await.unwrap().into_inner();
     assert_eq!(found.header.unwrap().revision, revision);
     assert_eq!(found.kvs.iter().next().unwrap().unwrap().key, "k");
-    let status = KvClient::new(through).range(pb::RangeRequest::default()).await.unwrap_err();
+    let status = KvClient::new(proxied).range(pb::RangeRequest::default()).await.unwrap_err();
     assert_eq!(status.message(), "etcdserver: key is not provided");
 }
 
@@ -108,11 +108,11 @@ async fn the_proxy_switches_to_the_urls_in_the_member_list() {
     config.advertise_client_urls = config.listen_client_urls.clone();
     let server = Server::start_on(Arc::new(Sim::new(1)), config).await.unwrap();
     let cluster = Cluster { disk: Arc::new(Sim::new(1)), server: Some(server), address };
-    // The only configured endpoint is a gateway, which goes away.
+    // The only configured endpoint is a gateway, which the test later stops.
     let Options { listen_addr, places, .. } = cluster.options();
     let seed = gateway::Options { listen_addr, places, ..gateway::Options::default() };
     let seed = Gateway::start(seed).await.unwrap();
-    let places = Places { endpoints: vec![seed.address().to_string()], discovery: None };
+    let places = Endpoints { endpoints: vec![seed.address().to_string()], discovery: None };
     let auto_sync_interval = Some(Duration::from_millis(20));
     let extra = ExtraOptions { auto_sync_interval, ..ExtraOptions::default() };
     let proxy = Proxy::start_with(Options { places, ..cluster.options() }, extra).await.unwrap();
@@ -124,9 +124,9 @@ async fn the_proxy_switches_to_the_urls_in_the_member_list() {
         let count = metrics.lines().find_map(|line| line.strip_prefix(calls));
         count.is_some_and(|count| count.trim().parse::<u32>().unwrap() >= 3)
     };
-    until("the members are listed", has_synced).await;
+    wait_until("the members are listed", has_synced).await;
     drop(seed);
-    let mut watch = Watching::open(&connect(proxy.address()).await);
+    let mut watch = WatchStream::open(&connect(proxy.address()).await);
     watch.create(on("k"));
     watch.next().await;
     let revision = put(&connect(proxy.address()).await, "k", "v").await;
@@ -135,7 +135,7 @@ async fn the_proxy_switches_to_the_urls_in_the_member_list() {
 }
 
 #[tokio::test]
-async fn a_keepalive_probe_leaves_a_frozen_server_before_a_client_calls() {
+async fn a_keepalive_probe_fails_over_from_a_frozen_server() {
     let cluster = Cluster::start().await;
     let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut options = cluster.options();
@@ -149,7 +149,7 @@ async fn a_keepalive_probe_leaves_a_frozen_server_before_a_client_calls() {
         let probes = "grpc_server_started_total{grpc_method=\"Check\"";
         metrics.lines().any(|line| line.starts_with(probes) && !line.ends_with(" 0"))
     };
-    until("the second server is probed", is_probed).await;
+    wait_until("the second server is probed", is_probed).await;
 }
 
 #[tokio::test]

@@ -1,7 +1,9 @@
+//! Tests of the TCP gateway: forwarding, failover and server certificate verification.
+
 use std::path::Path;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use revd_net::tls::{Protocol, Settings, Side, Towards};
+use revd_net::tls::{Protocol, Settings, TlsContext, TlsRole};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
@@ -11,29 +13,29 @@ fn options(endpoints: &[&str]) -> gateway::Options {
     let endpoints = endpoints.iter().map(|text| (*text).to_owned()).collect();
     gateway::Options {
         listen_addr: "127.0.0.1:0".to_owned(),
-        places: Places { endpoints, discovery: None },
+        places: Endpoints { endpoints, discovery: None },
         ..gateway::Options::default()
     }
 }
 
-/// A port at which nobody listens any more.
-async fn closed() -> String {
+/// An address on which nothing listens.
+async fn closed_port() -> String {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string()
 }
 
 #[tokio::test]
-async fn a_side_that_has_said_all_still_hears_the_other() {
+async fn a_half_closed_connection_still_receives() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let gateway = Gateway::start(options(&[&closed().await, &address])).await.unwrap();
+    let gateway = Gateway::start(options(&[&closed_port().await, &address])).await.unwrap();
     let server = tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let mut heard = String::new();
-            stream.read_to_string(&mut heard).await.unwrap();
-            // The gateway looks for a server when it starts, and says nothing.
-            if !heard.is_empty() {
-                stream.write_all(format!("{heard} to you").as_bytes()).await.unwrap();
+            let mut received = String::new();
+            stream.read_to_string(&mut received).await.unwrap();
+            // Skip the gateway's startup probe, which sends nothing.
+            if !received.is_empty() {
+                stream.write_all(format!("{received} to you").as_bytes()).await.unwrap();
                 return;
             }
         }
@@ -41,49 +43,50 @@ async fn a_side_that_has_said_all_still_hears_the_other() {
     let mut client = TcpStream::connect(gateway.address()).await.unwrap();
     client.write_all(b"hello").await.unwrap();
     client.shutdown().await.unwrap();
-    let mut answer = String::new();
-    client.read_to_string(&mut answer).await.unwrap();
-    assert_eq!(answer, "hello to you");
+    let mut response = String::new();
+    client.read_to_string(&mut response).await.unwrap();
+    assert_eq!(response, "hello to you");
     server.await.unwrap();
 }
 
 #[tokio::test]
-async fn a_client_is_turned_away_at_once_if_no_server_answers() {
-    let gateway = Gateway::start(options(&[&closed().await, &closed().await])).await.unwrap();
+async fn a_client_is_disconnected_if_no_server_is_reachable() {
+    let gateway =
+        Gateway::start(options(&[&closed_port().await, &closed_port().await])).await.unwrap();
     let mut client = TcpStream::connect(gateway.address()).await.unwrap();
-    let read = tokio::time::timeout(PATIENCE, client.read(&mut [0])).await.unwrap();
+    let read = tokio::time::timeout(TIMEOUT, client.read(&mut [0])).await.unwrap();
     assert!(matches!(read, Ok(0) | Err(_)));
 }
 
 #[tokio::test]
-async fn calls_go_through_and_to_a_server_that_has_come_back() {
+async fn calls_are_forwarded_before_and_after_a_server_restart() {
     let mut cluster = Cluster::start().await;
     let gateway = Gateway::start(options(&[&cluster.address])).await.unwrap();
     put(&connect(gateway.address()).await, "k", "1").await;
     cluster.stop().await;
     let mut client = TcpStream::connect(gateway.address()).await.unwrap();
     let _ = client.read(&mut [0]).await;
-    cluster.come_back().await;
-    // The server has just failed, and is still tried, because there is no other one.
+    cluster.restart().await;
+    // The server failed recently, but is still tried because it is the only one.
     put(&connect(gateway.address()).await, "k", "2").await;
 }
 
 #[tokio::test]
 async fn cve_2020_15114_a_gateway_is_not_its_own_endpoint() {
-    let address = closed().await;
+    let address = closed_port().await;
     let own = gateway::Options { listen_addr: address.clone(), ..options(&[&address]) };
-    let refused = Gateway::start(own).await.unwrap_err().to_string();
-    assert!(refused.contains("own address"), "{refused}");
+    let error = Gateway::start(own).await.unwrap_err().to_string();
+    assert!(error.contains("own address"), "{error}");
 }
 
-/// Writes a certificate of a new authority for 127.0.0.1, its key, and that of the authority.
+/// Writes a new CA certificate, and a certificate and key for 127.0.0.1 that it has signed.
 fn certificate(dir: &Path, name: &str) -> Settings {
-    let mut about = CertificateParams::default();
-    about.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let issuer = CertifiedIssuer::self_signed(about, KeyPair::generate().unwrap()).unwrap();
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
-    let about = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    let pem = about.signed_by(&key, &issuer).unwrap().pem();
+    let params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    let pem = params.signed_by(&key, &issuer).unwrap().pem();
     let write = |end: &str, text: String| {
         let path = dir.join(format!("{name}.{end}"));
         std::fs::write(&path, text).unwrap();
@@ -97,9 +100,9 @@ fn certificate(dir: &Path, name: &str) -> Settings {
     }
 }
 
-/// A server with TLS that greets whoever shakes hands, or speaks without TLS to the gateway's other
-/// connections. Its certificate can be changed.
-async fn greet(settings: Settings) -> (String, tokio::sync::watch::Sender<Settings>) {
+/// Starts a server that replies "hello", with or without TLS. The returned sender replaces its
+/// certificate.
+async fn start_hello_server(settings: Settings) -> (String, tokio::sync::watch::Sender<Settings>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (change, current) = tokio::sync::watch::channel(settings);
@@ -107,14 +110,14 @@ async fn greet(settings: Settings) -> (String, tokio::sync::watch::Sender<Settin
         while let Ok((stream, _)) = listener.accept().await {
             let Settings { cert_file, key_file, .. } = current.borrow().clone();
             let settings = Settings { cert_file, key_file, ..Settings::default() };
-            let side = Side::open(Towards::Clients, settings, &Protocol::default()).unwrap();
+            let tls = TlsContext::open(TlsRole::Clients, settings, &Protocol::default()).unwrap();
             tokio::spawn(async move {
-                let Some(mut stream) = side.acceptor(true).accept(stream.into_std().unwrap()).await
+                let Some(mut stream) = tls.acceptor(true).accept(stream.into_std().unwrap()).await
                 else {
                     return;
                 };
-                let mut heard = [0; 2];
-                if stream.read_exact(&mut heard).await.is_ok() {
+                let mut received = [0; 2];
+                if stream.read_exact(&mut received).await.is_ok() {
                     stream.write_all(b"hello").await.unwrap();
                 }
             });
@@ -123,27 +126,28 @@ async fn greet(settings: Settings) -> (String, tokio::sync::watch::Sender<Settin
     (address, change)
 }
 
-async fn is_greeted(gateway: &Gateway) -> bool {
+async fn gets_hello(gateway: &Gateway) -> bool {
     let mut client = TcpStream::connect(gateway.address()).await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let _ = client.write_all(b"hi").await;
-    let _ = client.read_to_end(&mut answer).await;
-    answer == b"hello"
+    let _ = client.read_to_end(&mut response).await;
+    response == b"hello"
 }
 
-/// Also TOB-1, TOB-4 and TOB-5 of the audit: an address that takes connections is not yet the right
-/// server, wherever it was found, and a certificate counts for one connection.
+/// Also covers TOB-1, TOB-4 and TOB-5 of etcd's security audit: accepting a TCP connection does not
+/// authenticate a server, however it was discovered, and the certificate is verified for each
+/// connection.
 #[tokio::test]
 async fn cve_2020_15136_a_server_with_a_foreign_certificate_is_not_used() {
     let dir = tempfile::tempdir().unwrap();
     let [own, foreign] = ["own", "foreign"].map(|name| certificate(dir.path(), name));
-    let (address, change) = greet(own.clone()).await;
+    let (address, change) = start_hello_server(own.clone()).await;
     let trusted_ca_file = own.trusted_ca_file.clone();
     let options = gateway::Options { trusted_ca_file, ..options(&[&address]) };
     let gateway = Gateway::start(options).await.unwrap();
-    assert!(is_greeted(&gateway).await);
+    assert!(gets_hello(&gateway).await);
     change.send(foreign).unwrap();
-    assert!(!is_greeted(&gateway).await, "the certificate has changed");
+    assert!(!gets_hello(&gateway).await, "the certificate has changed");
     change.send(own).unwrap();
-    assert!(is_greeted(&gateway).await);
+    assert!(gets_hello(&gateway).await);
 }

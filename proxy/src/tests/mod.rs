@@ -1,4 +1,4 @@
-//! Whole proxies before a server in this process.
+//! End-to-end tests of both proxies against an in-process server, and their shared fixtures.
 
 mod calls;
 mod extra_options;
@@ -23,13 +23,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
+use crate::endpoints::Endpoints;
 use crate::grpc::{Options, Proxy, Registration};
-use crate::places::Places;
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How long a test waits for an expected event before it fails.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A server on a disk of its own, which may end and come back.
+/// A single server on a simulated disk, which a test can stop and restart.
 struct Cluster {
     disk: Arc<Sim>,
     server: Option<Server>,
@@ -40,11 +40,11 @@ impl Cluster {
     async fn start() -> Self {
         let mut cluster =
             Self { disk: Arc::new(Sim::new(1)), server: None, address: "127.0.0.1:0".to_owned() };
-        cluster.come_back().await;
+        cluster.restart().await;
         cluster
     }
 
-    async fn come_back(&mut self) {
+    async fn restart(&mut self) {
         let mut config = Config::new("n1", "data");
         config.listen_client_urls = Urls::parse(&format!("http://{}", self.address)).unwrap();
         let server = Server::start_on(Arc::<Sim>::clone(&self.disk), config).await.unwrap();
@@ -53,10 +53,10 @@ impl Cluster {
     }
 
     async fn stop(&mut self) {
-        self.server.take().expect("it runs").stop().await;
+        self.server.take().expect("the server is running").stop().await;
     }
 
-    /// A number from the server's metrics.
+    /// The value of one of the server's metrics.
     async fn metric(&self, name: &str) -> f64 {
         let text = get(&self.address, "/metrics").await.1;
         let line = text.lines().find(|line| line.starts_with(&format!("{name} ")));
@@ -75,7 +75,7 @@ impl Cluster {
     fn options(&self) -> Options {
         Options {
             listen_addr: "127.0.0.1:0".to_owned(),
-            places: Places { endpoints: vec![self.address.clone()], discovery: None },
+            places: Endpoints { endpoints: vec![self.address.clone()], discovery: None },
             registration: Registration::default(),
             ..Options::default()
         }
@@ -86,14 +86,14 @@ impl Cluster {
     }
 }
 
-/// The status and the body of a page.
+/// Sends an HTTP GET request. Returns the status and the body.
 async fn get(address: &str, path: &str) -> (u16, String) {
     let mut stream = connection::Connection::dial(&format!("http://{address}")).await.unwrap();
     let request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
@@ -102,14 +102,14 @@ async fn connect(address: impl ToString) -> Connection {
     Connection::open(revd_client::Options::new([address])).await.unwrap()
 }
 
-/// Resolves when something is so.
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+/// Polls `condition` until it holds. Panics after [`TIMEOUT`].
+async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let wait = async {
-        while !is_so().await {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, wait).await.is_ok(), "never: {what}");
+    assert!(tokio::time::timeout(TIMEOUT, wait).await.is_ok(), "timed out waiting until {what}");
 }
 
 async fn put(connection: &Connection, key: &str, value: &str) -> i64 {
@@ -118,12 +118,12 @@ async fn put(connection: &Connection, key: &str, value: &str) -> i64 {
         value: value.to_owned().into(),
         ..Default::default()
     };
-    let answer = KvClient::new(connection.clone()).put(put).await.unwrap();
-    answer.into_inner().header.unwrap().revision
+    let response = KvClient::new(connection.clone()).put(put).await.unwrap();
+    response.into_inner().header.unwrap().revision
 }
 
-/// A stream of watches.
-struct Watching {
+/// The client side of a `Watch` call.
+struct WatchStream {
     requests: mpsc::UnboundedSender<pb::WatchRequest>,
     responses: Responses,
 }
@@ -131,48 +131,49 @@ struct Watching {
 type Opened = Result<tonic::Response<Streaming<pb::WatchResponse>>, tonic::Status>;
 
 enum Responses {
-    /// Servers answer the call with the first response, so nobody waits for that before.
+    /// A server may send its headers only with the first response, so the call opens in the
+    /// background.
     Opening(tokio::task::JoinHandle<Opened>),
     Open(Box<Streaming<pb::WatchResponse>>),
 }
 
-impl Watching {
+impl WatchStream {
     fn open(connection: &Connection) -> Self {
-        Self::open_as(connection, |_| {})
+        Self::open_with_metadata(connection, |_| {})
     }
 
-    fn open_as(
+    fn open_with_metadata(
         connection: &Connection,
-        show: impl FnOnce(&mut tonic::metadata::MetadataMap),
+        set_metadata: impl FnOnce(&mut tonic::metadata::MetadataMap),
     ) -> Self {
         let (requests, sent) = mpsc::unbounded_channel();
         let mut request = tonic::Request::new(UnboundedReceiverStream::new(sent));
-        show(request.metadata_mut());
+        set_metadata(request.metadata_mut());
         let mut client = WatchClient::new(connection.clone());
         let opening = tokio::spawn(async move { client.watch(request).await });
         Self { requests, responses: Responses::Opening(opening) }
     }
 
-    fn ask(&self, request: RequestUnion) {
+    fn send(&self, request: RequestUnion) {
         self.requests.send(pb::WatchRequest { request_union: Some(request) }).unwrap();
     }
 
     fn create(&self, create: pb::WatchCreateRequest) {
-        self.ask(RequestUnion::CreateRequest(create));
+        self.send(RequestUnion::CreateRequest(create));
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
         if let Responses::Opening(opening) = &mut self.responses {
-            let opened = tokio::time::timeout(PATIENCE, opening).await;
-            let opened = opened.expect("the call is answered in time").unwrap().unwrap();
+            let opened = tokio::time::timeout(TIMEOUT, opening).await;
+            let opened = opened.expect("the call opens in time").unwrap().unwrap();
             self.responses = Responses::Open(Box::new(opened.into_inner()));
         }
         let Responses::Open(responses) = &mut self.responses else { unreachable!("it is open") };
-        let next = tokio::time::timeout(PATIENCE, responses.message()).await;
-        next.expect("a response comes in time").unwrap().expect("the stream goes on")
+        let next = tokio::time::timeout(TIMEOUT, responses.message()).await;
+        next.expect("a response comes in time").unwrap().expect("the stream is open")
     }
 
-    /// The next events, as revisions and values.
+    /// Reads at least `count` events, as pairs of revision and value.
     async fn events(&mut self, count: usize) -> Vec<(i64, String)> {
         let mut events = Vec::new();
         while events.len() < count {

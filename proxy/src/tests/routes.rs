@@ -1,4 +1,4 @@
-//! What the gRPC proxy does not forward.
+//! Tests that the gRPC proxy forwards gRPC calls and no other HTTP requests.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};

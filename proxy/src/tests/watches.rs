@@ -1,3 +1,5 @@
+//! Tests of watch coalescing: shared watches, slow clients, server restarts and authorization.
+
 use revd_api::etcdserverpb::auth_client::AuthClient;
 use revd_api::etcdserverpb::watch_create_request::FilterType;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
@@ -13,7 +15,7 @@ async fn clients_on_the_same_keys_share_one_watch_at_the_server() {
     let direct = connect(&cluster.address).await;
     let mut clients = Vec::new();
     for _ in 0..50 {
-        let mut client = Watching::open(&connect(proxy.address()).await);
+        let mut client = WatchStream::open(&connect(proxy.address()).await);
         client.create(on("k"));
         assert!(client.next().await.created);
         clients.push(client);
@@ -27,11 +29,10 @@ async fn clients_on_the_same_keys_share_one_watch_at_the_server() {
     assert!(own.contains("\netcd_grpc_proxy_watchers_coalescing_total 50\n"), "{own}");
     assert!(own.contains("\netcd_grpc_proxy_events_coalescing_total 49\n"), "{own}");
     drop(clients);
-    until("nobody watches at the server", async || cluster.watchers().await == 0.0).await;
+    wait_until("the server has no watchers", async || cluster.watchers().await == 0.0).await;
 }
 
-/// The requests of a client that asks for much, wrongly and rightly. Each is followed by what the
-/// number says: so many responses.
+/// A mix of valid and invalid watch requests, each with the number of responses to expect.
 fn requests(compacted: i64) -> Vec<(RequestUnion, usize)> {
     let create = |create| RequestUnion::CreateRequest(create);
     let cancel = |watch_id| RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id });
@@ -59,8 +60,8 @@ fn requests(compacted: i64) -> Vec<(RequestUnion, usize)> {
     ]
 }
 
-/// All responses, event by event: servers are free to join some.
-fn shown(response: &pb::WatchResponse) -> Vec<String> {
+/// Formats a response as one line per event, because servers may batch events differently.
+fn normalized(response: &pb::WatchResponse) -> Vec<String> {
     let about = pb::WatchResponse { events: Vec::new(), ..response.clone() };
     let events = response.decode_events().unwrap();
     if events.is_empty() {
@@ -83,23 +84,24 @@ async fn a_client_sees_what_it_would_see_at_the_server() {
     let compaction = pb::CompactionRequest { revision: compacted, physical: true };
     kv.compact(compaction).await.unwrap();
 
-    let mut sides = [Watching::open(&direct), Watching::open(&connect(proxy.address()).await)];
+    let mut streams =
+        [WatchStream::open(&direct), WatchStream::open(&connect(proxy.address()).await)];
     let mut seen = [Vec::new(), Vec::new()];
     for (request, count) in requests(compacted) {
-        for (side, seen) in sides.iter_mut().zip(&mut seen) {
-            side.ask(request.clone());
+        for (stream, seen) in streams.iter_mut().zip(&mut seen) {
+            stream.send(request.clone());
             for _ in 0..count {
-                seen.extend(shown(&side.next().await));
+                seen.extend(normalized(&stream.next().await));
             }
         }
     }
     put(&direct, "k", "4").await;
     put(&direct, "a", "5").await;
-    for (side, seen) in sides.iter_mut().zip(&mut seen) {
-        // Four watches see the first, and one of them the second.
+    for (stream, seen) in streams.iter_mut().zip(&mut seen) {
+        // Four watchers see the first put, and one of them also sees the second.
         let mut last = Vec::new();
         while last.len() < 5 {
-            last.extend(shown(&side.next().await));
+            last.extend(normalized(&stream.next().await));
         }
         last.sort();
         seen.extend(last);
@@ -112,23 +114,23 @@ async fn a_client_sees_what_it_would_see_at_the_server() {
 }
 
 #[tokio::test]
-async fn a_late_client_gets_its_history_and_then_shares() {
+async fn a_watch_from_the_past_catches_up_and_is_coalesced() {
     let cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;
-    let (direct, through) = (connect(&cluster.address).await, connect(proxy.address()).await);
-    let mut first = Watching::open(&through);
+    let (direct, proxied) = (connect(&cluster.address).await, connect(proxy.address()).await);
+    let mut first = WatchStream::open(&proxied);
     first.create(on("k"));
     first.next().await;
     let begun = put(&direct, "k", "1").await;
     put(&direct, "k", "2").await;
     assert_eq!(first.events(2).await.len(), 2);
 
-    let mut late = Watching::open(&through);
+    let mut late = WatchStream::open(&proxied);
     late.create(pb::WatchCreateRequest { start_revision: begun, ..on("k") });
     late.next().await;
     let history = [(begun, "1".to_owned()), (begun + 1, "2".to_owned())];
     assert_eq!(late.events(2).await, history);
-    until("both share a watch", async || cluster.watchers().await == 1.0).await;
+    wait_until("both share a watch", async || cluster.watchers().await == 1.0).await;
     let last = put(&direct, "k", "3").await;
     for client in [&mut first, &mut late] {
         assert_eq!(client.events(1).await, [(last, "3".to_owned())]);
@@ -136,19 +138,19 @@ async fn a_late_client_gets_its_history_and_then_shares() {
 }
 
 #[tokio::test]
-async fn a_slow_client_holds_up_nobody_and_misses_nothing() {
+async fn a_slow_client_blocks_no_others_and_misses_no_events() {
     const EVENTS: usize = 3 * MESSAGES;
     let cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;
     let direct = connect(&cluster.address).await;
     let mut clients = Vec::new();
     for _ in 0..2 {
-        let mut client = Watching::open(&connect(proxy.address()).await);
+        let mut client = WatchStream::open(&connect(proxy.address()).await);
         client.create(on("k"));
         client.next().await;
         clients.push(client);
     }
-    // More than the client's own window and the proxy's queue have room for.
+    // In total, more than the client's flow-control window and the proxy's queue can hold.
     let value = "v".repeat(100_000);
     let [quick, slow] = &mut clients[..] else { unreachable!("there are two") };
     let mut revisions = Vec::new();
@@ -159,16 +161,16 @@ async fn a_slow_client_holds_up_nobody_and_misses_nothing() {
     }
     let seen: Vec<i64> = slow.events(EVENTS).await.into_iter().map(|event| event.0).collect();
     assert_eq!(seen, revisions);
-    until("both share a watch again", async || cluster.watchers().await == 1.0).await;
+    wait_until("both share a watch again", async || cluster.watchers().await == 1.0).await;
 }
 
 #[tokio::test]
-async fn a_server_that_ends_and_comes_back_is_not_noticed() {
+async fn a_watch_resumes_after_a_server_restart() {
     let mut cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;
-    let through = connect(proxy.address()).await;
-    // As etcdctl does. A server that is away for a while is not yet a lack of a leader.
-    let mut client = Watching::open_as(&through, |metadata| {
+    let proxied = connect(proxy.address()).await;
+    // Require a leader, as etcdctl does. A restarting server must not count as a lost leader.
+    let mut client = WatchStream::open_with_metadata(&proxied, |metadata| {
         metadata.insert("hasleader", "true".parse().unwrap());
     });
     client.create(on("k"));
@@ -177,36 +179,36 @@ async fn a_server_that_ends_and_comes_back_is_not_noticed() {
     client.events(1).await;
     for value in ["2", "3"] {
         cluster.stop().await;
-        cluster.come_back().await;
-        // Nobody but the proxy's watch asks the server from here on.
+        cluster.restart().await;
+        // Write directly, so that the proxy's watch has to reconnect by itself.
         let revision = put(&connect(&cluster.address).await, "k", value).await;
         assert_eq!(client.events(1).await, [(revision, value.to_owned())]);
     }
 }
 
 #[tokio::test]
-async fn a_client_hears_how_far_it_is() {
+async fn a_progress_request_gets_the_current_revision() {
     let cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;
-    let (direct, through) = (connect(&cluster.address).await, connect(proxy.address()).await);
-    let mut client = Watching::open(&through);
+    let (direct, proxied) = (connect(&cluster.address).await, connect(proxy.address()).await);
+    let mut client = WatchStream::open(&proxied);
     for key in ["a", "b"] {
         client.create(on(key));
         client.next().await;
     }
     let revision = put(&direct, "c", "").await;
-    client.ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+    client.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
     let progress = client.next().await;
     assert_eq!((progress.watch_id, progress.header.unwrap().revision), (-1, revision));
     assert!(progress.events.is_empty() && !progress.canceled);
 }
 
 #[tokio::test]
-async fn rule_27_8_each_client_is_asked_for_its_own_rights() {
+async fn rule_27_8_each_client_is_authorized_with_its_own_token() {
     let cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;
-    let through = connect(proxy.address()).await;
-    let mut auth = AuthClient::new(through.clone());
+    let proxied = connect(proxy.address()).await;
+    let mut auth = AuthClient::new(proxied.clone());
     for name in ["root", "ada"] {
         let (name, password) = (name.to_owned(), "secret".to_owned());
         let add = pb::AuthUserAddRequest { name, password, ..Default::default() };
@@ -224,7 +226,7 @@ async fn rule_27_8_each_client_is_asked_for_its_own_rights() {
                 auth.authenticate(pb::AuthenticateRequest { name, password }).await.unwrap();
             token = Some(login.into_inner().token);
         }
-        let mut client = Watching::open_as(&through, |metadata| {
+        let mut client = WatchStream::open_with_metadata(&proxied, |metadata| {
             token
                 .into_iter()
                 .for_each(|token| drop(metadata.insert("token", token.parse().unwrap())));
@@ -234,23 +236,23 @@ async fn rule_27_8_each_client_is_asked_for_its_own_rights() {
         assert_eq!((created.created, created.canceled), (true, user != Some("root")));
         reasons.push(created.cancel_reason);
     }
-    let refusals = [
+    let expected = [
         "",
         "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
         "rpc error: code = InvalidArgument desc = etcdserver: user name is empty",
     ];
-    assert_eq!(reasons, refusals);
+    assert_eq!(reasons, expected);
     let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
-    let refused = KvClient::new(through).range(range).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument);
+    let error = KvClient::new(proxied).range(range).await.unwrap_err();
+    assert_eq!(error.code(), Code::InvalidArgument);
 }
 
 #[tokio::test]
 async fn a_deleted_user_loses_the_watch_and_others_on_the_same_keys_keep_theirs() {
     let cluster = Cluster::start().await;
     let proxy = cluster.proxy().await;
-    let through = connect(proxy.address()).await;
-    let mut auth = AuthClient::new(through.clone());
+    let proxied = connect(proxy.address()).await;
+    let mut auth = AuthClient::new(proxied.clone());
     let users = ["ada", "root", "bob"];
     for name in users {
         let (name, password) = (name.to_owned(), "secret".to_owned());
@@ -265,17 +267,18 @@ async fn a_deleted_user_loses_the_watch_and_others_on_the_same_keys_keep_theirs(
     for name in users {
         let login = pb::AuthenticateRequest { name: name.into(), password: "secret".into() };
         let token = auth.authenticate(login).await.unwrap().into_inner().token.parse().unwrap();
-        let mut client =
-            Watching::open_as(&through, |metadata| drop(metadata.insert("token", token)));
+        let mut client = WatchStream::open_with_metadata(&proxied, |metadata| {
+            drop(metadata.insert("token", token))
+        });
         client.create(on("k"));
         assert!(!client.next().await.canceled);
         clients.push(client);
     }
-    until("the server has all watches", async || cluster.watchers().await == 3.0).await;
+    wait_until("the server has all watches", async || cluster.watchers().await == 3.0).await;
     let mut options = revd_client::Options::new([format!("http://{}", cluster.address)]);
     options.user = Some(("root".to_owned(), "secret".to_owned()));
     let root = Connection::open(options).await.unwrap();
-    // The first of them to watch, and the last.
+    // Delete the users that opened the first and the last watch.
     for name in ["ada", "bob"] {
         let delete = pb::AuthUserDeleteRequest { name: name.into() };
         AuthClient::new(root.clone()).user_delete(delete).await.unwrap();

@@ -1,15 +1,15 @@
-//! Changes of a configuration.
+//! Configuration changes, and computing the configuration that results from one.
 //!
 //! One voter may be added or removed in a single step, because every majority before the step
-//! overlaps with every majority after it (section 4.1 of the dissertation). All other changes of
-//! voters need a joint configuration, in which the old and the new majority must agree (section
-//! 4.3). The change ends when the cluster leaves the joint configuration.
+//! overlaps with every majority after it (dissertation section 4.1). Any other change of voters
+//! needs joint consensus, in which both the old and the new majority must agree (section 4.3). Such
+//! a change is complete when the cluster leaves the joint configuration.
 
 use super::{Configuration, has};
 use crate::error::ChangeError;
 use crate::number::NodeId;
 
-/// The change of one member.
+/// A change to one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ChangeStep {
     /// Adds a voter, or promotes a learner.
@@ -20,19 +20,19 @@ pub enum ChangeStep {
     Remove(NodeId),
 }
 
-/// A change of the configuration.
+/// A configuration change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Change {
     /// Changes nothing, but waits for earlier changes like any other change.
     Keep,
     /// Changes one member, in a single step.
     Simple(ChangeStep),
-    /// Changes any number of members, by way of a joint configuration.
+    /// Changes any number of members using joint consensus.
     Joint {
-        /// The changes of the members, at most one for each.
+        /// The steps, at most one per member.
         steps: Vec<ChangeStep>,
-        /// Whether the leader leaves the joint configuration as soon as it has applied it.
-        /// Otherwise somebody has to propose [`Change::Leave`].
+        /// Whether the leader leaves the joint configuration as soon as it has applied it. If
+        /// false, the application must propose [`Change::Leave`].
         leaves_by_itself: bool,
     },
     /// Leaves the joint configuration.
@@ -52,18 +52,21 @@ impl ChangeStep {
 }
 
 impl Configuration {
-    /// The configuration after `change`. Every member calculates it when it applies the entry, and
-    /// all get the same result.
+    /// Returns the configuration after `change`. Every member computes it when it applies the
+    /// entry, and all get the same result.
     ///
     /// # Errors
-    /// When the change does not fit this configuration: it adds a member that is present, removes
-    /// one that is not, leaves no voter, or starts a joint change inside a joint configuration.
+    /// If the change is invalid for this configuration: it adds an existing member, removes an
+    /// unknown one, leaves no voter, changes members while the configuration is joint, or leaves a
+    /// configuration that is not joint.
     pub fn changed(&self, change: &Change) -> Result<Configuration, ChangeError> {
         let next = match change {
             Change::Keep => self.clone(),
-            Change::Simple(step) => self.stepped(*step)?,
-            Change::Joint { steps, leaves_by_itself } => self.joined(steps, *leaves_by_itself)?,
-            Change::Leave => self.left()?,
+            Change::Simple(step) => self.apply_simple(*step)?,
+            Change::Joint { steps, leaves_by_itself } => {
+                self.enter_joint(steps, *leaves_by_itself)?
+            }
+            Change::Leave => self.leave_joint()?,
         };
         next.check()?;
         if next.voters.is_empty() && *change != Change::Keep {
@@ -72,7 +75,7 @@ impl Configuration {
         Ok(next)
     }
 
-    fn stepped(&self, step: ChangeStep) -> Result<Configuration, ChangeError> {
+    fn apply_simple(&self, step: ChangeStep) -> Result<Configuration, ChangeError> {
         if self.is_joint() {
             return Err(ChangeError::Joint);
         }
@@ -95,7 +98,7 @@ impl Configuration {
         Ok(next)
     }
 
-    fn joined(
+    fn enter_joint(
         &self,
         steps: &[ChangeStep],
         leaves_by_itself: bool,
@@ -114,13 +117,13 @@ impl Configuration {
             if steps[..position].iter().any(|earlier| earlier.node() == node) {
                 return Err(ChangeError::Repeated { node });
             }
-            next.join(*step)?;
+            next.apply_joint_step(*step)?;
         }
         Ok(next)
     }
 
     /// Applies one step to a joint configuration that is being built.
-    fn join(&mut self, step: ChangeStep) -> Result<(), ChangeError> {
+    fn apply_joint_step(&mut self, step: ChangeStep) -> Result<(), ChangeError> {
         match step {
             ChangeStep::AddVoter(node) => {
                 remove(&mut self.learners, node);
@@ -143,7 +146,7 @@ impl Configuration {
         }
     }
 
-    fn left(&self) -> Result<Configuration, ChangeError> {
+    fn leave_joint(&self) -> Result<Configuration, ChangeError> {
         if !self.is_joint() {
             return Err(ChangeError::NotJoint);
         }
@@ -156,8 +159,8 @@ impl Configuration {
 fn insert(list: &mut Vec<NodeId>, node: NodeId) -> Result<(), ChangeError> {
     match list.binary_search(&node) {
         Ok(_) => Err(ChangeError::Repeated { node }),
-        Err(place) => {
-            list.insert(place, node);
+        Err(offset) => {
+            list.insert(offset, node);
             Ok(())
         }
     }
@@ -165,8 +168,8 @@ fn insert(list: &mut Vec<NodeId>, node: NodeId) -> Result<(), ChangeError> {
 
 fn remove(list: &mut Vec<NodeId>, node: NodeId) -> bool {
     match list.binary_search(&node) {
-        Ok(place) => {
-            list.remove(place);
+        Ok(offset) => {
+            list.remove(offset);
             true
         }
         Err(_) => false,

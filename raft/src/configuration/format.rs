@@ -1,12 +1,14 @@
-//! A configuration in bytes. All integers are little-endian.
+//! The binary encoding of a cluster configuration. All integers are little-endian. In a joint
+//! configuration, `outgoing` lists the old voters, and `demoted` lists those of them that become
+//! learners afterwards.
 //!
 //! ```text
-//! configuration = version:u8 (1)  flags:u8 (bit 0: leaves by itself)
+//! configuration = version:u8 (1)  flags:u8 (bit 0: leave joint consensus automatically)
 //!                 voters  outgoing  learners  demoted
 //! each list     = count:u32  id:u64 * count
 //! ```
 //!
-//! A reader accepts only version 1, no unknown flag, and no bytes after the last list.
+//! The decoder rejects other versions, unknown flags and trailing bytes.
 
 use super::Configuration;
 use crate::error::DecodeError;
@@ -16,8 +18,8 @@ const VERSION: u8 = 1;
 const LEAVES_BY_ITSELF: u8 = 1;
 
 impl Configuration {
-    /// The configuration in bytes, for [`Configuration::decode`]. The format is stable: it is used
-    /// on disk and in snapshots.
+    /// Encodes the configuration for [`Configuration::decode`]. The format is stable: it is used on
+    /// disk and in snapshots.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let lists = [&self.voters, &self.outgoing, &self.learners, &self.demoted];
@@ -35,11 +37,11 @@ impl Configuration {
         bytes
     }
 
-    /// The configuration from the bytes of [`Configuration::encode`].
+    /// Decodes the output of [`Configuration::encode`].
     ///
     /// # Errors
-    /// When there are too few or too many bytes, when their version is unknown, or when the
-    /// configuration breaks an invariant.
+    /// If the input is truncated or has trailing bytes, its version is unknown, or the
+    /// configuration violates an invariant.
     pub fn decode(bytes: &[u8]) -> Result<Configuration, DecodeError> {
         let mut reader = Reader { bytes };
         let [version, flags] = reader.take()?;
@@ -80,7 +82,7 @@ impl Reader<'_> {
 
     fn list(&mut self) -> Result<Vec<NodeId>, DecodeError> {
         let count = u32::from_le_bytes(self.take()?) as usize;
-        // Check the count before allocating anything: the bytes may be damaged.
+        // The count may be corrupt, so check it before allocating.
         let needed = count.saturating_mul(8);
         if needed > self.bytes.len() {
             return Err(DecodeError::Short { needed, left: self.bytes.len() });

@@ -1,3 +1,5 @@
+//! Tests of configuration changes, quorum overlap and the configuration encoding.
+
 use std::collections::BTreeSet;
 
 use proptest::collection::{btree_set, vec};
@@ -33,9 +35,9 @@ fn simple_changes_move_one_member() {
     assert_eq!(step(Remove(NodeId(9))), Err(ChangeError::NoMember { node: NodeId(9) }));
     assert_eq!(step(AddVoter(NodeId(1))), Err(ChangeError::Repeated { node: NodeId(1) }));
     assert_eq!(step(AddLearner(NodeId(5))), Err(ChangeError::Repeated { node: NodeId(5) }));
-    let lone = Configuration::lone(NodeId(1));
+    let single = Configuration::lone(NodeId(1));
     let last = Change::Simple(Remove(NodeId(1)));
-    assert_eq!(lone.changed(&last), Err(ChangeError::NoVoter));
+    assert_eq!(single.changed(&last), Err(ChangeError::NoVoter));
     assert_eq!(start.changed(&Change::Keep), Ok(start.clone()));
     assert_eq!(start.changed(&Change::Leave), Err(ChangeError::NotJoint));
 }
@@ -61,12 +63,12 @@ fn joint_changes_keep_both_sets_until_left() {
 
     let twice = joint(&[Remove(NodeId(1)), AddVoter(NodeId(1))]);
     assert_eq!(start.changed(&twice), Err(ChangeError::Repeated { node: NodeId(1) }));
-    let nobody = [1, 2, 3].map(|id| Remove(NodeId(id)));
-    assert_eq!(start.changed(&joint(&nobody)), Err(ChangeError::NoVoter));
+    let remove_all = [1, 2, 3].map(|id| Remove(NodeId(id)));
+    assert_eq!(start.changed(&joint(&remove_all)), Err(ChangeError::NoVoter));
 }
 
 #[test]
-fn repeated_ids_are_refused() {
+fn duplicate_ids_are_rejected() {
     let new = |voters: &[u64], learners: &[u64]| Configuration::new(ids(voters), ids(learners));
     assert_eq!(new(&[1, 1], &[]), Err(ChangeError::Repeated { node: NodeId(1) }));
     assert_eq!(new(&[1], &[2, 1]), Err(ChangeError::Repeated { node: NodeId(1) }));
@@ -75,7 +77,7 @@ fn repeated_ids_are_refused() {
 }
 
 #[test]
-fn format_stays_as_it_is() {
+fn encoding_is_stable() {
     let bytes = configuration(&[2, 1], &[3]).encode();
     let golden = [
         &[1, 0][..],
@@ -89,17 +91,17 @@ fn format_stays_as_it_is() {
 }
 
 #[test]
-fn damaged_bytes_are_named() {
+fn corrupt_bytes_give_specific_errors() {
     let good = configuration(&[1, 2], &[3]).encode();
-    let with = |place: usize, byte: u8| {
+    let with = |offset: usize, byte: u8| {
         let mut bytes = good.clone();
-        bytes[place] = byte;
+        bytes[offset] = byte;
         Configuration::decode(&bytes).unwrap_err()
     };
     assert_eq!(with(0, 9), DecodeError::Version { expected: 1, found: 9 });
     assert_eq!(with(1, 2), DecodeError::Flags { found: 2 });
     assert_eq!(with(1, 1), DecodeError::Invalid(ChangeError::NotJoint));
-    assert!(matches!(with(5, 0xff), DecodeError::Short { .. }), "the count is damaged");
+    assert!(matches!(with(5, 0xff), DecodeError::Short { .. }), "the count is corrupt");
     assert_eq!(with(6, 2), DecodeError::Invalid(ChangeError::Repeated { node: NodeId(2) }));
     let long = [&good[..], &[0]].concat();
     assert_eq!(Configuration::decode(&long), Err(DecodeError::Trailing { bytes: 1 }));
@@ -127,7 +129,7 @@ fn any_change() -> impl Strategy<Value = Change> {
 }
 
 /// Whether every majority of `one` overlaps with every majority of `other`. Tries all of them.
-fn majorities_meet(one: &[NodeId], other: &[NodeId]) -> bool {
+fn majorities_overlap(one: &[NodeId], other: &[NodeId]) -> bool {
     let majorities = |set: &[NodeId]| -> Vec<BTreeSet<NodeId>> {
         (0_u32..1 << set.len())
             .filter(|mask| mask.count_ones() as usize * 2 > set.len())
@@ -158,20 +160,19 @@ proptest! {
             prop_assert_eq!(next.check(), Ok(()));
             prop_assert!(!next.voters().is_empty());
             prop_assert_eq!(Configuration::decode(&next.encode()), Ok(next.clone()));
-            // No two neighbouring configurations can decide differently: some member takes part in
-            // both decisions. If one of them is joint, one of its two majorities overlaps with the
-            // neighbour's.
+            // Consecutive configurations cannot decide differently, because their quorums overlap.
+            // If one of them is joint, one of its two majorities overlaps with the other's.
             let (old, new) = (&now, &next);
-            let meet = majorities_meet(old.voters(), new.voters())
+            let overlap = majorities_overlap(old.voters(), new.voters())
                 || (new.is_joint() && old.voters() == new.outgoing())
                 || (old.is_joint() && old.voters() == new.voters());
-            prop_assert!(meet, "{:?} {:?}", old, new);
+            prop_assert!(overlap, "{:?} {:?}", old, new);
             now = next;
         }
     }
 
     #[test]
-    fn any_bytes_are_decoded_or_refused(
+    fn arbitrary_bytes_round_trip_or_are_rejected(
         bytes in vec(any::<u8>(), 0..80),
         version in any::<bool>(),
     ) {

@@ -1,4 +1,4 @@
-//! A single voter allocates memory for each batch, not for each entry.
+//! Tests that count memory allocations: in the steady state, `Raft` must not allocate per entry.
 
 use bytes::Bytes;
 use revd_raft::*;
@@ -38,7 +38,7 @@ fn steady_state_allocates_by_batch_and_not_by_entry() {
         }
         while turn(raft) {}
     };
-    // The first batches let the reused memory grow to its final size.
+    // Warm up, so that reused buffers reach their final size.
     for _ in 0..3 {
         batch(&mut raft);
     }
@@ -112,7 +112,7 @@ fn three_members_in_the_steady_state_allocate_nothing() {
         }
         trio.settle();
     };
-    // The first entries let the log's part in memory grow to its final size.
+    // Warm up, so that the in-memory log tail reaches its final size.
     while trio.rafts[2].status().last.index < Index(300_000) {
         batch(&mut trio, 1_000);
     }

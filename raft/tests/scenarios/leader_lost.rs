@@ -1,5 +1,6 @@
-//! The leader's process ends, and the other members notice it one after the other. They agree on a
-//! new leader without any tick, whatever the order and whichever messages are under way.
+//! Fast failover: the leader's process exits, and its peers notice the closed connections one by
+//! one. The peers must elect a new leader without waiting for a clock tick, regardless of the order
+//! in which they notice and of the messages in flight.
 
 use revd_raft::*;
 use revd_sim::{Chance, Replay};
@@ -7,13 +8,13 @@ use revd_sim::{Chance, Replay};
 use crate::support::{Cluster, id};
 
 /// A cluster of `size` voters whose leader, `leader`, has just crashed.
-fn bereaved(size: u64, leader: u64) -> Cluster {
+fn without_leader(size: u64, leader: u64) -> Cluster {
     let voters: Vec<u64> = (1..=size).collect();
     let mut cluster = Cluster::new(&voters);
     cluster.elect(leader);
     cluster.propose(leader, "before");
     cluster.settle();
-    // Each member has just heard from the leader, and so has a lease on its vote.
+    // Each member has just heard from the leader, so the leader lease is active.
     cluster.tick(1);
     cluster.crash(leader);
     cluster
@@ -38,14 +39,14 @@ fn a_new_leader_is_elected_at_once_whichever_member_notices_first() {
     for size in [3, 5] {
         for seed in 0..runs {
             let _replay = Replay(seed);
-            let mut chance = Chance::new(seed);
-            let leader = 1 + chance.below(size);
-            let mut cluster = bereaved(size, leader);
+            let mut rng = Chance::new(seed);
+            let leader = 1 + rng.below(size);
+            let mut cluster = without_leader(size, leader);
             let mut left: Vec<u64> = (1..=size).filter(|&number| number != leader).collect();
             while !left.is_empty() {
-                let at = chance.place(left.len());
+                let at = rng.place(left.len());
                 let number = left.swap_remove(at);
-                let steps = chance.below(12);
+                let steps = rng.below(12);
                 notice(&mut cluster, number, leader, steps);
             }
             cluster.settle();

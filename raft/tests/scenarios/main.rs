@@ -1,12 +1,12 @@
-//! Short tests of the public API. They are part of the quick tier.
+//! Fast tests of the public API, which `cargo quick` runs.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod allocations;
+mod contract;
 mod format;
 mod leader_lost;
 mod models;
 mod paper;
-mod rules;
 mod scripts;
 mod support;

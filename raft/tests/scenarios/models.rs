@@ -1,5 +1,5 @@
-//! Commit indexes and elections beside a naive count. The tests try every configuration of up to
-//! five voters, joint or not, and every combination of their answers.
+//! Compares commit indexes and election results with a naive count, for every configuration of up
+//! to five voters, joint or not, and every combination of responses.
 
 use bytes::Bytes;
 use revd_raft::*;
@@ -8,7 +8,7 @@ use revd_raft::*;
 const ME: NodeId = NodeId(1);
 const MEMBERS: u64 = 5;
 
-/// A configuration from two sets of members, in which each member is one bit.
+/// Builds a configuration from two bit sets of members.
 fn configuration(voters: u64, outgoing: u64) -> Configuration {
     let mut bytes = vec![1, 0];
     for set in [voters, outgoing, 0, 0] {
@@ -38,8 +38,8 @@ fn decides(voters: u64, outgoing: u64, agrees: impl Fn(u64) -> bool) -> bool {
     })
 }
 
-/// Every way to give each of the other voters one of `choices` answers.
-fn answers(voters: u64, outgoing: u64, choices: u64) -> impl Iterator<Item = Vec<(u64, u64)>> {
+/// Every way to assign one of `choices` responses to each of the other voters.
+fn responses(voters: u64, outgoing: u64, choices: u64) -> impl Iterator<Item = Vec<(u64, u64)>> {
     let others: Vec<u64> = (2..=MEMBERS).filter(|&id| has(voters | outgoing, id)).collect();
     (0..choices.pow(others.len() as u32)).map(move |mut code| {
         let answer = |&id: &u64| {
@@ -80,9 +80,9 @@ fn an_election_needs_both_majorities_and_is_lost_without_one_of_them() {
     let mut cases = 0;
     for (voters, outgoing) in configurations() {
         let standing = candidate(voters, outgoing);
-        for mut said in answers(voters, outgoing, 3) {
+        for mut given in responses(voters, outgoing, 3) {
             let answer = |id| {
-                let found = said.iter().find(|&&(from, _)| from == id);
+                let found = given.iter().find(|&&(from, _)| from == id);
                 found.map_or(ME.0 + 1, |&(_, answer)| answer)
             };
             let granted = |id| answer(id) > REFUSED;
@@ -93,15 +93,15 @@ fn an_election_needs_both_majorities_and_is_lost_without_one_of_them() {
                 (false, true) => Role::Candidate,
                 (false, false) => Role::Follower,
             };
-            // The order of the answers does not matter.
+            // The order of the responses does not matter.
             for _ in 0..2 {
-                said.reverse();
+                given.reverse();
                 let mut raft = standing.clone();
-                for &(from, answer) in said.iter().filter(|(_, answer)| *answer != NOTHING) {
+                for &(from, answer) in given.iter().filter(|(_, answer)| *answer != NOTHING) {
                     vote(&mut raft, from, answer != REFUSED);
                 }
                 let found = raft.status().role;
-                assert_eq!(found, expected, "{voters:b} {outgoing:b} {said:?}");
+                assert_eq!(found, expected, "{voters:b} {outgoing:b} {given:?}");
                 cases += 1;
             }
         }
@@ -134,20 +134,20 @@ fn an_entry_is_committed_when_both_majorities_hold_it_durably() {
                     leader.step(Input::Persisted(second)).unwrap();
                 }
             }
-            for said in answers(voters, outgoing, 4) {
+            for given in responses(voters, outgoing, 4) {
                 let held = |id| {
-                    let found = said.iter().find(|&&(from, _)| from == id);
+                    let found = given.iter().find(|&&(from, _)| from == id);
                     found.map_or(own, |&(_, held)| held)
                 };
                 let reached = |&index: &u64| decides(voters, outgoing, |id| held(id) >= index);
                 let expected = (1..=3).rev().find(reached).unwrap_or(0);
                 let mut raft = leader.clone();
-                for &(from, matched) in said.iter().filter(|(_, matched)| *matched > 0) {
+                for &(from, matched) in given.iter().filter(|(_, matched)| *matched > 0) {
                     let matched = Index(matched);
                     hear(&mut raft, from, Body::Appended { matched, counts: true });
                 }
                 let found = raft.status().commit;
-                let case = format!("{voters:b} {outgoing:b}, own {own}, others {said:?}");
+                let case = format!("{voters:b} {outgoing:b}, own {own}, others {given:?}");
                 assert_eq!(found, Index(expected), "{case}");
                 cases += 1;
             }

@@ -1,5 +1,5 @@
-//! The paper, claim by claim. The tests have the numbers of its sections, or of the dissertation's
-//! where that goes further.
+//! Tests of the claims in the Raft paper. Test names carry the section number of the paper, or of
+//! the dissertation for topics that the paper does not cover.
 
 use bytes::Bytes;
 use revd_raft::*;
@@ -63,37 +63,37 @@ fn section_5_2_a_member_votes_once_in_a_term_even_after_a_crash() {
             transfer: false,
         },
     };
-    let answers = |cluster: &mut Cluster| -> Vec<(NodeId, bool)> {
+    let responses = |cluster: &mut Cluster| -> Vec<(NodeId, bool)> {
         let granted = |message: Message| match message.body {
             Body::VoteAnswer { granted, .. } => Some((message.to, granted)),
             _ => None,
         };
-        cluster.wires.drain(..).filter_map(granted).collect()
+        cluster.in_flight.drain(..).filter_map(granted).collect()
     };
     cluster.arrive(ask(1));
     cluster.take(id(3));
-    assert_eq!(answers(&mut cluster), [], "the vote is not durable yet");
+    assert_eq!(responses(&mut cluster), [], "the vote is not durable yet");
     cluster.member(3).finish_persist();
     cluster.arrive(ask(2));
     cluster.take(id(3));
-    assert_eq!(answers(&mut cluster), [(id(2), false), (id(1), true)]);
+    assert_eq!(responses(&mut cluster), [(id(2), false), (id(1), true)]);
     cluster.crash(3);
     cluster.member(3).start();
     cluster.arrive(ask(2));
     cluster.arrive(ask(1));
     cluster.take(id(3));
-    assert_eq!(answers(&mut cluster), [(id(2), false), (id(1), true)]);
+    assert_eq!(responses(&mut cluster), [(id(2), false), (id(1), true)]);
 }
 
 #[test]
-fn section_5_2_a_candidate_asks_for_votes_when_its_own_vote_is_durable() {
+fn section_5_2_a_candidate_requests_votes_once_its_own_vote_is_durable() {
     let mut cluster = Cluster::with(&[1, 2, 3], &[], Some(|config| config.pre_vote = false));
     cluster.raft(1).step(Input::Campaign).unwrap();
     cluster.take(id(1));
-    assert!(cluster.wires.is_empty() && cluster.member(1).persist.is_some());
+    assert!(cluster.in_flight.is_empty() && cluster.member(1).persist.is_some());
     cluster.member(1).finish_persist();
     cluster.take(id(1));
-    assert_eq!(cluster.wires.len(), 2);
+    assert_eq!(cluster.in_flight.len(), 2);
 }
 
 #[test]
@@ -209,14 +209,14 @@ fn section_5_3_a_conflict_costs_one_probe_a_term() {
     cluster.elect(1);
     cluster.heal();
     cluster.raft(1).step(Input::Unreachable(id(2))).unwrap();
-    let mut refused = 0;
+    let mut rejected = 0;
     for _ in 0..6 {
         for number in [1, 2, 3] {
             cluster.raft(number).step(Input::Tick).unwrap();
         }
         for _ in 0..2_000 {
-            let refusal = cluster.wires.front().map(|message| &message.body);
-            refused += u64::from(matches!(refusal, Some(Body::AppendRefused { .. })));
+            let refusal = cluster.in_flight.front().map(|message| &message.body);
+            rejected += u64::from(matches!(refusal, Some(Body::AppendRefused { .. })));
             cluster.deliver();
             for number in [1, 2, 3] {
                 cluster.take(id(number));
@@ -227,7 +227,7 @@ fn section_5_3_a_conflict_costs_one_probe_a_term() {
     }
     let log = cluster.member(1).log.clone();
     assert_eq!(cluster.member(2).log, log);
-    assert!((1..=3).contains(&refused), "{refused} refusals for two terms");
+    assert!((1..=3).contains(&rejected), "{rejected} rejections for two terms");
 }
 
 #[test]
@@ -259,7 +259,7 @@ fn section_5_4_2_figure_8_an_entry_of_an_earlier_term_is_not_committed_by_counti
     cluster.raft(1).step(Input::Campaign).unwrap();
     // The entry of term 4 stays with the leader; only the older entry arrives at the others.
     for _ in 0..200 {
-        if let Some(mut message) = cluster.wires.pop_front() {
+        if let Some(mut message) = cluster.in_flight.pop_front() {
             if let Body::Append { entries, .. } = &mut message.body {
                 entries.retain(|entry| entry.term < Term(4));
             }
@@ -279,11 +279,11 @@ fn section_5_4_2_figure_8_an_entry_of_an_earlier_term_is_not_committed_by_counti
     // (d): the member with the entry of term 3 can still win and replace that entry.
     cluster.crash(1);
     cluster.heal();
-    cluster.wires.clear();
+    cluster.in_flight.clear();
     for number in [2, 3] {
         cluster.raft(number).step(Input::LeaderLost(id(1))).unwrap();
     }
-    cluster.wires.clear();
+    cluster.in_flight.clear();
     cluster.part(&[2, 3], &[2, 3]);
     for _ in 0..9 {
         cluster.tick_at(&[5], 20);
@@ -321,7 +321,7 @@ fn section_5_5_lost_messages_are_sent_again() {
         cluster.propose(1, &number.to_string());
         cluster.take(id(1));
         // No message arrives at member 2.
-        cluster.wires.retain(|message| message.to != id(2));
+        cluster.in_flight.retain(|message| message.to != id(2));
         cluster.settle();
     }
     cluster.tick(6);
@@ -329,7 +329,7 @@ fn section_5_5_lost_messages_are_sent_again() {
 }
 
 #[test]
-fn section_6_a_member_that_was_cut_off_does_not_disturb() {
+fn section_6_a_partitioned_member_does_not_disrupt_the_leader() {
     let mut cluster = led();
     let term = cluster.status(1).term;
     cluster.part(&[3], &[1, 2]);
@@ -341,7 +341,7 @@ fn section_6_a_member_that_was_cut_off_does_not_disturb() {
 }
 
 #[test]
-fn section_6_a_member_refuses_its_vote_while_it_hears_from_a_leader() {
+fn section_6_a_member_withholds_its_vote_while_it_hears_from_a_leader() {
     let mut cluster = Cluster::with(&[1, 2, 3], &[], Some(|config| config.pre_vote = false));
     cluster.elect(1);
     let term = cluster.status(1).term;
@@ -437,7 +437,7 @@ fn section_6_a_joint_change_survives_its_leader() {
 }
 
 #[test]
-fn section_6_a_leader_that_removes_itself_hands_over() {
+fn section_6_a_leader_that_removes_itself_transfers_leadership() {
     let mut cluster = led();
     let term = cluster.status(1).term;
     cluster.change(1, &Change::Simple(ChangeStep::Remove(id(1)))).unwrap();
@@ -449,8 +449,8 @@ fn section_6_a_leader_that_removes_itself_hands_over() {
     assert_eq!(cluster.leader(), Some(leader), "the removed member does not disturb");
 }
 
-/// The commit of the seal and the request to take over travel together. The successor applies the
-/// seal first. The others, who have just heard from the leader, must vote for it all the same.
+/// The commit of the seal and `TimeoutNow` arrive together, and the successor applies the seal
+/// first. The other members must vote for it even though they have just heard from the leader.
 #[test]
 fn a_successor_takes_over_although_it_has_to_apply_a_change_first() {
     let mut cluster = led();
@@ -492,8 +492,8 @@ fn section_4_2_1_a_learner_that_lags_is_not_promoted() {
     cluster.settle();
     write(&mut cluster, &["a", "b"]);
     let promote = Change::Simple(ChangeStep::AddVoter(id(4)));
-    let refused = cluster.change(1, &promote).expect_err("the learner has no entry yet");
-    assert!(matches!(refused, Refused::NotCaughtUp { node: NodeId(4), .. }), "{refused}");
+    let rejected = cluster.change(1, &promote).expect_err("the learner has no entry yet");
+    assert!(matches!(rejected, Refused::NotCaughtUp { node: NodeId(4), .. }), "{rejected}");
     cluster.heal();
     cluster.tick(12);
     cluster.change(1, &promote).unwrap();
@@ -532,7 +532,7 @@ fn section_8_a_read_sees_every_earlier_write() {
     let commit = cluster.status(1).commit;
     assert_eq!(cluster.read(1, 1), Some(commit));
     assert_eq!(cluster.read(2, 2), Some(commit), "forwarded to the leader");
-    // The old leader is cut off and still takes itself for the leader, but answers no read.
+    // The partitioned leader still believes that it leads, but must not confirm a read.
     cluster.part(&[1], &[2, 3]);
     assert_eq!(cluster.read(1, 3), None);
     let leader = cluster.elect_among(&[2, 3]);
@@ -546,37 +546,37 @@ fn section_8_a_read_sees_every_earlier_write() {
 }
 
 #[test]
-fn section_8_an_answer_to_an_earlier_round_confirms_no_read() {
+fn section_8_a_response_to_an_earlier_round_confirms_no_read() {
     let mut cluster = led();
     let ready = cluster.member(1).reads.len();
-    // A round begins before the read arrives, and its answers arrive after the read.
+    // A heartbeat round starts before the read arrives, and its responses arrive after it.
     for _ in 0..2 {
         cluster.raft(1).step(Input::Tick).unwrap();
     }
     cluster.take(id(1));
-    let round = cluster.wires.drain(..).collect::<Vec<_>>();
+    let round = cluster.in_flight.drain(..).collect::<Vec<_>>();
     for message in round {
         cluster.arrive(message);
     }
     for number in [2, 3] {
         cluster.take(id(number));
     }
-    let answers: Vec<Message> = cluster.wires.drain(..).collect();
+    let responses: Vec<Message> = cluster.in_flight.drain(..).collect();
     cluster.raft(1).step(Input::Read(ReadId(7))).unwrap();
     cluster.take(id(1));
-    for answer in answers {
+    for answer in responses {
         cluster.arrive(answer);
     }
     cluster.take(id(1));
-    assert_eq!(cluster.member(1).reads.len(), ready, "the answers belong to the earlier round");
+    assert_eq!(cluster.member(1).reads.len(), ready, "the responses belong to the earlier round");
     cluster.settle();
     assert!(cluster.read_index(1, 7).is_some());
 }
 
-/// Others may elect a new leader at once. So a leader that is cut off should not believe in itself
-/// for the whole election timeout.
+/// The other members may elect a new leader immediately, so a partitioned leader must report the
+/// loss of its quorum well before the election timeout.
 #[test]
-fn a_leader_that_is_cut_off_soon_knows() {
+fn a_partitioned_leader_soon_reports_quorum_loss() {
     let mut cluster = led();
     cluster.tick(50);
     assert!(cluster.raft(1).has_quorum());
@@ -586,9 +586,9 @@ fn a_leader_that_is_cut_off_soon_knows() {
     assert!(!cluster.raft(2).has_quorum(), "it does not lead");
 }
 
-/// Drivers keep their log for active members, and choose a successor among them.
+/// Drivers retain their log for active members, and choose a transfer target among them.
 #[test]
-fn a_member_that_answers_is_active_at_every_moment() {
+fn a_responsive_member_is_always_active() {
     let mut cluster = led();
     for tick in 0..30 {
         cluster.raft(1).step(Input::Tick).unwrap();
@@ -602,15 +602,15 @@ fn a_member_that_answers_is_active_at_every_moment() {
 }
 
 #[test]
-fn section_3_10_leadership_is_handed_over() {
+fn section_3_10_leadership_is_transferred() {
     let mut cluster = led();
     write(&mut cluster, &["a"]);
     cluster.raft(1).step(Input::Transfer(id(3))).unwrap();
-    let refused = cluster.raft(1).propose(Bytes::new());
-    assert_eq!(refused, Err(Refused::Transferring { to: id(3) }));
+    let rejected = cluster.raft(1).propose(Bytes::new());
+    assert_eq!(rejected, Err(Refused::Transferring { to: id(3) }));
     cluster.settle();
     assert_eq!(cluster.leader(), Some(id(3)), "without a tick");
-    // A transfer to an unreachable member is given up after an election timeout.
+    // A transfer to an unreachable member is aborted after an election timeout.
     cluster.part(&[2], &[1, 3]);
     write_at(&mut cluster, 3, &["b"]);
     cluster.raft(3).step(Input::Transfer(id(2))).unwrap();
@@ -631,7 +631,7 @@ fn proposals_of_followers_reach_the_leader() {
 }
 
 #[test]
-fn a_member_with_a_damaged_log_neither_votes_nor_acknowledges_before_it_is_whole() {
+fn a_member_with_a_corrupt_log_neither_votes_nor_counts_until_it_has_recovered() {
     let mut cluster = led();
     cluster.part(&[3], &[1, 2]);
     write(&mut cluster, &["a"]);

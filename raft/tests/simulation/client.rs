@@ -1,4 +1,4 @@
-//! The calls of clients and operators: writes, reads, changes of configuration, transfers.
+//! Simulated clients and operators: writes, reads, configuration changes and leadership transfers.
 
 use revd_raft::*;
 use revd_sim::{Checked, Violation};
@@ -8,50 +8,48 @@ use crate::machine::{self, KEYS};
 use crate::plan::{RUNNING_MAX, VOTERS_MAX};
 use crate::world::{Actor, World, by};
 
-/// The most members that run outside every configuration and wait to be added.
+/// The maximum number of members that are running but have not been added to the cluster yet.
 const SPARES: usize = 2;
 
 impl World {
-    /// One round of calls.
+    /// Sends one round of requests.
     pub(crate) fn client(&mut self) -> Checked {
         if self.healing {
             return Ok(());
         }
         let wait = 1 + self.chance.below(2 * self.plan.calls);
         self.queue.push(self.time + wait, Event::Client);
-        // Without a leader most calls would be refused.
+        // Without a leader most requests would be rejected.
         if !self.happens(Actor::Clients) || self.leader().is_none() && self.chance.permille(800) {
             return Ok(());
         }
-        let Some(place) = self.addressee() else { return Ok(()) };
+        let Some(slot) = self.pick_target() else { return Ok(()) };
         let drawn = self.chance.below(1_000);
         let (reads, changes) = (self.plan.reads, self.plan.reads + self.plan.changes);
         let transfers = changes + self.plan.transfers;
         if drawn < reads {
-            self.read(place).map(drop)
+            self.read(slot).map(drop)
         } else if drawn < changes {
-            self.change(place)
+            self.change(slot)
         } else if drawn < transfers {
-            self.hand_over(place)
+            self.transfer(slot)
         } else if drawn < transfers + 2 {
-            self.call(place, Input::Campaign)
+            self.call(slot, Input::Campaign)
         } else {
             let several = if self.chance.permille(200) { self.chance.between(2, 6) } else { 1 };
             for _ in 0..several {
-                self.put(place)?;
+                self.put(slot)?;
             }
             Ok(())
         }
     }
 
-    /// The member that a client calls. Mostly it is the leader of the latest term, or one that
-    /// takes itself for the leader, and otherwise any running member.
-    fn addressee(&mut self) -> Option<usize> {
+    /// Chooses the member to send a request to: usually the current leader or a member that
+    /// believes it is the leader, otherwise any running member.
+    fn pick_target(&mut self) -> Option<usize> {
         let time = self.time;
         let awake: Vec<usize> = (0..self.members.len())
-            .filter(|&place| {
-                self.members[place].is_up() && self.members[place].paused_until <= time
-            })
+            .filter(|&slot| self.members[slot].is_up() && self.members[slot].paused_until <= time)
             .collect();
         if awake.is_empty() {
             return None;
@@ -60,7 +58,7 @@ impl World {
         let deposed: Vec<usize> = awake
             .iter()
             .copied()
-            .filter(|&place| self.members[place].is_leader() && Some(place) != leader)
+            .filter(|&slot| self.members[slot].is_leader() && Some(slot) != leader)
             .collect();
         match leader {
             _ if !deposed.is_empty() && self.chance.permille(400) => {
@@ -73,25 +71,25 @@ impl World {
 
     /// The leader of the latest term.
     pub(crate) fn leader(&self) -> Option<usize> {
-        let leaders = (0..self.members.len()).filter(|&place| self.members[place].is_leader());
-        leaders.max_by_key(|&place| self.members[place].status().term)
+        let leaders = (0..self.members.len()).filter(|&slot| self.members[slot].is_leader());
+        leaders.max_by_key(|&slot| self.members[slot].status().term)
     }
 
-    /// Gives a member a client's call as an input.
-    fn call(&mut self, place: usize, input: Input) -> Checked {
+    /// Passes a client request to a member.
+    fn call(&mut self, slot: usize, input: Input) -> Checked {
         self.totals.steps += 1;
         self.totals.calls += 1;
-        let answer = self.input(place, input)?;
-        self.judge(place, answer)
+        let result = self.input(slot, input)?;
+        self.check_result(slot, result)
     }
 
-    /// Checks a refusal. Clients may get these; every other refusal is a mistake.
-    pub(crate) fn judge(&mut self, place: usize, answer: Result<(), Refused>) -> Checked {
-        match answer {
+    /// Accepts the errors that a client may legitimately get. Any other error is a violation.
+    pub(crate) fn check_result(&mut self, slot: usize, result: Result<(), Refused>) -> Checked {
+        match result {
             Err(Refused::Full { .. } | Refused::TooManyReads { .. }) => {
-                self.totals.refused_full += 1;
+                self.totals.rejected_full += 1;
             }
-            Err(Refused::ConfigurationPending { .. }) => self.totals.refused_pending += 1,
+            Err(Refused::ConfigurationPending { .. }) => self.totals.rejected_pending += 1,
             Ok(())
             | Err(
                 Refused::NotLeader { .. }
@@ -103,91 +101,91 @@ impl World {
                 | Refused::Recovering
                 | Refused::NotVoter { .. },
             ) => {}
-            Err(refused) => return Err(Violation(format!("member {}: {refused:?}", place + 1))),
+            Err(refused) => return Err(Violation(format!("member {}: {refused:?}", slot + 1))),
         }
         Ok(())
     }
 
-    /// A new request of this member's clients, with a unique number.
-    fn request(&mut self, place: usize) -> u64 {
+    /// Allocates a unique number for a request to this member.
+    fn request(&mut self, slot: usize) -> u64 {
         self.requests += 1;
-        (place as u64 + 1) << 48 | self.requests
+        (slot as u64 + 1) << 48 | self.requests
     }
 
-    /// A write, which a leader proposes and another member forwards. Returns the request.
-    pub(crate) fn put(&mut self, place: usize) -> Checked<u64> {
-        let (request, key) = (self.request(place), self.chance.below(KEYS as u64) as usize);
+    /// Sends a write, which a leader proposes and a follower forwards. Returns the request number.
+    pub(crate) fn put(&mut self, slot: usize) -> Checked<u64> {
+        let (request, key) = (self.request(slot), self.chance.below(KEYS as u64) as usize);
         let padding = self.chance.size(0, 40);
         let data = machine::write(request, key, padding);
-        if !self.members[place].is_leader() || self.chance.permille(300) {
-            return self.call(place, Input::Propose(data)).map(|()| request);
+        if !self.members[slot].is_leader() || self.chance.permille(300) {
+            return self.call(slot, Input::Propose(data)).map(|()| request);
         }
         self.totals.steps += 1;
         self.totals.calls += 1;
-        let answer = self.members[place].core_mut().propose(data).map(drop);
-        self.after(place)?;
-        self.judge(place, answer).map(|()| request)
+        let result = self.members[slot].core_mut().propose(data).map(drop);
+        self.after(slot)?;
+        self.check_result(slot, result).map(|()| request)
     }
 
-    /// A read, which another member forwards to the leader. Returns its place in the oracle's list.
-    pub(crate) fn read(&mut self, place: usize) -> Checked<usize> {
-        let member = &mut self.members[place];
+    /// Sends a read, which a follower forwards. Returns its index in the oracle's list of reads.
+    pub(crate) fn read(&mut self, slot: usize) -> Checked<usize> {
+        let member = &mut self.members[slot];
         member.last_read += 1;
         let (life, id) = (member.life, ReadId(member.last_read));
-        let read = self.oracle.reads.ask(life, id, self.oracle.committed());
-        self.call(place, Input::Read(id))?;
+        let read = self.oracle.reads.begin(life, id, self.oracle.committed());
+        self.call(slot, Input::Read(id))?;
         Ok(read)
     }
 
-    pub(crate) fn hand_over(&mut self, place: usize) -> Checked {
-        let voters = self.members[place].configuration().voters().to_vec();
+    pub(crate) fn transfer(&mut self, slot: usize) -> Checked {
+        let voters = self.members[slot].configuration().voters().to_vec();
         if voters.is_empty() {
             return Ok(());
         }
         let to = self.chance.pick(&voters);
-        if self.members[place].is_leader() {
+        if self.members[slot].is_leader() {
             self.totals.transfers += 1;
-            self.transfer = Some((self.members[place].status().term, to.0 as usize - 1));
+            self.transfer = Some((self.members[slot].status().term, to.0 as usize - 1));
         }
-        self.call(place, Input::Transfer(to))
+        self.call(slot, Input::Transfer(to))
     }
 
-    /// An operator proposes a change that fits the configuration of this member.
-    fn change(&mut self, place: usize) -> Checked {
-        let seen = self.members[place].configuration().clone();
+    /// Proposes a configuration change based on this member's configuration.
+    fn change(&mut self, slot: usize) -> Checked {
+        let seen = self.members[slot].configuration().clone();
         let Some(change) = self.choose_change(&seen)? else { return Ok(()) };
         let rejected = self.chance.permille(60);
-        self.propose_change(place, change, rejected)
+        self.propose_change(slot, change, rejected)
     }
 
     pub(crate) fn propose_change(
         &mut self,
-        place: usize,
+        slot: usize,
         change: Change,
         rejected: bool,
     ) -> Checked {
-        let data = machine::change_data(&change, self.request(place), rejected);
-        if !self.members[place].is_leader() || self.chance.permille(300) {
-            return self.call(place, Input::ProposeConfiguration { change, data });
+        let data = machine::change_data(&change, self.request(slot), rejected);
+        if !self.members[slot].is_leader() || self.chance.permille(300) {
+            return self.call(slot, Input::ProposeConfiguration { change, data });
         }
         self.totals.steps += 1;
         self.totals.calls += 1;
-        let seen = self.members[place].configuration().clone();
-        let core = self.members[place].core_mut();
-        let answer = core.propose_configuration(&change, data).map(drop);
-        if answer.is_ok() {
+        let seen = self.members[slot].configuration().clone();
+        let core = self.members[slot].core_mut();
+        let result = core.propose_configuration(&change, data).map(drop);
+        if result.is_ok() {
             self.totals.promotions += u64::from(promotes(&change, &seen));
-            self.oracle.promoting(&self.members, place, &change).map_err(by(place))?;
+            self.oracle.promoting(&self.members, slot, &change).map_err(by(slot))?;
             let next = seen.changed(&change).expect("the core has accepted the change");
-            self.oracle.changing(&self.members[place], &seen, &next).map_err(by(place))?;
+            self.oracle.changing(&self.members[slot], &seen, &next).map_err(by(slot))?;
         }
-        self.after(place)?;
-        self.judge(place, answer)
+        self.after(slot)?;
+        self.check_result(slot, result)
     }
 
     fn choose_change(&mut self, seen: &Configuration) -> Checked<Option<Change>> {
         if seen.is_joint() {
-            // Sometimes the change is one that must be refused.
+            // Sometimes choose a change that must be rejected.
             let leave = self.chance.permille(900);
             return Ok(Some(if leave { Change::Leave } else { Change::Keep }));
         }
@@ -212,7 +210,7 @@ impl World {
         Ok(Some(Change::Joint { steps, leaves_by_itself }))
     }
 
-    /// A step for a member that `steps` do not change yet.
+    /// Chooses a step for a member that `steps` does not affect yet.
     fn choose_step(
         &mut self,
         seen: &Configuration,
@@ -263,8 +261,8 @@ impl World {
         let running = self.members.iter().filter(|member| !member.retired).count();
         let room = running < RUNNING_MAX && self.members.len() < crate::plan::MEMBERS_MAX;
         if spares.len() < SPARES && room {
-            let born = self.joiner.clone();
-            return self.add_member(born).map(Some);
+            let initial = self.joiner.clone();
+            return self.add_member(initial).map(Some);
         }
         let free: Vec<NodeId> = spares
             .into_iter()

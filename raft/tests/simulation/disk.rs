@@ -1,4 +1,4 @@
-//! The disk of a member, and the writes that are under way.
+//! A member's simulated disk and its pending writes.
 
 use std::collections::VecDeque;
 
@@ -7,50 +7,50 @@ use revd_sim::Chance;
 
 use crate::machine::State;
 
-/// A member's disk, which does its jobs one after another. A crash interrupts the first job: some
-/// first part of it survives, in the order that the contract prescribes.
+/// A member's disk, which runs its jobs sequentially. A crash interrupts the first job: a prefix of
+/// it survives, in the order that the durability contract prescribes.
 #[derive(Debug)]
 pub(crate) struct Disk {
     pub(crate) hard_state: HardState,
     /// The position before the first entry of the log.
     before: Position,
     entries: VecDeque<Entry>,
-    /// The indexes of the changes of configuration in the log.
+    /// The indexes of the configuration changes in the log.
     changes: VecDeque<Index>,
-    /// The state with which the state machine starts.
+    /// The state from which the state machine restarts.
     pub(crate) checkpoint: State,
-    /// The jobs under way; the first one is being written.
+    /// The pending jobs. The first is being written.
     pub(crate) jobs: VecDeque<Job>,
-    /// Damage has removed the end of the log, and the member has not recovered yet.
+    /// Set if corruption has truncated the log and the member has not recovered yet.
     pub(crate) damage: Option<Damage>,
-    /// All entries that damage has removed. An earlier leader may still count on them.
+    /// All entries lost to corruption. An earlier leader may still count them as acknowledged.
     lost: Vec<Position>,
 }
 
-/// Facts about the damage to a log.
+/// Describes the corruption of a log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Damage {
-    /// What the cluster had committed when the damage happened.
+    /// The cluster's last committed position when the corruption occurred.
     pub(crate) committed: Position,
 }
 
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// A persist of the core, and the applied index at that moment.
+    /// A persist, and the applied index when it was requested.
     Persist(Persist, Index),
-    /// A snapshot that replaces state machine and log in one step.
+    /// A snapshot that atomically replaces the state machine and the log.
     Install(State),
 }
 
 impl Disk {
     /// The disk of a new member with this state.
-    pub(crate) fn new(born: State) -> Disk {
+    pub(crate) fn new(initial: State) -> Disk {
         Disk {
-            hard_state: HardState { term: born.position.term, vote: None },
-            before: born.position,
+            hard_state: HardState { term: initial.position.term, vote: None },
+            before: initial.position,
             entries: VecDeque::new(),
             changes: VecDeque::new(),
-            checkpoint: born,
+            checkpoint: initial,
             jobs: VecDeque::new(),
             damage: None,
             lost: Vec::new(),
@@ -79,30 +79,30 @@ impl Disk {
         self.entry(index).map(|entry| entry.term)
     }
 
-    /// Whether the entry at `position` is durable, or was applied and released.
+    /// Whether the entry at `position` is durable, or was applied and compacted.
     pub(crate) fn holds(&self, position: Position) -> bool {
         position.index < self.before.index || self.term_at(position.index) == Some(position.term)
     }
 
-    /// Whether the entry at `position` is durable, or was until damage removed it.
+    /// Whether the entry at `position` is durable, or was until it was lost to corruption.
     pub(crate) fn held(&self, position: Position) -> bool {
         self.holds(position) || self.lost.contains(&position)
     }
 
-    /// Whether the log goes up to `index`, or did until damage cut it.
+    /// Whether the log reaches `index`, or did before it was corrupted.
     pub(crate) fn reached(&self, index: Index) -> bool {
         self.last().index >= index || self.lost.iter().any(|lost| lost.index >= index)
     }
 
-    /// Damage removes the entries from `index` on. The checkpoint contains none of them.
-    pub(crate) fn take_damage(&mut self, index: Index, damage: Damage) {
+    /// Simulates corruption by dropping the entries from `index` on. None may be in the checkpoint.
+    pub(crate) fn corrupt_from(&mut self, index: Index, damage: Damage) {
         let gone = self.entries.iter().filter(|entry| entry.index >= index);
         self.lost.extend(gone.map(Entry::position));
         self.truncate(index);
         self.damage = Some(damage);
     }
 
-    /// Cuts off the entries from `index` on, and returns their number.
+    /// Removes the entries from `index` on, and returns how many there were.
     pub(crate) fn truncate(&mut self, index: Index) -> u64 {
         let keep = index.0.saturating_sub(self.first().0);
         let cut = (self.entries.len() as u64).saturating_sub(keep);
@@ -113,7 +113,7 @@ impl Disk {
         cut
     }
 
-    /// The index of the last change of configuration in the log.
+    /// The index of the last configuration change in the log.
     pub(crate) fn last_change(&self) -> Option<Index> {
         self.changes.back().copied()
     }
@@ -144,7 +144,7 @@ impl Disk {
         }
     }
 
-    /// The answer to `fetch`: some of its entries, or none if the first has left the log.
+    /// Serves `fetch`. Returns some of its entries, or none if the first has been compacted.
     pub(crate) fn read(&self, fetch: &Fetch, chance: &mut Chance) -> Vec<Entry> {
         let count = fetch.last.0 - fetch.first.0 + 1;
         let most = if chance.permille(800) { count } else { chance.between(1, count) };
@@ -161,7 +161,7 @@ impl Disk {
         entries
     }
 
-    /// The state with which a member starts. It may include entries that are already applied.
+    /// The state from which a member restarts. It may include entries that are already applied.
     pub(crate) fn restart(
         &self,
         config: &Config,

@@ -1,4 +1,4 @@
-//! The events of the simulation, and the unit of virtual time.
+//! Simulation events, and the unit of virtual time.
 
 use revd_raft::{FetchNumber, Message, NodeId, SnapshotOutcome};
 use revd_sim::{Life, Time};
@@ -12,15 +12,15 @@ pub(crate) enum Event {
     Tick(Life),
     /// A message reaches its receiver.
     Deliver(Message),
-    /// A snapshot reaches its receiver. The sender reports it, if it has not restarted since.
+    /// A snapshot reaches its receiver. The sender reports the outcome, unless it has restarted.
     Snapshot(Life, Message),
     /// The disk has finished its first job.
     Disk(Life),
     /// A fetch has read the log.
     Fetch(Life, FetchNumber),
-    /// A member takes its output after a pause.
+    /// The driver takes the member's output after a delay.
     Take(Life),
-    /// The state machine applies entries that were handed out.
+    /// The state machine applies committed entries.
     Apply(Life),
     /// The sender of a snapshot learns whether it arrived.
     Report(Life, NodeId, SnapshotOutcome),
@@ -30,14 +30,14 @@ pub(crate) enum Event {
     Unreachable(Life, NodeId),
     /// A stopped member starts.
     Start(usize),
-    /// Clients make a round of calls.
+    /// Clients send a round of requests.
     Client,
-    /// The restless member restarts once more.
+    /// The crash-looping member restarts again.
     Restart,
-    /// A fault happens.
+    /// A fault is injected.
     Fault,
-    /// All links work again.
+    /// All partitions heal.
     Reconnect,
-    /// State machines write checkpoints, and logs are released.
-    Upkeep,
+    /// State machines write checkpoints, and logs are compacted.
+    Maintenance,
 }

@@ -144,7 +144,7 @@ pub(crate) fn change_data(change: &Change, request: u64, rejected: bool) -> Byte
     data.into()
 }
 
-/// The change that an entry makes; none if the state machine must reject it.
+/// Decodes the change in an entry. Returns `None` if the state machine must reject it.
 pub(crate) fn change(data: &[u8]) -> Option<Change> {
     if data.is_empty() {
         return Some(Change::Leave);

@@ -1,31 +1,33 @@
-//! Whole clusters under faults of every kind. Each run follows from one seed, and an oracle outside
-//! the core judges every step.
+//! Deterministic simulation of whole clusters with fault injection. A seed determines each run, and
+//! an independent checker (the *oracle*) verifies Raft's invariants after every step.
 //!
-//! - `cargo test -p revd-raft --test simulation` runs a sample, and with `REVD_LONG=1` all runs.
-//! - `REVD_SOAK_SECONDS=n` runs new seeds for that time, as `cargo xtask soak` does.
-//! - `SEED=n` repeats one run. A failed run is reduced to the calls and faults that it needs to
-//!   fail. It prints them as `ONLY=…`, which repeats the run with these alone.
-//! - `planted` plants bugs into the core, which the oracle must find.
+//! - `cargo test -p revd-raft --test simulation` runs a subset of the seeds; `REVD_LONG=1` runs
+//!   all.
+//! - `REVD_SOAK_SECONDS=n` tries new seeds for n seconds, as `cargo xtask soak` does.
+//! - `SEED=n` reproduces one run. A failing run is shrunk to the requests and faults that it needs
+//!   in order to fail. Those are printed as `ONLY=…`; set that variable to replay only those.
+//! - `planted` injects known bugs into the Raft implementation, and checks that the oracle detects
+//!   them.
 //!
-//! Start to read at `world`: its queue of events drives members (`member`) with disks (`disk`) and
-//! state machines (`machine`) over a network. `plan` has the settings of a run. `client` makes
-//! calls, `faults` causes faults, `heal` ends them, and `oracle` checks the rules.
-//! `lone_voter` is a separate simulation, of a cluster of one.
+//! Start reading at `world`. Its event queue drives members (`member`), each with a disk (`disk`)
+//! and a state machine (`machine`), over a simulated network. `plan` holds the parameters of a run,
+//! `client` sends requests, `faults` injects faults, `heal` checks recovery, and `oracle` checks
+//! safety. `single_voter` is a separate simulation of a single-member cluster.
 
-// Functions that the tests share may unwrap, like the tests.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+// Shared test code may unwrap, like the tests themselves.
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod client;
 mod disk;
 mod event;
 mod faults;
 mod heal;
-mod lone_voter;
 mod machine;
 mod member;
 mod oracle;
 mod plan;
 mod planted;
+mod single_voter;
 mod totals;
 mod world;
 
@@ -53,19 +55,19 @@ fn every_rule_holds_under_every_fault() {
     }
 }
 
-/// Checks that each kind of event has happened often enough for its checks to mean something.
+/// Checks that each kind of event occurred often enough for its checks to be meaningful.
 ///
-/// The minima are about half of what these seeds gave when the test was written. The planted bugs
-/// show how high they must be. The rarest one, which counts the answer to an old heartbeat for a
-/// new round, shows in one of 75 runs, and every run has at least one event of each kind below. So
-/// a bug that any such event could show has more than 25 chances of that size.
+/// The minimums are about half of the observed counts. The planted bugs show how high they must be.
+/// The rarest, which counts the response to an old heartbeat towards a new round, appears in 1 of
+/// 75 runs, and every run has at least one event of each kind below. A similarly rare bug that
+/// depends on one of these events is therefore expected to appear more than 25 times.
 fn check_minima(totals: &Totals, one_in: u64) {
     let minima = [
         (totals.steps, 10_000_000, "steps"),
         (totals.messages, 10_000_000, "messages"),
-        (totals.campaigns, 50_000, "elections stood for"),
+        (totals.campaigns, 50_000, "campaigns"),
         (totals.leaders, 15_000, "leaders"),
-        (totals.rivals, 800, "leaders with a rival in office"),
+        (totals.rivals, 800, "leaders elected next to a stale leader"),
         (totals.changes_simple, 5_000, "simple changes"),
         (totals.changes_joint, 3_000, "joint changes"),
         (totals.changes_left, 3_000, "joint configurations left"),
@@ -76,8 +78,8 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.snapshots_failed, 2_500, "snapshots failed"),
         (totals.crashes, 50_000, "crashes"),
         (totals.losses, 7_000, "losses of un-synced state"),
-        (totals.damaged, 800, "damaged logs"),
-        (totals.recovered, 500, "damaged logs recovered"),
+        (totals.damaged, 800, "corrupt logs"),
+        (totals.recovered, 500, "corrupt logs recovered"),
         (totals.truncations, 3_500, "truncations of durable logs"),
         (totals.cuts, 18_000, "partitions"),
         (totals.pauses, 25_000, "pauses"),
@@ -86,9 +88,9 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.transfers, 20_000, "transfers"),
         (totals.transfers_done, 3_000, "transfers completed"),
         (totals.fetches, 600_000, "fetches"),
-        (totals.fetches_gone, 1_000, "fetches of what is gone"),
-        (totals.refused_full, 1_000_000, "refusals by a bound"),
-        (totals.healed + totals.stood_still, RUNS, "runs brought to an end"),
+        (totals.fetches_gone, 1_000, "fetches of compacted entries"),
+        (totals.rejected_full, 1_000_000, "requests rejected by a limit"),
+        (totals.healed + totals.stalled, RUNS, "runs completed"),
         (totals.healed, RUNS * 99 / 100, "runs healed"),
     ];
     revd_sim::check_minima(&minima.map(|(count, least, what)| (count, least / one_in, what)));
@@ -96,7 +98,7 @@ fn check_minima(totals: &Totals, one_in: u64) {
 
 /// A digest of all outputs of a run.
 fn digest(seed: u64) -> u64 {
-    let mut world = World::new(seed, World::LENGTH / 4, None).expect("a world begins");
+    let mut world = World::new(seed, World::LENGTH / 4, None).expect("the simulation starts");
     world.digest = Some(0);
     world.run().expect("a run succeeds");
     world.digest.unwrap_or_default()

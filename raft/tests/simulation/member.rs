@@ -1,4 +1,5 @@
-//! One member: the core, its disk, its state machine, and the notes of its driver.
+//! A simulated member: its `Raft` instance, disk and state machine, and the state of the code that
+//! connects them.
 
 use std::collections::VecDeque;
 
@@ -19,7 +20,7 @@ pub(crate) struct Member {
 
     // Lost in a crash.
     pub(crate) state: State,
-    /// Entries that were handed out and are not applied yet.
+    /// Committed entries that are not applied yet.
     pub(crate) to_apply: VecDeque<Entry>,
     pub(crate) handed: Index,
     pub(crate) fetches: Vec<Fetch>,
@@ -30,38 +31,37 @@ pub(crate) struct Member {
     pub(crate) take_due: bool,
     pub(crate) apply_due: bool,
 
-    /// Until this time the process stands still.
+    /// The process is paused until this time.
     pub(crate) paused_until: Time,
-    /// Until this time the disk is slow.
+    /// The disk is slow until this time.
     pub(crate) slow_until: Time,
     /// The length of a tick of this member's clock, and the ticks since its start.
     pub(crate) tick: Time,
     pub(crate) ticks: u64,
-    /// The tick at which each other member was last heard of in this member's term.
+    /// For each peer, the tick of its last message in this member's term.
     pub(crate) heard: [u64; MEMBERS_MAX],
-    /// The same, but only for members that have sent a message since this one leads.
+    /// Like `heard`, but only for peers that have sent a message since this member became leader.
     pub(crate) spoke: [Option<u64>; MEMBERS_MAX],
-    /// The number of the last read since the start. As with real drivers, it starts from 1 again.
+    /// The id of the last read. As in real drivers, ids start at 1 again after a restart.
     pub(crate) last_read: u64,
-    /// For a leader: the commit index one to two election timeouts ago, and the one up to one
-    /// timeout ago.
+    /// On a leader: the commit index 1 to 2 election timeouts ago, and 0 to 1 timeouts ago.
     pub(crate) settled: (Index, Index),
-    /// The member was removed and shut down for good.
+    /// The member was removed and permanently shut down.
     pub(crate) retired: bool,
 }
 
 impl Member {
-    /// A member that has not started yet. `place` counts from 0.
-    pub(crate) fn new(place: usize, config: &Config, born: State) -> Member {
+    /// Creates a member that has not started yet. `slot` is its index, from 0.
+    pub(crate) fn new(slot: usize, config: &Config, initial: State) -> Member {
         let mut config = config.clone();
-        config.id = NodeId(place as u64 + 1);
+        config.id = NodeId(slot as u64 + 1);
         Member {
-            life: Life { member: place, incarnation: 0 },
+            life: Life { member: slot, incarnation: 0 },
             config,
             raft: None,
-            handed: born.position.index,
-            disk: Disk::new(born.clone()),
-            state: born,
+            handed: initial.position.index,
+            disk: Disk::new(initial.clone()),
+            state: initial,
             to_apply: VecDeque::new(),
             fetches: Vec::new(),
             reads: Vec::new(),
@@ -109,8 +109,8 @@ impl Member {
         self.core().term_at(index)
     }
 
-    /// Whether the log has an entry of `term` at `index`, or had an applied one there and released
-    /// it.
+    /// Whether the log has an entry of `term` at `index`, or had one that was applied and
+    /// compacted.
     pub(crate) fn agrees(&self, index: Index, term: Term) -> bool {
         match self.term_at(index) {
             Some(found) => found == term,
@@ -118,8 +118,8 @@ impl Member {
         }
     }
 
-    /// Loses everything that is not on the disk.
-    pub(crate) fn forget(&mut self) {
+    /// Discards everything that is not on the disk.
+    pub(crate) fn lose_volatile_state(&mut self) {
         self.raft = None;
         self.state = self.disk.checkpoint.clone();
         self.handed = self.state.position.index;
@@ -146,13 +146,13 @@ impl Member {
 
     /// The member has become the leader.
     pub(crate) fn lead(&mut self) {
-        self.hear_all();
+        self.mark_all_active();
         self.spoke = [None; MEMBERS_MAX];
         self.settled = (Index(0), Index(0));
     }
 
-    /// Counts every member as heard of now, because this leader is new or uses a new configuration.
-    pub(crate) fn hear_all(&mut self) {
+    /// Treats every peer as just heard from, because the leader or its configuration is new.
+    pub(crate) fn mark_all_active(&mut self) {
         self.heard = [self.ticks; MEMBERS_MAX];
     }
 }

@@ -1,9 +1,10 @@
-//! The rules that must hold after every step, checked from outside the core.
+//! The oracle: checks Raft's safety invariants independently of the implementation, after every
+//! step.
 //!
-//! The oracle knows the disks, every message, and the status of each member. It keeps what is
-//! proved already and checks only what a step has added, so a step costs at most a look at each
-//! member. Log Matching follows by induction: an entry is identified by index and term, has the
-//! same content wherever it appears, and always follows on the same entry.
+//! It sees all disks, all messages and each member's status. It remembers what it has verified and
+//! checks only what a step adds, so a step takes time linear in the number of members. Log Matching
+//! follows by induction: an entry is identified by its index and term, has the same content
+//! wherever it appears, and always has the same predecessor.
 
 mod history;
 mod reads;
@@ -23,7 +24,7 @@ pub(crate) struct Oracle {
     history: History,
     votes: Votes,
     pub(crate) reads: Reads,
-    /// Every configuration of the cluster, with the index of the entry that led to it.
+    /// Every configuration that the cluster has had, with the index of the entry that created it.
     configurations: Vec<(Index, Configuration)>,
     /// The last change that any member has applied, even if it changed nothing.
     last_change: Index,
@@ -34,14 +35,14 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    pub(crate) fn new(born: &State) -> Oracle {
+    pub(crate) fn new(initial: &State) -> Oracle {
         Oracle {
-            history: History::new(born.position),
+            history: History::new(initial.position),
             votes: Votes::default(),
             reads: Reads::default(),
-            configurations: vec![(born.position.index, born.configuration.clone())],
-            last_change: born.position.index,
-            known: bits(&born.configuration),
+            configurations: vec![(initial.position.index, initial.configuration.clone())],
+            last_change: initial.position.index,
+            known: bits(&initial.configuration),
             seen: Vec::new(),
         }
     }
@@ -52,8 +53,8 @@ impl Oracle {
         (*index, configuration)
     }
 
-    /// Whether the newest configuration is sealed: another change follows it, so every log with
-    /// both changes proves that this configuration is in force.
+    /// Whether the newest configuration is sealed: another change follows it, so any log with both
+    /// changes proves that the configuration is committed.
     pub(crate) fn is_sealed(&self) -> bool {
         self.last_change > self.configuration().0
     }
@@ -71,14 +72,14 @@ impl Oracle {
     /// Checks a member that has started from its disk.
     pub(crate) fn started(&mut self, member: &Member) -> Checked {
         let now = member.status();
-        let place = member.life.member;
-        if self.seen.len() <= place {
-            self.seen.resize(place + 1, None);
+        let slot = member.life.member;
+        if self.seen.len() <= slot {
+            self.seen.resize(slot + 1, None);
         }
-        self.seen[place] = None;
+        self.seen[slot] = None;
         let disk = &member.disk;
         ensure!(now.last == disk.last(), "starts with a log to {}, not {}", now.last, disk.last());
-        // A member with a damaged log begins a new term.
+        // A member with a corrupt log starts a new term.
         ensure!(
             now.term == disk.hard_state.term || disk.damage.is_some(),
             "starts in term {}, not {}",
@@ -89,15 +90,15 @@ impl Oracle {
         if now.commit > member.state.position.index {
             self.check_commit(member, &now)?;
         }
-        self.seen[place] = Some(now);
+        self.seen[slot] = Some(now);
         Ok(())
     }
 
     /// Checks a member after an input or an output.
-    pub(crate) fn stepped(&mut self, members: &[Member], place: usize) -> Checked {
-        let member = &members[place];
+    pub(crate) fn stepped(&mut self, members: &[Member], slot: usize) -> Checked {
+        let member = &members[slot];
         let now = member.status();
-        let Some(old) = self.seen[place] else { return Ok(()) };
+        let Some(old) = self.seen[slot] else { return Ok(()) };
         ensure!(old.term <= now.term, "term fell from {} to {}", old.term, now.term);
         ensure!(old.commit <= now.commit, "commit fell from {} to {}", old.commit, now.commit);
         ensure!(old.applied <= now.applied && old.handed_out <= now.handed_out, "applied fell");
@@ -112,7 +113,7 @@ impl Oracle {
         let disk = &member.disk;
         ensure!(
             now.persisted <= disk.last().index,
-            "calls {} durable, the disk has {}",
+            "reports {} as durable, but the disk has {}",
             now.persisted,
             disk.last()
         );
@@ -134,21 +135,21 @@ impl Oracle {
         if now.commit > old.commit {
             if now.commit > self.history.committed() {
                 let led = old.role == Role::Leader || now.role == Role::Leader;
-                self.committed_first(members, place, led)?;
+                self.committed_first(members, slot, led)?;
             }
             self.check_commit(member, &now)?;
         }
-        self.seen[place] = Some(now);
+        self.seen[slot] = Some(now);
         Ok(())
     }
 
     /// Checks a new leader: Election Safety and Leader Completeness (figure 3 of the paper).
     fn elected(&mut self, member: &Member, now: &Status) -> Checked {
-        let (place, term) = (member.life.member, now.term);
-        self.votes.elected(term, place)?;
+        let (slot, term) = (member.life.member, now.term);
+        self.votes.elected(term, slot)?;
         let configuration = &member.state.configuration;
         ensure!(
-            has_quorum(configuration, |voter| self.votes.durable(term, voter) == Some(place)),
+            has_quorum(configuration, |voter| self.votes.durable(term, voter) == Some(slot)),
             "leads in term {term} without durable votes of a quorum of {configuration:?}: {:?}",
             self.votes.of(term)
         );
@@ -164,8 +165,8 @@ impl Oracle {
 
     /// Checks the first member that knows of a commit. It must be a leader that has counted a
     /// quorum.
-    fn committed_first(&mut self, members: &[Member], place: usize, led: bool) -> Checked {
-        let member = &members[place];
+    fn committed_first(&mut self, members: &[Member], slot: usize, led: bool) -> Checked {
+        let member = &members[slot];
         let Status { commit, term, .. } = member.status();
         ensure!(led, "commits {commit} before any leader did");
         ensure!(
@@ -197,7 +198,7 @@ impl Oracle {
         self.history.commit(position, |index| member.term_at(index))
     }
 
-    /// Checks that the cluster has committed what a member takes for committed.
+    /// Checks that the member's commit index refers to an entry that the cluster has committed.
     fn check_commit(&self, member: &Member, now: &Status) -> Checked {
         let term = self.history.committed_term(now.commit);
         ensure!(
@@ -209,56 +210,56 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks a message: everything that it states must be durable.
-    pub(crate) fn said(&mut self, members: &[Member], place: usize, message: &Message) -> Checked {
-        let member = &members[place];
+    /// Checks an outgoing message: everything that it claims must be durable.
+    pub(crate) fn sent(&mut self, members: &[Member], slot: usize, message: &Message) -> Checked {
+        let member = &members[slot];
         let (term, to) = (message.term, message.to.0 as usize - 1);
-        ensure!(term <= member.status().term, "speaks for term {term}, ahead of its own");
+        ensure!(term <= member.status().term, "sends a message in term {term}, ahead of its own");
         match &message.body {
             Body::Vote { .. } => ensure!(
-                self.votes.durable(term, place) == Some(place),
-                "stands in term {term} before its own vote is durable"
+                self.votes.durable(term, slot) == Some(slot),
+                "campaigns in term {term} before its own vote is durable"
             ),
             Body::VoteAnswer { granted: true, .. } => {
                 ensure!(member.disk.damage.is_none(), "votes before its log is recovered");
                 ensure!(
-                    self.votes.durable(term, place) == Some(to),
+                    self.votes.durable(term, slot) == Some(to),
                     "votes for {} in term {term}, durable is {:?}",
                     message.to,
-                    self.votes.durable(term, place).map(|place| place + 1)
+                    self.votes.durable(term, slot).map(|slot| slot + 1)
                 );
             }
             Body::Append { previous, entries, commit } => {
-                self.check_leads(place, message)?;
-                ensure!(*commit <= self.committed(), "spreads commit {commit}");
+                self.check_leads(slot, message)?;
+                ensure!(*commit <= self.committed(), "sends the uncommitted index {commit}");
                 let mut before = previous.term;
-                let made_by = Some(member.status().applied);
+                let created_by = Some(member.status().applied);
                 for entry in entries {
-                    self.history.saw(entry, before, made_by)?;
+                    self.history.saw(entry, before, created_by)?;
                     before = entry.term;
                 }
             }
             Body::Heartbeat { commit, .. } => {
-                self.check_leads(place, message)?;
-                ensure!(*commit <= self.committed(), "spreads commit {commit}");
+                self.check_leads(slot, message)?;
+                ensure!(*commit <= self.committed(), "sends the uncommitted index {commit}");
             }
-            Body::TimeoutNow | Body::ReadAnswer { .. } => self.check_leads(place, message)?,
+            Body::TimeoutNow | Body::ReadAnswer { .. } => self.check_leads(slot, message)?,
             Body::Appended { matched, counts } => {
                 let recovered = member.disk.damage.is_none();
                 ensure!(recovered || !counts, "acknowledges before its log is recovered");
-                self.check_acknowledged(members, place, term, *matched)?;
+                self.check_acknowledged(members, slot, term, *matched)?;
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn check_leads(&self, place: usize, message: &Message) -> Checked {
+    fn check_leads(&self, slot: usize, message: &Message) -> Checked {
         ensure!(
-            self.votes.leader(message.term) == Some(place),
-            "speaks as the leader of term {}, which is {:?}",
+            self.votes.leader(message.term) == Some(slot),
+            "acts as the leader of term {}, which is {:?}",
             message.term,
-            self.votes.leader(message.term).map(|place| place + 1)
+            self.votes.leader(message.term).map(|slot| slot + 1)
         );
         Ok(())
     }
@@ -267,11 +268,11 @@ impl Oracle {
     fn check_acknowledged(
         &self,
         members: &[Member],
-        place: usize,
+        slot: usize,
         term: Term,
         matched: Index,
     ) -> Checked {
-        let disk = &members[place].disk;
+        let disk = &members[slot].disk;
         ensure!(matched <= disk.last().index, "acknowledges {matched}, durable is {}", disk.last());
         let leader = self.votes.leader(term).map(|leader| &members[leader]);
         let leader = leader.filter(|leader| {
@@ -287,24 +288,24 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks a term and vote that became durable: one vote in a term, over all restarts.
-    pub(crate) fn durable_vote(&mut self, place: usize, old: HardState, new: HardState) -> Checked {
+    /// Checks a term and vote that became durable: one vote per term, across restarts.
+    pub(crate) fn durable_vote(&mut self, slot: usize, old: HardState, new: HardState) -> Checked {
         ensure!(old.term <= new.term, "the durable term falls from {} to {}", old.term, new.term);
         if let Some(candidate) = new.vote {
-            self.votes.give(new.term, place, candidate.0 as usize - 1)?;
+            self.votes.give(new.term, slot, candidate.0 as usize - 1)?;
         }
         Ok(())
     }
 
-    /// Checks entries that are about to be cut off a log and replaced by entries of term `by`. None
-    /// of them may have been committed up to that term, because the leader of the term has all
-    /// those. (A member that was cut off may obey a late message of that leader, although a later
-    /// leader has committed the entries that are cut off here.)
+    /// Checks entries that are about to be truncated and replaced by entries of term `by`. None may
+    /// have been committed up to that term, because that term's leader has all such entries. (A
+    /// member that was partitioned may act on a delayed message from that leader, even though a
+    /// later leader has committed the entries being truncated.)
     pub(crate) fn truncating(&self, member: &Member, from: Index, by: Term) -> Checked {
         let safe = self.history.committed_before(by.next());
         ensure!(
             from > safe.index || member.disk.term_at(from) != self.history.committed_term(from),
-            "cuts off {from} for an entry of term {by}, {safe} is committed"
+            "truncates at {from} for an entry of term {by}, {safe} is committed"
         );
         Ok(())
     }
@@ -317,16 +318,16 @@ impl Oracle {
         applied: Index,
     ) -> Checked {
         let last = member.disk.last();
-        ensure!(entry.index == last.index.next(), "persists {} behind {last}", entry.position());
+        ensure!(entry.index == last.index.next(), "persists {} after {last}", entry.position());
         ensure!(
             entry.term <= member.disk.hard_state.term,
             "persists {} in durable term {}",
             entry.position(),
             member.disk.hard_state.term
         );
-        let made_by =
+        let created_by =
             (self.votes.leader(entry.term) == Some(member.life.member)).then_some(applied);
-        self.history.saw(entry, last.term, made_by)?;
+        self.history.saw(entry, last.term, created_by)?;
         match member.disk.last_change() {
             Some(earlier) if entry.kind == EntryKind::Configuration => {
                 self.history.check_change(entry.position(), earlier)
@@ -335,16 +336,16 @@ impl Oracle {
         }
     }
 
-    /// Checks an entry that is handed out: it must be the next one, and committed.
+    /// Checks an entry that is returned for applying: it must be the next one, and committed.
     pub(crate) fn handed_out(&self, member: &Member, entry: &Entry) -> Checked {
         ensure!(
             entry.index == member.handed.next(),
-            "hands out {} behind {}",
+            "delivers {} after {}",
             entry.index,
             member.handed
         );
         let behind = member.to_apply.back().is_some_and(|e| e.kind == EntryKind::Configuration);
-        ensure!(!behind, "hands out {} behind a change", entry.index);
+        ensure!(!behind, "delivers {} after a pending change", entry.index);
         self.history.check_committed(entry)
     }
 
@@ -362,7 +363,7 @@ impl Oracle {
         if first && matches!(effect, Effect::Changed(_)) {
             let old = self.configuration().1;
             ensure!(
-                quorums_meet(old, &state.configuration),
+                quorums_overlap(old, &state.configuration),
                 "a quorum of {old:?} misses one of {:?}",
                 state.configuration
             );
@@ -387,12 +388,12 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks a member that takes its damaged log for recovered.
+    /// Checks a member that considers its corrupt log recovered.
     pub(crate) fn recovered(&self, member: &Member, damage: Damage) -> Checked {
         let disk = &member.disk;
         ensure!(
             disk.holds(damage.committed),
-            "calls its log recovered at {}, without {}, which was committed before the damage",
+            "reports recovery at {} without {}, which was committed before the corruption",
             disk.last(),
             damage.committed
         );
@@ -401,13 +402,13 @@ impl Oracle {
 
     /// Checks a promotion that a leader has accepted. The learner must hold everything that was
     /// committed two election timeouts ago, unless it has lost that since it acknowledged it.
-    pub(crate) fn promoting(&self, members: &[Member], place: usize, change: &Change) -> Checked {
+    pub(crate) fn promoting(&self, members: &[Member], slot: usize, change: &Change) -> Checked {
         let steps = match change {
             Change::Simple(step) => std::slice::from_ref(step),
             Change::Joint { steps, .. } => steps,
             Change::Keep | Change::Leave => &[],
         };
-        let leader = &members[place];
+        let leader = &members[slot];
         for step in steps {
             let ChangeStep::AddVoter(node) = *step else { continue };
             let learner = &members[node.0 as usize - 1];
@@ -422,8 +423,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks a change of voters that a leader has accepted. The new voters that have sent it a
-    /// message lately must be a quorum. A single voter may always add others.
+    /// Checks a change of voters that a leader has accepted. A quorum of the new voters must have
+    /// sent it a message recently. A single voter may always add others.
     pub(crate) fn changing(
         &self,
         leader: &Member,
@@ -437,7 +438,7 @@ impl Oracle {
         let grows = seen.voters() == [NodeId(me as u64 + 1)] && next.voters().len() > 1;
         ensure!(
             grows || seen.voters() == next.voters() || has_quorum(next, speaks),
-            "makes {next:?} of {seen:?}, and hears of no quorum of it"
+            "changes {seen:?} to {next:?} without an active quorum"
         );
         Ok(())
     }
@@ -448,9 +449,8 @@ impl Oracle {
         Position::new(index, self.history.committed_term(index).unwrap_or_default())
     }
 
-    /// Checks that a leader steps down when it has not heard from a quorum for long enough
-    /// (check-quorum). The time is that of the leader's own clock, since the last message of each
-    /// member.
+    /// Checks that a leader steps down when it has not heard from a quorum in time (check-quorum).
+    /// Time is measured on the leader's own clock, from each peer's last message.
     pub(crate) fn check_contact(&self, member: &Member) -> Checked {
         let status = member.status();
         if !member.config.check_quorum || status.role != Role::Leader {
@@ -460,7 +460,7 @@ impl Oracle {
         let heard = |voter: usize| voter == member.life.member || member.heard[voter] >= since;
         ensure!(
             has_quorum(&member.state.configuration, heard),
-            "still leads in term {} without a word of a quorum",
+            "still leads in term {} without hearing from a quorum",
             status.term
         );
         Ok(())
@@ -483,17 +483,17 @@ pub(crate) fn has_quorum(configuration: &Configuration, agrees: impl Fn(usize) -
     majority(configuration.voters()) && (outgoing.is_empty() || majority(outgoing))
 }
 
-/// Whether every quorum of one configuration overlaps with every quorum of the other. Tries every
-/// set of members: a quorum of one must never leave out a quorum of the other.
-fn quorums_meet(one: &Configuration, other: &Configuration) -> bool {
+/// Whether every quorum of one configuration overlaps with every quorum of the other. Tries all
+/// subsets of members: the complement of a quorum of one must never be a quorum of the other.
+fn quorums_overlap(one: &Configuration, other: &Configuration) -> bool {
     let mut members = one.members();
     members.extend(other.members());
     members.sort_unstable();
     members.dedup();
-    let place = |node: usize| members.iter().position(|m| m.0 as usize - 1 == node).unwrap_or(31);
+    let slot = |node: usize| members.iter().position(|m| m.0 as usize - 1 == node).unwrap_or(31);
     (0_u32..1 << members.len()).all(|set| {
-        let inside = has_quorum(one, |node| set & (1 << place(node)) != 0);
-        let outside = has_quorum(other, |node| set & (1 << place(node)) == 0);
+        let inside = has_quorum(one, |node| set & (1 << slot(node)) != 0);
+        let outside = has_quorum(other, |node| set & (1 << slot(node)) == 0);
         !(inside && outside)
     })
 }

@@ -1,56 +1,56 @@
-//! The settings that a seed chooses: the cluster, its configuration, and how often each fault
-//! happens.
+//! The parameters of a run, derived from its seed: cluster size, Raft settings and fault rates.
 
 use revd_raft::*;
 use revd_sim::{Chance, Conditions, Time};
 
 use crate::event::TICK;
 
-/// The most members that a run may have, including stopped ones.
+/// The maximum number of members in a run, including stopped ones.
 pub(crate) const MEMBERS_MAX: usize = 24;
 
-/// The most members that may run at the same time.
+/// The maximum number of members that run at the same time.
 pub(crate) const RUNNING_MAX: usize = 9;
 
-/// The most voters of a cluster.
+/// The maximum number of voters.
 pub(crate) const VOTERS_MAX: usize = 7;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// Delivered messages, finished persists and calls until the cluster is healed.
+    /// The number of delivered messages, completed persists and requests before the faults stop.
     pub(crate) steps: u64,
     /// How many voters the cluster starts with. The learners have the ids after them.
     pub(crate) voters: u64,
     pub(crate) learners: u64,
-    /// The position at which the cluster is founded. At 0, members that join later are told the
-    /// founders. Otherwise they know no member and need a snapshot.
-    pub(crate) born: Position,
+    /// The position at which the cluster is bootstrapped. If it is 0, members that join later are
+    /// given the initial configuration. Otherwise they start with an empty one and need a snapshot.
+    pub(crate) initial: Position,
     /// The settings of all members, without the id.
     pub(crate) config: Config,
 
-    /// How many of a thousand messages are lost, and how many arrive twice.
+    /// Messages lost, and messages duplicated, per 1,000.
     pub(crate) loss: u64,
     pub(crate) repeats: u64,
-    /// The shortest and longest delay of a message, and how many of a thousand messages take
-    /// longer, by up to the length of a fault.
+    /// The minimum and maximum message delay, and how many messages per 1,000 are delayed further,
+    /// by up to the duration of a fault.
     pub(crate) delay: (Time, Time),
     pub(crate) stragglers: u64,
-    /// Links keep the order of messages.
+    /// Whether links deliver messages in order.
     pub(crate) in_order: bool,
 
-    /// The longest time for a write to a disk, for a fetch, and for applying.
+    /// The maximum duration of a disk write, a fetch and an apply.
     pub(crate) write: Time,
     pub(crate) fetch: Time,
     pub(crate) apply: Time,
-    /// After how many of a thousand inputs the driver waits for more before it takes the output.
-    pub(crate) puts_off: u64,
+    /// Inputs per 1,000 after which the driver waits for more before it takes the output.
+    pub(crate) take_delay: u64,
 
-    /// The largest difference of a clock from real time, in thousandths.
+    /// The maximum clock drift, in parts per 1,000.
     pub(crate) skew: u64,
-    /// The average time between two rounds of calls, two faults, and two rounds of upkeep.
+    /// The mean interval between rounds of requests, between faults, and between maintenance
+    /// rounds.
     pub(crate) calls: Time,
     pub(crate) faults: Time,
-    pub(crate) upkeep: Time,
+    pub(crate) maintain: Time,
     /// The longest duration of a fault.
     pub(crate) outage: Time,
     /// The weight of each kind of fault.
@@ -59,14 +59,14 @@ pub(crate) struct Plan {
     pub(crate) cuts: u64,
     pub(crate) pauses: u64,
     pub(crate) slow_disks: u64,
-    /// The time between two restarts of the restless member; 0 if there is none. Its reads have the
-    /// same numbers after each restart, and the other members still remember the old ones.
-    pub(crate) restless: Time,
-    /// How many of a thousand crashes damage the log. There are fewer where the configuration
-    /// changes often. There the cluster may rightly stand still at the end: members that do not
-    /// know of a change yet may need votes of damaged members.
+    /// The interval between restarts of the crash-looping member, or 0 if there is none. It reuses
+    /// its read ids after each restart, while its peers still remember the old ones.
+    pub(crate) crash_loop: Time,
+    /// Crashes per 1,000 that corrupt the log. The rate is lower in runs with frequent
+    /// configuration changes. Those may legitimately stall, because members that do not know of a
+    /// change yet may need votes from members with corrupt logs.
     pub(crate) damage: u64,
-    /// How many of a thousand calls change the configuration, transfer leadership, or read.
+    /// Requests per 1,000 that change the configuration, transfer leadership, or read.
     pub(crate) changes: u64,
     pub(crate) transfers: u64,
     pub(crate) reads: u64,
@@ -91,14 +91,14 @@ impl Plan {
         let election = u64::from(config.election_ticks) * TICK;
         let changes = chance.pick(&[0, 0, 5, 20, 60]);
         let damage = chance.pick(&[0, 200, 600]);
-        let restless = chance.pick(&[0, 0, 0, 0, 0, 0, 0, 4, 10]) * TICK;
-        let damage = if restless > 0 { 0 } else { damage };
+        let crash_loop = chance.pick(&[0, 0, 0, 0, 0, 0, 0, 4, 10]) * TICK;
+        let damage = if crash_loop > 0 { 0 } else { damage };
         let delay = chance.pick(&[(5, 40), (20, 200), (50, 900), (200, 3_000)]);
         Plan {
             steps,
             voters,
             learners: chance.pick(&[0, 0, 0, 1, 2]),
-            born: chance.pick(&[Position::default(), Position::new(Index(3), Term(1))]),
+            initial: chance.pick(&[Position::default(), Position::new(Index(3), Term(1))]),
             config,
             loss: chance.pick(&[0, 0, 5, 30, 120]),
             repeats: chance.pick(&[0, 5, 50]),
@@ -108,18 +108,18 @@ impl Plan {
             write: chance.pick(&[10, 100, 1_000, election / 2]),
             fetch: chance.pick(&[10, 300, 3_000]),
             apply: chance.pick(&[1, 50, 1_000]),
-            puts_off: chance.pick(&[0, 100, 600]),
+            take_delay: chance.pick(&[0, 100, 600]),
             skew: chance.pick(&[0, 200, 500]),
             calls: chance.pick(&[50, 150, 500]),
             faults: chance.pick(&[1, 3, 6, 12]) * election,
-            upkeep: chance.pick(&[2, 10, 60]) * TICK,
+            maintain: chance.pick(&[2, 10, 60]) * TICK,
             outage: chance.pick(&[2, 6, 15]) * election,
             crashes: chance.pick(&[0, 5, 10, 20]),
             power_cuts: chance.pick(&[0, 1, 5]),
             cuts: chance.pick(&[0, 10, 20, 50]),
             pauses: chance.pick(&[0, 5, 20]),
             slow_disks: chance.pick(&[0, 5, 20]),
-            restless,
+            crash_loop,
             damage: if changes == 0 { damage } else { damage / 20 },
             changes,
             transfers: chance.pick(&[0, 2, 20]),

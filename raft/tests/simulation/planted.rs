@@ -1,5 +1,6 @@
-//! Bugs that are planted into the core, to show that the oracle finds them. The core's own asserts
-//! are switched off.
+//! Mutation tests: known bugs are injected into the Raft implementation, to show that the
+//! simulation's safety checker (the *oracle*) detects them. The implementation's own assertions are
+//! disabled in these tests.
 
 use std::fmt::Write;
 
@@ -10,37 +11,37 @@ use revd_sim::runs::{What, attempt};
 
 use crate::world::World;
 
-/// Each bug, the number of seeds within which it must be found, and how the oracle can see it.
-/// To add a bug, add a variant to the core's `Bug`, an `if self.planted(…)` where it takes
-/// effect, and a line here. To choose the number, take the share of 150 seeds that find the
-/// bug: the chance that all seeds miss it must be one in ten thousand.
+/// Each bug, the number of seeds within which it must be detected, and its symptom. To add a bug,
+/// add a variant to the core's `Bug`, an `if self.planted(…)` where it takes effect, and a line
+/// here. To choose the number, measure the fraction of 150 seeds that detect the bug, and use
+/// enough seeds that all miss it with a probability of 1 in 10,000.
 const PLANTED: [(Bug, u64, &str); 26] = [
     (VoteTwice, 25, "two durable votes in one term, then two leaders of it"),
     (VoteForShorterLog, 20, "a leader without a committed entry"),
     (VoteBeforeDurable, 3, "a vote is sent before it is durable"),
-    (ForgetTerm, 5, "a member speaks in a term, and forgets the term in a crash"),
+    (ForgetTerm, 5, "a member sends in a term, then loses the term in a crash"),
     (CommitOlderTerm, 10, "a commit index on an entry of an earlier term"),
     (CountUnpersisted, 10, "a commit that is durable on no quorum"),
     (AcknowledgeUnpersisted, 5, "an acknowledgement of entries that are not on the disk"),
-    (CountTruncatedPersist, 700, "an acknowledgement of entries that were cut off"),
+    (CountTruncatedPersist, 700, "an acknowledgement of truncated entries"),
     (AcceptWithoutPrevious, 70, "a durable log with a gap or another order"),
     (KeepConflictingSuffix, 15, "an acknowledgement of entries that are not the leader's"),
-    (ApplyBeyondCommit, 3, "an entry handed out that nobody has committed"),
+    (ApplyBeyondCommit, 3, "an uncommitted entry is applied"),
     (HeartbeatCommitUncapped, 30, "a commit beyond the log, or of another entry"),
     (ReadWithoutRound, 80, "a deposed leader's read, older than a commit before it"),
-    (CountEarlierRound, 700, "the same, with an answer that was already under way"),
+    (CountEarlierRound, 700, "the same, with a response that was already in flight"),
     (ReadBeforeOwnEntry, 20, "a new leader's read, older than an earlier commit"),
     (RepeatReadNames, 2_500, "a read gets the index of a read from before a restart"),
-    (ForwardNothing, 10, "a forwarded write that is never answered"),
+    (ForwardNothing, 10, "a forwarded write that never completes"),
     (ForgetSeal, 120, "a removal that is never sealed after a restart"),
-    (LoseQuorum, 700, "a change after which too few would answer"),
+    (LoseQuorum, 700, "a change after which too few voters would respond"),
     (StayWithoutQuorum, 50, "a leader that has heard of no quorum for too long"),
     (SkipJoint, 25, "a commit or election without a majority of the outgoing voters"),
     (LearnerVotes, 10, "a commit or election by learners"),
     (PromoteLagging, 60, "a promoted learner without what was committed long ago"),
     (ChangeWhilePending, 15, "a change after another one that its leader had not applied"),
     (InstallBehind, 130, "a snapshot that is not newer than the applied state"),
-    (CountRecovering, 75, "a vote or acknowledgement of a member with a damaged log"),
+    (CountRecovering, 75, "a vote or acknowledgement of a member with a corrupt log"),
 ];
 
 #[test]
@@ -52,8 +53,8 @@ fn planted_bugs_are_found() {
         let found = (0..seeds).find_map(|seed| {
             let failed = without_asserts(|| attempt::<World>(seed, Some(bug), false)).err()?;
             match failed.what {
-                // The core has panicked, or the healed cluster made no progress, before the
-                // oracle could name the reason. That does not count as found.
+                // A panic in the core, or a stall after the faults stopped, does not count as
+                // detection: the oracle must name the violation.
                 What::Violation(Violation(what)) if !what.starts_with("no progress") => {
                     Some((seed, failed.age, what))
                 }

@@ -1,4 +1,4 @@
-//! A whole cluster in one thread: the queue of events, and the effect of each event.
+//! The simulated cluster: a single-threaded event queue, and the handler for each event.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +15,11 @@ use crate::oracle::Oracle;
 use crate::plan::Plan;
 use crate::totals::Totals;
 
-/// The latest time at which the faults end. This matters when little happens, for example because
-/// faults have stopped all members. Most runs take a tenth of this time.
+/// The time at which faults stop at the latest. This matters in runs with few steps, for example
+/// because all members are down. Most runs take about 10% of this time.
 const TIME_MAX: Time = 20_000 * TICK;
 
-/// The actors that make choices.
+/// The sources of choices that shrinking can disable.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Actor {
     Clients,
@@ -37,15 +37,15 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) oracle: Oracle,
     pub(crate) totals: Totals,
-    /// Faults and client calls have ended.
+    /// Whether fault injection and random requests have stopped.
     pub(crate) healing: bool,
     /// The number of requests so far.
     pub(crate) requests: u64,
-    /// Requests since the healing that were applied at the member that got them.
+    /// Requests sent after the faults stopped that were applied at the member that received them.
     pub(crate) acknowledged: BTreeSet<u64>,
-    /// The latest transfer: its term, and the chosen member.
+    /// The term and target of the latest leadership transfer.
     pub(crate) transfer: Option<(Term, usize)>,
-    /// The state with which the founders start, and the one for members that join.
+    /// The state with which joining members start.
     pub(crate) joiner: State,
     /// The state in each snapshot, by index. All snapshots of one index are equal.
     snapshots: BTreeMap<Index, State>,
@@ -79,8 +79,8 @@ impl runs::World for World {
         let ids = |from: u64, count: u64| (from..from + count).map(NodeId);
         let first = Configuration::new(ids(1, plan.voters), ids(plan.voters + 1, plan.learners))
             .map_err(|error| Violation(error.to_string()))?;
-        let born = State::new(plan.born, first);
-        let nobody = State::new(Position::default(), Configuration::default());
+        let initial = State::new(plan.initial, first);
+        let empty_state = State::new(Position::default(), Configuration::default());
         let mut world = World {
             choices: Choices::new(seed),
             chance,
@@ -88,13 +88,13 @@ impl runs::World for World {
             queue: Queue::default(),
             members: Vec::new(),
             network: Network::new(plan.conditions()),
-            oracle: Oracle::new(&born),
+            oracle: Oracle::new(&initial),
             totals: Totals::default(),
             healing: false,
             requests: 0,
             acknowledged: BTreeSet::new(),
             transfer: None,
-            joiner: if plan.born.index == Index(0) { born.clone() } else { nobody },
+            joiner: if plan.initial.index == Index(0) { initial.clone() } else { empty_state },
             snapshots: BTreeMap::new(),
             bug,
             trace: Trace::default(),
@@ -102,13 +102,13 @@ impl runs::World for World {
             plan,
         };
         for _ in 0..world.plan.voters + world.plan.learners {
-            world.add_member(born.clone())?;
+            world.add_member(initial.clone())?;
         }
         world.queue.push(world.plan.calls, Event::Client);
         world.queue.push(world.plan.faults, Event::Fault);
-        world.queue.push(world.plan.upkeep, Event::Upkeep);
-        if world.plan.restless > 0 {
-            world.queue.push(world.plan.restless, Event::Restart);
+        world.queue.push(world.plan.maintain, Event::Maintenance);
+        if world.plan.crash_loop > 0 {
+            world.queue.push(world.plan.crash_loop, Event::Restart);
         }
         Ok(world)
     }
@@ -156,24 +156,24 @@ impl World {
         self.time = time;
         self.chance = self.choices.at(time);
         match event {
-            Event::Start(place) => {
-                self.start(place)?;
-                self.leave_if_removed(place);
+            Event::Start(slot) => {
+                self.start(slot)?;
+                self.leave_if_removed(slot);
                 Ok(())
             }
             Event::Client => self.client(),
             Event::Fault => self.fault(),
             Event::Restart => self.restart(),
-            Event::Upkeep => self.upkeep(),
+            Event::Maintenance => self.maintain(),
             Event::Reconnect => {
                 note!(self, "all links work again");
                 self.network.reconnect();
                 Ok(())
             }
             Event::Deliver(message) => {
-                let place = message.to.0 as usize - 1;
+                let slot = message.to.0 as usize - 1;
                 self.deliver(message)?;
-                self.leave_if_removed(place);
+                self.leave_if_removed(slot);
                 Ok(())
             }
             Event::Snapshot(life, message) => self.deliver_snapshot(life, message),
@@ -185,7 +185,7 @@ impl World {
             | Event::Report(life, ..)
             | Event::LeaderLost(life, _)
             | Event::Unreachable(life, _) => {
-                self.of_a_life(life, event)?;
+                self.run_for_incarnation(life, event)?;
                 self.leave_if_removed(life.member);
                 Ok(())
             }
@@ -198,10 +198,10 @@ impl World {
         chance.map(|chance| self.chance = chance).is_some()
     }
 
-    /// Runs an event that belongs to one start of a member. The event is dropped after a restart,
-    /// and postponed while the process stands still.
-    fn of_a_life(&mut self, life: Life, event: Event) -> Checked {
-        let (place, member) = (life.member, &self.members[life.member]);
+    /// Runs an event that belongs to one incarnation of a member. The event is dropped if the
+    /// member has restarted since, and postponed while the process is paused.
+    fn run_for_incarnation(&mut self, life: Life, event: Event) -> Checked {
+        let (slot, member) = (life.member, &self.members[life.member]);
         if !member.is_up() || member.life != life {
             return Ok(());
         }
@@ -210,40 +210,40 @@ impl World {
             return Ok(());
         }
         match event {
-            Event::Tick(_) => self.tick(place),
-            Event::Disk(_) => self.disk_done(place),
-            Event::Fetch(_, number) => self.fetch_done(place, number),
+            Event::Tick(_) => self.tick(slot),
+            Event::Disk(_) => self.disk_done(slot),
+            Event::Fetch(_, number) => self.fetch_done(slot, number),
             Event::Take(_) => {
-                self.members[place].take_due = false;
-                self.take(place)
+                self.members[slot].take_due = false;
+                self.take(slot)
             }
-            Event::Apply(_) => self.apply(place),
+            Event::Apply(_) => self.apply(slot),
             Event::Report(_, to, outcome) => {
-                self.members[place].sending.retain(|(receiver, _)| *receiver != to);
-                self.report(place, Input::SnapshotReport { to, outcome })
+                self.members[slot].sending.retain(|(receiver, _)| *receiver != to);
+                self.report(slot, Input::SnapshotReport { to, outcome })
             }
-            Event::LeaderLost(_, leader) => self.report(place, Input::LeaderLost(leader)),
-            Event::Unreachable(_, node) => self.report(place, Input::Unreachable(node)),
+            Event::LeaderLost(_, leader) => self.report(slot, Input::LeaderLost(leader)),
+            Event::Unreachable(_, node) => self.report(slot, Input::Unreachable(node)),
             _ => Ok(()),
         }
     }
 
     /// Adds a new member and starts it.
-    pub(crate) fn add_member(&mut self, born: State) -> Checked<NodeId> {
-        let place = self.members.len();
-        self.members.push(Member::new(place, &self.plan.config, born));
-        self.start(place)?;
-        Ok(NodeId(place as u64 + 1))
+    pub(crate) fn add_member(&mut self, initial: State) -> Checked<NodeId> {
+        let slot = self.members.len();
+        self.members.push(Member::new(slot, &self.plan.config, initial));
+        self.start(slot)?;
+        Ok(NodeId(slot as u64 + 1))
     }
 
-    fn start(&mut self, place: usize) -> Checked {
-        let member = &mut self.members[place];
+    fn start(&mut self, slot: usize) -> Checked {
+        let member = &mut self.members[slot];
         if member.is_up() || member.retired {
             return Ok(());
         }
         member.life.incarnation += 1;
         let life = member.life;
-        let failed = |error: StartError| Violation(format!("member {place} + 1: {error}"));
+        let failed = |error: StartError| Violation(format!("member {}: {error}", slot + 1));
         let restart = member.disk.restart(&member.config, &mut self.chance).map_err(failed)?;
         let seed = self.chance.next();
         let raft = Raft::new(member.config.clone(), restart, seed).map_err(failed)?;
@@ -258,82 +258,82 @@ impl World {
         note!(
             self,
             "{}: starts from {:?}, log {} to {}, checkpoint {}",
-            place + 1,
-            self.members[place].disk.hard_state,
-            self.members[place].disk.first(),
-            self.members[place].disk.last(),
-            self.members[place].state.position
+            slot + 1,
+            self.members[slot].disk.hard_state,
+            self.members[slot].disk.first(),
+            self.members[slot].disk.last(),
+            self.members[slot].state.position
         );
-        self.oracle.started(&self.members[place]).map_err(by(place))?;
-        self.due(place)
+        self.oracle.started(&self.members[slot]).map_err(by(slot))?;
+        self.due(slot)
     }
 
-    fn tick(&mut self, place: usize) -> Checked {
-        let member = &mut self.members[place];
+    fn tick(&mut self, slot: usize) -> Checked {
+        let member = &mut self.members[slot];
         member.tick();
         self.totals.ticks += 1;
         self.queue.push(self.time + member.tick, Event::Tick(member.life));
-        self.report(place, Input::Tick)?;
-        self.oracle.check_contact(&self.members[place]).map_err(by(place))
+        self.report(slot, Input::Tick)?;
+        self.oracle.check_contact(&self.members[slot]).map_err(by(slot))
     }
 
-    /// Gives a member's core an input. The caller judges a refusal.
-    pub(crate) fn input(&mut self, place: usize, input: Input) -> Checked<Result<(), Refused>> {
+    /// Passes an input to a member's core. The caller decides whether a rejection is acceptable.
+    pub(crate) fn input(&mut self, slot: usize, input: Input) -> Checked<Result<(), Refused>> {
         if self.trace.is_on() && input != Input::Tick {
-            self.note(format!("{} <- {input:?}", place + 1));
+            self.note(format!("{} <- {input:?}", slot + 1));
         }
-        let answer = self.members[place].core_mut().step(input);
-        self.after(place)?;
-        Ok(answer)
+        let result = self.members[slot].core_mut().step(input);
+        self.after(slot)?;
+        Ok(result)
     }
 
-    /// The work after each step of a member's core.
-    pub(crate) fn after(&mut self, place: usize) -> Checked {
-        self.oracle.stepped(&self.members, place).map_err(by(place))?;
-        self.due(place)
+    /// Runs the checks and follow-up work after each step of a member's core.
+    pub(crate) fn after(&mut self, slot: usize) -> Checked {
+        self.oracle.stepped(&self.members, slot).map_err(by(slot))?;
+        self.due(slot)
     }
 
-    /// Notes when a damaged log is whole again.
-    fn recover(&mut self, place: usize) -> Checked {
-        let member = &self.members[place];
+    /// Records that a corrupt log has been recovered.
+    fn recover(&mut self, slot: usize) -> Checked {
+        let member = &self.members[slot];
         if member.disk.damage.is_none() || member.status().recovering {
             return Ok(());
         }
-        note!(self, "{}: is recovered", place + 1);
-        let member = &mut self.members[place];
+        note!(self, "{}: is recovered", slot + 1);
+        let member = &mut self.members[slot];
         if let Some(damage) = member.disk.damage.take() {
             self.totals.recovered += 1;
-            self.oracle.recovered(member, damage).map_err(by(place))?;
+            self.oracle.recovered(member, damage).map_err(by(slot))?;
         }
         Ok(())
     }
 
-    /// Gives the core an input that the contract allows, so it must not be refused.
-    pub(crate) fn report(&mut self, place: usize, input: Input) -> Checked {
+    /// Passes an input that the contract allows, and checks that it is accepted.
+    pub(crate) fn report(&mut self, slot: usize, input: Input) -> Checked {
         let said = self.trace.is_on().then(|| format!("{input:?}"));
-        let answer = self.input(place, input)?;
-        ensure!(answer.is_ok(), "member {}: {answer:?} to {said:?}", place + 1);
+        let result = self.input(slot, input)?;
+        ensure!(result.is_ok(), "member {}: {result:?} to {said:?}", slot + 1);
         Ok(())
     }
 
     /// Takes the output, at once or a little later.
-    fn due(&mut self, place: usize) -> Checked {
-        let member = &mut self.members[place];
+    fn due(&mut self, slot: usize) -> Checked {
+        let member = &mut self.members[slot];
         if member.take_due {
             return Ok(());
         }
-        if !self.healing && self.chance.permille(self.plan.puts_off) {
+        if !self.healing && self.chance.permille(self.plan.take_delay) {
             member.take_due = true;
             let time = self.time + 1 + self.chance.below(500);
             self.queue.push(time, Event::Take(member.life));
             return Ok(());
         }
-        self.take(place)
+        self.take(slot)
     }
 
-    fn take(&mut self, place: usize) -> Checked {
-        let mut output = self.members[place].core_mut().take();
-        self.recover(place)?;
+    fn take(&mut self, slot: usize) -> Checked {
+        let mut output = self.members[slot].core_mut().take();
+        self.recover(slot)?;
         if output.is_empty() {
             return Ok(());
         }
@@ -342,62 +342,62 @@ impl World {
                 .bytes()
                 .fold(*digest, |digest, byte| mix(digest, u64::from(byte)));
         }
-        self.oracle.stepped(&self.members, place).map_err(by(place))?;
+        self.oracle.stepped(&self.members, slot).map_err(by(slot))?;
         if let Some(role) = output.role {
-            self.role_changed(place, role);
+            self.role_changed(slot, role);
         }
         for message in output.messages.drain(..) {
-            note!(self, "{} -> {message:?}", place + 1);
-            self.oracle.said(&self.members, place, &message).map_err(by(place))?;
+            note!(self, "{} -> {message:?}", slot + 1);
+            self.oracle.sent(&self.members, slot, &message).map_err(by(slot))?;
             self.send(message);
         }
         if let Some(persist) = output.persist {
-            note!(self, "{} persists {persist:?}", place + 1);
-            let jobs = &self.members[place].disk.jobs;
+            note!(self, "{} persists {persist:?}", slot + 1);
+            let jobs = &self.members[slot].disk.jobs;
             let second = jobs.iter().any(|job| matches!(job, Job::Persist(..)));
-            ensure!(!second, "member {} persists two things at once", place + 1);
-            let applied = self.members[place].state.position.index;
-            self.write(place, Job::Persist(persist, applied));
+            ensure!(!second, "member {} persists two things at once", slot + 1);
+            let applied = self.members[slot].state.position.index;
+            self.write(slot, Job::Persist(persist, applied));
         }
         for entry in output.committed.drain(..) {
-            self.oracle.handed_out(&self.members[place], &entry).map_err(by(place))?;
-            self.members[place].handed = entry.index;
-            self.members[place].to_apply.push_back(entry);
+            self.oracle.handed_out(&self.members[slot], &entry).map_err(by(slot))?;
+            self.members[slot].handed = entry.index;
+            self.members[slot].to_apply.push_back(entry);
         }
-        self.apply_soon(place);
+        self.apply_soon(slot);
         for read in output.reads.drain(..) {
-            let life = self.members[place].life;
-            self.oracle.reads.answered(life, read.id, Some(read.index)).map_err(by(place))?;
-            self.members[place].reads.push(read);
+            let life = self.members[slot].life;
+            self.oracle.reads.resolved(life, read.id, Some(read.index)).map_err(by(slot))?;
+            self.members[slot].reads.push(read);
         }
-        self.serve(place)?;
+        self.serve(slot)?;
         for id in output.reads_failed.drain(..) {
-            let life = self.members[place].life;
-            self.oracle.reads.answered(life, id, None).map_err(by(place))?;
+            let life = self.members[slot].life;
+            self.oracle.reads.resolved(life, id, None).map_err(by(slot))?;
             self.totals.reads_failed += 1;
         }
         for fetch in output.fetches.drain(..) {
-            self.fetch(place, fetch);
+            self.fetch(slot, fetch);
         }
         for request in output.snapshots.drain(..) {
-            self.send_snapshot(place, request)?;
+            self.send_snapshot(slot, request)?;
         }
         if let Some(install) = output.install {
-            self.install(place, install)?;
+            self.install(slot, install)?;
         }
         Ok(())
     }
 
-    fn role_changed(&mut self, place: usize, change: RoleChange) {
-        note!(self, "{} is {:?} in term {}", place + 1, change.role, change.term);
+    fn role_changed(&mut self, slot: usize, change: RoleChange) {
+        note!(self, "{} is {:?} in term {}", slot + 1, change.role, change.term);
         if change.role != Role::Leader {
             return;
         }
         self.totals.leaders += 1;
         let others = self.members.iter().filter(|member| member.is_leader()).count() > 1;
         self.totals.rivals += u64::from(others);
-        self.members[place].lead();
-        if self.transfer.is_some_and(|(term, to)| to == place && term.next() == change.term) {
+        self.members[slot].lead();
+        if self.transfer.is_some_and(|(term, to)| to == slot && term.next() == change.term) {
             self.totals.transfers_done += 1;
         }
     }
@@ -427,8 +427,8 @@ impl World {
 
     fn deliver(&mut self, message: Message) -> Checked {
         let (from, to) = (message.from.0 as usize - 1, message.to.0 as usize - 1);
-        // In a network that keeps the order, messages belong to connections. A closed connection
-        // loses the messages that are under way. In other networks they still arrive.
+        // An ordered network models connections: a closed connection loses the messages in flight.
+        // In an unordered network they still arrive.
         let broken = self.plan.in_order && !self.network.reaches(from, to);
         let member = &mut self.members[to];
         if !member.is_up() || broken {
@@ -436,7 +436,7 @@ impl World {
             return Ok(());
         }
         if member.paused_until > self.time {
-            // After a pause, a process may see its clock and its clients before the waiting
+            // After a pause, a process may handle ticks and client requests before its queued
             // messages.
             self.queue.push(member.paused_until + TICK, Event::Deliver(message));
             return Ok(());
@@ -447,25 +447,25 @@ impl World {
         }
         self.totals.steps += 1;
         self.totals.messages += 1;
-        let answer = self.input(to, Input::Message(message))?;
-        self.judge(to, answer)
+        let result = self.input(to, Input::Message(message))?;
+        self.check_result(to, result)
     }
 
-    fn send_snapshot(&mut self, place: usize, request: SnapshotRequest) -> Checked {
-        let member = &mut self.members[place];
+    fn send_snapshot(&mut self, slot: usize, request: SnapshotRequest) -> Checked {
+        let member = &mut self.members[slot];
         let state = &member.state;
         ensure!(
             request.after <= state.position.index,
-            "member {} asks for a snapshot at {} or later, applied is {}",
-            place + 1,
+            "member {} requests a snapshot at {} or later, applied is {}",
+            slot + 1,
             request.after,
             state.position
         );
         let body =
             Body::Snapshot { position: state.position, configuration: state.configuration.clone() };
         let message = Message { from: member.config.id, to: request.to, term: request.term, body };
-        note!(self, "{} -> {message:?}", place + 1);
-        let member = &mut self.members[place];
+        note!(self, "{} -> {message:?}", slot + 1);
+        let member = &mut self.members[slot];
         member.sending.push((request.to, member.state.position));
         self.snapshots.insert(member.state.position.index, member.state.clone());
         self.totals.snapshots_sent += 1;
@@ -506,58 +506,58 @@ impl World {
 
     // The disk.
 
-    fn write(&mut self, place: usize, job: Job) {
-        let member = &mut self.members[place];
+    fn write(&mut self, slot: usize, job: Job) {
+        let member = &mut self.members[slot];
         member.disk.jobs.push_back(job);
         if member.disk.jobs.len() == 1 {
-            self.write_soon(place);
+            self.write_soon(slot);
         }
     }
 
-    fn write_soon(&mut self, place: usize) {
-        let member = &self.members[place];
+    fn write_soon(&mut self, slot: usize) {
+        let member = &self.members[slot];
         let most = if self.healing { 20 } else { self.plan.write };
         let slow = if member.slow_until > self.time { self.plan.outage / 2 } else { 0 };
         let time = self.time + 1 + self.chance.below(most + slow);
         self.queue.push(time, Event::Disk(member.life));
     }
 
-    fn disk_done(&mut self, place: usize) -> Checked {
-        let Some(job) = self.members[place].disk.jobs.pop_front() else { return Ok(()) };
-        if !self.members[place].disk.jobs.is_empty() {
-            self.write_soon(place);
+    fn disk_done(&mut self, slot: usize) -> Checked {
+        let Some(job) = self.members[slot].disk.jobs.pop_front() else { return Ok(()) };
+        if !self.members[slot].disk.jobs.is_empty() {
+            self.write_soon(slot);
         }
         match job {
             Job::Persist(persist, applied) => {
                 let number = persist.number;
-                self.make_durable(place, persist, applied, usize::MAX)?;
+                self.make_durable(slot, persist, applied, usize::MAX)?;
                 self.totals.steps += 1;
                 self.totals.persists += 1;
-                self.report(place, Input::Persisted(number))
+                self.report(slot, Input::Persisted(number))
             }
             Job::Install(state) => {
                 let position = state.position;
                 if !self.healing && self.chance.permille(50) {
                     self.totals.snapshots_failed += 1;
-                    return self.report(place, Input::InstallFailed(position));
+                    return self.report(slot, Input::InstallFailed(position));
                 }
                 self.totals.snapshots_installed += 1;
-                let member = &mut self.members[place];
+                let member = &mut self.members[slot];
                 member.disk.install(state.clone());
                 member.state = state;
                 member.handed = position.index;
                 member.to_apply.clear();
-                self.report(place, Input::Installed(position))?;
-                self.serve(place)
+                self.report(slot, Input::Installed(position))?;
+                self.serve(slot)
             }
         }
     }
 
-    /// Makes the first `parts` parts of a persist durable. The parts are term and vote, the cut,
-    /// and each entry.
+    /// Makes the first `parts` parts of a persist durable. The parts are the hard state, the
+    /// truncation, and each entry.
     pub(crate) fn make_durable(
         &mut self,
-        place: usize,
+        slot: usize,
         persist: Persist,
         applied: Index,
         parts: usize,
@@ -565,10 +565,10 @@ impl World {
         if parts < 1 {
             return Ok(());
         }
-        let member = &mut self.members[place];
+        let member = &mut self.members[slot];
         if let Some(hard_state) = persist.hard_state {
             let old = std::mem::replace(&mut member.disk.hard_state, hard_state);
-            self.oracle.durable_vote(place, old, hard_state).map_err(by(place))?;
+            self.oracle.durable_vote(slot, old, hard_state).map_err(by(slot))?;
         }
         if parts < 2 {
             return Ok(());
@@ -576,46 +576,46 @@ impl World {
         let hard_state = member.disk.hard_state;
         if let Some(from) = persist.truncate_from {
             let first = persist.entries.first().map_or(hard_state.term, |entry| entry.term);
-            self.oracle.truncating(member, from, first).map_err(by(place))?;
+            self.oracle.truncating(member, from, first).map_err(by(slot))?;
             let cut = member.disk.truncate(from);
             self.totals.truncations += u64::from(cut > 0);
             self.totals.entries_truncated += cut;
         }
         for entry in persist.entries.into_iter().take(parts - 2) {
-            self.oracle.durable_entry(member, &entry, applied).map_err(by(place))?;
+            self.oracle.durable_entry(member, &entry, applied).map_err(by(slot))?;
             member.disk.push(entry);
         }
         Ok(())
     }
 
-    fn fetch(&mut self, place: usize, fetch: Fetch) {
-        note!(self, "{} fetches {fetch:?}", place + 1);
+    fn fetch(&mut self, slot: usize, fetch: Fetch) {
+        note!(self, "{} fetches {fetch:?}", slot + 1);
         self.totals.fetches += 1;
-        let member = &mut self.members[place];
+        let member = &mut self.members[slot];
         let most = if self.healing { 20 } else { self.plan.fetch };
         let time = self.time + 1 + self.chance.below(most);
         self.queue.push(time, Event::Fetch(member.life, fetch.number));
         member.fetches.push(fetch);
     }
 
-    fn fetch_done(&mut self, place: usize, number: FetchNumber) -> Checked {
-        let member = &mut self.members[place];
+    fn fetch_done(&mut self, slot: usize, number: FetchNumber) -> Checked {
+        let member = &mut self.members[slot];
         let Some(which) = member.fetches.iter().position(|fetch| fetch.number == number) else {
             return Ok(());
         };
         let fetch = member.fetches.swap_remove(which);
         let entries = member.disk.read(&fetch, &mut self.chance);
         self.totals.fetches_gone += u64::from(entries.is_empty());
-        self.report(place, Input::Fetched(Fetched { number, entries }))
+        self.report(slot, Input::Fetched(Fetched { number, entries }))
     }
 
-    fn install(&mut self, place: usize, install: Install) -> Checked {
-        note!(self, "{} installs {install:?}", place + 1);
-        self.oracle.installing(&self.members[place], &install).map_err(by(place))?;
-        let idle = self.members[place].disk.jobs.is_empty();
-        ensure!(idle, "member {} installs what the disk is still to change", place + 1);
+    fn install(&mut self, slot: usize, install: Install) -> Checked {
+        note!(self, "{} installs {install:?}", slot + 1);
+        self.oracle.installing(&self.members[slot], &install).map_err(by(slot))?;
+        let idle = self.members[slot].disk.jobs.is_empty();
+        ensure!(idle, "member {} installs a snapshot during a disk write", slot + 1);
         let Some(state) = self.snapshots.get(&install.position.index) else {
-            return Err(Violation(format!("nobody sent a snapshot at {}", install.position)));
+            return Err(Violation(format!("no member sent a snapshot at {}", install.position)));
         };
         ensure!(
             state.configuration == install.configuration,
@@ -625,14 +625,14 @@ impl World {
             install.configuration
         );
         let job = Job::Install(state.clone());
-        self.write(place, job);
+        self.write(slot, job);
         Ok(())
     }
 
     // The state machine.
 
-    fn apply_soon(&mut self, place: usize) {
-        let member = &mut self.members[place];
+    fn apply_soon(&mut self, slot: usize) {
+        let member = &mut self.members[slot];
         if member.apply_due || member.to_apply.is_empty() {
             return;
         }
@@ -642,51 +642,51 @@ impl World {
         self.queue.push(time, Event::Apply(member.life));
     }
 
-    /// Applies some of the entries that were handed out, and reports them.
-    fn apply(&mut self, place: usize) -> Checked {
-        self.members[place].apply_due = false;
-        let waiting = self.members[place].to_apply.len() as u64;
+    /// Applies some of the committed entries, and reports them to the core.
+    fn apply(&mut self, slot: usize) -> Checked {
+        self.members[slot].apply_due = false;
+        let waiting = self.members[slot].to_apply.len() as u64;
         let most = if self.chance.permille(700) { waiting } else { self.chance.below(waiting + 1) };
         let mut applied = None;
         for _ in 0..most {
-            let member = &mut self.members[place];
+            let member = &mut self.members[slot];
             let Some(entry) = member.to_apply.pop_front() else { break };
             let effect = member.state.apply(&entry);
-            let asked_here = |request: &u64| request >> 48 == place as u64 + 1;
+            let asked_here = |request: &u64| request >> 48 == slot as u64 + 1;
             if self.healing {
                 self.acknowledged.extend(machine::request(&entry).filter(asked_here));
             }
-            let first = self.oracle.applied(&member.state, &effect).map_err(by(place))?;
-            self.count_applied(place, &effect, first);
+            let first = self.oracle.applied(&member.state, &effect).map_err(by(slot))?;
+            self.count_applied(slot, &effect, first);
             let index = entry.index;
             match effect {
                 Effect::Nothing | Effect::Written { .. } => applied = Some(index),
                 Effect::Changed(_) => {
                     applied = None;
-                    let member = &mut self.members[place];
-                    member.hear_all();
+                    let member = &mut self.members[slot];
+                    member.mark_all_active();
                     let configuration = member.state.configuration.clone();
-                    self.report(place, Input::ConfigurationApplied { index, configuration })?;
+                    self.report(slot, Input::ConfigurationApplied { index, configuration })?;
                 }
                 Effect::Rejected => {
                     applied = None;
-                    self.report(place, Input::ConfigurationRejected { index })?;
+                    self.report(slot, Input::ConfigurationRejected { index })?;
                 }
             }
         }
         if let Some(index) = applied {
-            self.report(place, Input::Applied(index))?;
+            self.report(slot, Input::Applied(index))?;
         }
-        self.apply_soon(place);
-        self.serve(place)
+        self.apply_soon(slot);
+        self.serve(slot)
     }
 
-    fn count_applied(&mut self, place: usize, effect: &Effect, first: bool) {
+    fn count_applied(&mut self, slot: usize, effect: &Effect, first: bool) {
         self.totals.applied += 1;
         self.totals.committed += u64::from(first);
         match effect {
             Effect::Written { request, .. } => {
-                let here = request >> 48 == place as u64 + 1;
+                let here = request >> 48 == slot as u64 + 1;
                 self.totals.writes_acknowledged += u64::from(here);
             }
             Effect::Changed(change) if first => match change {
@@ -700,8 +700,8 @@ impl World {
     }
 
     /// Serves the reads whose read index is applied.
-    fn serve(&mut self, place: usize) -> Checked {
-        let member = &mut self.members[place];
+    fn serve(&mut self, slot: usize) -> Checked {
+        let member = &mut self.members[slot];
         let applied = member.state.position.index;
         let mut waiting = std::mem::take(&mut member.reads);
         let mut served = Ok(());
@@ -713,16 +713,16 @@ impl World {
             self.totals.reads += 1;
             self.totals.reads_by_followers += u64::from(!led);
             let key = (read.id.0 % crate::machine::KEYS as u64) as usize;
-            let member = &self.members[place];
+            let member = &self.members[slot];
             served = self.oracle.reads.served(member.life, read.id, key, &member.state);
             false
         });
-        self.members[place].reads = waiting;
-        served.map_err(by(place))
+        self.members[slot].reads = waiting;
+        served.map_err(by(slot))
     }
 }
 
-/// Adds the member's name to a violation.
-pub(crate) fn by(place: usize) -> impl Fn(Violation) -> Violation {
-    move |Violation(what)| Violation(format!("member {} {what}", place + 1))
+/// Prefixes a violation with the member's id.
+pub(crate) fn by(slot: usize) -> impl Fn(Violation) -> Violation {
+    move |Violation(what)| Violation(format!("member {} {what}", slot + 1))
 }

@@ -1,4 +1,4 @@
-//! Changes of users, roles and permissions.
+//! Changes to users, roles and permissions, and their validation.
 
 use std::sync::Arc;
 
@@ -7,52 +7,53 @@ use revd_api::authpb::Permission;
 use revd_api::authpb::permission::Type;
 
 use super::grant_cache::Event;
-use super::rows::{Touched, role_name_len};
+use super::rows::{ChangedRow, role_name_len};
 use super::{Auth, PasswordHash, ROOT, Role, Secret, User, is_interval};
 
-/// The longest name of a user or role in bytes.
+/// The maximum length of a user or role name, in bytes.
 pub const NAME_BYTES_MAX: usize = 4096;
 
-/// One change of the auth state, complete before it is proposed: passwords are hashed already.
+/// One change to the auth state. It is fully resolved before it is proposed: passwords are already
+/// hashed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// Judge callers from now on. If they are judged already, it only brings the key that may be
-    /// missing.
+    /// Enable authentication. If it is already enabled, this only sets the token secret if there is
+    /// none.
     Enable {
-        /// The new key with which tokens are signed.
+        /// The new secret for signing tokens.
         secret: Secret,
     },
-    /// Let everybody do everything.
+    /// Disable authentication.
     Disable,
     /// Add a user.
     AddUser {
-        /// The user.
+        /// The user name.
         name: String,
-        /// The hash of the password.
+        /// The password hash.
         hash: PasswordHash,
-        /// Whether the user never gets a password.
+        /// Whether the user is created without a password, and can never have one.
         no_password: bool,
     },
     /// Remove a user.
     DeleteUser {
-        /// The user.
+        /// The user name.
         name: String,
     },
-    /// Give a user another password.
+    /// Change a user's password.
     SetPassword {
-        /// The user.
+        /// The user name.
         name: String,
-        /// The hash of the password.
+        /// The new password hash.
         hash: PasswordHash,
     },
-    /// Give a user a role.
+    /// Grant a role to a user.
     GrantRole {
         /// The user.
         user: String,
         /// The role.
         role: String,
     },
-    /// Take a role from a user.
+    /// Revoke a role from a user.
     RevokeRole {
         /// The user.
         user: String,
@@ -64,39 +65,39 @@ pub enum Change {
         /// The role.
         name: String,
     },
-    /// Remove a role, and take it from all users.
+    /// Remove a role, and revoke it from all users.
     DeleteRole {
         /// The role.
         name: String,
     },
-    /// Give a role a permission. It replaces the one for the same interval.
+    /// Grant a permission to a role, replacing any permission for the same key range.
     Grant {
         /// The role.
         role: String,
         /// The permission.
         permission: Permission,
     },
-    /// Take the permission for an interval from a role.
+    /// Revoke a role's permission for a key range.
     Revoke {
         /// The role.
         role: String,
-        /// The first key of the interval.
+        /// The first key of the range.
         key: Bytes,
-        /// The end of the interval.
+        /// The end of the range.
         range_end: Bytes,
     },
 }
 
-/// Why the auth state does not allow a request.
+/// Why the auth state rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The caller is nobody.
+    /// The caller is not authenticated.
     #[error("the caller has not said who it is")]
     Anonymous,
-    /// The auth state has changed since the caller was identified.
+    /// The auth state has changed since the caller was authenticated.
     #[error("the caller was identified before users or roles have changed")]
     OldRevision,
-    /// The caller may not do this.
+    /// Permission denied.
     #[error("the caller lacks a permission for this")]
     Denied,
     /// There is no such user.
@@ -105,25 +106,25 @@ pub enum Refused {
     /// There is no such role.
     #[error("there is no such role")]
     RoleNotFound,
-    /// There is such a user already.
+    /// The user already exists.
     #[error("there is such a user already")]
     UserExists,
-    /// There is such a role already.
+    /// The role already exists.
     #[error("there is such a role already")]
     RoleExists,
-    /// A user needs a name.
+    /// The user name is empty.
     #[error("the name of the user is empty")]
     NamelessUser,
-    /// A role needs a name.
+    /// The role name is empty.
     #[error("the name of the role is empty")]
     NamelessRole,
-    /// Authentication needs a user `root`.
+    /// Enabling authentication requires a user `root`.
     #[error("there is no user `root`")]
     NoRootUser,
-    /// Authentication needs a user `root` with the role `root`.
+    /// Enabling authentication requires that the user `root` has the role `root`.
     #[error("the user `root` does not have the role `root`")]
     NoRootRole,
-    /// The change would lock out all admins, or the interval has no keys.
+    /// The change would lock out all administrators, or the key range is empty.
     #[error("this cannot be changed while authentication is on, or the interval has no keys")]
     Invalid,
     /// The user does not have the role.
@@ -138,23 +139,23 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// The number of this reason among those of [`Rejected`](crate::Rejected). It never changes.
+    /// The stable code of this error; see [`Rejected::number`](crate::Rejected::number).
     pub(crate) const fn number(self) -> u8 {
         160 + self as u8
     }
 }
 
 impl Auth {
-    /// The state after a change. The key space is as before.
+    /// Returns the state after a change, without writing to the store.
     ///
     /// # Errors
-    /// [`Refused`] if the state does not allow the change.
+    /// [`Refused`] if the change is invalid in this state.
     pub fn after(&self, change: &Change) -> Result<Self, Refused> {
         self.changed(change).map(|(next, _)| next)
     }
 
-    /// The state after a change, and what is different in it.
-    pub(super) fn changed(&self, change: &Change) -> Result<(Self, Vec<Touched>), Refused> {
+    /// Returns the state after a change, and the rows that differ.
+    pub(super) fn changed(&self, change: &Change) -> Result<(Self, Vec<ChangedRow>), Refused> {
         let mut next = self.clone();
         let before = next.revision;
         next.revision += 1;
@@ -165,7 +166,7 @@ impl Auth {
         Ok((next, touched))
     }
 
-    fn change(&mut self, change: &Change) -> Result<Vec<Touched>, Refused> {
+    fn change(&mut self, change: &Change) -> Result<Vec<ChangedRow>, Refused> {
         match change {
             Change::Enable { secret } => self.enable(*secret)?,
             Change::Disable => {
@@ -195,7 +196,7 @@ impl Auth {
             return Err(Refused::NoRootRole);
         }
         (self.is_enabled, self.secret) = (true, secret);
-        // Only a cluster with a member that does not support keys proposes a secret.
+        // A secret is proposed only if some member does not support token keys.
         if self.has_secret() {
             self.token_keys.revoke_all();
             self.token_keys.is_in_use = false;
@@ -208,7 +209,7 @@ impl Auth {
         name: &str,
         hash: &PasswordHash,
         no_password: bool,
-    ) -> Result<Vec<Touched>, Refused> {
+    ) -> Result<Vec<ChangedRow>, Refused> {
         check_name(name, Refused::NamelessUser)?;
         if self.users.contains_key(name) {
             return Err(Refused::UserExists);
@@ -222,10 +223,10 @@ impl Auth {
         };
         let name: Arc<str> = name.into();
         self.users.insert_mut(Arc::clone(&name), user);
-        Ok(vec![Touched::User(name)])
+        Ok(vec![ChangedRow::User(name)])
     }
 
-    fn delete_user(&mut self, name: &str) -> Result<Vec<Touched>, Refused> {
+    fn delete_user(&mut self, name: &str) -> Result<Vec<ChangedRow>, Refused> {
         if self.is_enabled && name == ROOT {
             return Err(Refused::Invalid);
         }
@@ -235,20 +236,24 @@ impl Auth {
         }
         self.users.remove_mut(&name);
         self.grant_cache.forget(user.number);
-        Ok(vec![Touched::Gone(user.number)])
+        Ok(vec![ChangedRow::Deleted(user.number)])
     }
 
-    fn set_password(&mut self, name: &str, hash: &PasswordHash) -> Result<Vec<Touched>, Refused> {
+    fn set_password(
+        &mut self,
+        name: &str,
+        hash: &PasswordHash,
+    ) -> Result<Vec<ChangedRow>, Refused> {
         let revision = self.revision;
         let (name, user) = self.user_mut(name)?;
         if !user.no_password {
             user.hash = hash.clone();
         }
         user.password_since = revision;
-        Ok(vec![Touched::User(name)])
+        Ok(vec![ChangedRow::User(name)])
     }
 
-    fn grant_role(&mut self, user: &str, role: &str) -> Result<Vec<Touched>, Refused> {
+    fn grant_role(&mut self, user: &str, role: &str) -> Result<Vec<ChangedRow>, Refused> {
         let has_role = self.user(user).ok_or(Refused::UserNotFound)?.has(role);
         if role != ROOT && self.role(role).is_none() {
             return Err(Refused::RoleNotFound);
@@ -263,10 +268,10 @@ impl Auth {
         let event = Event::RoleGranted { user: user.number, role: Arc::clone(&role) };
         self.grant_cache.record(self.revision, event);
         self.holders.insert_mut((role, Arc::clone(&name)));
-        Ok(vec![Touched::User(name)])
+        Ok(vec![ChangedRow::User(name)])
     }
 
-    fn revoke_role(&mut self, user: &str, role: &str) -> Result<Vec<Touched>, Refused> {
+    fn revoke_role(&mut self, user: &str, role: &str) -> Result<Vec<ChangedRow>, Refused> {
         if self.is_enabled && user == ROOT && role == ROOT {
             return Err(Refused::Invalid);
         }
@@ -278,24 +283,25 @@ impl Auth {
         let number = user.number;
         self.grant_cache.forget(number);
         self.holders.remove_mut(&(role.into(), Arc::clone(&name)));
-        Ok(vec![Touched::User(name)])
+        Ok(vec![ChangedRow::User(name)])
     }
 
-    fn add_role(&mut self, name: &str) -> Result<Vec<Touched>, Refused> {
+    fn add_role(&mut self, name: &str) -> Result<Vec<ChangedRow>, Refused> {
         check_name(name, Refused::NamelessRole)?;
         if self.roles.contains_key(name) {
             return Err(Refused::RoleExists);
         }
         let (name, role) = (Arc::from(name), Role { number: self.revision, ..Role::default() });
         self.roles.insert_mut(Arc::clone(&name), role);
-        Ok(vec![Touched::Role(name)])
+        Ok(vec![ChangedRow::Role(name)])
     }
 
-    fn delete_role(&mut self, name: &str) -> Result<Vec<Touched>, Refused> {
+    fn delete_role(&mut self, name: &str) -> Result<Vec<ChangedRow>, Refused> {
         if self.is_enabled && name == ROOT {
             return Err(Refused::Invalid);
         }
-        let mut touched = vec![Touched::Gone(self.role(name).ok_or(Refused::RoleNotFound)?.number)];
+        let mut touched =
+            vec![ChangedRow::Deleted(self.role(name).ok_or(Refused::RoleNotFound)?.number)];
         self.roles.remove_mut(name);
         let holders = self.holders.clone();
         let holders = holders.range((Arc::from(name), Arc::from(""))..);
@@ -305,7 +311,7 @@ impl Auth {
         Ok(touched)
     }
 
-    fn grant(&mut self, role: &str, permission: &Permission) -> Result<Vec<Touched>, Refused> {
+    fn grant(&mut self, role: &str, permission: &Permission) -> Result<Vec<ChangedRow>, Refused> {
         if !is_interval(&permission.key, &permission.range_end) {
             return Err(Refused::Invalid);
         }
@@ -320,7 +326,7 @@ impl Auth {
             false => Event::PermissionRemoved { role },
         };
         self.grant_cache.record(self.revision, event);
-        Ok(vec![Touched::Role(name)])
+        Ok(vec![ChangedRow::Role(name)])
     }
 
     fn revoke(
@@ -328,27 +334,27 @@ impl Auth {
         role: &str,
         key: &Bytes,
         range_end: &Bytes,
-    ) -> Result<Vec<Touched>, Refused> {
+    ) -> Result<Vec<ChangedRow>, Refused> {
         let (name, role) = self.role_mut(role)?;
         if !role.permissions.remove(key, range_end) {
             return Err(Refused::PermissionNotGranted);
         }
         let event = Event::PermissionRemoved { role: Arc::clone(&name) };
         self.grant_cache.record(self.revision, event);
-        Ok(vec![Touched::Role(name)])
+        Ok(vec![ChangedRow::Role(name)])
     }
 
     fn user_mut(&mut self, name: &str) -> Result<(Arc<str>, &mut User), Refused> {
         let (name, _) = self.users.get_key_value(name).ok_or(Refused::UserNotFound)?;
         let name = Arc::clone(name);
-        let user = self.users.get_mut(&name).expect("it was found above");
+        let user = self.users.get_mut(&name).expect("the name was just found in this map");
         Ok((name, user))
     }
 
     fn role_mut(&mut self, name: &str) -> Result<(Arc<str>, &mut Role), Refused> {
         let (name, _) = self.roles.get_key_value(name).ok_or(Refused::RoleNotFound)?;
         let name = Arc::clone(name);
-        let role = self.roles.get_mut(&name).expect("it was found above");
+        let role = self.roles.get_mut(&name).expect("the name was just found in this map");
         Ok((name, role))
     }
 }

@@ -1,8 +1,10 @@
-//! Caches the [`Grants`] of each user that has sent a request.
+//! Caches the effective permissions ([`Grants`]) of each user that has sent a request.
 //!
-//! A change of a role does not visit the role's users, who may be many. It appends to a journal,
-//! and a user's next request replays what it has missed. Only a revocation, or missing more than
-//! the journal holds, makes that request merge all of the user's permissions again.
+//! Changing a role does not update the cache for each of the role's users, of which there may be
+//! many. Instead, the change is appended to a journal. At a user's next request, the journal
+//! entries added since the previous request are applied to that user's cached permissions. The
+//! user's permissions are merged from scratch only after a revocation, or if the journal no longer
+//! reaches back far enough.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -25,9 +27,9 @@ pub(super) enum Event {
 
 #[derive(Debug, Default)]
 pub(super) struct GrantCache {
-    /// By auth revision.
+    /// Keyed by auth revision.
     journal: Map<u64, Event>,
-    /// By user number: the grants, and the auth revision at which they were computed.
+    /// Keyed by user number: the auth revision at which the grants were computed, and the grants.
     users: RwLock<Map<u64, (u64, Arc<Grants>)>>,
 }
 
@@ -39,7 +41,7 @@ impl Clone for GrantCache {
 }
 
 impl GrantCache {
-    /// Records the change that has led to `revision`.
+    /// Records the change that produced `revision`.
     pub(super) fn record(&mut self, revision: u64, event: Event) {
         if planted(Bug::KeepGrants) && !matches!(event, Event::RoleGranted { .. }) {
             return;
@@ -59,7 +61,7 @@ impl GrantCache {
 }
 
 impl Auth {
-    /// What all roles of a user allow together.
+    /// The union of the permissions of all of a user's roles.
     pub(super) fn grants(&self, user: &User) -> Arc<Grants> {
         let users = &self.grant_cache.users;
         let cached =
@@ -79,7 +81,7 @@ impl Auth {
         grants
     }
 
-    /// Updates grants from an earlier revision; `None` if they must be computed again.
+    /// Brings grants from an earlier revision up to date; `None` if they must be recomputed.
     fn replay(&self, user: &User, revision: u64, grants: &Grants) -> Option<Grants> {
         if self.revision - revision > JOURNAL_REVISIONS {
             return None;

@@ -1,4 +1,4 @@
-//! What the roles of a user allow together: two sets of intervals of keys.
+//! A user's effective permissions: the merged key ranges that its roles may read and write.
 
 use std::ops::Bound::{Included, Unbounded};
 
@@ -8,15 +8,15 @@ use revd_api::authpb::permission::Type;
 
 use super::Map;
 
-/// The intervals that a user may read, and those that it may write.
+/// The key ranges that a user may read, and those that it may write.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grants {
     pub(super) read: Intervals,
     pub(super) write: Intervals,
 }
 
-/// Maps the first key of each interval to its exclusive end, which is `None` if all further keys
-/// belong to the interval. Between two intervals there is at least one key.
+/// Maps the first key of each interval to its exclusive end (`None` if unbounded). Intervals
+/// neither overlap nor touch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Intervals(Map<Bytes, Option<Bytes>>);
 
@@ -28,8 +28,8 @@ impl Grants {
             b"\0" => None,
             _ => Some(range_end.clone()),
         };
-        for (of, intervals) in [(Type::Read, &mut self.read), (Type::Write, &mut self.write)] {
-            if [of as i32, Type::Readwrite as i32].contains(perm_type) {
+        for (kind, intervals) in [(Type::Read, &mut self.read), (Type::Write, &mut self.write)] {
+            if [kind as i32, Type::Readwrite as i32].contains(perm_type) {
                 intervals.add(key.clone(), end.clone());
             }
         }
@@ -44,7 +44,7 @@ impl Intervals {
 
     /// Adds an interval, merging it with those that it overlaps or touches.
     fn add(&mut self, mut first: Bytes, mut end: Option<Bytes>) {
-        // Old versions of etcd accept intervals without keys.
+        // Old etcd versions accept empty ranges.
         if end.as_ref().is_some_and(|end| *end <= first) {
             return;
         }
@@ -63,8 +63,8 @@ impl Intervals {
         self.0.insert_mut(first, end);
     }
 
-    /// Whether one of the intervals has all keys of a request. A range that ends before it begins
-    /// is judged as its first key.
+    /// Whether a single interval contains all keys of a request. An inverted range is checked as
+    /// its first key only.
     pub(super) fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
         let Some((_, end)) = self.at_or_before(key) else { return false };
         let Some(end) = end else { return true };

@@ -1,9 +1,10 @@
-//! Checks that a user has a permission for all keys of a lease, without reading them each time.
+//! Incremental permission checks on the keys attached to a lease.
 //!
-//! The keys of a lease are visited in the order in which they were written, and a key only joins a
-//! lease by a later write. So what one check has found permitted stays permitted until the auth
-//! state changes, and the next check resumes where that one stopped. The cache changes the cost of
-//! a check, never its result, so members need not have the same one.
+//! Some requests on a lease require that the user has permission for every key attached to it. A
+//! check visits the lease's keys in the order in which they were written, so newly attached keys
+//! always come last. Keys that passed a check stay permitted until the auth state changes. The
+//! position at which a check stopped is therefore cached, and the next check resumes there. The
+//! cache affects the cost of a check but never its result, so it may differ between members.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,10 +12,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::grants::Intervals;
 use super::needs::LeaseKeys;
 
-/// Checks of fewer keys are not remembered, so that small leases do not evict large ones.
+/// Checks of fewer keys are not cached, so that small leases do not evict large ones.
 const KEYS_MIN: usize = 16;
 
-/// The maximum number of remembered checks. At the limit, all of them are dropped.
+/// The maximum number of cached checks. At the limit, the cache is cleared.
 const CHECKS_MAX: usize = 65_536;
 
 /// Identifies a check.
@@ -25,11 +26,11 @@ pub(super) struct LeaseCheck {
     pub(super) is_write: bool,
 }
 
-/// For each check, a position in front of which all keys of the lease are permitted.
+/// For each check, the position up to which all of the lease's keys are permitted.
 #[derive(Debug, Default)]
 pub(super) struct LeaseChecks(Mutex<BTreeMap<LeaseCheck, (u64, u64)>>);
 
-/// A copy starts empty: it is about to be changed, which invalidates the positions.
+/// A clone starts empty: the auth state is cloned to be changed, which invalidates the positions.
 impl Clone for LeaseChecks {
     fn clone(&self) -> Self {
         Self::default()

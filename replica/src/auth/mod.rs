@@ -1,22 +1,21 @@
-//! Users, roles and permissions: who may do what.
+//! Role-based access control (RBAC): users, roles and permissions.
 //!
-//! [`Auth`] is the whole state. It is replicated like the key space: an entry changes it
-//! ([`Change`]), and each member judges the entries behind with the state that they find. So all
-//! members refuse the same entries.
+//! [`Auth`] holds the whole auth state. It is replicated like the key space: a log entry changes it
+//! ([`Change`]), and every member authorizes later entries against the state as of their log index.
+//! All members therefore reject the same entries.
 //!
 //! ```text
-//!  request ──► needs ──► Auth::check ◄── grants ◄── roles of the user
-//!                            ▲
-//!              at the door (Rights), and again when the entry is applied
+//!  request ──► needs ──► Auth::check ◄── grants ◄── the user's roles
+//!                          ▲
+//!            in the API layer (PublishedPermissions), and again at apply time
 //! ```
 //!
-//! * `needs` walks over a request, and tells which keys it reads and writes. Nested operations go
-//!   the same way as plain ones.
-//! * `grants` joins the permissions of all roles of a user, and `grant_cache` keeps the result.
-//! * `leased` checks the keys of a lease incrementally.
-//! * `rights` shows the state to the door, which judges reads with it.
-//! * `rows` keeps the state in the tree.
-//! * `token_keys` has the public keys for tokens.
+//! * `needs` lists the keys that a request reads and writes, including in nested transactions.
+//! * `grants` merges the permissions of a user's roles, and `grant_cache` caches the result.
+//! * `leased` checks a lease's keys incrementally.
+//! * `published` exposes the state to the API layer, which authorizes reads with it.
+//! * `rows` stores the state in the database.
+//! * `token_keys` holds the public keys for verifying tokens.
 
 mod change;
 mod grant_cache;
@@ -25,7 +24,7 @@ mod leased;
 mod needs;
 mod payload;
 mod permissions;
-mod rights;
+mod published;
 mod rows;
 mod token_keys;
 
@@ -36,7 +35,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use revd_api::authpb::Permission;
 
-use crate::caller::Caller;
+use crate::command::caller::Caller;
 use crate::planted::{Bug, planted};
 use grant_cache::GrantCache;
 use grants::Grants;
@@ -44,28 +43,31 @@ use leased::{LeaseCheck, LeaseChecks};
 use permissions::Permissions;
 use rows::Unsaved;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports a deprecated name for compatibility")]
+pub use crate::compat::Rights;
 pub use change::{Change, NAME_BYTES_MAX, Refused};
 pub use needs::{LeaseKeys, LeaseVisitor, Need, Needs};
 pub(crate) use payload::Payload;
-pub use rights::{Pass, Rights};
+pub use published::{Pass, PublishedPermissions};
 pub(crate) use rows::without_secret;
 pub use rows::{AUTH, Accounts};
 pub(crate) use token_keys::KEY_CHANGE_TERM;
 pub use token_keys::{KeyChange, TokenKey, TokenKeys};
 
-/// Persistent collections: a copy takes constant time, and a change of the copy logarithmic time.
+/// Persistent collections: cloning takes constant time, and changing a clone logarithmic time.
 type Map<K, V> = rpds::RedBlackTreeMapSync<K, V>;
 type Set<T> = rpds::RedBlackTreeSetSync<T>;
 
-/// The name of the role whose users may do everything, and of the user who must have it before
-/// authentication can be turned on.
+/// The name of the administrator role, and of the user who must have that role before
+/// authentication can be enabled.
 pub const ROOT: &str = "root";
 
-/// The auth revision of a store in which nothing was ever changed.
+/// The auth revision before the first change.
 const FIRST_REVISION: u64 = 1;
 
-/// The key with which all members sign tokens until they use [`TokenKeys`]. It is new each time
-/// that authentication is turned on. All zeros means that there is none.
+/// The shared secret with which members sign tokens until they use [`TokenKeys`]. It is replaced
+/// each time authentication is enabled. All zeros means that there is none.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Secret(pub [u8; 32]);
 
@@ -75,7 +77,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The bcrypt hash of a password; empty if no password fits.
+/// The bcrypt hash of a password; if empty, no password matches.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PasswordHash(pub String);
 
@@ -85,7 +87,7 @@ impl fmt::Debug for PasswordHash {
     }
 }
 
-/// All users and roles. Copies share what has not changed.
+/// All users and roles. Clones share unchanged data.
 #[derive(Clone, Debug)]
 pub struct Auth {
     is_enabled: bool,
@@ -94,9 +96,9 @@ pub struct Auth {
     token_keys: TokenKeys,
     users: Map<Arc<str>, User>,
     roles: Map<Arc<str>, Role>,
-    /// (role, user) for each role of each user.
+    /// A (role, user) pair for each role of each user.
     holders: Set<(Arc<str>, Arc<str>)>,
-    /// The revision of the key space at which this state began to hold.
+    /// The key space revision at which this state took effect.
     since: i64,
     unsaved: Unsaved,
     grant_cache: GrantCache,
@@ -106,12 +108,12 @@ pub struct Auth {
 /// A user.
 #[derive(Clone, Debug, Default)]
 pub struct User {
-    /// The auth revision with which the user was added. No other user or role has it.
+    /// The auth revision at which the user was added. Unique among users and roles.
     number: u64,
     hash: PasswordHash,
     no_password: bool,
     password_since: u64,
-    /// The names of the roles, in order.
+    /// The role names, sorted.
     roles: Set<Arc<str>>,
     /// The bytes that the roles add to an encoded `authpb.User`.
     roles_encoded_len: usize,
@@ -120,7 +122,7 @@ pub struct User {
 /// A role.
 #[derive(Clone, Debug, Default)]
 pub struct Role {
-    /// As [`User::number`].
+    /// See [`User::number`].
     number: u64,
     permissions: Permissions,
 }
@@ -144,25 +146,25 @@ impl Default for Auth {
 }
 
 impl User {
-    /// The hash of the password.
+    /// The password hash.
     #[must_use]
     pub const fn hash(&self) -> &PasswordHash {
         &self.hash
     }
 
-    /// Whether the user was added as one who has no password, and never gets one.
+    /// Whether the user was created without a password. Such a user can never have one.
     #[must_use]
     pub const fn has_no_password(&self) -> bool {
         self.no_password
     }
 
-    /// The auth revision since which the password holds. A token from before is worth nothing.
+    /// The auth revision at which the password was last set. Older tokens are invalid.
     #[must_use]
     pub const fn password_since(&self) -> u64 {
         self.password_since
     }
 
-    /// The names of the user's roles, in order.
+    /// The names of the user's roles, sorted.
     pub fn roles(&self) -> impl Iterator<Item = &str> {
         self.roles.iter().map(|role| &**role)
     }
@@ -171,7 +173,7 @@ impl User {
         self.roles.contains(role)
     }
 
-    /// Whether the user may do everything.
+    /// Whether the user has the `root` role.
     #[must_use]
     pub fn is_admin(&self) -> bool {
         self.has(ROOT)
@@ -179,7 +181,7 @@ impl User {
 }
 
 impl Role {
-    /// The permissions, in the order of their keys.
+    /// The permissions, sorted by key.
     #[must_use]
     pub fn permissions(&self) -> &[Permission] {
         self.permissions.as_slice()
@@ -187,60 +189,60 @@ impl Role {
 }
 
 impl Auth {
-    /// Whether callers are judged at all.
+    /// Whether authentication is enabled.
     #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
-    /// A number that rises with each change of a user or role.
+    /// The auth revision, which increases with each change to a user or role.
     #[must_use]
     pub const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// Whether there never was a user or a role.
+    /// Whether no user or role has ever existed.
     #[must_use]
     pub const fn is_untouched(&self) -> bool {
         self.revision == FIRST_REVISION
     }
 
-    /// The key with which tokens are signed.
+    /// The shared secret for signing tokens.
     #[must_use]
     pub const fn secret(&self) -> &Secret {
         &self.secret
     }
 
-    /// Whether there is a shared secret for tokens. A cluster that uses [`TokenKeys`], or got its
-    /// users from elsewhere, has none until [`Change::Enable`] brings one.
+    /// Whether there is a shared token secret. A cluster that uses [`TokenKeys`], or whose users
+    /// were imported, has none until [`Change::Enable`] sets one.
     #[must_use]
     pub fn has_secret(&self) -> bool {
         self.secret != Secret::default()
     }
 
-    /// The user of this name.
+    /// Looks up a user by name.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.get(name)
     }
 
-    /// The role of this name.
+    /// Looks up a role by name.
     #[must_use]
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name)
     }
 
-    /// The names of all users, in order.
+    /// The names of all users, sorted.
     pub fn users(&self) -> impl ExactSizeIterator<Item = &str> {
         self.users.keys().map(|name| &**name)
     }
 
-    /// The names of all roles, in order.
+    /// The names of all roles, sorted.
     pub fn roles(&self) -> impl ExactSizeIterator<Item = &str> {
         self.roles.keys().map(|name| &**name)
     }
 
-    /// Checks that a caller is somebody.
+    /// Checks that the caller is authenticated, if authentication is enabled.
     ///
     /// # Errors
     /// [`Refused::Anonymous`].
@@ -251,7 +253,7 @@ impl Auth {
         }
     }
 
-    /// Checks that a caller may do everything.
+    /// Checks that the caller is an administrator, if authentication is enabled.
     ///
     /// # Errors
     /// [`Refused::Anonymous`], [`Refused::UserNotFound`], [`Refused::Denied`].
@@ -262,7 +264,7 @@ impl Auth {
         match caller {
             Caller::Internal => Ok(()),
             Caller::Anonymous => Err(Refused::Anonymous),
-            // By a certificate without a name.
+            // A client certificate with an empty common name.
             Caller::User { name, .. } if name.is_empty() => Err(Refused::Anonymous),
             Caller::User { name, .. } => {
                 let user = self.user(name).ok_or(Refused::UserNotFound)?;
@@ -271,11 +273,11 @@ impl Auth {
         }
     }
 
-    /// Checks that a caller may read and write all keys that a request needs. `leased` finds the
-    /// keys of a lease.
+    /// Checks that the caller may access all keys that a request reads and writes. `leased` looks
+    /// up the keys of a lease.
     ///
     /// # Errors
-    /// What `leased` returns.
+    /// The error of `leased`.
     pub fn check<L: LeaseKeys>(
         &self,
         caller: &Caller,
@@ -285,35 +287,35 @@ impl Auth {
         if !self.is_enabled || *caller == Caller::Internal {
             return Ok(Ok(()));
         }
-        // Who needs nothing may be anybody.
-        let holder = self.holder(caller);
-        if holder.is_ok_and(User::is_admin) {
+        // An invalid caller is not rejected yet: a request that accesses no keys needs no user.
+        let principal = self.principal(caller);
+        if principal.is_ok_and(User::is_admin) {
             return Ok(Ok(()));
         }
-        let holder = holder.map(|user| (user.number, self.grants(user)));
-        let mut verdict = Ok(Ok(()));
+        let principal = principal.map(|user| (user.number, self.grants(user)));
+        let mut result = Ok(Ok(()));
         // A transaction may name the same lease in each of its operations.
         let mut leases = BTreeSet::new();
         request.each(&mut |need| {
-            let grants = holder.as_ref().map(|(_, grants)| grants).map_err(|refused| *refused);
-            verdict = match need {
+            let grants = principal.as_ref().map(|(_, grants)| grants).map_err(|error| *error);
+            result = match need {
                 Need::Read { key, range_end } => {
                     Ok(grants.and_then(|grants| permit(grants.read.cover(key, range_end))))
                 }
                 Need::Write { key, range_end } => {
                     Ok(grants.and_then(|grants| permit(grants.write.cover(key, range_end))))
                 }
-                Need::ReadLeased(id) => self.check_lease(&holder, id, false, leased),
+                Need::ReadLeased(id) => self.check_lease(&principal, id, false, leased),
                 Need::WriteLeased(id) if !leases.insert(id) => Ok(Ok(())),
-                Need::WriteLeased(id) => self.check_lease(&holder, id, true, leased),
+                Need::WriteLeased(id) => self.check_lease(&principal, id, true, leased),
             };
-            matches!(verdict, Ok(Ok(())))
+            matches!(result, Ok(Ok(())))
         });
-        verdict
+        result
     }
 
-    /// The user whose permissions on keys count.
-    fn holder(&self, caller: &Caller) -> Result<&User, Refused> {
+    /// The user whose key permissions apply to the caller.
+    fn principal(&self, caller: &Caller) -> Result<&User, Refused> {
         let Caller::User { name, auth_revision } = caller else { return Err(Refused::Anonymous) };
         if *auth_revision < self.revision && !planted(Bug::PassOldRevision) {
             return Err(Refused::OldRevision);
@@ -324,21 +326,21 @@ impl Auth {
     /// Checks the keys of a lease. A lease without keys needs no permission and no valid user.
     fn check_lease<L: LeaseKeys>(
         &self,
-        holder: &Result<(u64, Arc<Grants>), Refused>,
+        principal: &Result<(u64, Arc<Grants>), Refused>,
         lease: i64,
         is_write: bool,
         leased: &L,
     ) -> Result<Result<(), Refused>, L::Error> {
-        match holder {
+        match principal {
             Ok((user, grants)) => {
                 let permitted = if is_write { &grants.write } else { &grants.read };
                 let check = LeaseCheck { user: *user, lease, is_write };
                 self.lease_checks.all_permitted(check, permitted, leased).map(permit)
             }
-            Err(refused) => {
+            Err(error) => {
                 let mut result = Ok(());
                 leased.visit(lease, (0, 0), &mut |_, _| {
-                    result = Err(*refused);
+                    result = Err(*error);
                     false
                 })?;
                 Ok(result)
@@ -351,7 +353,7 @@ const fn permit(is_permitted: bool) -> Result<(), Refused> {
     if is_permitted { Ok(()) } else { Err(Refused::Denied) }
 }
 
-/// Whether a key and the end of a range name an interval with at least one key.
+/// Whether `key` and `range_end` describe a non-empty range.
 fn is_interval(key: &Bytes, range_end: &Bytes) -> bool {
     let has_end = !range_end.is_empty() && range_end[..] != *b"\0";
     !key.is_empty() && (!has_end || key < range_end)

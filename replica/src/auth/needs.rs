@@ -1,4 +1,4 @@
-//! Which keys a request reads and writes.
+//! The permissions that a request requires: which keys it reads and writes.
 
 use std::convert::Infallible;
 
@@ -9,51 +9,53 @@ use revd_mvcc::{
 
 use crate::planted::{Bug, planted};
 
-/// One thing that a request needs. Keys and ends of ranges mean what they mean in the request.
+/// One required permission. `key` and `range_end` have the same meaning as in the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need<'a> {
-    /// To read these keys.
+    /// Read access to a key range.
     Read {
         /// The first key.
         key: &'a [u8],
         /// The end of the range.
         range_end: &'a [u8],
     },
-    /// To write these keys.
+    /// Write access to a key range.
     Write {
         /// The first key.
         key: &'a [u8],
         /// The end of the range.
         range_end: &'a [u8],
     },
-    /// To read all keys of a lease.
+    /// Read access to all keys of a lease.
     ReadLeased(i64),
-    /// To write all keys of a lease.
+    /// Write access to all keys of a lease.
     WriteLeased(i64),
 }
 
-/// A request on keys.
+/// A request that accesses keys.
 pub trait Needs {
-    /// Calls `judge` with each need, in etcd's order, until it returns false. Returns false then.
-    fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool;
+    /// Calls `visit` with each required permission, in the order in which etcd checks them. Stops
+    /// and returns false as soon as `visit` returns false.
+    fn each(&self, visit: &mut dyn FnMut(Need<'_>) -> bool) -> bool;
 }
 
-/// Gets the position and the name of each key of a lease, and returns whether to continue.
+/// A callback that receives the position and name of each key of a lease, and returns whether to
+/// continue.
 pub type LeaseVisitor<'a> = &'a mut dyn FnMut((u64, u64), &[u8]) -> bool;
 
-/// Finds the keys of a lease; none if there is no such lease.
+/// Looks up the keys attached to a lease. An unknown lease has none.
 pub trait LeaseKeys {
     /// Why the keys cannot be read.
     type Error;
 
-    /// The keys.
+    /// Returns the keys of lease `id`.
     ///
     /// # Errors
     /// See [`LeaseKeys::Error`].
     fn keys(&self, id: i64) -> Result<Vec<Bytes>, Self::Error>;
 
     /// Visits the keys as [`Store::visit_lease_keys`] does. [`Auth::check`](super::Auth::check)
-    /// remembers the positions, so one `Auth` must only see positions of one key space. By default
+    /// caches the positions, so one `Auth` must only see positions from one key space. By default
     /// every key has the position (0, 0), and none is skipped.
     ///
     /// # Errors
@@ -88,7 +90,7 @@ impl LeaseKeys for View {
     }
 }
 
-/// For requests that need no keys of a lease.
+/// For requests that involve no lease.
 impl LeaseKeys for () {
     type Error = Infallible;
 
@@ -105,57 +107,57 @@ impl<E, F: Fn(i64) -> Result<Vec<Bytes>, E>> LeaseKeys for F {
     }
 }
 
-/// A single need is a request, too.
+/// Lets a single permission be checked like a request.
 impl Needs for Need<'_> {
-    fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
-        judge(*self)
+    fn each(&self, visit: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+        visit(*self)
     }
 }
 
 impl Needs for Range {
-    fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
-        judge(Need::Read { key: &self.key, range_end: &self.range_end })
+    fn each(&self, visit: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+        visit(Need::Read { key: &self.key, range_end: &self.range_end })
     }
 }
 
 impl Needs for Put {
-    fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
-        judge(Need::Write { key: &self.key, range_end: b"" })
-            && (self.lease == 0 || judge(Need::WriteLeased(self.lease)))
-            && (!self.prev_kv || judge(Need::Read { key: &self.key, range_end: b"" }))
+    fn each(&self, visit: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+        visit(Need::Write { key: &self.key, range_end: b"" })
+            && (self.lease == 0 || visit(Need::WriteLeased(self.lease)))
+            && (!self.prev_kv || visit(Need::Read { key: &self.key, range_end: b"" }))
     }
 }
 
 impl Needs for DeleteRange {
-    fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+    fn each(&self, visit: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
         let (key, range_end) = (&self.key[..], &self.range_end[..]);
-        judge(Need::Write { key, range_end })
-            && (!self.prev_kv || judge(Need::Read { key, range_end }))
+        visit(Need::Write { key, range_end })
+            && (!self.prev_kv || visit(Need::Read { key, range_end }))
     }
 }
 
 impl Needs for Compare {
-    fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
-        judge(Need::Read { key: &self.key, range_end: &self.range_end })
+    fn each(&self, visit: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+        visit(Need::Read { key: &self.key, range_end: &self.range_end })
     }
 }
 
 impl Needs for Op {
-    fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+    fn each(&self, visit: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
         match self {
-            Self::Range(range) => range.each(judge),
-            Self::Put(put) => put.each(judge),
-            Self::DeleteRange(delete) => delete.each(judge),
-            Self::Txn(txn) => planted(Bug::SkipNested) || txn.each(judge),
+            Self::Range(range) => range.each(visit),
+            Self::Put(put) => put.each(visit),
+            Self::DeleteRange(delete) => delete.each(visit),
+            Self::Txn(txn) => planted(Bug::SkipNested) || txn.each(visit),
             Self::Empty => true,
         }
     }
 }
 
-/// The branch that does not run counts, too: whether it runs tells something about the keys.
+/// Both branches are checked, since the choice of branch reveals information about the keys.
 impl Needs for Txn {
-    fn each(&self, judge: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
-        self.compare.iter().all(|compare| compare.each(judge))
-            && self.success.iter().chain(&self.failure).all(|op| op.each(judge))
+    fn each(&self, visit: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+        self.compare.iter().all(|compare| compare.each(visit))
+            && self.success.iter().chain(&self.failure).all(|op| op.each(visit))
     }
 }

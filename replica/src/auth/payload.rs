@@ -1,4 +1,4 @@
-//! A [`Change`] as the payload of an entry.
+//! The protobuf encoding of an auth [`Change`] in a log entry.
 
 use std::fmt;
 
@@ -7,13 +7,13 @@ use revd_api::authpb::Permission;
 
 use super::{Change, PasswordHash, Secret};
 
-/// The message. Which fields count depends on the kind of change.
+/// The protobuf message. Which fields are used depends on `kind`.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 pub(crate) struct Payload {
     #[prost(uint32, tag = "1")]
     kind: u32,
-    /// A user; or a role, if the change is about roles alone.
+    /// The user name, or the role name if the change involves no user.
     #[prost(string, tag = "2")]
     name: String,
     #[prost(string, tag = "3")]
@@ -73,7 +73,8 @@ impl TryFrom<Payload> for Change {
         let (hash, permission) = (PasswordHash(hash), permission.unwrap_or_default());
         Ok(match kind {
             1 => {
-                let secret = secret.try_into().map_err(|_| "the secret has another length")?;
+                let secret =
+                    secret.try_into().map_err(|_| "the token secret is not 32 bytes long")?;
                 Self::Enable { secret: Secret(secret) }
             }
             2 => Self::Disable,
@@ -89,7 +90,7 @@ impl TryFrom<Payload> for Change {
                 let Permission { key, range_end, .. } = permission;
                 Self::Revoke { role: name, key, range_end }
             }
-            kind => return Err(format!("the auth change {kind} is unknown")),
+            kind => return Err(format!("unknown auth change kind {kind}")),
         })
     }
 }

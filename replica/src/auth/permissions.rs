@@ -10,14 +10,15 @@ use revd_api::authpb::Permission;
 use super::Map;
 
 /// The field number of the permissions in `authpb.Role`.
-const FIELD: u32 = 2;
+const PERMISSIONS_FIELD_NUMBER: u32 = 2;
 
-/// Permissions, one per interval. Copies share their structure, so a change takes logarithmic time.
+/// One permission per key range. Clones share structure, so a change takes logarithmic time.
 #[derive(Clone, Default)]
 pub(super) struct Permissions {
     sorted: Map<(Bytes, Bytes), Permission>,
-    /// Replaces `sorted` for a role from etcd that is not strictly ordered by interval. Which
-    /// element a grant replaces then depends on the order, and must match on all releases.
+    /// Used instead of `sorted` for a role imported from etcd whose ranges are not strictly
+    /// ordered. Which element a grant replaces then depends on the order, and must be the same in
+    /// all releases.
     unsorted: Option<Arc<Vec<Permission>>>,
     /// `sorted` as a slice, built on demand.
     listed: OnceLock<Arc<[Permission]>>,
@@ -30,7 +31,8 @@ fn interval(permission: &Permission) -> (Bytes, Bytes) {
 
 impl From<Vec<Permission>> for Permissions {
     fn from(list: Vec<Permission>) -> Self {
-        let encoded_len = list.iter().map(|permission| encoded_len(FIELD, permission)).sum();
+        let encoded_len =
+            list.iter().map(|permission| encoded_len(PERMISSIONS_FIELD_NUMBER, permission)).sum();
         if !list.is_sorted_by(|a, b| interval(a) < interval(b)) {
             return Self { unsorted: Some(Arc::new(list)), encoded_len, ..Self::default() };
         }
@@ -60,7 +62,7 @@ impl Permissions {
     pub(super) fn insert(&mut self, permission: Permission) -> Option<Permission> {
         let wanted = interval(&permission);
         self.listed.take();
-        self.encoded_len += encoded_len(FIELD, &permission);
+        self.encoded_len += encoded_len(PERMISSIONS_FIELD_NUMBER, &permission);
         let replaced = if let Some(list) = self.unsorted.as_mut().map(Arc::make_mut) {
             match list.binary_search_by_key(&wanted, interval) {
                 Ok(at) => Some(std::mem::replace(&mut list[at], permission)),
@@ -74,11 +76,12 @@ impl Permissions {
             self.sorted.insert_mut(wanted, permission);
             replaced
         };
-        self.encoded_len -= replaced.as_ref().map_or(0, |replaced| encoded_len(FIELD, replaced));
+        self.encoded_len -=
+            replaced.as_ref().map_or(0, |replaced| encoded_len(PERMISSIONS_FIELD_NUMBER, replaced));
         replaced
     }
 
-    /// Removes the permission for an interval. Returns whether there was one.
+    /// Removes the permission for a key range. Returns whether there was one.
     pub(super) fn remove(&mut self, key: &Bytes, range_end: &Bytes) -> bool {
         let wanted = (key.clone(), range_end.clone());
         let before = self.encoded_len;
@@ -86,7 +89,7 @@ impl Permissions {
             let kept = list.iter().filter(|held| interval(held) != wanted);
             *self = kept.cloned().collect::<Vec<_>>().into();
         } else if let Some(held) = self.sorted.get(&wanted) {
-            self.encoded_len -= encoded_len(FIELD, held);
+            self.encoded_len -= encoded_len(PERMISSIONS_FIELD_NUMBER, held);
             self.sorted.remove_mut(&wanted);
             self.listed.take();
         }

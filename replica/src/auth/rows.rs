@@ -1,19 +1,22 @@
-//! The auth state in the tree.
+//! The storage format of users, roles and the other auth state in the database (a B-tree). Each
+//! row's key has three integer parts, and each user and role is identified by a number.
 //!
 //! | key (main, sub, kind) | value |
 //! |---|---|
-//! | (0, 0, 0) | protobuf {1: enabled, 2: auth revision, 3: secret, 4: revision of the key space, 5: uses token keys, 6: their epoch, repeated 7: token key} |
-//! | (number, auth revision, 1) | protobuf {1: `User` of etcd's authpb.proto, 2: password since} |
-//! | (number, auth revision, 2) | protobuf `Role` of etcd's authpb.proto |
-//! | (number, auth revision, 3) | empty: the user or role is gone |
+//! | (0, 0, 0) | the state row: protobuf {1: enabled, 2: auth revision, 3: secret, 4: key space revision, 5: uses token keys, 6: token key epoch, repeated 7: token key} |
+//! | (number, auth revision, 1) | protobuf {1: etcd's `authpb.User`, 2: auth revision of the password} |
+//! | (number, auth revision, 2) | protobuf: etcd's `authpb.Role` |
+//! | (number, auth revision, 3) | empty: the user or role was deleted |
 //!
-//! A change writes new rows beside the old ones, then the first row, and then it removes the old
-//! ones. Rows of a later auth revision than the first row's do not count. So a change that finds no
-//! room on the disk has not happened, even if the member restarts before it is tried again.
+//! A change writes its new rows without overwriting the rows that they replace, then updates the
+//! state row, and then deletes the replaced rows. Rows with a later auth revision than the state
+//! row's are ignored, so updating the state row commits the change. A change that hits a full disk
+//! before that point has no effect, even if the member restarts before it is retried.
 //!
 //! A row holds a whole user or role, so rewriting it for each added role or permission would take
-//! quadratic time. Long rows are therefore written only when the tree is about to be checkpointed
-//! or exported ([`Auth::save`]). Until then the Raft log has their changes.
+//! quadratic time. Long rows (users with many roles, or roles with many permissions) are therefore
+//! written only when the database is about to be checkpointed or exported ([`Auth::save`]). Until
+//! then the Raft log has their changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,22 +37,22 @@ pub const AUTH: Table = Table(11);
 const STATE_ROW: Key = Key { main: 0, sub: 0, kind: 0 };
 const USER: u8 = 1;
 const ROLE: u8 = 2;
-const GONE: u8 = 3;
+const DELETED: u8 = 3;
 
-/// The longest row. The tree would take longer ones, but each change writes the whole row.
+/// The maximum row size. The tree supports longer rows, but each change rewrites the whole row.
 const ROW_BYTES_MAX: usize = 8 << 20;
 
-/// Longer rows wait for [`Auth::save`].
+/// Longer rows are deferred until [`Auth::save`].
 const WRITE_THROUGH_BYTES_MAX: usize = 1 << 10;
 
-/// The maximum size of all waiting rows. Beyond it, rows are written at once.
+/// The maximum total size of deferred rows. Beyond it, rows are written immediately.
 const UNSAVED_BYTES_MAX: usize = ROW_BYTES_MAX;
 
-/// The rows that are outdated in the tree.
+/// The deferred rows, whose copies in the tree are out of date.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unsaved {
-    /// By the number of the user or role, with the length of the row.
-    rows: Map<u64, (Touched, usize)>,
+    /// Keyed by user or role number; the value includes the row's length.
+    rows: Map<u64, (ChangedRow, usize)>,
     bytes: usize,
 }
 
@@ -59,17 +62,18 @@ impl Unsaved {
         self.rows.remove_mut(&number);
     }
 
-    /// Lets a row wait if it is long, and if the disk has space for it and all that wait already.
+    /// Defers a long row, provided that the disk has space for it and all other deferred rows.
+    /// Returns whether it was deferred.
     fn defer(
         &mut self,
         store: &mut Store,
-        touched: &Touched,
+        touched: &ChangedRow,
         (number, len): (u64, usize),
     ) -> Result<bool, Fatal> {
         let (bytes, records) = (self.bytes + len, self.rows.size() as u64 + 1);
         let can_wait = len > WRITE_THROUGH_BYTES_MAX
             && bytes <= UNSAVED_BYTES_MAX
-            && store.has_room(Growth { records, bytes: bytes as u64, long: records })?;
+            && store.has_space(Growth { records, bytes: bytes as u64, long: records })?;
         if can_wait {
             self.rows.insert_mut(number, (touched.clone(), len));
             self.bytes = bytes;
@@ -88,13 +92,13 @@ pub(super) fn role_name_len(role: &str) -> usize {
     field_len(role.len())
 }
 
-/// What a change has touched.
+/// A user or role that a change has modified.
 #[derive(Clone, Debug)]
-pub(super) enum Touched {
+pub(super) enum ChangedRow {
     User(Arc<str>),
     Role(Arc<str>),
     /// The user or role with this number was removed.
-    Gone(u64),
+    Deleted(u64),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -128,7 +132,7 @@ struct KeyRow {
 }
 
 impl StateRow {
-    /// The row for a new cluster: it must accept no token of another one.
+    /// The state row for a new cluster, which must not accept another cluster's tokens.
     fn without_keys(is_enabled: bool, revision: u64) -> Self {
         Self { is_enabled, revision, secret: Secret::default().0.to_vec(), ..Self::default() }
     }
@@ -157,24 +161,24 @@ struct UserRow {
     password_since: u64,
 }
 
-/// Users and roles from elsewhere, as etcd stores them.
+/// Imported users and roles, in etcd's storage format.
 #[derive(Clone, Debug, Default)]
 pub struct Accounts {
-    /// Whether callers are judged.
+    /// Whether authentication is enabled.
     pub is_enabled: bool,
     /// The auth revision.
     pub revision: u64,
-    /// The users, with the hashes of their passwords.
+    /// The users, with their password hashes.
     pub users: Vec<authpb::User>,
     /// The roles.
     pub roles: Vec<authpb::Role>,
 }
 
 impl Accounts {
-    /// The rows for a new tree. There is no secret among them, see [`Auth::has_secret`].
+    /// The rows for a new tree. They contain no token secret; see [`Auth::has_secret`].
     pub(crate) fn into_rows(self) -> impl Iterator<Item = (Key, Vec<u8>)> {
         let Self { is_enabled, revision, users, roles } = self;
-        // Each user and each role has a number of its own, which is no later revision.
+        // Each user and role needs a unique number that does not exceed the auth revision.
         let revision = revision.max(1 + (users.len() + roles.len()) as u64);
         let state = StateRow::without_keys(is_enabled, revision);
         let users = users.into_iter().map(move |user| {
@@ -189,7 +193,7 @@ impl Accounts {
     }
 }
 
-/// A row as a backup has it: without the secret and the token keys.
+/// Strips the token secret and the token keys from a row, for a backup.
 pub(crate) fn without_secret(key: Key, value: &[u8]) -> Vec<u8> {
     match StateRow::decode(value) {
         Ok(row) if key == STATE_ROW => {
@@ -206,7 +210,7 @@ struct Row {
 }
 
 impl User {
-    /// The user as etcd stores it, with the hash of the password.
+    /// The user in etcd's storage format, including the password hash.
     pub(crate) fn message(&self, name: &str) -> authpb::User {
         authpb::User {
             name: name.as_bytes().to_vec().into(),
@@ -218,7 +222,7 @@ impl User {
 }
 
 impl Role {
-    /// The role as etcd stores it.
+    /// The role in etcd's storage format.
     pub(crate) fn message(&self, name: &str) -> authpb::Role {
         let key_permission = self.permissions.iter().cloned().collect();
         authpb::Role { name: name.as_bytes().to_vec().into(), key_permission }
@@ -226,10 +230,10 @@ impl Role {
 }
 
 impl Auth {
-    /// Reads the state from a store.
+    /// Loads the auth state from a store.
     ///
     /// # Errors
-    /// Errors of the store. A row that cannot be read is an error, too.
+    /// A storage error, or a row that cannot be decoded.
     pub fn load(store: &Store) -> Result<Self, Fatal> {
         let mut rows = Vec::new();
         store.scan(AUTH, Key::MIN, &mut |key, value| {
@@ -239,20 +243,20 @@ impl Auth {
         Self::from_rows(rows)
     }
 
-    /// The state that all rows of the table describe, which are in their order.
+    /// Builds the state from all rows of the table, which must be sorted by key.
     pub(crate) fn from_rows(rows: Vec<(Key, Vec<u8>)>) -> Result<Self, Fatal> {
-        let unreadable = |what: &str| Fatal::damaged(format!("{what} is not readable"));
+        let unreadable = |what: &str| Fatal::damaged(format!("cannot decode {what}"));
         let mut rows = rows.into_iter().peekable();
         let Some((_, state)) = rows.next_if(|(key, _)| *key == STATE_ROW) else {
             return Ok(Self::default());
         };
         let state = StateRow::decode(&state[..]).map_err(|_| unreadable("the auth state"))?;
         let token_keys = state.read_token_keys().ok_or_else(|| unreadable("a token key"))?;
-        let secret = state.secret.try_into().map_err(|_| unreadable("the secret for tokens"))?;
-        // The rows come in the order of their numbers and revisions, so the last one counts.
-        let counting = rows.filter(|(key, _)| key.sub <= state.revision);
+        let secret = state.secret.try_into().map_err(|_| unreadable("the token secret"))?;
+        // The rows are sorted by number and revision, so the last row for each number wins.
+        let valid = rows.filter(|(key, _)| key.sub <= state.revision);
         let newest: BTreeMap<_, _> =
-            counting.map(|(key, value)| (key.main, (key.kind, value))).collect();
+            valid.map(|(key, value)| (key.main, (key.kind, value))).collect();
         let mut auth = Self {
             is_enabled: state.is_enabled,
             revision: state.revision,
@@ -293,17 +297,17 @@ impl Auth {
                 let role = Role { number, permissions: key_permission.into() };
                 self.roles.insert_mut(std::str::from_utf8(&name).ok()?.into(), role);
             }
-            GONE => {}
+            DELETED => {}
             _ => return None,
         }
         Some(())
     }
 
-    /// The state after a change, which is in the store, too. If the store has no room, nothing has
-    /// changed.
+    /// Writes a change to the store and returns the new state. Has no effect if the store is out of
+    /// space.
     ///
     /// # Errors
-    /// Errors of the store.
+    /// A storage error.
     pub(crate) fn apply(
         &self,
         store: &mut Store,
@@ -311,7 +315,7 @@ impl Auth {
     ) -> Result<Result<Self, Refused>, Fatal> {
         let (mut next, touched) = match self.changed(change) {
             Ok(changed) => changed,
-            Err(refused) => return Ok(Err(refused)),
+            Err(error) => return Ok(Err(error)),
         };
         let sizes: Vec<_> = touched.iter().map(|touched| next.number_and_len(touched)).collect();
         if sizes.iter().any(|(_, len)| *len > ROW_BYTES_MAX) {
@@ -332,7 +336,7 @@ impl Auth {
         Ok(Ok(next))
     }
 
-    /// As [`Auth::apply`], for a change of the token keys.
+    /// Like [`Auth::apply`], for a change to the token keys.
     pub(crate) fn apply_key_change(
         &self,
         store: &mut Store,
@@ -343,10 +347,10 @@ impl Auth {
         Ok(next)
     }
 
-    /// Writes the rows that wait. Must be called before each checkpoint and export of the store.
+    /// Writes the deferred rows. Must be called before each checkpoint and export of the store.
     ///
     /// # Errors
-    /// Errors of the store. If it has no space, the rows continue to wait.
+    /// A storage error. If the store is out of space, the rows stay deferred.
     pub(crate) fn save(this: &mut Arc<Self>, store: &mut Store) -> Result<(), Fatal> {
         if !this.unsaved.rows.is_empty() {
             let rows = this.unsaved.rows.values().map(|(touched, _)| this.row(touched));
@@ -356,34 +360,36 @@ impl Auth {
         Ok(())
     }
 
-    /// The number and the length of a row, without encoding its roles or permissions.
-    fn number_and_len(&self, touched: &Touched) -> (u64, usize) {
+    /// Computes a row's number and length without encoding its roles or permissions.
+    fn number_and_len(&self, touched: &ChangedRow) -> (u64, usize) {
         match touched {
-            Touched::Gone(number) => (*number, 0),
-            Touched::User(name) => {
+            ChangedRow::Deleted(number) => (*number, 0),
+            ChangedRow::User(name) => {
                 let user = &self.users[name];
                 let bare = User { roles: Set::default(), ..user.clone() }.message(name);
                 let rest = UserRow { user: None, password_since: user.password_since };
                 let message = field_len(bare.encoded_len() + user.roles_encoded_len);
                 (user.number, message + rest.encoded_len())
             }
-            Touched::Role(name) => {
+            ChangedRow::Role(name) => {
                 let role = &self.roles[name];
                 (role.number, field_len(name.len()) + role.permissions.encoded_len())
             }
         }
     }
 
-    fn row(&self, touched: &Touched) -> Row {
+    fn row(&self, touched: &ChangedRow) -> Row {
         let row = match touched {
-            Touched::Gone(number) => Row { number: *number, kind: GONE, value: Vec::new() },
-            Touched::User(name) => {
+            ChangedRow::Deleted(number) => {
+                Row { number: *number, kind: DELETED, value: Vec::new() }
+            }
+            ChangedRow::User(name) => {
                 let user = &self.users[name];
                 let password_since = user.password_since;
                 let row = UserRow { user: Some(user.message(name)), password_since };
                 Row { number: user.number, kind: USER, value: row.encode_to_vec() }
             }
-            Touched::Role(name) => {
+            ChangedRow::Role(name) => {
                 let role = &self.roles[name];
                 let value = role.message(name).encode_to_vec();
                 Row { number: role.number, kind: ROLE, value }
@@ -412,7 +418,7 @@ impl Auth {
             let mut old = Vec::new();
             store.scan(AUTH, Key { main: row.number, sub: 0, kind: 0 }, &mut |key, _| {
                 let is_old =
-                    key.main == row.number && (key.sub < self.revision || key.kind == GONE);
+                    key.main == row.number && (key.sub < self.revision || key.kind == DELETED);
                 old.extend(is_old.then_some(key));
                 key.main == row.number
             })?;

@@ -6,7 +6,7 @@ use revd_mvcc::{Compare, DeleteRange, Op, Put, Range, Store, Txn};
 use revd_sim::{Chance, Replay};
 
 use super::*;
-use crate::entry::{self, Author};
+use crate::command::entry::{self, Author};
 use crate::{Command, RequestId};
 
 type Outcome = Result<(), Refused>;
@@ -33,9 +33,9 @@ fn delete_role(name: &str) -> Change {
     Change::DeleteRole { name: name.to_owned() }
 }
 
-/// Changes that lead to an enabled state in which `root` may do everything, and `ada` what `role`
-/// allows.
-fn beginning() -> Vec<Change> {
+/// Changes that enable authentication with two users: the administrator `root`, and `ada` with the
+/// role `role`.
+fn initial_changes() -> Vec<Change> {
     vec![
         add_user(ROOT),
         grant_role(ROOT, ROOT),
@@ -66,8 +66,8 @@ fn read<'a>(key: &'a str, range_end: &'a str) -> Need<'a> {
 }
 
 #[test]
-fn rule_8_14_touching_permissions_join() {
-    let mut changes = beginning();
+fn rule_8_14_adjacent_permissions_are_merged() {
+    let mut changes = initial_changes();
     changes.push(grant("role", permission(Type::Read, "a", "c")));
     changes.push(grant("role", permission(Type::Readwrite, "c", "e")));
     changes.push(grant("role", permission(Type::Write, "e", "g")));
@@ -82,8 +82,8 @@ fn rule_8_14_touching_permissions_join() {
 }
 
 #[test]
-fn rule_15_11_all_keys_need_a_permission_from_the_first_key_on() {
-    let auth = Auth::default().after_all(&beginning());
+fn rule_15_11_reading_all_keys_needs_a_permission_that_starts_at_the_first_key() {
+    let auth = Auth::default().after_all(&initial_changes());
     let from = |key| auth.after(&grant("role", permission(Type::Read, key, "\0"))).unwrap();
     assert_eq!(from("\0").allows("ada", &read("\0", "\0")), Ok(()));
     assert_eq!(from("a").allows("ada", &read("\0", "\0")), Err(Refused::Denied));
@@ -91,13 +91,13 @@ fn rule_15_11_all_keys_need_a_permission_from_the_first_key_on() {
 }
 
 #[test]
-fn rule_8_1_only_changes_raise_the_revision() {
+fn rule_8_1_only_changes_increment_the_auth_revision() {
     let steps = [
         (add_user("ada"), 2),
         (Change::AddRole { name: "role".into() }, 3),
         (grant_role("ada", "role"), 4),
         (grant_role("ada", "role"), 4),
-        // Rule 15.9: these count although nothing is different.
+        // As in etcd, these increment the revision although they change nothing.
         (grant("role", permission(Type::Read, "a", "")), 5),
         (grant("role", permission(Type::Read, "a", "")), 6),
         (Change::SetPassword { name: "ada".into(), hash: PasswordHash("$2a$".into()) }, 7),
@@ -115,11 +115,11 @@ fn rule_8_1_only_changes_raise_the_revision() {
         auth = auth.after(change).unwrap();
         assert_eq!(auth.revision(), *revision, "{change:?}");
     }
-    assert_eq!(auth.secret(), &Secret([1; 32]), "a second time turns nothing on");
+    assert_eq!(auth.secret(), &Secret([1; 32]), "enabling again keeps the secret");
 }
 
 #[test]
-fn users_from_elsewhere_get_the_secret_that_they_lack() {
+fn enabling_auth_again_supplies_a_missing_secret() {
     let enable = |byte| Change::Enable { secret: Secret([byte; 32]) };
     let auth = Auth::default().after_all(&[add_user(ROOT), grant_role(ROOT, ROOT), enable(0)]);
     assert!(auth.is_enabled() && !auth.has_secret());
@@ -128,12 +128,12 @@ fn users_from_elsewhere_get_the_secret_that_they_lack() {
 }
 
 #[test]
-fn changes_are_refused_in_the_words_of_etcd() {
+fn invalid_changes_are_rejected_as_in_etcd() {
     let named = |name: &str| name.to_owned();
-    let auth = Auth::default().after_all(&beginning());
+    let auth = Auth::default().after_all(&initial_changes());
     let off = auth.after(&Change::Disable).unwrap();
     let long = "x".repeat(NAME_BYTES_MAX + 1);
-    for (change, refused) in [
+    for (change, error) in [
         (add_user("ada"), Refused::UserExists),
         (add_user(""), Refused::NamelessUser),
         (add_user(&long), Refused::TooLarge),
@@ -146,10 +146,10 @@ fn changes_are_refused_in_the_words_of_etcd() {
         (grant("role", permission(Type::Read, "b", "a")), Refused::Invalid),
         (delete_role("none"), Refused::RoleNotFound),
     ] {
-        assert_eq!(auth.after(&change).err(), Some(refused), "{change:?}");
-        assert_eq!(off.after(&change).err(), Some(refused), "{change:?}");
+        assert_eq!(auth.after(&change).err(), Some(error), "{change:?}");
+        assert_eq!(off.after(&change).err(), Some(error), "{change:?}");
     }
-    // Rule 8.17: these are refused only as long as they would lock out everybody.
+    // These are rejected only while they would lock out every administrator.
     for (change, then) in [
         (Change::DeleteUser { name: named(ROOT) }, Ok(())),
         (Change::RevokeRole { user: named(ROOT), role: named(ROOT) }, Ok(())),
@@ -164,22 +164,22 @@ fn changes_are_refused_in_the_words_of_etcd() {
 }
 
 #[test]
-fn rule_8_16_a_deleted_role_is_taken_from_its_users() {
-    let mut changes = beginning();
+fn rule_8_16_a_deleted_role_is_revoked_from_its_users() {
+    let mut changes = initial_changes();
     changes.push(grant("role", permission(Type::Read, "a", "")));
     let auth = Auth::default().after_all(&changes);
     assert_eq!(auth.allows("ada", &read("a", "")), Ok(()));
     let after = auth.after(&delete_role("role")).unwrap();
     assert_eq!(after.user("ada").unwrap().roles().count(), 0);
     assert_eq!(after.allows("ada", &read("a", "")), Err(Refused::Denied));
-    // A role of the same name is another one.
+    // A new role with the same name does not get the old permissions.
     let after = after.after(&Change::AddRole { name: "role".into() }).unwrap();
     assert_eq!(after.role("role").unwrap().permissions(), []);
 }
 
 #[test]
-fn callers_are_judged_by_who_they_are() {
-    let auth = Auth::default().after_all(&beginning());
+fn callers_are_authorized_by_identity() {
+    let auth = Auth::default().after_all(&initial_changes());
     let put = Put { key: "a".into(), ..Put::default() };
     let old = Caller::User { name: "ada".into(), auth_revision: auth.revision() - 1 };
     for (caller, identity, admin, keys) in [
@@ -189,25 +189,25 @@ fn callers_are_judged_by_who_they_are() {
         (auth.user_now("ada"), true, Some(Refused::Denied), Some(Refused::Denied)),
         (auth.user_now("bob"), true, Some(Refused::UserNotFound), Some(Refused::Denied)),
         (auth.user_now(""), true, Some(Refused::Anonymous), Some(Refused::Denied)),
-        // Rule 16.6: only keys ask for the newest revision.
+        // Only key permission checks require the latest auth revision.
         (old, true, Some(Refused::Denied), Some(Refused::OldRevision)),
     ] {
         assert_eq!(auth.check_identity(&caller).is_ok(), identity, "{caller:?}");
         assert_eq!(auth.check_admin(&caller).err(), admin, "{caller:?}");
         assert_eq!(auth.check(&caller, &put, &()).unwrap().err(), keys, "{caller:?}");
-        // Who needs nothing may be anybody.
+        // A request that accesses no keys needs no user.
         assert_eq!(auth.check(&caller, &Txn::default(), &()).unwrap(), Ok(()));
         let off = auth.after(&Change::Disable).unwrap();
         assert_eq!(off.check(&caller, &put, &()).unwrap(), Ok(()));
     }
 }
 
-/// Draws requests and permissions over a few keys, so that their borders often meet.
-struct Draw(Chance);
+/// Generates requests and permissions over a few keys, so that range boundaries often coincide.
+struct Generator(Chance);
 
 const KEYS: [&str; 9] = ["a", "a\0", "ab", "b", "b\0", "c", "ca", "d", "leased"];
 
-impl Draw {
+impl Generator {
     fn interval(&mut self) -> (Bytes, Bytes) {
         let ends = ["", "", "\0", "a\0", "b", "b\0", "c", "d", "e"];
         (self.0.pick(&KEYS).into(), self.0.pick(&ends).into())
@@ -237,8 +237,8 @@ impl Draw {
     }
 
     fn txn(&mut self, depth: usize) -> Txn {
-        let compare = |draw: &mut Self| {
-            let (key, range_end) = draw.interval();
+        let compare = |generator: &mut Self| {
+            let (key, range_end) = generator.interval();
             Compare { key, range_end, ..Compare::default() }
         };
         Txn {
@@ -249,8 +249,8 @@ impl Draw {
     }
 }
 
-/// Whether permissions cover an interval, the long way: if a key of it is not covered, then the
-/// first such key is the first of the interval, or the end of a permission.
+/// Reference implementation of range coverage. The first uncovered key, if there is one, is either
+/// the start of the range or the end of a permission.
 fn covers(granted: &[Permission], other: Type, key: &[u8], range_end: &[u8]) -> bool {
     let end = |key: &[u8], range_end: &[u8]| match range_end {
         b"\0" => None,
@@ -276,11 +276,11 @@ fn covers(granted: &[Permission], other: Type, key: &[u8], range_end: &[u8]) -> 
         })
 }
 
-/// Rule 16.4, and the advisories about nested operations: a transaction is allowed exactly if each
-/// of its parts is allowed alone. Each part is judged the long way.
+/// Guards against the permission bypasses through nested operations that etcd's security advisories
+/// describe. Each operation is checked with the reference implementation.
 #[test]
 fn a_transaction_is_allowed_exactly_if_each_of_its_operations_is() {
-    fn alone(auth: &Auth, granted: &[Permission], op: &Op) -> bool {
+    fn is_allowed(auth: &Auth, granted: &[Permission], op: &Op) -> bool {
         let may = |of, key: &Bytes, end: &Bytes| covers(granted, of, key, end);
         let none = Bytes::new();
         let allowed = match op {
@@ -296,7 +296,11 @@ fn a_transaction_is_allowed_exactly_if_each_of_its_operations_is() {
             }
             Op::Txn(txn) => {
                 txn.compare.iter().all(|compare| may(Type::Read, &compare.key, &compare.range_end))
-                    && txn.success.iter().chain(&txn.failure).all(|op| alone(auth, granted, op))
+                    && txn
+                        .success
+                        .iter()
+                        .chain(&txn.failure)
+                        .all(|op| is_allowed(auth, granted, op))
             }
             Op::Empty => true,
         };
@@ -305,13 +309,13 @@ fn a_transaction_is_allowed_exactly_if_each_of_its_operations_is() {
     }
     let mut allowed = 0;
     for seed in 0..5_000 {
-        let (_replay, mut draw) = (Replay(seed), Draw(Chance::new(seed)));
-        let mut changes = beginning();
-        let count = draw.0.below(8);
-        changes.extend((0..count).map(|_| grant("role", draw.permission())));
+        let (_replay, mut generator) = (Replay(seed), Generator(Chance::new(seed)));
+        let mut changes = initial_changes();
+        let count = generator.0.below(8);
+        changes.extend((0..count).map(|_| grant("role", generator.permission())));
         let auth = Auth::default().after_all(&changes);
-        let txn = Op::Txn(draw.txn(2));
-        allowed += usize::from(alone(&auth, auth.role("role").unwrap().permissions(), &txn));
+        let txn = Op::Txn(generator.txn(2));
+        allowed += usize::from(is_allowed(&auth, auth.role("role").unwrap().permissions(), &txn));
     }
     assert!((500..4_500).contains(&allowed), "{allowed} of 5,000 were allowed");
 }
@@ -323,8 +327,8 @@ fn store(disk: &Sim) -> Store {
     Store::create(Arc::new(disk.clone()), Path::new("tree"), options, &[]).unwrap()
 }
 
-/// What matters of a state.
-fn facts(auth: &Auth) -> String {
+/// The parts of the state that must survive a reload.
+fn summary(auth: &Auth) -> String {
     let users = auth.users.iter().map(|(name, user)| {
         (user.message(name), user.hash.0.clone(), user.number, user.password_since)
     });
@@ -335,11 +339,11 @@ fn facts(auth: &Auth) -> String {
 }
 
 #[test]
-fn a_state_is_loaded_as_it_was_changed() {
+fn the_loaded_state_matches_after_every_change() {
     let mut store = store(&Sim::new(1));
     let mut auth = Auth::load(&store).unwrap();
     assert!(auth.is_untouched());
-    let mut changes = beginning();
+    let mut changes = initial_changes();
     changes.extend([
         grant("role", permission(Type::Read, "a", "c")),
         grant("role", permission(Type::Write, "a", "")),
@@ -352,7 +356,7 @@ fn a_state_is_loaded_as_it_was_changed() {
     ]);
     for change in &changes {
         auth = auth.apply(&mut store, change).unwrap().unwrap();
-        assert_eq!(facts(&Auth::load(&store).unwrap()), facts(&auth), "{change:?}");
+        assert_eq!(summary(&Auth::load(&store).unwrap()), summary(&auth), "{change:?}");
     }
     let mut rows = 0;
     store
@@ -365,16 +369,16 @@ fn a_state_is_loaded_as_it_was_changed() {
 }
 
 #[test]
-fn a_change_that_finds_no_room_has_not_happened() {
+fn a_change_has_no_effect_on_a_full_disk() {
     let disk = Sim::new(1);
     let mut store = store(&disk);
     let mut auth = Auth::default();
-    for change in &beginning() {
+    for change in &initial_changes() {
         auth = auth.apply(&mut store, change).unwrap().unwrap();
     }
     disk.set_capacity(disk.allocated());
     let mut failed = 0;
-    // Each change has a little less room than the one before.
+    // Each change has a little less space than the previous one.
     for number in 0..100_000_u64 {
         let name = format!("{number}{}", "x".repeat(900));
         match auth.apply(&mut store, &add_user(&name)) {
@@ -385,7 +389,7 @@ fn a_change_that_finds_no_room_has_not_happened() {
             }
         }
         if failed > 0 {
-            assert_eq!(facts(&Auth::load(&store).unwrap()), facts(&auth), "as a restart finds it");
+            assert_eq!(summary(&Auth::load(&store).unwrap()), summary(&auth), "after a reload");
         }
         if failed == 3 {
             return;
@@ -395,8 +399,8 @@ fn a_change_that_finds_no_room_has_not_happened() {
 }
 
 #[test]
-fn changes_are_decoded_as_they_were_encoded_and_show_no_secrets() {
-    let mut changes = beginning();
+fn changes_round_trip_and_debug_output_hides_secrets() {
+    let mut changes = initial_changes();
     changes.extend([
         Change::DeleteUser { name: "a".into() },
         Change::SetPassword { name: "a".into(), hash: PasswordHash("$2a$".into()) },
@@ -418,23 +422,23 @@ fn changes_are_decoded_as_they_were_encoded_and_show_no_secrets() {
 #[test]
 fn cached_grants_equal_those_that_are_computed_from_scratch() {
     for seed in 0..60 {
-        let (_replay, mut draw) = (Replay(seed), Draw(Chance::new(seed)));
-        let mut auth = Auth::default().after_all(&beginning());
+        let (_replay, mut generator) = (Replay(seed), Generator(Chance::new(seed)));
+        let mut auth = Auth::default().after_all(&initial_changes());
         for _ in 0..120 {
-            let role = draw.0.pick(&["role", "second"]).to_owned();
-            let Permission { key, range_end, .. } = draw.permission();
-            let change = match draw.0.below(16) {
+            let role = generator.0.pick(&["role", "second"]).to_owned();
+            let Permission { key, range_end, .. } = generator.permission();
+            let change = match generator.0.below(16) {
                 0 => delete_role(&role),
                 1 | 2 => Change::AddRole { name: role },
                 3 | 4 => grant_role("ada", &role),
                 5 => Change::RevokeRole { user: "ada".into(), role },
                 6..=9 => Change::Revoke { role, key, range_end },
-                _ => grant(&role, draw.permission()),
+                _ => grant(&role, generator.permission()),
             };
             auth = auth.after(&change).unwrap_or(auth);
-            if draw.0.permille(400) {
+            if generator.0.permille(400) {
                 let fresh = Auth { grant_cache: GrantCache::default(), ..auth.clone() };
-                for op in (0..8).map(|_| draw.op(0)) {
+                for op in (0..8).map(|_| generator.op(0)) {
                     assert_eq!(auth.allows("ada", &op), fresh.allows("ada", &op), "{op:?}");
                 }
             }
@@ -443,8 +447,8 @@ fn cached_grants_equal_those_that_are_computed_from_scratch() {
 }
 
 #[test]
-fn a_revocation_counts_after_it_has_left_the_journal() {
-    let mut auth = Auth::default().after_all(&beginning());
+fn a_revocation_stays_effective_after_it_has_left_the_journal() {
+    let mut auth = Auth::default().after_all(&initial_changes());
     auth = auth.after(&grant("role", permission(Type::Read, "a", ""))).unwrap();
     assert_eq!(auth.allows("ada", &read("a", "")), Ok(()));
     let revoke = Change::Revoke { role: "role".into(), key: "a".into(), range_end: Bytes::new() };
@@ -460,7 +464,7 @@ fn a_revocation_counts_after_it_has_left_the_journal() {
 
 #[test]
 fn resumed_checks_of_a_lease_equal_those_that_read_all_of_its_keys() {
-    let mut changes = beginning();
+    let mut changes = initial_changes();
     changes.push(grant("role", permission(Type::Readwrite, "a", "b")));
     changes.push(grant("role", permission(Type::Read, "b", "c")));
     let (auth, mut store) = (Auth::default().after_all(&changes), store(&Sim::new(1)));
@@ -502,7 +506,7 @@ fn long_rows_reach_the_tree_when_they_are_saved() {
     let mut store = store(&Sim::new(1));
     let mut auth = Arc::new(Auth::default());
     let long = |number: u64| format!("{number}{}", "x".repeat(300));
-    let mut changes = beginning();
+    let mut changes = initial_changes();
     for number in 0..12 {
         changes.push(Change::AddRole { name: long(number) });
         changes.push(grant_role("ada", &long(number)));
@@ -516,9 +520,9 @@ fn long_rows_reach_the_tree_when_they_are_saved() {
         for change in some {
             auth = Arc::new(auth.apply(&mut store, change).unwrap().unwrap());
         }
-        outdated += usize::from(facts(&Auth::load(&store).unwrap()) != facts(&auth));
+        outdated += usize::from(summary(&Auth::load(&store).unwrap()) != summary(&auth));
         Auth::save(&mut auth, &mut store).unwrap();
-        assert_eq!(facts(&Auth::load(&store).unwrap()), facts(&auth));
+        assert_eq!(summary(&Auth::load(&store).unwrap()), summary(&auth));
     }
     assert!(outdated > 3, "only {outdated} saves had rows to write");
 }
@@ -533,7 +537,7 @@ fn register(number: u64) -> KeyChange {
 fn key_changes_survive_the_log_and_the_tree_but_not_a_backup() {
     let mut store = store(&Sim::new(1));
     let mut auth = Auth::default();
-    for change in &beginning() {
+    for change in &initial_changes() {
         auth = auth.apply(&mut store, change).unwrap().unwrap();
     }
     let (revision, KeyChange::Register(first)) = (auth.revision(), register(1)) else { panic!() };
@@ -563,7 +567,7 @@ fn key_changes_survive_the_log_and_the_tree_but_not_a_backup() {
 
 #[test]
 fn the_oldest_of_256_keys_is_replaced_by_the_next_one() {
-    let auth = Auth::default().after_all(&beginning());
+    let auth = Auth::default().after_all(&initial_changes());
     let auth = (0..=256).fold(auth, |auth, number| auth.after_key_change(&register(number)));
     let keys = auth.token_keys().iter().map(|key| KeyChange::Register(*key));
     assert!(keys.eq((1..=256).map(register)));
@@ -571,7 +575,7 @@ fn the_oldest_of_256_keys_is_replaced_by_the_next_one() {
 
 #[test]
 fn a_secret_from_a_member_without_key_support_ends_the_use_of_keys() {
-    let auth = Auth::default().after_all(&beginning()).after_key_change(&KeyChange::Rotate);
+    let auth = Auth::default().after_all(&initial_changes()).after_key_change(&KeyChange::Rotate);
     let auth = auth.after_key_change(&register(1));
     let enable = |byte| auth.after(&Change::Enable { secret: Secret([byte; 32]) }).unwrap();
     assert_eq!(enable(0).token_keys(), auth.token_keys());

@@ -1,11 +1,14 @@
-//! The public keys with which members verify each other's tokens.
+//! The public keys with which members verify each other's auth tokens.
 //!
-//! Private keys exist only in the memory of the member that signs, so nothing in a data directory,
-//! a snapshot or the Raft log is enough to make a token.
+//! Private keys exist only in the memory of the signing member, so a data directory, a snapshot or
+//! the Raft log is not enough to forge a token.
 //!
-//! A [`KeyChange`] is proposed as a [`Command::LeaseCheckpoint`] for term 0. No leader has that
-//! term, so a release without token keys applies the entry as a no-op, with the same outcome and
-//! state hash, and can still replay the log after a rollback. The pairs of the checkpoint are:
+//! For compatibility, a [`KeyChange`] is proposed as an existing command: a
+//! [`Command::LeaseCheckpoint`] for term 0. A lease checkpoint takes effect only in the term that
+//! it names, and no leader has term 0. So a release without token keys applies the entry as a
+//! no-op, with the same outcome and state hash, and can still replay the log after a rollback. The
+//! change is encoded in that command's list of integer pairs, which normally holds (lease ID,
+//! remaining TTL):
 //!
 //! | change | first pair | further pairs |
 //! |---|---|---|
@@ -31,16 +34,16 @@ pub(crate) const KEY_CHANGE_TERM: u64 = 0;
 pub struct TokenKey {
     /// The Ed25519 public key.
     pub public: [u8; 32],
-    /// The member that has the private key.
+    /// The member that holds the private key.
     pub member: u64,
-    /// When the key was made, by the wall clock of `member`. Only that member may interpret it.
+    /// The creation time on the wall clock of `member`. Only that member may interpret it.
     pub created_unix_ms: u64,
-    /// The age at which no unused token of this key is valid any more.
+    /// The key age after which all of its unused tokens have expired.
     pub lifetime_ms: u64,
 }
 
 impl TokenKey {
-    /// A key with these fields.
+    /// Creates a key from its fields.
     #[must_use]
     pub const fn new(
         public: [u8; 32],
@@ -68,7 +71,7 @@ impl TokenKeys {
         self.is_in_use
     }
 
-    /// A number that rises whenever all tokens are revoked.
+    /// A counter that is incremented whenever all tokens are revoked.
     #[must_use]
     pub const fn epoch(&self) -> u64 {
         self.epoch
@@ -86,12 +89,12 @@ impl TokenKeys {
     }
 }
 
-/// A change of the [`TokenKeys`]. It has no effect while authentication is off, and never changes
-/// the auth revision.
+/// A change to the [`TokenKeys`]. It has no effect while authentication is disabled, and never
+/// changes the auth revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyChange {
-    /// Adds a key. The first one must wait until all members support token keys.
+    /// Adds a key. The first key must not be registered until all members support token keys.
     Register(TokenKey),
     /// Removes a public key whose lifetime is over. Tokens that are in use stay valid.
     Expire([u8; 32]),
@@ -121,7 +124,7 @@ impl From<KeyChange> for Command {
 }
 
 impl KeyChange {
-    /// Decodes the pairs of a lease checkpoint; `None` if they are no change of this release.
+    /// Decodes the pairs of a lease checkpoint; `None` if this release does not know the change.
     pub(crate) fn decode(pairs: &[(i64, i64)]) -> Option<Self> {
         let key = |(a, b), (c, d)| {
             let words: [i64; 4] = [a, b, c, d];
@@ -146,13 +149,13 @@ impl KeyChange {
 }
 
 impl Auth {
-    /// The public keys for tokens.
+    /// The public keys for verifying tokens.
     #[must_use]
     pub const fn token_keys(&self) -> &TokenKeys {
         &self.token_keys
     }
 
-    /// The state after a change of the token keys.
+    /// Returns the state after a change to the token keys.
     #[must_use]
     pub fn after_key_change(&self, change: &KeyChange) -> Self {
         let mut next = self.clone();

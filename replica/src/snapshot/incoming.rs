@@ -1,10 +1,10 @@
-//! Receives a snapshot.
+//! The receiving side of a snapshot transfer.
 
 use revd_mvcc::{Import, ImportError, Imported, SnapshotPosition};
 use revd_raft::{Body, Message, NodeId, Position, Term};
 
 use super::{Claim, TreeFile};
-use crate::note::{Note, NoteError, Origin};
+use crate::state::checkpoint_meta::{CheckpointMeta, CheckpointMetaError, Origin};
 
 /// Why a snapshot could not be received.
 #[derive(Debug, thiserror::Error)]
@@ -13,16 +13,15 @@ pub enum ReceiveError {
     /// Another snapshot is being received or waits to be installed.
     #[error("another snapshot is being received or installed")]
     Busy,
-    /// The stream is invalid, or the file for the snapshot failed.
+    /// The stream is invalid, or the snapshot file could not be written.
     #[error(transparent)]
     Import(#[from] ImportError),
-    /// The stream is complete, but its note, which has the position in the log, is invalid.
-    #[error("the snapshot has no valid position in the log: {0}")]
-    Note(#[from] NoteError),
+    /// The stream is complete, but its checkpoint metadata is invalid.
+    #[error("the received snapshot is invalid: {0}")]
+    Note(#[from] CheckpointMetaError),
 }
 
-/// A snapshot that is being received into a file beside the tree. All methods may block on the
-/// disk.
+/// A snapshot being received into a file next to the tree. All methods may block on disk I/O.
 #[derive(Debug)]
 pub struct Incoming {
     import: Import,
@@ -30,11 +29,11 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Starts to receive a snapshot, and deletes the remains of an earlier one.
+    /// Starts receiving a snapshot, and deletes any leftovers of an earlier one.
     ///
     /// # Errors
-    /// [`ReceiveError::Busy`] while another snapshot is being received or installed. An error of
-    /// the disk if the file cannot be created.
+    /// [`ReceiveError::Busy`] while another snapshot is being received or installed, or an I/O
+    /// error if the file cannot be created.
     pub fn begin(file: &TreeFile) -> Result<Self, ReceiveError> {
         let claim = file.claim().ok_or(ReceiveError::Busy)?;
         let TreeFile { disk, path, options, .. } = file.clone();
@@ -42,25 +41,25 @@ impl Incoming {
         Ok(Self { import: Import::begin(disk, &path, options)?, claim })
     }
 
-    /// Deletes the remains of an interrupted reception.
+    /// Deletes the leftovers of an interrupted transfer.
     ///
     /// # Errors
-    /// As [`Incoming::begin`].
+    /// See [`Incoming::begin`].
     pub fn clear(file: &TreeFile) -> Result<(), ReceiveError> {
         let _claim = file.claim().ok_or(ReceiveError::Busy)?;
         Ok(Import::clear(&*file.disk, &file.path)?)
     }
 
-    /// The position from which the sender can continue; `None` if it must start from the beginning.
+    /// The position from which the sender can resume; `None` if it must start from the beginning.
     pub fn position(&self) -> Option<SnapshotPosition> {
         self.import.position()
     }
 
-    /// Takes the next chunk, which must follow the last one.
+    /// Writes the next chunk, which must directly follow the previous one.
     ///
     /// # Errors
-    /// [`ImportError::Chunk`]: the chunk was refused, and the right one may follow. After any other
-    /// error the reception has failed.
+    /// [`ImportError::Chunk`]: the chunk was rejected, and the correct one may still be pushed.
+    /// After any other error the transfer has failed.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), ImportError> {
         self.import.push(chunk)
     }
@@ -70,15 +69,15 @@ impl Incoming {
         self.import.is_complete()
     }
 
-    /// Makes the snapshot durable, still in a file beside the tree.
+    /// Makes the snapshot durable, still in a file next to the tree.
     ///
     /// # Errors
-    /// [`ReceiveError`], also if the last chunk has not arrived.
+    /// [`ReceiveError`], including when the last chunk has not arrived.
     pub fn finish(self) -> Result<Received, ReceiveError> {
-        let note = Note::decode(self.import.note().unwrap_or_default())?;
-        let note = Note { origin: Origin::Installed, ..note };
-        let imported = self.import.finish(&note.encode())?;
-        Ok(Received { imported, note, claim: self.claim })
+        let meta = CheckpointMeta::decode(self.import.note().unwrap_or_default())?;
+        let meta = CheckpointMeta { origin: Origin::Installed, ..meta };
+        let imported = self.import.finish(&meta.encode())?;
+        Ok(Received { imported, meta, claim: self.claim })
     }
 }
 
@@ -87,19 +86,19 @@ impl Incoming {
 #[must_use = "the snapshot is not installed yet"]
 pub struct Received {
     pub(super) imported: Imported,
-    pub(super) note: Note,
+    pub(super) meta: CheckpointMeta,
     pub(super) claim: Claim,
 }
 
 impl Received {
-    /// The last entry whose effects the snapshot holds.
+    /// The last entry included in the snapshot.
     pub fn position(&self) -> Position {
-        self.note.applied
+        self.meta.applied
     }
 
-    /// The message that tells consensus about the snapshot, as if `from` had sent it in `term`.
+    /// The Raft message that announces the snapshot, as if `from` had sent it in `term`.
     pub fn message(&self, from: NodeId, to: NodeId, term: Term) -> Message {
-        let (position, configuration) = (self.note.applied, self.note.configuration.clone());
+        let (position, configuration) = (self.meta.applied, self.meta.configuration.clone());
         Message { from, to, term, body: Body::Snapshot { position, configuration } }
     }
 }

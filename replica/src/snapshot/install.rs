@@ -1,4 +1,4 @@
-//! Installs a received snapshot in place of the tree and the log.
+//! Installs a received snapshot, replacing the database file and the WAL.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use revd_raft::Position;
 
 use super::{Received, TreeFile};
 use crate::error::Fatal;
-use crate::log_store::LogStore;
-use crate::note::Note;
+use crate::raft_log::store::LogStore;
+use crate::state::checkpoint_meta::CheckpointMeta;
 
-/// Installs a snapshot and opens it. The time grows with the number of keys.
+/// Installs and opens a snapshot. The run time grows with the number of keys.
 #[derive(Debug)]
 pub struct InstallJob {
     pub(crate) received: Received,
@@ -22,30 +22,29 @@ pub struct InstallJob {
 #[derive(Debug)]
 pub struct Installation {
     pub(crate) store: Store,
-    pub(crate) note: Note,
+    pub(crate) meta: CheckpointMeta,
 }
 
 /// The result of an installation.
 #[derive(Debug)]
 pub struct Installed {
-    /// The position of the snapshot in the log, for
-    /// [`Consensus::installed`](crate::Consensus::installed).
+    /// The snapshot's log position, for [`Consensus::installed`](crate::Consensus::installed).
     pub position: Position,
     /// The leases in the snapshot, for [`Lessor::replace`](crate::Lessor::replace).
     pub leases: Vec<(i64, Lease)>,
-    /// The old state. The time to drop it grows with the number of keys.
+    /// The old state. Dropping it takes time that grows with the number of keys.
     pub retired: Retired,
 }
 
 impl InstallJob {
-    /// Renames the file, empties the log, opens the store. Each step is durable before the next.
+    /// Renames the file, empties the WAL and opens the store. Each step is durable before the next.
     pub(crate) fn run(self) -> Result<Installation, Fatal> {
-        let Self { received: Received { imported, note, claim }, file, log } = self;
+        let Self { received: Received { imported, meta, claim }, file, log } = self;
         imported.install()?;
         drop(claim);
-        log.wal().reset(note.applied.index.0 + 1)?;
+        log.wal().reset(meta.applied.index.0 + 1)?;
         let TreeFile { disk, path, options, .. } = file;
         let (store, _) = Store::open(disk, &path, options).map_err(Box::<OpenError>::from)?;
-        Ok(Installation { store, note })
+        Ok(Installation { store, meta })
     }
 }

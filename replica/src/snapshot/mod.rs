@@ -1,29 +1,30 @@
-//! Snapshots: the whole state of a member, sent to a member that needs entries no longer in the
-//! log.
+//! Raft snapshots: a member's whole state, streamed to a follower that needs entries which are no
+//! longer in the log.
 //!
 //! ```text
-//!  the leader                                    the one that is behind
+//!  the leader                                    the lagging follower
 //!
 //!  Machine::export ─► Outgoing ── chunks ─► Incoming ─► Received
-//!                        │                                 │ Received::message
-//!     Consensus::sent ◄──┘                                 ▼
-//!                                       Consensus::step ─► Output::install
-//!                                                          │
-//!                      Machine::install ─► InstallJob ─► Machine::installed
-//!                                                          │
-//!                                                 Consensus::installed
+//!                      │                                 │ Received::message
+//!   Consensus::sent ◄──┘                                 ▼
+//!                                     Consensus::step ─► Output::install
+//!                                                        │
+//!                    Machine::install ─► InstallJob ─► Machine::installed
+//!                                                        │
+//!                                               Consensus::installed
 //! ```
 //!
-//! The stream is made by [`revd_mvcc::Export`]. Its note is a [`Note`](crate::Note), with the
-//! position in the log and the configuration. The driver moves the chunks with [`Outgoing`] and
-//! [`Incoming`], on any thread, while consensus and the machine continue.
+//! [`revd_mvcc::Export`] produces the stream, which includes a
+//! [`CheckpointMeta`](crate::CheckpointMeta) with the log position and the configuration. The
+//! caller transfers the chunks with [`Outgoing`] and [`Incoming`], on any thread, while consensus
+//! and the state machine keep running.
 //!
-//! A received snapshot is durable and verified, in a file beside the tree, before consensus hears
-//! of it. It replaces tree and log in three steps, each durable before the next: the file is
-//! renamed, the folder is synced, and the log is emptied, to continue behind the snapshot. After a
-//! crash between these steps, the new tree stands beside the old log, and
-//! [`recover`](crate::recover) finishes the installation. The next start deletes the remains of an
-//! unfinished reception.
+//! A received snapshot is verified and durable, in a file next to the database file, before Raft
+//! learns of it. It replaces the database file and the WAL in three steps, each durable before the
+//! next: the file is renamed, the directory is synced, and the WAL is reset to start after the
+//! snapshot. A crash between these steps leaves the new database file with the old WAL, and
+//! [`recover`](crate::recover) completes the installation. Leftovers of an unfinished transfer are
+//! deleted at the next start.
 
 mod incoming;
 mod install;
@@ -39,7 +40,7 @@ pub use incoming::{Incoming, ReceiveError, Received};
 pub use install::{InstallJob, Installation, Installed};
 pub use outgoing::{Outgoing, Start};
 
-/// The location of a member's tree, and the options to open it. All clones name the same file.
+/// The location of a member's tree, and the options to open it. All clones refer to the same file.
 #[derive(Clone, Debug)]
 pub struct TreeFile {
     pub(crate) disk: Arc<dyn Disk>,
@@ -48,7 +49,7 @@ pub struct TreeFile {
     is_claimed: Arc<AtomicBool>,
 }
 
-/// The exclusive right to the one file beside the tree, from the first chunk until it is installed.
+/// Exclusive use of the file for incoming snapshots, from the first chunk until installation.
 #[derive(Debug)]
 struct Claim(Arc<AtomicBool>);
 

@@ -1,4 +1,4 @@
-//! Sends a snapshot.
+//! The sending side of a snapshot transfer.
 
 use revd_mvcc::{Export, ExportError, SnapshotPosition};
 use revd_raft::{NodeId, Position, SnapshotRequest, Term};
@@ -8,14 +8,14 @@ use revd_raft::{NodeId, Position, SnapshotRequest, Term};
 /// While this value exists, compaction removes nothing that is still to be sent. Report the end of
 /// the transfer with [`Consensus::sent`](crate::Consensus::sent).
 #[derive(Debug)]
-#[must_use = "compaction waits until this is dropped"]
+#[must_use = "this value blocks compaction until it is dropped"]
 pub struct Outgoing {
     export: Export,
     to: NodeId,
     term: Term,
     position: Position,
     bytes: u64,
-    has_begun: bool,
+    has_started: bool,
 }
 
 impl Outgoing {
@@ -26,7 +26,7 @@ impl Outgoing {
         bytes: u64,
     ) -> Self {
         let SnapshotRequest { to, term, .. } = *request;
-        Self { export, to, term, position, bytes, has_begun: false }
+        Self { export, to, term, position, bytes, has_started: false }
     }
 
     /// The member that receives the snapshot.
@@ -39,12 +39,12 @@ impl Outgoing {
         self.term
     }
 
-    /// The last entry whose effects the snapshot holds.
+    /// The last entry included in the snapshot.
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// The approximate size in bytes, as the tree counts them.
+    /// The approximate size: the bytes in use in the tree.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -55,26 +55,26 @@ impl Outgoing {
     /// [`ExportError::Released`] if the sending machine has itself installed another snapshot.
     /// [`ExportError::Fatal`] if the tree cannot be read.
     pub fn next_chunk(&mut self, budget: usize) -> Result<Option<Vec<u8>>, ExportError> {
-        self.has_begun = true;
+        self.has_started = true;
         self.export.next_chunk(budget)
     }
 
-    /// Continues from the receiver's position, also after a broken connection. `at` is `None` if
-    /// the receiver has nothing. Returns `None` if that is impossible, because the receiver has
-    /// lost chunks that were already sent. It then needs another snapshot.
+    /// Resumes from the receiver's position, for example after a broken connection. `at` is `None`
+    /// if the receiver has nothing. Returns `None` if the receiver has lost chunks that were
+    /// already sent; it then needs a new snapshot.
     pub fn resume(&mut self, at: Option<&SnapshotPosition>) -> Option<Start> {
         if at.is_some_and(|at| self.export.resume(at).is_ok()) {
-            self.has_begun = true;
+            self.has_started = true;
             return Some(Start::There);
         }
-        (!self.has_begun).then_some(Start::Anew)
+        (!self.has_started).then_some(Start::Anew)
     }
 }
 
-/// Where the next chunk belongs.
+/// Where the transfer continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At the beginning of a new reception.
+    /// At the beginning, as a new transfer.
     Anew,
     /// At the receiver's position.
     There,

@@ -1,7 +1,7 @@
-//! Changes of nodes: what clients can ask for, and what it does.
+//! The write operations of the v2 API, and their semantics.
 //!
-//! A change is worked out on the state as it is, and gives a [`Plan`]. So it can be written to the
-//! tree before anything in memory has changed.
+//! A change is first evaluated against the current state to produce a [`Plan`], so that the change
+//! can be written to the database before anything changes in memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,141 +10,141 @@ use bytes::Bytes;
 
 use super::{Action, Event, Inherited, Moment, Node, Path, State};
 
-/// A change, complete before it is proposed.
+/// A change to the v2 store, fully resolved before it is proposed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// When the request came.
+    /// When the request arrived.
     pub at: Moment,
-    /// What is asked for.
+    /// The requested operation.
     pub operation: Operation,
 }
 
 /// What a change does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Write a file or a directory. Missing directories above it are made.
+    /// Write a file or a directory, creating missing parent directories.
     Write(Write),
     /// Remove a file or a directory.
     Delete(Delete),
-    /// Remove what should be gone by now. Only the leader proposes this.
+    /// Remove expired nodes. Only the leader proposes this.
     Expire,
-    /// Have the nodes that etcd had after a change. Only a log that was etcd's has this.
+    /// Apply the effect of a change made by etcd. Occurs only in a log imported from etcd.
     Inherit(Inherited),
 }
 
-/// What to write.
+/// A write request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Write {
-    /// Where.
+    /// The node's path.
     pub path: Path,
     /// The value of a file.
     pub value: Bytes,
     /// Whether to write a directory, which has no value.
     pub is_dir: bool,
-    /// When the node is to be removed by itself.
+    /// When the node expires.
     pub expires: Option<Moment>,
-    /// Whether a file keeps its value, and nobody is told of the change.
+    /// Whether this only refreshes the TTL: a file keeps its value, and watchers are not notified.
     pub is_refresh: bool,
-    /// The condition.
+    /// The precondition.
     pub rule: Rule,
 }
 
-/// On which condition to write.
+/// The precondition of a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Rule {
-    /// On none. A file is replaced, a directory is not.
+    /// No precondition. An existing file is replaced, but a directory is not.
     #[default]
     Any,
-    /// There is nothing yet.
+    /// The node must not exist.
     Absent,
-    /// There is something already.
+    /// The node must exist.
     Present,
-    /// There is this file.
+    /// The node must be a file that matches (compare-and-swap).
     Same(Expected),
-    /// On none. The path is a directory, in which a node is made that is named by the index of the
-    /// change.
+    /// No precondition. The path is a directory, in which a node named after the change's index is
+    /// created.
     InOrder,
 }
 
-/// What a file has to be.
+/// The expected state of a file, for compare-and-swap and compare-and-delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expected {
-    /// Its value; empty if any will do.
+    /// The expected value; empty matches any.
     pub value: Bytes,
-    /// The index of its last change; 0 if any will do.
+    /// The expected modified index; 0 matches any.
     pub index: u64,
 }
 
-/// What to remove.
+/// A delete request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delete {
-    /// Where.
+    /// The node's path.
     pub path: Path,
     /// Whether an empty directory may be removed.
     pub is_dir: bool,
     /// Whether a directory may be removed with everything in it.
     pub is_recursive: bool,
-    /// The condition, if there is one.
+    /// The precondition, if any.
     pub expected: Option<Expected>,
 }
 
-/// Why a request was refused. The numbers are those that clients know.
+/// Why a request failed. The discriminants are etcd's v2 error codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum Reason {
     /// There is no such node.
     NotFound = 100,
-    /// The file is not the expected one.
+    /// The file does not match the expected value or index.
     CompareFailed = 101,
-    /// This cannot be done to a directory.
+    /// The node is a directory, and the operation needs a file.
     NotFile = 102,
-    /// Something on the way is a file.
+    /// An ancestor of the path is a file.
     NotDirectory = 104,
-    /// There is such a node already.
+    /// The node already exists.
     Exists = 105,
     /// The root cannot be changed.
     Root = 107,
     /// The directory is not empty.
     NotEmpty = 108,
-    /// The history does not go back so far.
+    /// The requested index is no longer in the event history.
     Cleared = 401,
 }
 
-/// A refusal. It has changed nothing.
+/// A v2 error. The request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// Why.
+    /// The error code.
     pub reason: Reason,
-    /// Details, mostly a path.
+    /// Details, usually a path.
     pub cause: Bytes,
-    /// The index of the last change.
+    /// The store's current index.
     pub index: u64,
 }
 
-/// What a change will do.
+/// The computed effect of a change.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Nodes that will be gone, or replaced.
+    /// Nodes to remove or replace.
     pub(super) removed: Vec<Arc<Node>>,
-    /// Nodes that will be there.
+    /// Nodes to add.
     pub(super) added: Vec<Arc<Node>>,
     pub(super) events: Vec<Arc<Event>>,
-    /// Whether nobody is told of the events.
+    /// Whether the events are withheld from watchers and the history.
     pub(super) is_silent: bool,
     /// The index after the change.
     pub(super) index: u64,
 }
 
-/// How many nodes run out in one change. More wait for the next one.
-const EXPIRED_MAX: usize = 400;
+/// The maximum number of nodes that one change expires. The rest wait for the next change.
+const EXPIRED_NODES_MAX: usize = 400;
 
-/// A failed comparison shows this many bytes of each value. The stored one is not limited by the
-/// size of the entry, and every member works out the text.
+/// A failed comparison reports at most this many bytes of each value. The stored value is not
+/// limited by the size of the entry, and every member builds the text.
 const SHOWN_VALUE_BYTES_MAX: usize = 4 << 10;
 
 impl Operation {
-    /// The path that may need new directories above it. Creating a node in order may need the
-    /// directory itself, too.
+    /// The path whose parent directories may have to be created. An in-order create may also have
+    /// to create the directory itself.
     #[must_use]
     pub fn created_path(&self) -> Option<Path> {
         match self {
@@ -155,7 +155,7 @@ impl Operation {
         }
     }
 
-    /// What clients call this.
+    /// The action name reported to clients.
     #[must_use]
     pub const fn action(&self) -> Action {
         match self {
@@ -172,7 +172,7 @@ impl Operation {
         }
     }
 
-    /// The bytes of the path and the value that this adds. `None` if it adds nothing.
+    /// The bytes of path and value that this adds. `None` if it adds nothing.
     #[must_use]
     pub fn added_bytes(&self) -> Option<usize> {
         match self {
@@ -185,7 +185,7 @@ impl Operation {
 }
 
 impl Expected {
-    /// What differs, in etcd's words; `None` if this is the file.
+    /// Describes the mismatch in etcd's format; `None` if the node matches.
     fn differs_from(&self, node: &Node) -> Option<Vec<u8>> {
         let value = node.value.as_deref().unwrap_or_default();
         let differs_in_value = !self.value.is_empty() && *self.value != *value;
@@ -199,7 +199,7 @@ impl Expected {
     }
 }
 
-/// A value for an error text.
+/// Truncates a value for an error message.
 fn shown(value: &[u8]) -> Vec<u8> {
     match value.len() > SHOWN_VALUE_BYTES_MAX {
         true => [&value[..SHOWN_VALUE_BYTES_MAX], b"..."].concat(),
@@ -208,14 +208,14 @@ fn shown(value: &[u8]) -> Vec<u8> {
 }
 
 impl State {
-    pub(super) fn refused(&self, reason: Reason, cause: &[u8]) -> Refused {
+    pub(super) fn error(&self, reason: Reason, cause: &[u8]) -> Refused {
         Refused { reason, cause: Bytes::copy_from_slice(cause), index: self.index }
     }
 
-    /// The node with a path.
+    /// Looks up the node at a path.
     ///
     /// # Errors
-    /// The first part of the path that is missing, or the file that is in the way.
+    /// Names the first missing path component, or the ancestor that is a file.
     pub fn find(&self, path: &Path) -> Result<&Arc<Node>, Refused> {
         if let Some(node) = self.nodes.get(path) {
             return Ok(node);
@@ -224,19 +224,19 @@ impl State {
         for step in path.steps().rev().skip(1) {
             match self.nodes.get(&step) {
                 Some(node) if node.is_dir => break,
-                Some(node) => return Err(self.refused(Reason::NotDirectory, node.path.shown())),
+                Some(node) => return Err(self.error(Reason::NotDirectory, node.path.shown())),
                 None => missing = step,
             }
         }
-        Err(self.refused(Reason::NotFound, missing.shown()))
+        Err(self.error(Reason::NotFound, missing.shown()))
     }
 
-    /// Works out a write or a removal. `Expire` has nothing to do here: see [`State::expiry`].
+    /// Plans a write or a delete. `Expire` yields an empty plan here: see [`State::expiry`].
     pub(super) fn plan(&self, change: &Change) -> Result<Plan, Refused> {
         let (at, action) = (change.at, change.operation.action());
         match &change.operation {
             Operation::Expire => Ok(Plan { index: self.index, ..Plan::default() }),
-            Operation::Inherit(inherited) => Ok(self.inherit(inherited)),
+            Operation::Inherit(inherited) => Ok(self.plan_import(inherited)),
             Operation::Delete(delete) => self.delete(at, action, delete),
             Operation::Write(write) => match &write.rule {
                 Rule::Any | Rule::Absent => self.create(at, action, write.path.clone(), write),
@@ -250,7 +250,7 @@ impl State {
         }
     }
 
-    /// Makes a node. If the rule allows it, the node may take the place of a file.
+    /// Plans the creation of a node, which may replace a file if the rule allows it.
     fn create(
         &self,
         at: Moment,
@@ -259,7 +259,7 @@ impl State {
         write: &Write,
     ) -> Result<Plan, Refused> {
         if path.is_root() {
-            return Err(self.refused(Reason::Root, path.shown()));
+            return Err(self.error(Reason::Root, path.shown()));
         }
         let replaces = write.rule == Rule::Any;
         let is_silent = write.is_refresh && replaces;
@@ -268,8 +268,8 @@ impl State {
         }
         let before = self.nodes.get(&path);
         match before {
-            Some(_) if !replaces => return Err(self.refused(Reason::Exists, path.shown())),
-            Some(node) if node.is_dir => return Err(self.refused(Reason::NotFile, path.shown())),
+            Some(_) if !replaces => return Err(self.error(Reason::Exists, path.shown())),
+            Some(node) if node.is_dir => return Err(self.error(Reason::NotFile, path.shown())),
             _ => {}
         }
         let index = self.index + 1;
@@ -277,7 +277,7 @@ impl State {
         for step in path.steps().rev().skip(1) {
             match self.nodes.get(&step) {
                 Some(node) if node.is_dir => break,
-                Some(node) => return Err(self.refused(Reason::NotDirectory, node.path.shown())),
+                Some(node) => return Err(self.error(Reason::NotDirectory, node.path.shown())),
                 None => added.push(Arc::new(Node::directory(step, index))),
             }
         }
@@ -292,7 +292,7 @@ impl State {
         Ok(Plan { removed: before.cloned().into_iter().collect(), added, events, is_silent, index })
     }
 
-    /// Changes a node that is there. Of a directory, only the time can be changed.
+    /// Plans an update of an existing node. For a directory, only the TTL can change.
     fn update(
         &self,
         at: Moment,
@@ -302,14 +302,14 @@ impl State {
     ) -> Result<Plan, Refused> {
         let path = &write.path;
         if path.is_root() {
-            return Err(self.refused(Reason::Root, path.shown()));
+            return Err(self.error(Reason::Root, path.shown()));
         }
         let before = self.find(path)?;
         if before.is_dir && (expected.is_some() || !write.value.is_empty()) {
-            return Err(self.refused(Reason::NotFile, path.shown()));
+            return Err(self.error(Reason::NotFile, path.shown()));
         }
         if let Some(difference) = expected.and_then(|expected| expected.differs_from(before)) {
-            return Err(self.refused(Reason::CompareFailed, &difference));
+            return Err(self.error(Reason::CompareFailed, &difference));
         }
         let index = self.index + 1;
         let value = if write.is_refresh || before.is_dir {
@@ -317,7 +317,7 @@ impl State {
         } else {
             Some(write.value.clone())
         };
-        // Clients see the index of this change on a directory in the answer alone, as in etcd.
+        // As in etcd, a directory's new modified index appears only in the response.
         let modified = if before.is_dir { before.modified } else { index };
         let expires = write.expires;
         let after = Node { value, expires, modified, written: index, ..Node::clone(before) };
@@ -335,20 +335,20 @@ impl State {
     fn delete(&self, at: Moment, action: Action, delete: &Delete) -> Result<Plan, Refused> {
         let Delete { path, is_dir, is_recursive, expected } = delete;
         if path.is_root() && expected.is_none() {
-            return Err(self.refused(Reason::Root, path.shown()));
+            return Err(self.error(Reason::Root, path.shown()));
         }
         let node = self.find(path)?;
         let may_be_dir = expected.is_none() && (*is_dir || *is_recursive);
         if node.is_dir && !may_be_dir {
-            // Of the root, etcd says nothing here.
-            return Err(self.refused(Reason::NotFile, path.as_bytes()));
+            // For the root, etcd reports an empty cause here.
+            return Err(self.error(Reason::NotFile, path.as_bytes()));
         }
         if let Some(difference) = expected.as_ref().and_then(|it| it.differs_from(node)) {
-            return Err(self.refused(Reason::CompareFailed, &difference));
+            return Err(self.error(Reason::CompareFailed, &difference));
         }
         let mut inside = self.nodes.below(path).cloned().peekable();
         if inside.peek().is_some() && !is_recursive {
-            return Err(self.refused(Reason::NotEmpty, path.shown()));
+            return Err(self.error(Reason::NotEmpty, path.shown()));
         }
         let index = self.index + 1;
         let events = vec![removal(at, action, node, index)];
@@ -356,13 +356,13 @@ impl State {
         Ok(Plan { removed, events, index, ..Plan::default() })
     }
 
-    /// Works out the removal of everything that is due at a time, but of no more than some nodes.
-    /// Each takes an index of its own.
+    /// Plans the removal of up to `EXPIRED_NODES_MAX` nodes that have expired by `at`. Each gets
+    /// its own index.
     pub(super) fn expiry(&self, at: Moment, expiring: &BTreeSet<(Moment, Path)>) -> Plan {
         let (mut nodes, mut plan) = (self.nodes.clone(), Plan::default());
         plan.index = self.index;
-        for (_, path) in expiring.iter().take_while(|(due, _)| *due <= at).take(EXPIRED_MAX) {
-            // It may have gone with a directory.
+        for (_, path) in expiring.iter().take_while(|(due, _)| *due <= at).take(EXPIRED_NODES_MAX) {
+            // It may have been removed with its directory.
             let Some(node) = nodes.get(path).cloned() else { continue };
             plan.index += 1;
             plan.events.push(removal(at, Action::Expire, &node, plan.index));
@@ -376,7 +376,7 @@ impl State {
     }
 }
 
-/// The event of a removal.
+/// Builds the event for a removed node.
 fn removal(at: Moment, action: Action, node: &Arc<Node>, index: u64) -> Arc<Event> {
     let left = Node {
         path: node.path.clone(),

@@ -1,43 +1,44 @@
-//! Tells the leader when to propose that nodes run out.
+//! TTL expiry in the v2 store: decides when the leader proposes to remove expired nodes.
 
 use std::time::Duration;
 
 use super::{Change, Moment, Operation, Path, Store};
 use crate::command::Command;
 
-/// After this time, a proposal that has had no effect is repeated.
-const RETRY: Duration = Duration::from_millis(500);
+/// The interval after which a proposal that had no effect is retried.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The longest time between two looks at the clock, which may have been set meanwhile.
-const LOOK: Duration = Duration::from_secs(1);
+/// The maximum interval between checks of the wall clock, which may be adjusted at any time.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the leader has proposed last.
+/// Schedules the leader's expiry proposals.
 #[derive(Debug, Default)]
 pub struct Expiry {
-    /// The first node that was to run out, and when that was proposed.
-    asked: Option<((Moment, Path), Moment)>,
+    /// The first node that the last proposal was to expire, and the time of that proposal.
+    last_proposal: Option<((Moment, Path), Moment)>,
 }
 
 impl Expiry {
-    /// What the leader has to propose now, if anything.
+    /// The command that the leader must propose now, if any.
     pub fn due(&mut self, store: &Store, now: Moment) -> Option<Command> {
         let next = store.next_expiry().filter(|(due, _)| *due <= now)?;
-        let is_asked = |(node, at): &(_, Moment)| {
-            node == next && Duration::from_nanos(now.0.abs_diff(at.0)) < RETRY
+        let is_pending = |(node, at): &(_, Moment)| {
+            node == next && Duration::from_nanos(now.0.abs_diff(at.0)) < RETRY_INTERVAL
         };
-        if self.asked.as_ref().is_some_and(is_asked) {
+        if self.last_proposal.as_ref().is_some_and(is_pending) {
             return None;
         }
-        self.asked = Some((next.clone(), now));
+        self.last_proposal = Some((next.clone(), now));
         Some(Command::V2(Box::new(Change { at: now, operation: Operation::Expire })))
     }
 
-    /// How long the leader may wait before it asks again what is due. `None` if nothing runs out.
+    /// How long the leader may wait before calling [`Expiry::due`] again. `None` if no node has a
+    /// TTL.
     #[must_use]
     pub fn pause(&self, store: &Store, now: Moment) -> Option<Duration> {
         let (due, _) = store.next_expiry()?;
         let left = Duration::from_nanos(due.0.saturating_sub(now.0));
-        // What is due already was proposed a moment ago.
-        Some(if left.is_zero() { RETRY } else { left.min(LOOK) })
+        // A node that is already due has just been proposed.
+        Some(if left.is_zero() { RETRY_INTERVAL } else { left.min(CLOCK_CHECK_INTERVAL) })
     }
 }

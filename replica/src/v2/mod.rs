@@ -1,28 +1,28 @@
-//! The store of etcd's v2 API: files and directories, and what has happened to them lately.
+//! The store behind etcd's v2 API: a tree of files and directories, with a short event history.
 //!
-//! It is replicated beside the key space and shares nothing with it, as in etcd: it has an index of
-//! its own that rises with each change, directories, nodes that run out by themselves, and a short
-//! history for watchers. None of that could be said in keys of v3 without showing them to clients
-//! of v3.
+//! As in etcd, it is replicated alongside the v3 key space and shares nothing with it. It has its
+//! own index, which increases with each change, as well as directories, nodes with a TTL, and an
+//! event history for watchers. Storing these as v3 keys would expose them to v3 clients.
 //!
 //! ```text
-//!  entry ──► Store::apply ──► plan ──► rows in the tree ──► State, Event ──► View ──► readers
+//!  entry ──► Store::apply ──► plan ──► rows in database ──► State, Event ──► View ──► readers
 //!                                                                              └────► watchers
 //! ```
 //!
-//! * `change` has what clients can ask for, and works out what it does.
-//! * `nodes` keeps all nodes in order. Copies share what has not changed.
-//! * `rows` keeps the store in the tree.
-//! * `watch` tells watchers of events.
-//! * `expiry` tells the leader when something runs out.
-//! * `heritage` takes over the nodes of an etcd member.
+//! * `change` defines the write operations and plans their effects.
+//! * `nodes` is the sorted, copy-on-write collection of nodes.
+//! * `rows` stores the nodes and events in the database.
+//! * `watch` delivers events to watchers.
+//! * `expiry` schedules the leader's TTL expiry proposals.
+//! * `import` imports an etcd member's nodes.
 //!
-//! Time comes only with entries: the member that takes a request notes when it came, and when the
-//! node runs out.
+//! The store never reads a clock, so that all members apply an entry identically. Instead, the
+//! member that receives a request records the arrival time and the node's expiry time in the log
+//! entry.
 
 mod change;
 mod expiry;
-mod heritage;
+mod import;
 mod node;
 mod nodes;
 mod path;
@@ -41,13 +41,16 @@ use revd_mvcc::{self as mvcc, Fatal};
 use crate::auth::Auth;
 use crate::planted::{Bug, planted};
 use change::Plan;
-use nodes::{Nodes, Place};
+use nodes::{Cursor, Nodes};
 use rows::{Rows, StateRow, Stored};
 use watch::Hub;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports a deprecated name for compatibility")]
+pub use crate::compat::Heritage;
 pub use change::{Change, Delete, Expected, Operation, Reason, Refused, Rule, Write};
 pub use expiry::Expiry;
-pub use heritage::{Heritage, Inherited};
+pub use import::{Inherited, V2Import};
 pub use node::{Action, Event, Moment, Node};
 pub use path::Path;
 pub(crate) use payload::Payload;
@@ -55,25 +58,24 @@ pub(crate) use rows::LONG_BYTES;
 pub use rows::V2;
 pub use watch::{Watch, WatchOptions};
 
-/// The index of a store in which nothing was ever changed. A new member of etcd alone begins here,
-/// too.
+/// The index of a store that was never changed. A new single-member etcd starts here, too.
 const FIRST_INDEX: u64 = 3;
 
-/// How many events the history has at most, as in etcd.
-const HISTORY_MAX: usize = 1_000;
+/// The maximum number of events in the history, as in etcd.
+const HISTORY_EVENTS_MAX: usize = 1_000;
 
-/// How many bytes the rows of the history take at most. Only the last event may take more.
+/// The maximum total size of the history's rows. Only a single event may exceed it.
 const HISTORY_BYTES_MAX: usize = 64 << 20;
 
-/// The longest change in bytes. The row of an event has the value before and after it, and may have
+/// The maximum size of a change. An event's row holds the old and the new value, and is limited to
 /// 16 MiB.
 pub const CHANGE_BYTES_MAX: usize = 4 << 20;
 
-/// The most bytes that the paths of the directories above a new node may have together; see
-/// [`Path::ancestor_bytes`]. Checked before a write is proposed. An entry is applied regardless.
+/// The maximum total length of the paths of a new node's ancestors; see [`Path::ancestor_bytes`].
+/// Checked before a write is proposed, but not at apply time.
 pub const ANCESTOR_BYTES_MAX: usize = 1 << 20;
 
-/// All nodes, as one change has left them. Copies share what has not changed.
+/// All nodes as of one index. Clones share unchanged data.
 #[derive(Clone, Debug)]
 pub struct State {
     nodes: Nodes,
@@ -93,19 +95,19 @@ impl State {
         self.index
     }
 
-    /// Whether there never was a change.
+    /// Whether the store was never changed.
     #[must_use]
     pub const fn is_untouched(&self) -> bool {
         self.index == FIRST_INDEX
     }
 
-    /// Whether there is a node directly above `path`.
+    /// Whether the parent of `path` exists.
     #[must_use]
     pub fn has_parent(&self, path: &Path) -> bool {
         path.steps().rev().nth(1).is_some_and(|parent| self.nodes.get(&parent).is_some())
     }
 
-    /// Takes over what a change has done. `expiring` has the nodes that run out.
+    /// Applies a plan's removals and additions, and updates the set of `expiring` nodes.
     fn take(
         &mut self,
         expiring: &mut BTreeSet<(Moment, Path)>,
@@ -124,23 +126,23 @@ impl State {
         }
     }
 
-    /// What is in a directory as clients see it, in order: without hidden names. If it is not
-    /// recursive, without what is in other directories there.
+    /// Lists a directory in sorted order, omitting hidden nodes. Subdirectories are entered only if
+    /// `is_recursive`.
     #[must_use]
     pub fn list(self: &Arc<Self>, directory: &Path, is_recursive: bool) -> Listing {
         let (state, directory) = (Arc::clone(self), directory.clone());
-        let next = state.nodes.behind(&directory);
+        let next = state.nodes.after(&directory);
         Listing { state, directory, is_recursive, next }
     }
 }
 
-/// The nodes of a directory, one after another.
+/// An iterator over a directory's nodes.
 #[derive(Debug)]
 pub struct Listing {
     state: Arc<State>,
     directory: Path,
     is_recursive: bool,
-    next: Place,
+    next: Cursor,
 }
 
 impl Iterator for Listing {
@@ -153,8 +155,9 @@ impl Iterator for Listing {
                 return None;
             }
             let is_hidden = node.path.is_hidden_below(&self.directory);
-            let is_closed = node.is_dir && (is_hidden || !self.is_recursive);
-            self.next = if is_closed { self.state.nodes.behind_all(&node.path) } else { next };
+            let skips_children = node.is_dir && (is_hidden || !self.is_recursive);
+            self.next =
+                if skips_children { self.state.nodes.after_subtree(&node.path) } else { next };
             if !is_hidden {
                 return Some(Arc::clone(node));
             }
@@ -165,30 +168,30 @@ impl Iterator for Listing {
 /// The result of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
-    /// What has happened. Nothing if a node was to run out that had gone already.
+    /// The resulting event. `None` for an expiry that found nothing to remove.
     pub event: Option<Arc<Event>>,
     /// The index of the store.
     pub index: u64,
 }
 
-/// The store, and the only handle that can change it. Its watchers end when it is dropped.
+/// The v2 store's only write handle. Dropping it closes all watches.
 #[derive(Debug)]
 pub struct Store {
     state: Arc<State>,
-    /// The nodes that run out, the next one first.
+    /// The nodes with a TTL, earliest expiry first.
     expiring: BTreeSet<(Moment, Path)>,
     /// The index of each event in the history, and the length of its row.
     history: VecDeque<(u64, usize)>,
     history_bytes: usize,
-    /// The last index that has left the history.
+    /// The last index evicted from the history.
     cleared: u64,
-    /// Whether the nodes are still those of an etcd member.
-    is_inherited: bool,
-    /// Events that watchers have not been told of.
+    /// Whether the store was imported from etcd, and no leader has started a term since.
+    is_imported: bool,
+    /// Events not yet delivered to watchers.
     unpublished: Vec<Arc<Event>>,
     /// Whether there are changes that readers do not see yet.
     is_new: bool,
-    /// A hash of what the last change has done.
+    /// A hash of the last change's effect.
     effect: u64,
     view: View,
 }
@@ -200,10 +203,10 @@ impl Drop for Store {
 }
 
 impl Store {
-    /// Reads the store from the tree.
+    /// Loads the store from the tree.
     ///
     /// # Errors
-    /// Errors of the tree. A row that cannot be read is an error, too.
+    /// A storage error, or a row that cannot be decoded.
     pub(crate) fn load(store: &mvcc::Store, auth: &Arc<Auth>) -> Result<Self, Fatal> {
         let Stored { state: row, nodes, events } = rows::read(store)?;
         let mut state = State::default();
@@ -218,7 +221,7 @@ impl Store {
             events.iter().map(|(event, length)| (event.index(), *length)).collect();
         let view = View::new(Arc::clone(&state), Arc::clone(auth));
         let events = events.into_iter().map(|(event, _)| event).collect();
-        // Nobody watches yet.
+        // There are no watchers to wake yet.
         drop(view.hub.lock().publish(events, cleared));
         Ok(Self {
             state,
@@ -226,7 +229,7 @@ impl Store {
             history_bytes: history.iter().map(|(_, length)| length).sum(),
             history,
             cleared,
-            is_inherited: row.is_some_and(|row| row.is_inherited),
+            is_imported: row.is_some_and(|row| row.is_imported),
             unpublished: Vec::new(),
             is_new: false,
             effect: 0,
@@ -234,22 +237,22 @@ impl Store {
         })
     }
 
-    /// Takes the store of a snapshot in the place of this one. Readers and watchers go on with it.
+    /// Replaces this store with the one from a snapshot. Readers and watchers continue on it.
     ///
     /// # Errors
-    /// As [`Store::load`].
+    /// See [`Store::load`].
     pub(crate) fn replace(&mut self, store: &mvcc::Store, auth: &Arc<Auth>) -> Result<(), Fatal> {
         let mut next = Self::load(store, auth)?;
-        self.view.take_over(&next.view);
+        self.view.replace_with(&next.view);
         std::mem::swap(&mut self.view, &mut next.view);
         *self = next;
         Ok(())
     }
 
-    /// Carries out a change. If the tree has no room, nothing has changed.
+    /// Applies a change. Has no effect if the tree is out of space.
     ///
     /// # Errors
-    /// Errors of the tree.
+    /// A storage error.
     pub(crate) fn apply(
         &mut self,
         store: &mut mvcc::Store,
@@ -262,21 +265,21 @@ impl Store {
         let action = change.operation.action();
         let plan = match planned {
             Ok(plan) => plan,
-            Err(refused) => {
+            Err(error) => {
                 self.view.counts.add(action, false, 1);
-                self.effect = refused.reason as u64;
-                return Ok(Err(refused));
+                self.effect = error.reason as u64;
+                return Ok(Err(error));
             }
         };
         let event = plan.events.last().cloned();
         let count = plan.events.len() as u64;
-        self.carry_out(store, plan, change.operation.added_bytes().is_some())?;
+        self.commit(store, plan, change.operation.added_bytes().is_some())?;
         self.view.counts.add(action, true, count);
         Ok(Ok(Done { event, index: self.state.index }))
     }
 
-    /// Writes what is planned to the tree, and then takes it over.
-    fn carry_out(&mut self, store: &mut mvcc::Store, plan: Plan, grows: bool) -> Result<(), Fatal> {
+    /// Writes a plan to the tree, and then applies it in memory.
+    fn commit(&mut self, store: &mut mvcc::Store, plan: Plan, grows: bool) -> Result<(), Fatal> {
         let Plan { removed, added, mut events, is_silent, index } = plan;
         if index == self.state.index {
             self.effect = 0;
@@ -287,17 +290,17 @@ impl Store {
         }
         let lengths = events.iter().map(|event| (event.index(), rows::event_len(event)));
         let lengths: Vec<(u64, usize)> = lengths.collect();
-        let forgotten = self.forgotten(&lengths);
-        let cleared = forgotten.last().copied().unwrap_or(self.cleared);
-        let row = StateRow { index, cleared, is_inherited: self.is_inherited };
+        let evicted = self.evicted(&lengths);
+        let cleared = evicted.last().copied().unwrap_or(self.cleared);
+        let row = StateRow { index, cleared, is_imported: self.is_imported };
         let rows = Rows { nodes: &added, events: &events };
         if planted(Bug::V2IndexBeforeWrite) {
             Arc::make_mut(&mut self.state).index = index;
         }
-        self.effect = rows.write(store, row, &removed, &forgotten, grows)?;
+        self.effect = rows.write(store, row, &removed, &evicted, grows)?;
         self.cleared = cleared;
         self.history.extend(&lengths);
-        for (_, length) in self.history.drain(..forgotten.len()) {
+        for (_, length) in self.history.drain(..evicted.len()) {
             self.history_bytes -= length;
         }
         self.history_bytes += lengths.iter().map(|(_, length)| length).sum::<usize>();
@@ -309,25 +312,24 @@ impl Store {
         Ok(())
     }
 
-    /// The indexes of the events that leave the history when these come. The last one always
-    /// stays.
-    fn forgotten(&self, new: &[(u64, usize)]) -> Vec<u64> {
+    /// The indexes of the events that `new` evicts from the history. The last event always stays.
+    fn evicted(&self, new: &[(u64, usize)]) -> Vec<u64> {
         let (mut count, mut bytes) = (self.history.len() + new.len(), self.history_bytes);
         bytes += new.iter().map(|(_, length)| length).sum::<usize>();
-        let mut forgotten = Vec::new();
+        let mut evicted = Vec::new();
         for (index, length) in self.history.iter().chain(new) {
-            let is_too_much = count > HISTORY_MAX || bytes > HISTORY_BYTES_MAX;
+            let is_too_much = count > HISTORY_EVENTS_MAX || bytes > HISTORY_BYTES_MAX;
             if !is_too_much || count == 1 {
                 break;
             }
             (count, bytes) = (count - 1, bytes - length);
-            forgotten.push(*index);
+            evicted.push(*index);
         }
-        forgotten
+        evicted
     }
 
-    /// Shows the changes so far to readers and watchers, with the users and roles that belong to
-    /// them. Costs nothing if nothing has changed.
+    /// Publishes the changes so far to readers and watchers, together with the matching auth state.
+    /// Does nothing if neither has changed.
     pub(crate) fn publish(&mut self, auth: &Arc<Auth>, is_auth_new: bool) {
         if !(std::mem::take(&mut self.is_new) || is_auth_new) {
             return;
@@ -336,30 +338,30 @@ impl Store {
         self.view.publish(shown, std::mem::take(&mut self.unpublished), self.cleared);
     }
 
-    /// A hash of what the last change has done.
+    /// A hash of the last change's effect, for the state hash.
     pub(crate) const fn effect(&self) -> u64 {
         self.effect
     }
 
-    /// Whether there are nodes that run out.
+    /// Whether any node has a TTL.
     #[must_use]
     pub fn is_expiring(&self) -> bool {
         !self.expiring.is_empty()
     }
 
-    /// When the next node runs out, and which one it is.
+    /// The expiry time and path of the next node to expire.
     pub(crate) fn next_expiry(&self) -> Option<&(Moment, Path)> {
         self.expiring.first()
     }
 
-    /// What readers see.
+    /// The read handle.
     #[must_use]
     pub const fn view(&self) -> &View {
         &self.view
     }
 }
 
-/// The published store. Cheap to clone: all clones show the same.
+/// A read handle to the published v2 store. Cloning is cheap, and all clones see the same state.
 #[derive(Clone, Debug)]
 pub struct View {
     shown: Arc<RwLock<Shown>>,
@@ -367,12 +369,12 @@ pub struct View {
     counts: Arc<Counts>,
 }
 
-/// All nodes, with the users and roles that belong to them.
+/// A consistent snapshot of the nodes and the auth state.
 #[derive(Clone, Debug)]
 pub struct Shown {
     /// The nodes.
     pub state: Arc<State>,
-    /// Who may see them.
+    /// The users and roles with which to authorize access to them.
     pub auth: Arc<Auth>,
 }
 
@@ -388,33 +390,33 @@ impl View {
         self.shown.read().clone()
     }
 
-    /// Begins to watch. The caller was judged with `judged`. If other users and roles hold by now,
-    /// the watch ends at once, and the client has to ask again.
+    /// Starts a watch for a caller that was authorized against `authorized_with`. If the auth state
+    /// has changed since, the watch closes immediately, and the client must retry.
     ///
     /// # Errors
     /// [`Reason::Cleared`].
-    pub fn watch(&self, options: WatchOptions, judged: &Shown) -> Result<Watch, Refused> {
+    pub fn watch(&self, options: WatchOptions, authorized_with: &Shown) -> Result<Watch, Refused> {
         let from = options.from;
-        // What is published meanwhile waits for this lock.
+        // Holding this lock keeps changes from being published meanwhile.
         let shown = self.shown.read();
         let begun = Watch::begin(&self.hub, options, shown.state.index);
         let watch = begun.map_err(|oldest| {
             let cause = format!("the requested history has been cleared [{oldest}/{from}]");
-            shown.state.refused(Reason::Cleared, cause.as_bytes())
+            shown.state.error(Reason::Cleared, cause.as_bytes())
         })?;
-        if !shown.has_same_users(judged) {
+        if !shown.has_same_users(authorized_with) {
             watch.end();
         }
         Ok(watch)
     }
 
-    /// How many requests of each kind there were.
+    /// The request counters.
     #[must_use]
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// How many watchers there are.
+    /// The number of watchers.
     #[must_use]
     pub fn watchers(&self) -> usize {
         self.hub.lock().len()
@@ -423,7 +425,7 @@ impl View {
     fn publish(&self, next: Shown, events: Vec<Arc<Event>>, cleared: u64) {
         let mut shown = self.shown.write();
         let mut hub = self.hub.lock();
-        // Who may watch is judged anew when clients ask again.
+        // Closing the watches makes their clients retry, which authorizes them again.
         let mut woken = if shown.has_same_users(&next) { Vec::new() } else { hub.end() };
         woken.extend(hub.publish(events, cleared));
         *shown = next;
@@ -431,13 +433,13 @@ impl View {
         woken.into_iter().for_each(Waker::wake);
     }
 
-    /// Shows what another view shows, which is given up.
-    fn take_over(&self, other: &Self) {
+    /// Takes over the state and the history of `other`, which is then discarded.
+    fn replace_with(&self, other: &Self) {
         let next = other.read();
         let mut shown = self.shown.write();
         let (mut hub, index) = (self.hub.lock(), shown.state.index);
         let mut woken = if shown.has_same_users(&next) { Vec::new() } else { hub.end() };
-        woken.extend(hub.take_over(&mut other.hub.lock(), index));
+        woken.extend(hub.replace_with(&mut other.hub.lock(), index));
         *shown = next;
         drop((hub, shown));
         woken.into_iter().for_each(Waker::wake);
@@ -450,7 +452,7 @@ impl View {
 }
 
 impl Shown {
-    /// Whether nobody's rights differ.
+    /// Whether both have the same permissions for all users.
     fn has_same_users(&self, other: &Self) -> bool {
         let state = |auth: &Auth| (auth.is_enabled(), auth.revision());
         let (here, there) = (state(&self.auth), state(&other.auth));
@@ -458,7 +460,7 @@ impl Shown {
     }
 }
 
-/// How many requests of each kind this member has carried out, and how many it has refused.
+/// Counts of successful and failed requests on this member, by action.
 #[derive(Debug, Default)]
 pub struct Counts {
     changes: [[AtomicU64; 2]; Action::ALL.len()],
@@ -475,13 +477,13 @@ impl Counts {
         self.gets[usize::from(success)].fetch_add(1, Relaxed);
     }
 
-    /// The changes of a kind.
+    /// The number of successful or failed changes with this action.
     #[must_use]
     pub fn changes(&self, action: Action, success: bool) -> u64 {
         self.changes[action as usize - 1][usize::from(success)].load(Relaxed)
     }
 
-    /// The reads.
+    /// The number of successful or failed reads.
     #[must_use]
     pub fn gets(&self, success: bool) -> u64 {
         self.gets[usize::from(success)].load(Relaxed)

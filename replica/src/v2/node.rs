@@ -1,17 +1,17 @@
-//! Nodes, and what has happened to them.
+//! The nodes (files and directories) and events of the v2 store.
 
 use bytes::Bytes;
 
 use super::Path;
 
-/// A time in nanoseconds since 1970, on the clock of the member that took the request.
+/// A Unix time in nanoseconds, on the clock of the member that received the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(pub u64);
 
 const SECOND: u64 = 1_000_000_000;
 
 impl Moment {
-    /// The time after this many seconds; `None` if it is too far away to be written down.
+    /// The time `seconds` later; `None` if it overflows an `i64`.
     #[must_use]
     pub fn after(self, seconds: u64) -> Option<Self> {
         let later = seconds.checked_mul(SECOND)?.checked_add(self.0)?;
@@ -25,22 +25,22 @@ impl Moment {
     }
 }
 
-/// A file or a directory; or, in the event of a removal, what is left to say about it.
+/// A file or a directory; or, in a removal event, the remaining attributes of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Node {
-    /// Where it is.
+    /// The node's path.
     pub path: Path,
-    /// The value of a file. `None` for a directory, and for what was removed.
+    /// The value of a file. `None` for a directory, and for a removed node.
     pub value: Option<Bytes>,
     /// Whether it is a directory.
     pub is_dir: bool,
-    /// When it is removed by itself.
+    /// When the node expires.
     pub expires: Option<Moment>,
-    /// The index of the change that made it; 0 for the root.
+    /// The index of the change that created it; 0 for the root.
     pub created: u64,
-    /// The index of the last change as clients see it.
+    /// The modified index that clients see.
     pub modified: u64,
-    /// The index of the change that has written the node last, which its row is named by. For a
+    /// The index of the last change that wrote the node, which is part of its row's key. For a
     /// directory it may be later than `modified`.
     pub(super) written: u64,
 }
@@ -53,28 +53,28 @@ impl Node {
     }
 }
 
-/// What a change was.
+/// The type of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Action {
-    /// A write without a condition.
+    /// An unconditional write.
     Set = 1,
-    /// A write of what was not there.
+    /// The creation of a new node.
     Create = 2,
-    /// A write of what was there.
+    /// An update of an existing node.
     Update = 3,
-    /// A write of what had a certain value or index.
+    /// A write conditional on the previous value or index.
     CompareAndSwap = 4,
     /// A removal.
     Delete = 5,
-    /// A removal of what had a certain value or index.
+    /// A removal conditional on the previous value or index.
     CompareAndDelete = 6,
-    /// A removal because the time of the node had run out.
+    /// A removal because the node's TTL has expired.
     Expire = 7,
 }
 
 impl Action {
-    /// All of them, in the order of their numbers.
+    /// All actions, in numerical order.
     pub const ALL: [Self; 7] = [
         Self::Set,
         Self::Create,
@@ -85,7 +85,7 @@ impl Action {
         Self::Expire,
     ];
 
-    /// The name that clients know.
+    /// The action's name in the v2 API.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -100,12 +100,12 @@ impl Action {
     }
 }
 
-/// A change of one node, as clients are told of it.
+/// A change to one node, as reported to clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What has happened.
+    /// The type of change.
     pub action: Action,
-    /// When.
+    /// When the request arrived.
     pub at: Moment,
     /// The node after the change.
     pub node: Node,
@@ -120,7 +120,7 @@ impl Event {
         self.node.modified
     }
 
-    /// Whether a watcher of `path` is told of this event.
+    /// Whether a watcher of `path` receives this event.
     #[must_use]
     pub fn concerns(&self, path: &Path, is_recursive: bool) -> bool {
         let changed = &self.node.path;
@@ -128,7 +128,7 @@ impl Event {
         changed == path || (is_recursive && is_inside()) || self.removes(path)
     }
 
-    /// Whether a directory was removed in which `path` is.
+    /// Whether this event removes a directory that contains `path`.
     pub(super) fn removes(&self, path: &Path) -> bool {
         let is_removed = matches!(self.action, Action::Delete | Action::Expire);
         is_removed && self.node.is_dir && path.is_below(&self.node.path)
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seconds_are_rounded_up_and_end_where_they_cannot_be_written_down() {
+    fn seconds_are_rounded_up_and_overflow_is_detected() {
         let now = Moment(1_500_000_000);
         let later = now.after(3).unwrap();
         assert_eq!((later.seconds_from(now), later.seconds_from(Moment(now.0 + 1))), (3, 3));

@@ -1,115 +1,115 @@
-//! All nodes in the order of their paths. Copies share what has not changed.
+//! A copy-on-write collection of v2 nodes, sorted by path.
 //!
-//! The nodes lie in pieces of bounded length. A change copies one piece and the list of pieces, if
-//! somebody else still has them. So readers keep a whole state for as long as they like, and a
-//! change never waits for them.
+//! The nodes are stored in chunks of bounded length. A change copies one chunk and the chunk list
+//! if a reader still shares them. Readers can therefore keep a snapshot for as long as they like
+//! without blocking writes.
 
 use std::sync::Arc;
 
 use super::{Node, Path};
 
-/// A piece that gets longer is cut in two.
-const PIECE_MAX: usize = 512;
+/// A chunk that grows beyond this is split in two.
+const CHUNK_NODES_MAX: usize = 512;
 
-/// Always has the root.
+/// The nodes, which always include the root.
 #[derive(Clone, Debug)]
 pub(super) struct Nodes {
-    /// None of them is empty.
-    pieces: Vec<Arc<Vec<Arc<Node>>>>,
+    /// No chunk is empty.
+    chunks: Vec<Arc<Vec<Arc<Node>>>>,
 }
 
-/// A place between two nodes.
+/// A position between two nodes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Place {
-    piece: usize,
+pub(super) struct Cursor {
+    chunk: usize,
     at: usize,
 }
 
 impl Default for Nodes {
     fn default() -> Self {
         let root = Node { is_dir: true, ..Node::default() };
-        Self { pieces: vec![Arc::new(vec![Arc::new(root)])] }
+        Self { chunks: vec![Arc::new(vec![Arc::new(root)])] }
     }
 }
 
 impl Nodes {
-    /// The place behind all nodes of which `is_before` is true. These must come first.
-    fn place(&self, is_before: impl Fn(&Path) -> bool) -> Place {
+    /// The position after all nodes for which `is_before` is true. Those nodes must sort first.
+    fn cursor(&self, is_before: impl Fn(&Path) -> bool) -> Cursor {
         let ends_before =
-            |piece: &Arc<Vec<Arc<Node>>>| piece.last().is_some_and(|last| is_before(&last.path));
-        let piece = self.pieces.partition_point(ends_before);
-        let nodes = self.pieces.get(piece);
+            |chunk: &Arc<Vec<Arc<Node>>>| chunk.last().is_some_and(|last| is_before(&last.path));
+        let chunk = self.chunks.partition_point(ends_before);
+        let nodes = self.chunks.get(chunk);
         let at = nodes.map_or(0, |nodes| nodes.partition_point(|node| is_before(&node.path)));
-        Place { piece, at }
+        Cursor { chunk, at }
     }
 
-    /// The place right behind a path.
-    pub(super) fn behind(&self, path: &Path) -> Place {
-        self.place(|other| other <= path)
+    /// The position directly after a path.
+    pub(super) fn after(&self, path: &Path) -> Cursor {
+        self.cursor(|other| other <= path)
     }
 
-    /// The place behind a path and everything below it.
-    pub(super) fn behind_all(&self, path: &Path) -> Place {
-        self.place(|other| other <= path || other.is_below(path))
+    /// The position after a path and all its descendants.
+    pub(super) fn after_subtree(&self, path: &Path) -> Cursor {
+        self.cursor(|other| other <= path || other.is_below(path))
     }
 
-    /// The node behind a place, with the place behind that node.
-    pub(super) fn next(&self, place: Place) -> Option<(&Arc<Node>, Place)> {
-        let Place { piece, at } = place;
-        match self.pieces.get(piece)?.get(at) {
-            Some(node) => Some((node, Place { piece, at: at + 1 })),
+    /// The node at a cursor, and the cursor after that node.
+    pub(super) fn next(&self, cursor: Cursor) -> Option<(&Arc<Node>, Cursor)> {
+        let Cursor { chunk, at } = cursor;
+        match self.chunks.get(chunk)?.get(at) {
+            Some(node) => Some((node, Cursor { chunk, at: at + 1 })),
             None => {
-                let node = self.pieces.get(piece + 1)?.first()?;
-                Some((node, Place { piece: piece + 1, at: 1 }))
+                let node = self.chunks.get(chunk + 1)?.first()?;
+                Some((node, Cursor { chunk: chunk + 1, at: 1 }))
             }
         }
     }
 
     pub(super) fn get(&self, path: &Path) -> Option<&Arc<Node>> {
-        let Place { piece, at } = self.place(|other| other < path);
-        self.pieces.get(piece)?.get(at).filter(|node| node.path == *path)
+        let Cursor { chunk, at } = self.cursor(|other| other < path);
+        self.chunks.get(chunk)?.get(at).filter(|node| node.path == *path)
     }
 
-    /// Everything in a directory, at any depth.
+    /// All descendants of a directory.
     pub(super) fn below(&self, path: &Path) -> impl Iterator<Item = &Arc<Node>> {
-        let mut place = self.behind(path);
+        let mut cursor = self.after(path);
         std::iter::from_fn(move || {
-            let (node, next) = self.next(place)?;
-            place = next;
+            let (node, next) = self.next(cursor)?;
+            cursor = next;
             node.path.is_below(path).then_some(node)
         })
     }
 
-    /// Puts a node in its place, or in the place of the one that has its path.
+    /// Inserts a node, replacing any node with the same path.
     pub(super) fn put(&mut self, node: Arc<Node>) {
-        let Place { piece, at } = self.place(|other| *other < node.path);
-        // What comes behind all nodes joins the last piece.
-        let piece = piece.min(self.pieces.len() - 1);
-        let nodes = Arc::make_mut(&mut self.pieces[piece]);
+        let Cursor { chunk, at } = self.cursor(|other| *other < node.path);
+        // A node that sorts after all others is appended to the last chunk.
+        let chunk = chunk.min(self.chunks.len() - 1);
+        let nodes = Arc::make_mut(&mut self.chunks[chunk]);
         let at =
             if nodes.last().is_some_and(|last| last.path < node.path) { nodes.len() } else { at };
         match nodes.get_mut(at).filter(|there| there.path == node.path) {
             Some(there) => *there = node,
             None => nodes.insert(at, node),
         }
-        if nodes.len() > PIECE_MAX {
-            let rest = nodes.split_off(PIECE_MAX / 2);
-            self.pieces.insert(piece + 1, Arc::new(rest));
+        if nodes.len() > CHUNK_NODES_MAX {
+            let rest = nodes.split_off(CHUNK_NODES_MAX / 2);
+            self.chunks.insert(chunk + 1, Arc::new(rest));
         }
     }
 
-    /// Removes the node with a path, if there is one.
+    /// Removes the node at a path, if there is one.
     pub(super) fn remove(&mut self, path: &Path) {
-        assert!(!path.is_root(), "the root always stays");
-        let Place { piece, at } = self.place(|other| other < path);
-        let found = self.pieces.get_mut(piece);
+        assert!(!path.is_root(), "the root cannot be removed");
+        let Cursor { chunk, at } = self.cursor(|other| other < path);
+        let found = self.chunks.get_mut(chunk);
         let is_there =
             |nodes: &&mut Arc<Vec<Arc<Node>>>| nodes.get(at).is_some_and(|node| node.path == *path);
         let Some(nodes) = found.filter(is_there) else { return };
         let nodes = Arc::make_mut(nodes);
         nodes.remove(at);
         if nodes.is_empty() {
-            self.pieces.remove(piece);
+            self.chunks.remove(chunk);
         }
     }
 }
@@ -125,11 +125,11 @@ mod tests {
     }
 
     #[test]
-    fn nodes_stay_in_order_through_any_change_and_copies_stay_as_they_were() {
+    fn nodes_stay_sorted_and_clones_are_unaffected_by_changes() {
         let (mut nodes, mut model) = (Nodes::default(), BTreeSet::from([Path::default()]));
         let mut copies = Vec::new();
         for step in 0..6_000_u32 {
-            // Scattered, and each path comes again later.
+            // Pseudo-random order, in which paths repeat.
             let number = step.wrapping_mul(2_654_435_761) % 2_000;
             let path = Path::read(format!("/{}/{}", number % 40, number).as_bytes());
             if step % 3 == 2 || step > 4_000 {
@@ -151,10 +151,10 @@ mod tests {
             let directory = Path::read(b"/7");
             let expected = model.iter().filter(|path| path.is_below(&directory));
             assert!(nodes.below(&directory).map(|node| &node.path).eq(expected));
-            let behind = nodes.next(nodes.behind_all(&directory)).map(|(node, _)| &node.path);
+            let after = nodes.next(nodes.after_subtree(&directory)).map(|(node, _)| &node.path);
             let expected =
                 model.iter().find(|path| **path > directory && !path.is_below(&directory));
-            assert_eq!(behind, expected);
+            assert_eq!(after, expected);
         }
     }
 }

@@ -1,24 +1,24 @@
-//! Paths of nodes.
+//! Normalized paths of v2 nodes.
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-/// The path of a node: empty for the root, otherwise a slash before each name, as in `/a/b`. Names
-/// need not be text.
+/// A node's path: empty for the root, otherwise a slash before each name, as in `/a/b`. Names need
+/// not be UTF-8.
 ///
-/// Paths are ordered name by name. So everything in a directory follows right behind it.
+/// Paths are compared name by name, so a directory's descendants sort directly after it.
 #[derive(Clone)]
 pub struct Path {
-    /// Begins with the path. The directories above a node share it, because a copy for each of them
-    /// would take memory quadratic in the depth.
+    /// A buffer that starts with the path. A node's ancestors share it, because a copy for each of
+    /// them would take memory quadratic in the depth.
     shared: Arc<[u8]>,
     length: usize,
 }
 
 impl Path {
-    /// Reads a path as clients write it. Slashes at the end or without a name between them do not
-    /// count, nor does the name `.`; `..` takes back the name before it.
+    /// Parses and normalizes a client's path. Trailing and repeated slashes and `.` are ignored,
+    /// and `..` removes the preceding name.
     #[must_use]
     pub fn read(text: &[u8]) -> Self {
         let mut names: Vec<&[u8]> = Vec::new();
@@ -37,19 +37,19 @@ impl Path {
         Self { length: path.len(), shared: path.into() }
     }
 
-    /// The path of what has this name in this directory.
+    /// The path of the child `name` of this directory.
     #[must_use]
     pub fn join(&self, name: &str) -> Self {
         Self::read(&[self.as_bytes(), &b"/"[..], name.as_bytes()].concat())
     }
 
-    /// The bytes; none for the root.
+    /// The path's bytes; empty for the root.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.shared[..self.length]
     }
 
-    /// The bytes as clients see them: a slash for the root.
+    /// The path as clients see it, with `/` for the root.
     #[must_use]
     pub fn shown(&self) -> &[u8] {
         if self.is_root() { b"/" } else { self.as_bytes() }
@@ -61,14 +61,14 @@ impl Path {
         self.length == 0
     }
 
-    /// Whether this is a path of something in a directory, at any depth.
+    /// Whether this path is a descendant of `directory`.
     #[must_use]
     pub fn is_below(&self, directory: &Path) -> bool {
         let inside = self.as_bytes().strip_prefix(directory.as_bytes());
         inside.is_some_and(|inside| inside.first() == Some(&b'/'))
     }
 
-    /// Whether a name of this path begins with `_`, from the directory on, above which it stands.
+    /// Whether any name below `directory`, which must be an ancestor, starts with `_`.
     #[must_use]
     pub fn is_hidden_below(&self, directory: &Path) -> bool {
         self.as_bytes()[directory.length..].windows(2).any(|pair| pair == b"/_")
@@ -79,8 +79,8 @@ impl Path {
         self.as_bytes().iter().filter(|byte| **byte == b'/').count() as u64
     }
 
-    /// The bytes of the paths of all directories above this one, added up. A write that creates
-    /// these directories stores each with its whole path.
+    /// The total length of all ancestors' paths. A write that creates these directories stores each
+    /// with its full path.
     #[must_use]
     pub fn ancestor_bytes(&self) -> usize {
         self.as_bytes()
@@ -91,13 +91,13 @@ impl Path {
             .sum()
     }
 
-    /// The root, each directory on the way, and at last the path itself.
+    /// The root, each ancestor directory, and finally the path itself.
     pub(super) fn steps(&self) -> impl DoubleEndedIterator<Item = Self> {
         let ends = (0..=self.length).filter(|end| *end == self.length || self.shared[*end] == b'/');
         ends.map(|end| self.prefix(end))
     }
 
-    /// The directory above this path whose own path has `length` bytes.
+    /// The ancestor whose path has `length` bytes.
     pub(super) fn prefix(&self, length: usize) -> Self {
         Self { shared: Arc::clone(&self.shared), length }
     }
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn only_names_count() {
+    fn paths_are_normalized() {
         for text in ["/a/b", "a/b", "//a///b/", "/./a/c/../b/.", "/../a/b"] {
             assert_eq!(path(text).shown(), b"/a/b", "{text}");
         }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_a_directory_follows_right_behind_it() {
+    fn descendants_sort_directly_after_their_directory() {
         let mut paths = ["/b", "/a-b", "/a/c/d", "/a", "/", "/a/c", "/a/c-"].map(path);
         paths.sort();
         assert_eq!(paths, ["/", "/a", "/a/c", "/a/c/d", "/a/c-", "/a-b", "/b"].map(path));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_hides_what_is_below_it_from_above() {
+    fn a_hidden_name_hides_its_subtree_from_ancestors() {
         assert!(path("/a/_b/c").is_hidden_below(&path("/a")));
         assert!(path("/_a").is_hidden_below(&path("/")));
         assert!(!path("/a/_b/c").is_hidden_below(&path("/a/_b")));

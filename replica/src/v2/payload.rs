@@ -1,4 +1,4 @@
-//! A [`Change`] as the payload of an entry.
+//! The protobuf encoding of a v2 [`Change`] in a log entry.
 
 use bytes::Bytes;
 use prost::Message;
@@ -6,7 +6,7 @@ use prost::Message;
 use super::rows::NodeRow;
 use super::{Change, Delete, Expected, Inherited, Moment, Operation, Path, Rule, Write};
 
-/// The message. Which fields count depends on the operation.
+/// The protobuf message. Which fields are used depends on `operation`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Payload {
     #[prost(uint32, tag = "1")]
@@ -110,7 +110,7 @@ impl TryFrom<Payload> for Change {
     fn try_from(payload: Payload) -> Result<Self, String> {
         let (at, path) = (Moment(payload.at), Path::read(&payload.path));
         let expected = payload.expected.map(|ExpectedPayload { value, index }| {
-            // The node must not keep the whole entry in memory.
+            // Copy, so that the value does not keep the whole entry in memory.
             Expected { value: Bytes::copy_from_slice(&value), index }
         });
         let rule = match payload.operation {
@@ -131,7 +131,7 @@ impl TryFrom<Payload> for Change {
                 let inherited = Inherited { gone, nodes, index: payload.index };
                 return Ok(Self { at, operation: Operation::Inherit(inherited) });
             }
-            other => return Err(format!("the v2 operation {other} is unknown")),
+            other => return Err(format!("unknown v2 operation {other}")),
         };
         let write = Write {
             path,

@@ -1,14 +1,16 @@
-//! The store in the tree.
+//! The storage format of the v2 store in the database (a B-tree whose keys have three integer
+//! parts).
 //!
 //! | key (main, sub, kind) | value |
 //! |---|---|
-//! | (0, 0, 0) | protobuf {1: index, 2: the last index that has left the history, 3: whether the nodes are still those of etcd} |
-//! | (index, depth of the path, 1) | a node, as the change with this index has left it |
+//! | (0, 0, 0) | the state row: protobuf {1: index, 2: last index evicted from the history, 3: whether an import is pending} |
+//! | (index, path depth, 1) | a node, as written by the change with this index |
 //! | (index, 0, 2) | the event of the change with this index |
 //!
-//! A change writes new rows beside the old ones, then the first row, and then it removes the old
-//! ones. Rows of a later index than the first row's do not count. So a change that finds no room on
-//! the disk has not happened, even if the member restarts before it is tried again.
+//! A change writes its new rows without overwriting the rows that they replace, then updates the
+//! state row, and then deletes the replaced rows. Rows with a later index than the state row's are
+//! ignored, so updating the state row commits the change. A change that hits a full disk before
+//! that point has no effect, even if the member restarts before it is retried.
 
 use std::sync::Arc;
 
@@ -20,14 +22,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Action, Event, Moment, Node, Path};
 
-/// The table of the nodes, and of what has happened to them.
+/// The table of v2 nodes and events.
 pub const V2: Table = Table(12);
 
 const STATE_ROW: Key = Key { main: 0, sub: 0, kind: 0 };
 const NODE: u8 = 1;
 const EVENT: u8 = 2;
 
-/// Values longer than this have blocks of their own in the tree.
+/// The tree stores longer values in separate blocks.
 pub(crate) const LONG_BYTES: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -36,9 +38,9 @@ pub(super) struct StateRow {
     pub(super) index: u64,
     #[prost(uint64, tag = "2")]
     pub(super) cleared: u64,
-    /// Whether the nodes are those of an etcd member, and no leader has begun since.
+    /// Whether the store was imported from etcd, and no leader has started a term since.
     #[prost(bool, tag = "3")]
-    pub(super) is_inherited: bool,
+    pub(super) is_imported: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -89,7 +91,7 @@ impl From<NodeRow> for Node {
     fn from(row: NodeRow) -> Self {
         let NodeRow { path, value, is_dir, expires, created, modified, written } = row;
         let (path, expires) = (Path::read(&path), expires.map(Moment));
-        // A value must not keep the whole row in memory.
+        // Copy, so that the value does not keep the whole row in memory.
         let value = value.map(|value| Bytes::copy_from_slice(&value));
         Self { path, value, is_dir, expires, created, modified, written }
     }
@@ -113,7 +115,7 @@ pub(super) fn all(state: StateRow, nodes: &[Arc<Node>]) -> Vec<(Key, Vec<u8>)> {
     rows
 }
 
-/// Writes the first row alone.
+/// Writes only the state row.
 pub(super) fn put_state(store: &mut mvcc::Store, state: StateRow) -> Result<(), Fatal> {
     store.put_record(V2, STATE_ROW, &state.encode_to_vec())
 }
@@ -154,7 +156,7 @@ impl Rows<'_> {
 
     /// The space that the rows need.
     fn growth(&self) -> Growth {
-        // One record for the state.
+        // One record for the state row.
         let mut sum = Growth { records: 1, ..Growth::default() };
         let nodes = self.nodes.iter().map(|node| NodeRow::from(&**node).encoded_len());
         for length in nodes.chain(self.events.iter().map(|event| event_len(event))) {
@@ -164,19 +166,19 @@ impl Rows<'_> {
         sum
     }
 
-    /// Writes the rows, and removes those of nodes that are gone and of events up to an index that
-    /// have left the history. What makes the store grow must leave room for what frees space.
-    /// Returns a hash of the rows and of the removed nodes.
+    /// Writes the rows, and deletes those of removed nodes and evicted events. A change that
+    /// `grows` the store must leave the reserve for changes that free space. Returns a hash of the
+    /// written rows and the removed nodes.
     ///
     /// # Errors
-    /// [`Fatal::Full`]; then the change has not happened. After any other [`Fatal`] the store must
-    /// not be used any more.
+    /// After [`Fatal::Full`] the change has had no effect. After any other [`Fatal`] the store must
+    /// not be used.
     pub(super) fn write(
         &self,
         store: &mut mvcc::Store,
         state: StateRow,
         removed: &[Arc<Node>],
-        forgotten: &[u64],
+        evicted: &[u64],
         grows: bool,
     ) -> Result<u64, Fatal> {
         if grows {
@@ -186,7 +188,7 @@ impl Rows<'_> {
         for (key, row) in self.encoded() {
             hashed.extend([key.main, key.sub, xxh3_64(&row)]);
             // An expiry can have more events than the history holds.
-            if key.kind != EVENT || forgotten.binary_search(&key.main).is_err() {
+            if key.kind != EVENT || evicted.binary_search(&key.main).is_err() {
                 store.put_record(V2, key, &row)?;
             }
         }
@@ -195,24 +197,24 @@ impl Rows<'_> {
             hashed.extend([key.main, key.sub]);
             store.delete_record(V2, key)?;
         }
-        for index in forgotten {
+        for index in evicted {
             store.delete_record(V2, Key { main: *index, sub: 0, kind: EVENT })?;
         }
         Ok(xxh3_64(&hashed.into_iter().flat_map(u64::to_le_bytes).collect::<Vec<u8>>()))
     }
 }
 
-/// Collects nodes as they are read. The directories that one write has created follow each other,
-/// the outermost first, and get to share one path again.
+/// Collects nodes while loading. The directories that one write created are stored consecutively,
+/// outermost first, and are made to share one path buffer again.
 #[derive(Default)]
-struct Loaded {
+struct NodeLoader {
     nodes: Vec<Arc<Node>>,
-    /// The directories above `last`, each with the length of its path in place of the path.
+    /// The ancestors of `last`, each with only the length of its path.
     above: Vec<(Node, usize)>,
     last: Option<Node>,
 }
 
-impl Loaded {
+impl NodeLoader {
     fn push(&mut self, node: Node) {
         match self.last.take_if(|last| node.path.is_below(&last.path)) {
             Some(mut last) => {
@@ -232,27 +234,26 @@ impl Loaded {
     }
 }
 
-/// What the tree holds.
+/// The v2 store as read from the tree.
 #[derive(Debug, Default)]
 pub(super) struct Stored {
-    /// `None` if there never was a change.
+    /// `None` if the store was never changed.
     pub(super) state: Option<StateRow>,
     pub(super) nodes: Vec<Arc<Node>>,
-    /// In the order of their indexes, with the lengths of their rows.
+    /// Sorted by index, with the lengths of their rows.
     pub(super) events: Vec<(Arc<Event>, usize)>,
 }
 
-/// Reads the rows.
+/// Reads all rows.
 ///
 /// # Errors
-/// Errors of the store. A row that cannot be read is an error, too.
+/// A storage error, or a row that cannot be decoded.
 pub(super) fn read(store: &mvcc::Store) -> Result<Stored, Fatal> {
-    let unreadable =
-        |what: String| Fatal::damaged(format!("{what} of the v2 keys is not readable"));
+    let unreadable = |what: String| Fatal::damaged(format!("cannot decode {what} of the v2 store"));
     let Some(state) = store.get(V2, STATE_ROW)? else { return Ok(Stored::default()) };
     let state = StateRow::decode(&state[..]).map_err(|_| unreadable("the state".to_owned()))?;
     let (mut stored, mut bad) = (Stored { state: Some(state), ..Stored::default() }, None);
-    let mut loaded = Loaded::default();
+    let mut loaded = NodeLoader::default();
     store.scan(V2, Key { main: 1, sub: 0, kind: 0 }, &mut |key, row| {
         if key.main > state.index {
             return false;

@@ -6,17 +6,17 @@ use revd_disk::Sim;
 
 use super::*;
 use crate::auth::{self, ROOT};
-use crate::entry::{self, Author};
+use crate::command::entry::{self, Author};
 use crate::{Command, RequestId};
 
-struct World {
+struct Fixture {
     disk: Sim,
     tree: mvcc::Store,
     store: Store,
     auth: Arc<Auth>,
 }
 
-fn world() -> World {
+fn fixture() -> Fixture {
     let disk = Sim::new(1);
     let mut options = mvcc::Options::new([0; 16]);
     options.map_bytes = 1 << 30;
@@ -25,7 +25,7 @@ fn world() -> World {
     let tree = mvcc::Store::create(Arc::new(disk.clone()), file, options, &[]).unwrap();
     let auth = Arc::default();
     let store = Store::load(&tree, &auth).unwrap();
-    World { disk, tree, store, auth }
+    Fixture { disk, tree, store, auth }
 }
 
 fn path(text: &str) -> Path {
@@ -60,7 +60,7 @@ impl From<Delete> for Operation {
     }
 }
 
-/// A node in short: path, value or slash, created and modified index, time to live.
+/// Formats a node compactly: path, value or slash, created and modified index, TTL.
 fn brief(node: &Node, at: Moment) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let value = node.value.as_ref().map(|value| format!("={}", text(value)));
@@ -71,7 +71,7 @@ fn brief(node: &Node, at: Moment) -> String {
     format!("{}{slash}{value} {created}-{modified}{ttl}", text(node.path.shown()))
 }
 
-impl World {
+impl Fixture {
     fn at(&mut self, at: Moment, operation: impl Into<Operation>) -> Result<Done, Refused> {
         let change = Change { at, operation: operation.into() };
         let done = self.store.apply(&mut self.tree, &change).unwrap();
@@ -79,8 +79,8 @@ impl World {
         done
     }
 
-    /// What a request gives, in short.
-    fn ask(&mut self, operation: impl Into<Operation>) -> String {
+    /// Applies an operation, and formats the result compactly.
+    fn request(&mut self, operation: impl Into<Operation>) -> String {
         match self.at(Moment(5), operation) {
             Ok(Done { event: Some(event), .. }) => {
                 let previous = event.previous.as_ref();
@@ -106,7 +106,7 @@ impl World {
     }
 }
 
-/// A state in which callers are judged.
+/// An auth state with authentication enabled.
 fn enabled() -> Auth {
     let name = || ROOT.to_owned();
     let changes = [
@@ -117,8 +117,8 @@ fn enabled() -> Auth {
     changes.iter().fold(Auth::default(), |auth, change| auth.after(change).unwrap())
 }
 
-/// The events that are there now, and whether the watch has ended.
-fn told(watch: &mut Watch) -> (Vec<u64>, bool) {
+/// The indexes of the pending events, and whether the watch has closed.
+fn received(watch: &mut Watch) -> (Vec<u64>, bool) {
     let mut indexes = Vec::new();
     loop {
         match watch.poll_next(&Context::from_waker(Waker::noop())) {
@@ -130,104 +130,104 @@ fn told(watch: &mut Watch) -> (Vec<u64>, bool) {
 }
 
 #[test]
-fn files_are_written_and_removed_as_clients_know_it() {
-    let mut world = world();
+fn files_are_written_and_removed_as_in_etcd() {
+    let mut fixture = fixture();
     let rule = |rule, write| Write { rule, ..write };
-    assert_eq!(world.ask(write("/a/b", "1")), "set /a/b=1 4-4");
-    assert_eq!(world.ask(write("/a/b", "2")), "set /a/b=2 5-5, was /a/b=1 4-4");
+    assert_eq!(fixture.request(write("/a/b", "1")), "set /a/b=1 4-4");
+    assert_eq!(fixture.request(write("/a/b", "2")), "set /a/b=2 5-5, was /a/b=1 4-4");
     let update = rule(Rule::Present, write("/a/b", "3"));
-    assert_eq!(world.ask(update), "update /a/b=3 5-6, was /a/b=2 5-5");
+    assert_eq!(fixture.request(update), "update /a/b=3 5-6, was /a/b=2 5-5");
     let swap = |expected, value| rule(Rule::Same(expected), write("/a/b", value));
-    let swapped = world.ask(swap(same("3", 6), "4"));
+    let swapped = fixture.request(swap(same("3", 6), "4"));
     assert_eq!(swapped, "compareAndSwap /a/b=4 5-7, was /a/b=3 5-6");
-    assert_eq!(world.ask(swap(same("q", 0), "5")), "101 [q != 4] at 7");
-    assert_eq!(world.ask(swap(same("4", 6), "5")), "101 [6 != 7] at 7");
-    assert_eq!(world.ask(swap(same("q", 6), "5")), "101 [q != 4] [6 != 7] at 7");
-    assert_eq!(world.ask(rule(Rule::Absent, write("/a/b", "5"))), "105 /a/b at 7");
-    assert_eq!(world.ask(rule(Rule::Absent, write("/c", "5"))), "create /c=5 8-8");
-    assert_eq!(world.ask(rule(Rule::Present, write("/x/y", "5"))), "100 /x at 8");
-    assert_eq!(world.ask(write("/c/d/e", "5")), "104 /c at 8");
-    assert_eq!(world.ask(write("/", "5")), "107 / at 8");
+    assert_eq!(fixture.request(swap(same("q", 0), "5")), "101 [q != 4] at 7");
+    assert_eq!(fixture.request(swap(same("4", 6), "5")), "101 [6 != 7] at 7");
+    assert_eq!(fixture.request(swap(same("q", 6), "5")), "101 [q != 4] [6 != 7] at 7");
+    assert_eq!(fixture.request(rule(Rule::Absent, write("/a/b", "5"))), "105 /a/b at 7");
+    assert_eq!(fixture.request(rule(Rule::Absent, write("/c", "5"))), "create /c=5 8-8");
+    assert_eq!(fixture.request(rule(Rule::Present, write("/x/y", "5"))), "100 /x at 8");
+    assert_eq!(fixture.request(write("/c/d/e", "5")), "104 /c at 8");
+    assert_eq!(fixture.request(write("/", "5")), "107 / at 8");
     let in_order = rule(Rule::InOrder, write("/q", "5"));
-    assert_eq!(world.ask(in_order.clone()), "create /q/00000000000000000009=5 9-9");
-    assert_eq!(world.ask(rule(Rule::InOrder, write("/c", "5"))), "104 /c at 9");
+    assert_eq!(fixture.request(in_order.clone()), "create /q/00000000000000000009=5 9-9");
+    assert_eq!(fixture.request(rule(Rule::InOrder, write("/c", "5"))), "104 /c at 9");
     let expecting = |expected| Delete { expected: Some(expected), ..delete("/c") };
-    assert_eq!(world.ask(expecting(same("4", 0))), "101 [4 != 5] at 9");
-    assert_eq!(world.ask(expecting(same("5", 8))), "compareAndDelete /c 8-10, was /c=5 8-8");
-    assert_eq!(world.ask(delete("/a/b")), "delete /a/b 5-11, was /a/b=4 5-7");
-    assert_eq!(world.ask(delete("/a/b")), "100 /a/b at 11");
-    assert_eq!(world.list("/", true), ["/a/ 4-4", "/q/ 9-9", "/q/00000000000000000009=5 9-9"]);
+    assert_eq!(fixture.request(expecting(same("4", 0))), "101 [4 != 5] at 9");
+    assert_eq!(fixture.request(expecting(same("5", 8))), "compareAndDelete /c 8-10, was /c=5 8-8");
+    assert_eq!(fixture.request(delete("/a/b")), "delete /a/b 5-11, was /a/b=4 5-7");
+    assert_eq!(fixture.request(delete("/a/b")), "100 /a/b at 11");
+    assert_eq!(fixture.list("/", true), ["/a/ 4-4", "/q/ 9-9", "/q/00000000000000000009=5 9-9"]);
 }
 
 #[test]
-fn directories_are_made_listed_and_removed_as_clients_know_it() {
-    let mut world = world();
-    assert_eq!(world.ask(directory("/d")), "set /d/ 4-4");
-    assert_eq!(world.ask(directory("/d")), "102 /d at 4");
-    assert_eq!(world.ask(write("/d", "x")), "102 /d at 4");
+fn directories_are_created_listed_and_removed_as_in_etcd() {
+    let mut fixture = fixture();
+    assert_eq!(fixture.request(directory("/d")), "set /d/ 4-4");
+    assert_eq!(fixture.request(directory("/d")), "102 /d at 4");
+    assert_eq!(fixture.request(write("/d", "x")), "102 /d at 4");
     let later = Moment(5).after(300);
     let timed = Write { rule: Rule::Present, expires: later, ..directory("/d") };
-    assert_eq!(world.ask(timed), "update /d/ 4-5 300 s, was /d/ 4-4");
-    assert_eq!(world.list("/", true), ["/d/ 4-4 300 s"], "the stored index stays");
-    assert_eq!(world.ask(delete("/d")), "102 /d at 5");
-    world.ask(write("/d/_hidden/x", "1"));
-    world.ask(write("/d/e/f", "2"));
-    assert_eq!(world.list("/", false), ["/d/ 4-4 300 s"]);
-    assert_eq!(world.list("/d", false), ["/d/e/ 7-7"]);
-    assert_eq!(world.list("/d", true), ["/d/e/ 7-7", "/d/e/f=2 7-7"]);
-    assert_eq!(world.list("/d/_hidden", false), ["/d/_hidden/x=1 6-6"]);
+    assert_eq!(fixture.request(timed), "update /d/ 4-5 300 s, was /d/ 4-4");
+    assert_eq!(fixture.list("/", true), ["/d/ 4-4 300 s"], "the stored index stays");
+    assert_eq!(fixture.request(delete("/d")), "102 /d at 5");
+    fixture.request(write("/d/_hidden/x", "1"));
+    fixture.request(write("/d/e/f", "2"));
+    assert_eq!(fixture.list("/", false), ["/d/ 4-4 300 s"]);
+    assert_eq!(fixture.list("/d", false), ["/d/e/ 7-7"]);
+    assert_eq!(fixture.list("/d", true), ["/d/e/ 7-7", "/d/e/f=2 7-7"]);
+    assert_eq!(fixture.list("/d/_hidden", false), ["/d/_hidden/x=1 6-6"]);
     let empty = Delete { is_dir: true, ..delete("/d") };
-    assert_eq!(world.ask(empty), "108 /d at 7");
+    assert_eq!(fixture.request(empty), "108 /d at 7");
     let expecting = Delete { expected: Some(same("", 4)), is_recursive: true, ..delete("/d") };
-    assert_eq!(world.ask(expecting), "102 /d at 7");
+    assert_eq!(fixture.request(expecting), "102 /d at 7");
     let all = Delete { is_recursive: true, ..delete("/d") };
-    assert_eq!(world.ask(all.clone()), "delete /d/ 4-8, was /d/ 4-4 300 s");
-    assert_eq!(world.ask(Delete { path: path("/"), ..all }), "107 / at 8");
-    assert_eq!(world.list("/", true), Vec::<String>::new());
-    assert_eq!(world.store.next_expiry(), None);
+    assert_eq!(fixture.request(all.clone()), "delete /d/ 4-8, was /d/ 4-4 300 s");
+    assert_eq!(fixture.request(Delete { path: path("/"), ..all }), "107 / at 8");
+    assert_eq!(fixture.list("/", true), Vec::<String>::new());
+    assert_eq!(fixture.store.next_expiry(), None);
 }
 
 #[test]
-fn a_refresh_keeps_the_value_and_tells_nobody() {
-    let mut world = world();
-    world.ask(write("/a", "1"));
-    let mut watch = world.watch(WatchOptions::default()).unwrap();
+fn a_refresh_keeps_the_value_and_notifies_no_watcher() {
+    let mut fixture = fixture();
+    fixture.request(write("/a", "1"));
+    let mut watch = fixture.watch(WatchOptions::default()).unwrap();
     let refresh = Write { is_refresh: true, expires: Moment(5).after(9), ..write("/a", "") };
     let missing = Write { path: path("/b"), ..refresh.clone() };
-    assert_eq!(world.ask(missing), "100 /b at 4");
-    assert_eq!(world.ask(refresh.clone()), "set /a=1 5-5 9 s, was /a=1 4-4");
+    assert_eq!(fixture.request(missing), "100 /b at 4");
+    assert_eq!(fixture.request(refresh.clone()), "set /a=1 5-5 9 s, was /a=1 4-4");
     let update = Write { rule: Rule::Present, ..refresh };
-    assert_eq!(world.ask(update), "update /a=1 5-6 9 s, was /a=1 5-5 9 s");
-    assert_eq!(told(&mut watch), (vec![], false));
+    assert_eq!(fixture.request(update), "update /a=1 5-6 9 s, was /a=1 5-5 9 s");
+    assert_eq!(received(&mut watch), (vec![], false));
     let past = WatchOptions { path: path("/a"), from: 5, ..WatchOptions::default() };
-    assert_eq!(told(&mut world.watch(past).unwrap()), (vec![], false));
+    assert_eq!(received(&mut fixture.watch(past).unwrap()), (vec![], false));
 }
 
 #[test]
-fn what_runs_out_goes_one_by_one_when_the_leader_says_so() {
-    let mut world = world();
+fn expired_nodes_are_removed_one_by_one_on_the_leaders_proposal() {
+    let mut fixture = fixture();
     let (now, mut expiry) = (Moment(5), Expiry::default());
     let timed = |write, seconds| Write { expires: now.after(seconds), ..write };
-    world.ask(timed(directory("/d"), 3));
-    world.ask(timed(write("/d/inside", "1"), 4));
-    world.ask(timed(write("/later", "2"), 9));
-    world.ask(timed(write("/a", "3"), 2));
-    assert!(expiry.due(&world.store, now).is_none());
-    assert_eq!(expiry.pause(&world.store, now), Some(std::time::Duration::from_secs(1)));
+    fixture.request(timed(directory("/d"), 3));
+    fixture.request(timed(write("/d/inside", "1"), 4));
+    fixture.request(timed(write("/later", "2"), 9));
+    fixture.request(timed(write("/a", "3"), 2));
+    assert!(expiry.due(&fixture.store, now).is_none());
+    assert_eq!(expiry.pause(&fixture.store, now), Some(std::time::Duration::from_secs(1)));
     let then = now.after(5).unwrap();
-    let Some(Command::V2(change)) = expiry.due(&world.store, then) else { panic!("it is due") };
-    assert!(expiry.due(&world.store, then).is_none(), "it was proposed a moment ago");
+    let Some(Command::V2(change)) = expiry.due(&fixture.store, then) else { panic!("it is due") };
+    assert!(expiry.due(&fixture.store, then).is_none(), "it was proposed a moment ago");
     let all = WatchOptions { is_recursive: true, is_stream: true, ..WatchOptions::default() };
-    let mut watch = world.watch(all).unwrap();
-    assert_eq!(world.at(change.at, change.operation.clone()).unwrap().index, 9);
-    assert_eq!(told(&mut watch).0, [8, 9], "an event for each, none for what was inside");
-    assert_eq!(world.list("/", true), ["/later=2 6-6 9 s"]);
-    assert_eq!(world.at(then, Operation::Expire).unwrap(), Done { event: None, index: 9 });
+    let mut watch = fixture.watch(all).unwrap();
+    assert_eq!(fixture.at(change.at, change.operation.clone()).unwrap().index, 9);
+    assert_eq!(received(&mut watch).0, [8, 9], "an event for each, none for what was inside");
+    assert_eq!(fixture.list("/", true), ["/later=2 6-6 9 s"]);
+    assert_eq!(fixture.at(then, Operation::Expire).unwrap(), Done { event: None, index: 9 });
 }
 
 #[test]
-fn watchers_are_told_of_what_concerns_them() {
-    let mut world = world();
+fn watchers_receive_matching_events() {
+    let mut fixture = fixture();
     let at = |text, is_recursive| WatchOptions {
         path: path(text),
         is_recursive,
@@ -246,71 +246,72 @@ fn watchers_are_told_of_what_concerns_them() {
         (WatchOptions { is_stream: false, ..at("/a", true) }, vec![4]),
     ];
     let mut live: Vec<Watch> =
-        watched.iter().map(|(options, _)| world.watch(options.clone()).unwrap()).collect();
-    world.ask(write("/a/b", "1"));
-    world.ask(write("/a/_x/y", "2"));
-    world.ask(write("/a/b", "3"));
-    world.ask(write("/ab", "4"));
-    world.ask(Delete { is_recursive: true, ..delete("/a") });
-    world.ask(delete("/ab"));
+        watched.iter().map(|(options, _)| fixture.watch(options.clone()).unwrap()).collect();
+    fixture.request(write("/a/b", "1"));
+    fixture.request(write("/a/_x/y", "2"));
+    fixture.request(write("/a/b", "3"));
+    fixture.request(write("/ab", "4"));
+    fixture.request(Delete { is_recursive: true, ..delete("/a") });
+    fixture.request(delete("/ab"));
     for ((options, expected), live) in watched.iter().zip(&mut live) {
         let has_ended = !options.is_stream;
-        assert_eq!(told(live), (expected.clone(), has_ended), "{options:?}");
+        assert_eq!(received(live), (expected.clone(), has_ended), "{options:?}");
         let past = WatchOptions { from: options.from.max(1), ..options.clone() };
-        let found = told(&mut world.watch(past).unwrap());
+        let found = received(&mut fixture.watch(past).unwrap());
         assert_eq!(found, (expected.clone(), has_ended), "from the history: {options:?}");
     }
-    assert_eq!(world.store.view().watchers(), live.len() - 1);
+    assert_eq!(fixture.store.view().watchers(), live.len() - 1);
     drop(live);
-    assert_eq!(world.store.view().watchers(), 0);
+    assert_eq!(fixture.store.view().watchers(), 0);
 }
 
 #[test]
-fn the_history_has_the_last_thousand_events_and_slow_watchers_end_with_it() {
-    let mut world = world();
+fn the_history_keeps_1000_events_and_slower_watchers_are_closed() {
+    let mut fixture = fixture();
     let stream = WatchOptions { is_recursive: true, is_stream: true, ..WatchOptions::default() };
-    let mut slow = world.watch(stream.clone()).unwrap();
+    let mut slow = fixture.watch(stream.clone()).unwrap();
     for number in 4..1_145 {
-        world.ask(write("/a", &number.to_string()));
+        fixture.request(write("/a", &number.to_string()));
     }
     let from = |from| WatchOptions { from, ..stream.clone() };
-    let refused = world.watch(from(144)).unwrap_err();
-    assert_eq!((refused.reason, refused.index), (Reason::Cleared, 1_144));
-    assert_eq!(refused.cause, "the requested history has been cleared [145/144]");
-    let (indexes, has_ended) = told(&mut world.watch(from(145)).unwrap());
+    let error = fixture.watch(from(144)).unwrap_err();
+    assert_eq!((error.reason, error.index), (Reason::Cleared, 1_144));
+    assert_eq!(error.cause, "the requested history has been cleared [145/144]");
+    let (indexes, has_ended) = received(&mut fixture.watch(from(145)).unwrap());
     assert!(indexes.into_iter().eq(145..1_145) && !has_ended);
-    assert_eq!(told(&mut slow), (vec![4], true), "it has missed something");
-    // Long values leave the history sooner.
+    assert_eq!(received(&mut slow), (vec![4], true), "the watcher has missed events");
+    // Long values are evicted from the history sooner.
     for _ in 0..40 {
-        world.ask(write("/a", &"x".repeat(1 << 20)));
+        fixture.request(write("/a", &"x".repeat(1 << 20)));
     }
-    assert!(world.store.history_bytes <= HISTORY_BYTES_MAX);
-    assert!(world.store.history.len() < 40, "{} events", world.store.history.len());
+    assert!(fixture.store.history_bytes <= HISTORY_BYTES_MAX);
+    assert!(fixture.store.history.len() < 40, "{} events", fixture.store.history.len());
 }
 
 #[test]
-fn watchers_have_to_ask_again_when_other_users_hold() {
-    let mut world = world();
-    let begin =
-        |world: &World| world.watch(WatchOptions { is_recursive: true, ..Default::default() });
-    let (mut told_before, mut waiting) = (begin(&world).unwrap(), begin(&world).unwrap());
-    world.ask(write("/a", "1"));
-    assert_eq!(told(&mut waiting), (vec![4], true));
-    let (mut waiting, judged) = (begin(&world).unwrap(), world.store.view().read());
-    world.auth = Arc::new(enabled());
+fn watchers_are_closed_when_the_auth_state_changes() {
+    let mut fixture = fixture();
+    let begin = |fixture: &Fixture| {
+        fixture.watch(WatchOptions { is_recursive: true, ..Default::default() })
+    };
+    let (mut notified_before, mut waiting) = (begin(&fixture).unwrap(), begin(&fixture).unwrap());
+    fixture.request(write("/a", "1"));
+    assert_eq!(received(&mut waiting), (vec![4], true));
+    let (mut waiting, authorized_with) = (begin(&fixture).unwrap(), fixture.store.view().read());
+    fixture.auth = Arc::new(enabled());
     let change = Change { at: Moment(5), operation: write("/a", "secret").into() };
-    world.store.apply(&mut world.tree, &change).unwrap().unwrap();
-    world.store.publish(&world.auth, true);
-    assert_eq!(told(&mut told_before), (vec![4], true), "it was found before");
-    assert_eq!(told(&mut waiting), (vec![], true));
+    fixture.store.apply(&mut fixture.tree, &change).unwrap().unwrap();
+    fixture.store.publish(&fixture.auth, true);
+    assert_eq!(received(&mut notified_before), (vec![4], true), "the event was already buffered");
+    assert_eq!(received(&mut waiting), (vec![], true));
     let past = WatchOptions { path: path("/a"), from: 5, ..WatchOptions::default() };
-    let view = world.store.view();
-    assert_eq!(told(&mut view.watch(past.clone(), &judged).unwrap()), (vec![], true));
-    assert_eq!(told(&mut view.watch(past, &view.read()).unwrap()), (vec![5], true));
+    let view = fixture.store.view();
+    assert_eq!(received(&mut view.watch(past.clone(), &authorized_with).unwrap()), (vec![], true));
+    assert_eq!(received(&mut view.watch(past, &view.read()).unwrap()), (vec![5], true));
 }
 
-/// What matters of a store.
-fn facts(store: &Store) -> String {
+/// The parts of the store that must survive a reload.
+fn summary(store: &Store) -> String {
     let nodes: Vec<_> = store.state.nodes.below(&Path::default()).collect();
     let (index, hub) = (store.state.index, store.view.hub.lock());
     let (expiring, history, bytes) = (&store.expiring, &store.history, store.history_bytes);
@@ -318,9 +319,9 @@ fn facts(store: &Store) -> String {
 }
 
 #[test]
-fn a_store_is_loaded_as_it_was_changed() {
-    let mut world = world();
-    assert!(world.store.view().read().state.is_untouched());
+fn the_loaded_store_matches_after_every_change() {
+    let mut fixture = fixture();
+    assert!(fixture.store.view().read().state.is_untouched());
     let operations: [Operation; 9] = [
         Write { expires: Some(Moment(9)), ..write("/a/b", "1") }.into(),
         write("/a/b", "2").into(),
@@ -334,21 +335,21 @@ fn a_store_is_loaded_as_it_was_changed() {
     ];
     for operation in operations {
         let text = format!("{operation:?}");
-        world.at(Moment(5), operation).unwrap();
-        let loaded = Store::load(&world.tree, &world.auth).unwrap();
-        assert_eq!(facts(&loaded), facts(&world.store), "{text}");
+        fixture.at(Moment(5), operation).unwrap();
+        let loaded = Store::load(&fixture.tree, &fixture.auth).unwrap();
+        assert_eq!(summary(&loaded), summary(&fixture.store), "{text}");
     }
     let mut rows = 0;
     let mut count = |_, _: &[u8]| {
         rows += 1;
         true
     };
-    world.tree.scan(V2, Key::MIN, &mut count).unwrap();
-    assert_eq!(rows, 1 + 1 + 8, "the state, /d, and the events but for the refresh");
+    fixture.tree.scan(V2, Key::MIN, &mut count).unwrap();
+    assert_eq!(rows, 1 + 1 + 8, "the state, /d, and all events except the refresh");
 }
 
 #[test]
-fn members_inherit_the_same_store_wherever_their_snapshots_end() {
+fn members_import_the_same_store_wherever_their_snapshots_end() {
     let operations: [Operation; 12] = [
         Write { expires: Some(Moment(9)), ..write("/a/b", "1") }.into(),
         write("/a/b", "2").into(),
@@ -363,60 +364,60 @@ fn members_inherit_the_same_store_wherever_their_snapshots_end() {
         write("/a/c", "6").into(),
         delete("/a/b").into(),
     ];
-    let mut there = world();
+    let mut source = fixture();
     for operation in operations.clone() {
-        // One is refused.
-        let _ = there.at(Moment(5), operation);
+        // One of the operations fails by design.
+        let _ = source.at(Moment(5), operation);
     }
     let mut found = Vec::new();
     for cut in 0..=operations.len() {
         let change = |operation: &Operation| Change { at: Moment(5), operation: operation.clone() };
-        let (mut heritage, mut here) = (Heritage::new(FIRST_INDEX), world());
+        let (mut import, mut target) = (V2Import::new(FIRST_INDEX), fixture());
         for operation in &operations[..cut] {
-            heritage.change(&change(operation));
+            import.change(&change(operation));
         }
-        for (key, row) in heritage.rows() {
-            here.tree.put_record(V2, key, &row).unwrap();
+        for (key, row) in import.rows() {
+            target.tree.put_record(V2, key, &row).unwrap();
         }
-        here.store = Store::load(&here.tree, &here.auth).unwrap();
+        target.store = Store::load(&target.tree, &target.auth).unwrap();
         for operation in &operations[cut..] {
-            let inherited = heritage.change(&change(operation)).map(Operation::Inherit);
-            inherited.map(|inherited| here.at(Moment(5), inherited).unwrap());
+            let inherited = import.change(&change(operation)).map(Operation::Inherit);
+            inherited.map(|inherited| target.at(Moment(5), inherited).unwrap());
         }
-        here.store.settle(&mut here.tree).unwrap();
-        here.store.publish(&here.auth, false);
-        assert_eq!(here.list("/", true), there.list("/", true), "from {cut} on");
-        let loaded = Store::load(&here.tree, &here.auth).unwrap();
-        assert_eq!(facts(&loaded), facts(&here.store));
-        found.push(facts(&here.store));
+        target.store.finish_import(&mut target.tree).unwrap();
+        target.store.publish(&target.auth, false);
+        assert_eq!(target.list("/", true), source.list("/", true), "from {cut} on");
+        let loaded = Store::load(&target.tree, &target.auth).unwrap();
+        assert_eq!(summary(&loaded), summary(&target.store));
+        found.push(summary(&target.store));
         let old = WatchOptions { from: 9, is_recursive: true, ..WatchOptions::default() };
-        assert_eq!(here.watch(old).unwrap_err().reason, Reason::Cleared);
+        assert_eq!(target.watch(old).unwrap_err().reason, Reason::Cleared);
     }
     found.dedup();
     assert_eq!(found.len(), 1, "{found:#?}");
 }
 
 #[test]
-fn a_change_that_finds_no_room_has_not_happened() {
-    let mut world = world();
-    world.ask(write("/a", "1"));
-    world.disk.set_capacity(world.disk.allocated());
+fn a_change_has_no_effect_on_a_full_disk() {
+    let mut fixture = fixture();
+    fixture.request(write("/a", "1"));
+    fixture.disk.set_capacity(fixture.disk.allocated());
     let mut failed = 0;
     for number in 0..100_000_u32 {
         let operation = write(&format!("/{number}"), &"x".repeat(900)).into();
         let change = Change { at: Moment(5), operation };
-        let before = facts(&world.store);
-        if let Err(fatal) = world.store.apply(&mut world.tree, &change) {
+        let before = summary(&fixture.store);
+        if let Err(fatal) = fixture.store.apply(&mut fixture.tree, &change) {
             assert!(fatal.is_full(), "{fatal}");
-            assert_eq!(facts(&world.store), before);
+            assert_eq!(summary(&fixture.store), before);
             failed += 1;
-            world.store.publish(&world.auth, false);
-            let loaded = Store::load(&world.tree, &world.auth).unwrap();
-            assert_eq!(loaded.state.index, world.store.state.index, "as a restart finds it");
+            fixture.store.publish(&fixture.auth, false);
+            let loaded = Store::load(&fixture.tree, &fixture.auth).unwrap();
+            assert_eq!(loaded.state.index, fixture.store.state.index, "after a reload");
         }
         if failed == 3 {
-            // What frees room still finds some.
-            assert_eq!(world.ask(delete("/a")).split(' ').next(), Some("delete"));
+            // A change that frees space still succeeds.
+            assert_eq!(fixture.request(delete("/a")).split(' ').next(), Some("delete"));
             return;
         }
     }
@@ -424,7 +425,7 @@ fn a_change_that_finds_no_room_has_not_happened() {
 }
 
 #[test]
-fn changes_are_decoded_as_they_were_encoded() {
+fn changes_round_trip_through_an_entry() {
     let full = Write { is_refresh: true, expires: Some(Moment(0)), ..write("/a/b", "1") };
     let rules = [Rule::Any, Rule::Absent, Rule::Present, Rule::Same(same("1", 2)), Rule::InOrder];
     let writes = rules.map(|rule| Write { rule, ..full.clone() }.into());

@@ -1,8 +1,8 @@
-//! Watchers, and the history from which they can begin.
+//! Watches on the v2 store, and the event history from which they can start.
 //!
-//! A watcher holds one event: the first that it has not taken yet. The next one it finds in the
-//! history when it takes this one. So a slow watcher needs no more memory than a quick one, and
-//! ends when the history no longer has what it may have missed.
+//! A watcher buffers only its next event. When that one is consumed, the following one is looked up
+//! in the history. A slow watcher therefore needs no more memory than a fast one, and is closed
+//! once events that it may have missed are evicted from the history.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -16,24 +16,24 @@ use super::{Event, Path};
 /// What to watch.
 #[derive(Clone, Debug, Default)]
 pub struct WatchOptions {
-    /// Where.
+    /// The watched path.
     pub path: Path,
-    /// Whether changes below the path count, too.
+    /// Whether to include changes to descendants.
     pub is_recursive: bool,
-    /// The index of the first event that counts; 0 for the next one.
+    /// The index from which to report events; 0 for the next change.
     pub from: u64,
-    /// Whether to go on after the first event.
+    /// Whether to continue after the first event.
     pub is_stream: bool,
 }
 
-/// Where watchers are kept.
+/// The registry of watchers, with the event history.
 #[derive(Debug, Default)]
 pub(super) struct Hub {
-    /// In the order of their indexes.
+    /// Sorted by index.
     history: VecDeque<Arc<Event>>,
-    /// The last index that has left the history.
+    /// The last index evicted from the history.
     cleared: u64,
-    /// The watchers of each path, with a number for each.
+    /// The watchers, keyed by path and a unique number.
     watchers: BTreeMap<(Path, u64), Watcher>,
     next_number: u64,
 }
@@ -41,13 +41,13 @@ pub(super) struct Hub {
 #[derive(Debug)]
 struct Watcher {
     options: WatchOptions,
-    /// The first event that was not taken.
+    /// The next event to deliver.
     found: Option<Arc<Event>>,
     waker: Option<Waker>,
 }
 
 impl Hub {
-    /// Begins to watch. An error has the oldest index that the history still covers.
+    /// Registers a watcher. The error is the oldest index that the history still covers.
     fn watch(&mut self, options: WatchOptions) -> Result<(Path, u64), u64> {
         let found = match options.from {
             0 => None,
@@ -60,14 +60,14 @@ impl Hub {
         Ok(key)
     }
 
-    /// The first event in the history from an index on.
+    /// The first matching event in the history at or after index `from`.
     fn first(&self, options: &WatchOptions, from: u64) -> Option<Arc<Event>> {
         let begin = self.history.partition_point(|event| event.index() < from);
         let concerns = |event: &&Arc<Event>| event.concerns(&options.path, options.is_recursive);
         self.history.range(begin..).find(concerns).cloned()
     }
 
-    /// Takes events, and forgets those up to an index. Returns the tasks to wake when no lock is
+    /// Adds events, and evicts those up to `cleared`. Returns the tasks to wake once no lock is
     /// held.
     #[must_use]
     pub(super) fn publish(&mut self, events: Vec<Arc<Event>>, cleared: u64) -> Vec<Waker> {
@@ -77,8 +77,8 @@ impl Hub {
         }
         self.history.extend(events);
         self.cleared = cleared;
-        let forgotten = self.history.partition_point(|event| event.index() <= cleared);
-        self.history.drain(..forgotten);
+        let evicted = self.history.partition_point(|event| event.index() <= cleared);
+        self.history.drain(..evicted);
         woken
     }
 
@@ -100,10 +100,10 @@ impl Hub {
         }
     }
 
-    /// Takes the history of a snapshot, and tells watchers of what has come after an index.
+    /// Takes over a snapshot's history, and notifies watchers of its events after `index`.
     #[must_use]
-    pub(super) fn take_over(&mut self, other: &mut Self, index: u64) -> Vec<Waker> {
-        // What they may have missed is unknown.
+    pub(super) fn replace_with(&mut self, other: &mut Self, index: u64) -> Vec<Waker> {
+        // If the history has a gap, the watchers may have missed events.
         let mut woken = if other.cleared > index { self.end() } else { Vec::new() };
         (self.history, self.cleared) = (std::mem::take(&mut other.history), other.cleared);
         let new = self.history.partition_point(|event| event.index() <= index);
@@ -113,8 +113,7 @@ impl Hub {
         woken
     }
 
-    /// Ends all watchers: their clients have to ask again. What a watcher has found already, its
-    /// client is still told.
+    /// Closes all watches, so that their clients retry. A buffered event is still delivered.
     #[must_use]
     pub(super) fn end(&mut self) -> Vec<Waker> {
         let mut woken = Vec::new();
@@ -126,7 +125,7 @@ impl Hub {
         woken
     }
 
-    /// How many watchers there are.
+    /// The number of watchers.
     pub(super) fn len(&self) -> usize {
         self.watchers.len()
     }
@@ -140,7 +139,7 @@ impl Hub {
         let (options, next) = (watcher.options.clone(), event.index() + 1);
         if options.is_stream && next > self.cleared {
             let found = self.first(&options, next);
-            let watcher = self.watchers.get_mut(key).expect("it was there above");
+            let watcher = self.watchers.get_mut(key).expect("the watcher was looked up above");
             watcher.found = found;
         } else {
             self.watchers.remove(key);
@@ -150,7 +149,7 @@ impl Hub {
 }
 
 impl Watcher {
-    /// Takes an event, if it waits for one and this is one. Returns the task to wake.
+    /// Buffers the event if it matches and the buffer is empty. Returns the task to wake.
     fn offer(&mut self, event: &Arc<Event>) -> Option<Waker> {
         let WatchOptions { path, is_recursive, from, .. } = &self.options;
         let is_wanted = event.index() >= *from && event.concerns(path, *is_recursive);
@@ -162,7 +161,7 @@ impl Watcher {
     }
 }
 
-/// The events of a watcher. It is removed when this is dropped.
+/// A watcher's event stream. Dropping it removes the watcher.
 #[derive(Debug)]
 pub struct Watch {
     hub: Arc<Mutex<Hub>>,
@@ -171,8 +170,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Begins to watch, at an index of the store. An error has the oldest index that the history
-    /// still covers.
+    /// Starts a watch at the store's current `index`. The error is the oldest index that the
+    /// history still covers.
     pub(super) fn begin(
         hub: &Arc<Mutex<Hub>>,
         options: WatchOptions,
@@ -182,24 +181,24 @@ impl Watch {
         Ok(Self { hub: Arc::clone(hub), key, index })
     }
 
-    /// The index of the store when the watch began.
+    /// The store's index when the watch started.
     #[must_use]
     pub const fn index(&self) -> u64 {
         self.index
     }
 
-    /// Ends the watch before it tells anything.
+    /// Closes the watch without delivering any buffered event.
     pub(super) fn end(&self) {
         self.hub.lock().watchers.remove(&self.key);
     }
 
-    /// The next event. `None` if there are no more: one was wanted, or the client has to ask again
-    /// because the watcher was too slow or the store has changed as a whole.
+    /// The next event. `None` once the watch is closed: it was for a single event, or the client
+    /// must retry because the watcher was too slow or the store or the auth state was replaced.
     pub fn poll_next(&mut self, context: &Context<'_>) -> Poll<Option<Arc<Event>>> {
         self.hub.lock().poll(&self.key, context)
     }
 
-    /// As [`Watch::poll_next`], in a task.
+    /// The async form of [`Watch::poll_next`].
     pub async fn next(&mut self) -> Option<Arc<Event>> {
         std::future::poll_fn(|context| self.poll_next(context)).await
     }

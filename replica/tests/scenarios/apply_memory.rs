@@ -1,4 +1,4 @@
-//! Applying an entry takes little memory, whatever it reads, and so does its replay.
+//! Tests that applying or replaying an entry needs little memory, however much data it reads.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const KEYS: usize = 32;
 /// How a replica applies its entries.
 #[derive(Clone, Copy)]
 enum Caller {
-    /// As a follower does, or a member that replays its WAL.
+    /// No call waits, as on a follower or during WAL replay.
     Absent,
     Waiting,
     /// With all responses built in full.
@@ -27,7 +27,7 @@ enum Caller {
 
 struct Replica {
     opened: Opened,
-    /// The most memory that applying a batch has taken since the last checkpoint.
+    /// The peak memory used to apply a batch since the last checkpoint.
     peak_bytes: u64,
     reads: BatchReads,
     requests: u64,
@@ -53,7 +53,7 @@ impl Replica {
         replica
     }
 
-    /// Has 8 MiB of values in a checkpoint.
+    /// A replica with 8 MiB of checkpointed values.
     fn filled(disk: &Sim) -> Self {
         let mut replica = Self::open(disk);
         let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
@@ -109,7 +109,7 @@ impl Replica {
     }
 }
 
-/// Entries that read all values in each way that an entry can. `width` squared reads are nested.
+/// Commands that read all values in every possible way, including `width` squared nested reads.
 fn reading_commands(width: usize) -> Vec<Command> {
     let all = || Range::new(Interval::prefix("k"));
     let reads = [all(), Range { sort_order: SortOrder::Descend, ..all() }, Range::new("k00")];

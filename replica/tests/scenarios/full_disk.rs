@@ -1,7 +1,7 @@
-//! Fills the simulated disk of a whole member. Growth is refused at the door; deletions,
-//! compactions and reads still work; freed space is used again. Entries that passed the door but
-//! find no space wait, in the log or before the tree, and are carried out once there is space, in
-//! order and exactly once.
+//! Tests a member on a full simulated disk. Admission control rejects writes that add data;
+//! deletions, compactions and reads still work; freed space is reused. Entries that bypass
+//! admission while the disk is full must wait before they are persisted or applied. Once there is
+//! space, they are applied in order and exactly once.
 //!
 //! `SEED=…` repeats one run.
 
@@ -25,9 +25,9 @@ const ID: u64 = 0x8e9e;
 const DIR: &str = "data";
 
 /// SplitMix64.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -37,15 +37,15 @@ impl Chance {
     }
 }
 
-/// A member that runs each job at once.
+/// A member that runs each job immediately.
 struct Member {
     disk: Sim,
     consensus: Consensus,
     machine: Machine,
-    /// Jobs of the log, in order. The first one has found the disk full.
+    /// Pending persist jobs, in order. The first one has found the disk full.
     unwritten: Vec<PersistJob>,
     next: u64,
-    answered: BTreeMap<u64, bool>,
+    results: BTreeMap<u64, bool>,
     /// The expected keys once all proposals are applied.
     model: BTreeMap<Bytes, Bytes>,
 }
@@ -72,17 +72,17 @@ impl Member {
             machine: opened.machine,
             unwritten: Vec::new(),
             next: 1,
-            answered: BTreeMap::new(),
+            results: BTreeMap::new(),
             model: BTreeMap::new(),
         };
         member.consensus.step(Input::Campaign).unwrap();
-        member.turn();
+        member.drive();
         member
     }
 
-    /// Whether the door would admit a command with this demand, besides those under way.
-    fn has_room(&mut self, demand: Demand) -> bool {
-        self.consensus.has_room(demand.cost) && self.machine.has_room(demand, None).unwrap()
+    /// Whether admission control would accept this demand, which includes the commands in flight.
+    fn has_space(&mut self, demand: Demand) -> bool {
+        self.consensus.has_space(demand.cost) && self.machine.has_space(demand, None).unwrap()
     }
 
     fn propose(&mut self, command: Command) -> u64 {
@@ -100,7 +100,7 @@ impl Member {
         request.0
     }
 
-    fn turn(&mut self) {
+    fn drive(&mut self) {
         loop {
             let output = self.consensus.take();
             let idle = output.persist.is_none() && output.committed.is_empty();
@@ -136,7 +136,10 @@ impl Member {
         let applied = self.machine.applied().index;
         self.consensus.applied(applied, application.reconfigured.take()).unwrap();
         for (id, result) in application.answers {
-            assert!(self.answered.insert(id.0, result.is_ok()).is_none(), "answered twice");
+            assert!(
+                self.results.insert(id.0, result.is_ok()).is_none(),
+                "a request has two results"
+            );
             assert!(!matches!(result.map(|applied| applied.answer), Ok(Answer::Alarms(_))));
         }
     }
@@ -149,13 +152,13 @@ impl Member {
                     self.consensus.checkpointed(index).unwrap();
                 }
             }
-            JobDone::Installed(_) => unreachable!("nobody sends a snapshot to a lone member"),
+            JobDone::Installed(_) => unreachable!("a single member receives no snapshots"),
         }
     }
 
     /// Sweeps and writes checkpoints until there is nothing left to do. Returns false if a
     /// checkpoint found no space.
-    fn upkeep(&mut self) -> bool {
+    fn run_maintenance(&mut self) -> bool {
         for _ in 0..2_000 {
             let sweep = self.machine.sweep().unwrap();
             let is_swept = sweep.is_none();
@@ -165,26 +168,25 @@ impl Member {
             match self.machine.checkpoint(self.consensus.status().persisted) {
                 Ok(Some(checkpoint)) => self.run(checkpoint),
                 Ok(None) if is_swept => {
-                    self.turn();
+                    self.drive();
                     return true;
                 }
                 Ok(None) => {}
                 Err(fatal) if fatal.is_full() => return false,
                 Err(fatal) => panic!("{fatal}"),
             }
-            self.turn();
+            self.drive();
         }
-        panic!("upkeep does not end");
+        panic!("maintenance does not finish");
     }
 
-    /// Whether entries wait for room, in the log or in the tree.
+    /// Whether entries are waiting for space in the WAL or the tree.
     fn is_stopped(&self) -> bool {
         !self.unwritten.is_empty() || self.machine.is_stalled()
     }
 
-    /// Tries again, as the driver does every tenth of a second after something has found the disk
-    /// full.
-    fn try_again(&mut self) {
+    /// Retries, as the driver does every 100 ms after finding the disk full.
+    fn retry(&mut self) {
         self.machine.look_for_room();
         self.consensus.prepare();
         if !self.unwritten.is_empty() {
@@ -193,19 +195,18 @@ impl Member {
             self.write();
         }
         self.apply(Vec::new());
-        self.turn();
-        self.upkeep();
-        self.turn();
+        self.drive();
+        self.run_maintenance();
+        self.drive();
     }
 
-    /// Continues until the log has written everything. For this it may have to remove entries that
-    /// only followers need.
+    /// Retries until everything is persisted, which may release entries kept only for followers.
     fn settle(&mut self) {
         for _ in 0..5 {
             if self.unwritten.is_empty() {
                 break;
             }
-            self.try_again();
+            self.retry();
         }
         assert!(self.unwritten.is_empty(), "an admitted entry is not in the log");
         assert!(!self.machine.is_stalled(), "an admitted entry found no space");
@@ -231,21 +232,20 @@ impl Member {
         drop(self);
         let mut member = Self::open(&disk, segment_bytes);
         member.model = model;
-        // The restart has applied the entries of the log again, without calls that wait for
-        // answers.
-        member.answered.clear();
+        // The restart has replayed the log, with no calls waiting for results.
+        member.results.clear();
         member
     }
 }
 
-fn put(chance: &mut Chance) -> Command {
-    let len = match chance.below(8) {
-        0 => 5_000 + chance.below(60_000),
-        1..3 => 500 + chance.below(3_000),
-        _ => 20 + chance.below(300),
+fn put(rng: &mut Rng) -> Command {
+    let len = match rng.below(8) {
+        0 => 5_000 + rng.below(60_000),
+        1..3 => 500 + rng.below(3_000),
+        _ => 20 + rng.below(300),
     };
-    let byte = b'a' + chance.below(26) as u8;
-    let key = format!("k{:04}", chance.below(2_000)).into();
+    let byte = b'a' + rng.below(26) as u8;
+    let key = format!("k{:04}", rng.below(2_000)).into();
     Command::Put(Put { key, value: vec![byte; len as usize].into(), ..Put::default() })
 }
 
@@ -254,77 +254,77 @@ fn delete_most() -> Command {
 }
 
 /// Fills the disk with batches of admitted commands, and writes checkpoints from time to time.
-fn fill(member: &mut Member, chance: &mut Chance) {
+fn fill(member: &mut Member, rng: &mut Rng) {
     for _ in 0..1_000_000 {
         let mut sum = Demand::default();
-        for _ in 0..1 + chance.below(20) {
-            let command = put(chance);
+        for _ in 0..1 + rng.below(20) {
+            let command = put(rng);
             sum.add(Demand::of(&command));
-            if !member.has_room(sum) {
-                member.turn();
+            if !member.has_space(sum) {
+                member.drive();
                 member.settle();
                 return;
             }
             member.propose(command);
         }
-        member.turn();
+        member.drive();
         member.settle();
-        if chance.below(10) == 0 {
-            assert!(member.upkeep(), "a checkpoint has its reserve");
+        if rng.below(10) == 0 {
+            assert!(member.run_maintenance(), "a checkpoint has its reserve");
         }
     }
     panic!("the disk is never full");
 }
 
-fn fill_and_make_room(seed: u64) {
-    let mut chance = Chance(seed);
+fn fill_and_free(seed: u64) {
+    let mut rng = Rng(seed);
     let disk = Sim::new(seed);
-    let capacity = (24 << 20) + chance.below(16 << 20);
+    let capacity = (24 << 20) + rng.below(16 << 20);
     disk.set_capacity(capacity);
     let segment = 4 << 20;
     let mut member = Member::open(&disk, segment);
     for _ in 0..2 {
-        fill(&mut member, &mut chance);
+        fill(&mut member, &mut rng);
         member.check();
-        if chance.below(2) == 0 {
+        if rng.below(2) == 0 {
             member = member.reopened(segment);
             member.check();
         }
         let delete = member.propose(delete_most());
-        member.turn();
+        member.drive();
         member.settle();
-        assert_eq!(member.answered.get(&delete), Some(&true), "a deletion goes on");
+        assert_eq!(member.results.get(&delete), Some(&true), "a deletion succeeds");
         let revision = member.machine.store().revision().0;
         let compact = member.propose(Command::Compact { revision, physical: false });
-        member.turn();
+        member.drive();
         member.settle();
-        assert_eq!(member.answered.get(&compact), Some(&true), "a compaction goes on");
-        assert!(member.upkeep(), "a sweep and its checkpoints have their reserve");
+        assert_eq!(member.results.get(&compact), Some(&true), "a compaction succeeds");
+        assert!(member.run_maintenance(), "a sweep and its checkpoints have their reserve");
         member.consensus.prepare();
-        member.turn();
+        member.drive();
         member.machine.look_for_room();
-        let more = Demand::of(&put(&mut chance));
-        assert!(member.has_room(more), "room has come back");
+        let more = Demand::of(&put(&mut rng));
+        assert!(member.has_space(more), "space was reclaimed");
         member.check();
     }
     member.machine.store().verify().unwrap();
 }
 
-/// Proposes without asking the door, as if the leader had more space than this member.
-fn stall_and_go_on(seed: u64) {
-    let mut chance = Chance(seed);
+/// Proposes without admission control, as if the leader had more space than this member.
+fn stall_and_resume(seed: u64) {
+    let mut rng = Rng(seed);
     let disk = Sim::new(seed);
-    let capacity = (12 << 20) + chance.below(8 << 20);
+    let capacity = (12 << 20) + rng.below(8 << 20);
     disk.set_capacity(capacity);
-    // With large segments the log still has space when the tree has none. With small ones it is the
+    // With large segments the WAL still has space when the tree has none. With small ones it is the
     // reverse.
     let segment = if seed.is_multiple_of(2) { 4 << 20 } else { 1 << 20 };
     let mut member = Member::open(&disk, segment);
     let mut stalls = 0;
     for _ in 0..100_000 {
-        put_or_wait(&mut member, &mut chance);
-        if chance.below(30) == 0 {
-            member.upkeep();
+        put_or_wait(&mut member, &mut rng);
+        if rng.below(30) == 0 {
+            member.run_maintenance();
         }
         if member.is_stopped() {
             stalls += 1;
@@ -332,32 +332,32 @@ fn stall_and_go_on(seed: u64) {
                 break;
             }
             // Checkpoints and the removal of entries kept for followers may free space.
-            member.try_again();
+            member.retry();
         }
     }
     assert!(stalls > 0, "SEED={seed}: the disk is never full");
-    assert!(member.count() > 0, "reads go on");
-    put_or_wait(&mut member, &mut chance);
+    assert!(member.count() > 0, "reads still work");
+    put_or_wait(&mut member, &mut rng);
 
     disk.set_capacity(4 * capacity);
     for _ in 0..5 {
-        member.try_again();
+        member.retry();
     }
     assert!(!member.is_stopped(), "an entry still waits");
-    assert_eq!(member.answered.len() as u64, member.next - 1, "each proposal has its answer");
-    assert!(member.answered.values().all(|is_done| *is_done), "and none was refused");
+    assert_eq!(member.results.len() as u64, member.next - 1, "each proposal has a result");
+    assert!(member.results.values().all(|is_done| *is_done), "none was rejected");
     member.check();
     let member = member.reopened(segment);
     member.check();
     member.machine.store().verify().unwrap();
 }
 
-const ANSWERED_OR_WAITS: &str = "a put is either answered or waits for room";
+const COMPLETED_OR_STALLED: &str = "a put either completes or waits for space";
 
-fn put_or_wait(member: &mut Member, chance: &mut Chance) {
-    let id = member.propose(put(chance));
-    member.turn();
-    assert_ne!(member.answered.contains_key(&id), member.is_stopped(), "{ANSWERED_OR_WAITS}");
+fn put_or_wait(member: &mut Member, rng: &mut Rng) {
+    let id = member.propose(put(rng));
+    member.drive();
+    assert_ne!(member.results.contains_key(&id), member.is_stopped(), "{COMPLETED_OR_STALLED}");
 }
 
 fn each_seed(run: fn(u64)) {
@@ -368,55 +368,55 @@ fn each_seed(run: fn(u64)) {
 }
 
 #[test]
-fn growth_is_refused_and_room_comes_back() {
-    each_seed(fill_and_make_room);
+fn growth_is_rejected_and_space_is_reclaimed() {
+    each_seed(fill_and_free);
 }
 
 #[test]
-fn what_got_past_the_door_waits_and_is_not_refused() {
-    each_seed(stall_and_go_on);
+fn entries_that_bypass_admission_stall_and_are_not_rejected() {
+    each_seed(stall_and_resume);
 }
 
-/// An entry that is passed over because the tree is full is noticed. Disks in the large simulation
-/// are seldom full at such a moment, so this bug is planted here.
+/// Skipping an entry because the tree is full must be detected. The cluster simulation rarely has a
+/// full disk at that point, so this bug is tested here.
 #[test]
-fn planted_entries_that_are_passed_over_are_found() {
+fn skipping_a_stalled_entry_is_detected() {
     let bug = revd_replica::Bug::SkipStalled;
-    // In runs with even numbers the log has room when the tree has none.
-    let run = |seed| std::panic::catch_unwind(|| stall_and_go_on(seed));
+    // With even seeds the WAL has space when the tree has none.
+    let run = |seed| std::panic::catch_unwind(|| stall_and_resume(seed));
     for seed in [0, 2, 4] {
         let panic = revd_replica::with_bug(bug, || run(seed)).expect_err("the bug is found");
-        let why = panic.downcast_ref::<String>().expect("an assert says why");
-        assert!(why.contains(ANSWERED_OR_WAITS), "SEED={seed}: found for another reason: {why}");
+        let why = panic.downcast_ref::<String>().expect("the panic has a message");
+        assert!(why.contains(COMPLETED_OR_STALLED), "SEED={seed}: found for another reason: {why}");
     }
 }
 
-/// A full log returns an error, and later takes exactly the same entries.
+/// A full WAL returns an error, and later accepts exactly the same entries.
 #[test]
-fn entries_wait_for_the_log() {
+fn entries_wait_for_wal_space() {
     let disk = Sim::new(1);
     let mut member = Member::open(&disk, 1 << 20);
-    let mut chance = Chance(1);
-    member.propose(put(&mut chance));
-    member.turn();
+    let mut rng = Rng(1);
+    member.propose(put(&mut rng));
+    member.drive();
     disk.set_capacity(disk.allocated());
     let mut proposed = 0;
     while member.unwritten.is_empty() {
-        proposed = member.propose(put(&mut chance));
-        member.turn();
+        proposed = member.propose(put(&mut rng));
+        member.drive();
         assert!(proposed < 10_000, "the log is never full");
     }
     let full = member.unwritten[0].run().unwrap_err();
     assert!(matches!(&full, Fatal::Log(error) if error.is_full()), "{full}");
-    assert!(!member.answered.contains_key(&proposed), "not acknowledged");
+    assert!(!member.results.contains_key(&proposed), "not acknowledged");
     disk.heal();
-    member.try_again();
-    assert_eq!(member.answered.get(&proposed), Some(&true));
+    member.retry();
+    assert_eq!(member.results.get(&proposed), Some(&true));
     member.check();
 }
 
 #[test]
-fn rule_7_28_a_request_passes_if_it_stays_below_the_quota() {
+fn rule_7_28_a_request_is_admitted_if_it_stays_below_the_quota() {
     let mut member = Member::open(&Sim::new(1), 1 << 20);
     let value = vec![b'v'; 100].into();
     let put = Command::Put(Put { key: "k".into(), value, ..Put::default() });
@@ -424,7 +424,7 @@ fn rule_7_28_a_request_passes_if_it_stays_below_the_quota() {
     assert_eq!(demand.cost, 256 + 1 + 100);
     let limit = member.machine.store().bytes_in_use() + demand.cost;
     for (quota, passes) in [(limit + 1, true), (limit, false), (1, false)] {
-        assert_eq!(member.machine.has_room(demand, Some(quota)).unwrap(), passes, "{quota}");
+        assert_eq!(member.machine.has_space(demand, Some(quota)).unwrap(), passes, "{quota}");
     }
-    assert!(member.machine.has_room(demand, None).unwrap(), "without a quota");
+    assert!(member.machine.has_space(demand, None).unwrap(), "without a quota");
 }

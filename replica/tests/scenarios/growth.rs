@@ -1,7 +1,8 @@
-//! No collection that a client can grow costs quadratic work.
+//! Tests that the cost of adding N elements is not quadratic in N, for each collection that clients
+//! can add to.
 //!
 //! Each workload runs with N and with 10 N elements, and its allocations and allocated bytes are
-//! counted. That covers copying, encoding and reading records. It cannot see a scan that allocates
+//! counted. That covers copying, encoding and reading records, but not a scan that allocates
 //! nothing.
 
 use std::path::Path;
@@ -30,7 +31,7 @@ const FACTOR_MAX: f64 = 18.0;
 struct Member {
     consensus: Consensus,
     machine: Machine,
-    /// What applying entries, and all other counted work, has allocated: calls and bytes.
+    /// The allocation count and allocated bytes of all measured work, including applying entries.
     counted: [u64; 2],
 }
 
@@ -94,7 +95,10 @@ impl Member {
     }
 
     fn caller(&self, user: &str) -> Caller {
-        Caller::User { name: user.into(), auth_revision: self.machine.rights().auth().revision() }
+        Caller::User {
+            name: user.into(),
+            auth_revision: self.machine.permissions().auth().revision(),
+        }
     }
 
     /// Applies a command, which must succeed, as a batch of its own.
@@ -222,7 +226,7 @@ fn keys_of_a_lease_that_is_renewed() {
         for n in 0..count {
             member.run("ada", Command::Put(put(name("a", n), 1)));
             let renew = |machine: &mut Machine| {
-                machine.rights().auth().check(&ada, &Need::WriteLeased(1), &machine.view())
+                machine.permissions().auth().check(&ada, &Need::WriteLeased(1), &machine.view())
             };
             assert_eq!(member.count(renew).unwrap(), Ok(()));
         }
@@ -237,7 +241,7 @@ fn denied_requests_on_a_lease_with_many_keys() {
         member.run(ROOT, Command::Put(put("forbidden".into(), 1)));
         for caller in [member.caller("ada"), Caller::Anonymous].iter().cycle().take(count) {
             let renew = |machine: &mut Machine| {
-                machine.rights().auth().check(caller, &Need::WriteLeased(1), &machine.view())
+                machine.permissions().auth().check(caller, &Need::WriteLeased(1), &machine.view())
             };
             assert!(member.count(renew).unwrap().is_err());
         }
@@ -321,7 +325,7 @@ fn token_keys() {
     });
 }
 
-/// Long rows are written late, which must not show after a restart.
+/// Long rows are deferred, which must not be visible after a restart.
 #[test]
 fn a_role_with_many_permissions_is_complete_in_a_checkpoint() {
     let disk = Sim::new(1);
@@ -332,5 +336,5 @@ fn a_role_with_many_permissions_is_complete_in_a_checkpoint() {
     drop(member);
     let machine = Member::open(&disk).machine;
     assert!(machine.checkpointed() >= applied);
-    assert_eq!(machine.rights().auth().role("role").unwrap().permissions().len(), N + 1);
+    assert_eq!(machine.permissions().auth().role("role").unwrap().permissions().len(), N + 1);
 }

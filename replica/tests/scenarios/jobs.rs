@@ -1,4 +1,5 @@
-//! Tests when the machine of a member has a job, and what happens if a job is dropped.
+//! Tests when the state machine returns a job (blocking disk work for its caller to run), and what
+//! happens if a job is dropped.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,18 +27,18 @@ fn open() -> Opened {
     let mut member = recover::open(Arc::new(Sim::new(1)), Path::new("data"), settings).unwrap();
     member.consensus.step(Input::Campaign).unwrap();
     let put = || Command::Put(Put { key: "key".into(), ..Put::default() });
-    turn(&mut member);
+    drive(&mut member);
     for command in [put(), put(), Command::Compact { revision: 3, physical: true }] {
         let (author, request) = (Author::default(), RequestId(1));
         let bytes = entry::encode(&command, request, &author);
         member.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
-        turn(&mut member);
+        drive(&mut member);
     }
     member
 }
 
 /// Makes the proposals durable and applies them.
-fn turn(Opened { consensus, machine, .. }: &mut Opened) {
+fn drive(Opened { consensus, machine, .. }: &mut Opened) {
     loop {
         let output = consensus.take();
         if output.persist.is_none() && output.committed.is_empty() {
@@ -51,7 +52,7 @@ fn turn(Opened { consensus, machine, .. }: &mut Opened) {
     }
 }
 
-fn hand_back(machine: &mut Machine, job: Job) {
+fn complete(machine: &mut Machine, job: Job) {
     let JobDone::Tree(done) = job.run().unwrap() else { panic!("a job on the tree") };
     machine.done(done).unwrap();
 }
@@ -63,9 +64,9 @@ fn no_checkpoint_is_ahead_of_the_log() {
     assert!(!machine.can_checkpoint(applied.previous()));
     assert!(machine.checkpoint(applied.previous()).unwrap().is_none());
     assert!(machine.can_checkpoint(applied));
-    let checkpoint = machine.checkpoint(applied).unwrap().expect("there is news");
-    assert!(!machine.can_checkpoint(applied), "one is under way");
-    hand_back(machine, checkpoint);
+    let checkpoint = machine.checkpoint(applied).unwrap().expect("there are changes");
+    assert!(!machine.can_checkpoint(applied), "one is in flight");
+    complete(machine, checkpoint);
     assert!(machine.can_checkpoint(applied));
     assert!(machine.checkpoint(applied).unwrap().is_none(), "nothing is left to write");
     assert_eq!(machine.checkpointed(), applied);
@@ -79,7 +80,7 @@ fn a_dropped_job_does_not_block_the_next() {
         // A dropped result is treated like a dropped job.
         let dispose = |job: Job| if is_run { drop(job.run().unwrap()) } else { drop(job) };
         machine.renew_checkpoint().unwrap();
-        let checkpoint = machine.checkpoint(durable).unwrap().expect("there is news");
+        let checkpoint = machine.checkpoint(durable).unwrap().expect("there are changes");
         assert!(machine.is_checkpointing() && machine.checkpoint(durable).unwrap().is_none());
         dispose(checkpoint);
         assert!(!machine.is_checkpointing());
@@ -87,15 +88,15 @@ fn a_dropped_job_does_not_block_the_next() {
         assert!(machine.is_sweeping() && machine.sweep().unwrap().is_none());
         dispose(sweep);
         assert!(!machine.is_sweeping());
-        let scrub = machine.scrub(1).expect("none is under way");
+        let scrub = machine.scrub(1).expect("none is in flight");
         assert!(machine.scrub(1).is_none());
         dispose(scrub);
     }
     while machine.is_compacting() {
         let sweep = machine.sweep().unwrap().expect("there is a compaction");
-        hand_back(machine, sweep);
+        complete(machine, sweep);
     }
-    let checkpoint = machine.checkpoint(durable).unwrap().expect("there is news");
-    hand_back(machine, checkpoint);
+    let checkpoint = machine.checkpoint(durable).unwrap().expect("there are changes");
+    complete(machine, checkpoint);
     machine.store().verify().unwrap();
 }

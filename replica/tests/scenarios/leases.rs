@@ -1,4 +1,4 @@
-//! Tests leases with a whole member: Lessor, log and key space, on a simulated disk.
+//! Tests leases on a whole member (lessor, log and key space) with a simulated disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use revd_disk::Sim;
 use revd_mvcc::{LeaseId, Put, Range};
 use revd_raft::{Config, Input, NodeId};
-use revd_replica::lessor::{self, CHECKPOINT_INTERVAL};
+use revd_replica::lease::lessor::{self, CHECKPOINT_INTERVAL};
 use revd_replica::{
     AlarmAction, AlarmType, Author, Command, Consensus, Decoded, Due, Identity, LeaseChange,
     Lessor, Machine, Now, Renewal, RequestId, Retention, Settings, entry, recover,
@@ -14,7 +14,7 @@ use revd_replica::{
 
 const SECOND: u64 = 1_000_000_000;
 
-/// A member that leads, and its Lessor.
+/// A leader and its lessor.
 struct Member {
     consensus: Consensus,
     machine: Machine,
@@ -52,12 +52,12 @@ impl Member {
             next_request: 1,
         };
         member.consensus.step(Input::Campaign).unwrap();
-        member.turn(Now(0));
+        member.drive(Now(0));
         member
     }
 
     /// Persists and applies all proposals.
-    fn turn(&mut self, now: Now) {
+    fn drive(&mut self, now: Now) {
         loop {
             let output = self.consensus.take();
             let is_idle = output.persist.is_none() && output.committed.is_empty();
@@ -91,9 +91,9 @@ impl Member {
         }
     }
 
-    fn carry_out(&mut self, command: Command, now: Now) {
+    fn execute(&mut self, command: Command, now: Now) {
         self.propose(command);
-        self.turn(now);
+        self.drive(now);
     }
 
     fn propose(&mut self, command: Command) {
@@ -103,29 +103,29 @@ impl Member {
         self.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
     }
 
-    /// Advances the clock in steps of one second, and carries out what is due.
+    /// Advances the clock in steps of 1 s, and proposes whatever is due.
     fn run(&mut self, seconds: std::ops::RangeInclusive<u64>) {
         for second in seconds {
             let now = Now(second * SECOND);
             while let Due::Propose { expired, checkpoints, term } = self.lessor.due(now) {
                 for id in expired {
-                    self.carry_out(Command::LeaseExpire { id, term }, now);
+                    self.execute(Command::LeaseExpire { id, term }, now);
                 }
-                self.carry_out(Command::LeaseCheckpoint { remaining: checkpoints, term }, now);
+                self.execute(Command::LeaseCheckpoint { remaining: checkpoints, term }, now);
             }
         }
     }
 
     fn grant(&mut self, id: i64, ttl: i64, keys: &[&'static str]) {
-        self.carry_out(Command::LeaseGrant { id, ttl }, Now(0));
+        self.execute(Command::LeaseGrant { id, ttl }, Now(0));
         for key in keys {
             let put = Put { key: (*key).into(), lease: id, ..Put::default() };
-            self.carry_out(Command::Put(put), Now(0));
+            self.execute(Command::Put(put), Now(0));
         }
     }
 
     fn corrupt(&mut self, action: AlarmAction, now: Now) {
-        self.carry_out(Command::Alarm { action, member: 7, alarm: AlarmType::Corrupt }, now);
+        self.execute(Command::Alarm { action, member: 7, alarm: AlarmType::Corrupt }, now);
     }
 
     fn revision(&self) -> i64 {
@@ -134,7 +134,7 @@ impl Member {
 }
 
 #[test]
-fn rule_6_22_and_6_24_a_restart_keeps_the_time_that_was_checkpointed() {
+fn rule_6_22_and_6_24_a_restart_keeps_the_checkpointed_ttl() {
     let disk = Sim::new(1);
     let mut member = Member::open(&disk);
     member.grant(5, 1000, &[]);
@@ -145,7 +145,7 @@ fn rule_6_22_and_6_24_a_restart_keeps_the_time_that_was_checkpointed() {
     let Renewal::Checkpointed { term } = member.lessor.renew(6, now) else {
         panic!("the checkpoint would outlive the renewal")
     };
-    member.carry_out(Command::LeaseCheckpoint { remaining: vec![(6, 0)], term }, now);
+    member.execute(Command::LeaseCheckpoint { remaining: vec![(6, 0)], term }, now);
     assert_eq!(member.lessor.renew(6, now), Renewal::Renewed(1000));
 
     drop(member);
@@ -170,7 +170,7 @@ fn rule_6_7_an_expiry_deletes_the_keys_in_one_revision() {
 }
 
 #[test]
-fn rule_6_7_leases_that_end_together_take_a_revision_each() {
+fn rule_6_7_leases_that_expire_together_get_one_revision_each() {
     let mut member = Member::open(&Sim::new(1));
     let names: Vec<&'static str> =
         (0..1200).map(|n| &*Box::leak(format!("{n:04}").into_boxed_str())).collect();
@@ -185,10 +185,10 @@ fn rule_6_7_leases_that_end_together_take_a_revision_each() {
         let due = member.lessor.due_by_keys(now, |id| store.lease_key_count(LeaseId(id)));
         let Due::Propose { expired, term, .. } = due else { break };
         expired.into_iter().for_each(|id| member.propose(Command::LeaseExpire { id, term }));
-        member.turn(now);
+        member.drive(now);
         writes += 1;
     }
-    assert_eq!(writes, 6, "four hundred leases and keys at a time");
+    assert_eq!(writes, 6, "400 leases and keys at a time");
     assert_eq!(member.revision(), before + 1200);
     let view = member.machine.view();
     for gone in [0, 1, 499, 500, 501, 1199, 1200] {
@@ -203,24 +203,24 @@ fn rule_6_7_leases_that_end_together_take_a_revision_each() {
 }
 
 #[test]
-fn rule_6_25_what_a_deposed_leader_proposed_does_nothing() {
+fn rule_6_25_a_deposed_leaders_proposals_have_no_effect() {
     let mut member = Member::open(&Sim::new(1));
     member.grant(5, 10, &["a"]);
     let term = member.consensus.status().term.0;
     for over in [term - 1, term + 1] {
-        member.carry_out(Command::LeaseExpire { id: 5, term: over }, Now(0));
+        member.execute(Command::LeaseExpire { id: 5, term: over }, Now(0));
         let remaining = vec![(5, 3)];
-        member.carry_out(Command::LeaseCheckpoint { remaining, term: over }, Now(0));
+        member.execute(Command::LeaseCheckpoint { remaining, term: over }, Now(0));
     }
     assert_eq!((member.revision(), member.lessor.len()), (2, 1));
     assert_eq!(member.machine.view().lease_keys(LeaseId(5)).unwrap().len(), 1);
     assert_eq!(member.lessor.renew(5, Now(0)), Renewal::Renewed(10), "not checkpointed");
-    member.carry_out(Command::LeaseExpire { id: 5, term }, Now(0));
+    member.execute(Command::LeaseExpire { id: 5, term }, Now(0));
     assert_eq!((member.revision(), member.lessor.len()), (3, 0));
 }
 
 #[test]
-fn rule_7_37_no_lease_expires_while_data_is_known_to_be_corrupt() {
+fn rule_7_37_no_lease_expires_under_a_corrupt_alarm() {
     let mut member = Member::open(&Sim::new(1));
     member.grant(5, 10, &["a"]);
     member.corrupt(AlarmAction::Activate, Now(0));
@@ -234,7 +234,7 @@ fn rule_7_37_no_lease_expires_while_data_is_known_to_be_corrupt() {
 }
 
 #[test]
-fn rule_7_38_a_checkpointed_lease_is_renewed_while_data_is_known_to_be_corrupt() {
+fn rule_7_38_a_checkpointed_lease_is_renewed_under_a_corrupt_alarm() {
     let mut member = Member::open(&Sim::new(1));
     member.grant(5, 1000, &[]);
     member.run(0..=400);
@@ -243,7 +243,7 @@ fn rule_7_38_a_checkpointed_lease_is_renewed_while_data_is_known_to_be_corrupt()
     let Renewal::Checkpointed { term } = member.lessor.renew(5, now) else {
         panic!("it was checkpointed after 300 seconds")
     };
-    member.carry_out(Command::LeaseCheckpoint { remaining: vec![(5, 0)], term }, now);
+    member.execute(Command::LeaseCheckpoint { remaining: vec![(5, 0)], term }, now);
     assert_eq!(member.lessor.renew(5, now), Renewal::Renewed(1000));
     // Later checkpoints are still made.
     member.run(400..=800);

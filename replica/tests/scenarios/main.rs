@@ -1,16 +1,16 @@
-//! Short tests of the public API. They are part of the quick tier.
+//! Short tests of the public API. They are fast enough to run after every change.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-mod alone;
 mod apply_memory;
-mod copies;
 mod full_disk;
 mod growth;
 mod jobs;
 mod leases;
 mod membership;
-mod read_again;
-mod refill;
+mod peer_recovery;
+mod read_index;
+mod single_member;
 mod snapshot;
 mod store_failures;
+mod zero_copy;

@@ -1,6 +1,5 @@
-//! Clients of the simulated cluster. Each client makes one call at a time and waits for its answer.
-//! If the call fails or times out, the client goes to another member. All written values are
-//! unique.
+//! The simulated clients. Each makes one call at a time and waits for the response. If the call
+//! fails or times out, the client switches to another member. All written values are unique.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use revd_replica::{
 };
 use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
 
-use crate::driver::{Answer, CallId, Proposal};
+use crate::driver::{CallId, Proposal, Response};
 use crate::event::{Event, MS, SECOND};
 use crate::member;
 use crate::oracle::Floor;
@@ -31,11 +30,11 @@ pub(crate) struct Clients {
     next_lease: i64,
     /// Granted leases that may still exist.
     leases: Vec<i64>,
-    /// The time from which nothing fails, so that every call must be answered.
+    /// The time from which nothing fails, so that every call must get a response.
     pub(crate) settled: Option<Time>,
     /// True if clients make no more calls.
     pub(crate) quiet: bool,
-    /// The number of calls that each member has answered.
+    /// The number of calls that each member has served.
     pub(crate) served: BTreeMap<usize, u64>,
     /// The time of each acknowledged write, and how long the write took.
     pub(crate) writes: Vec<(Time, Time)>,
@@ -45,11 +44,11 @@ pub(crate) struct Clients {
 pub(crate) struct Call {
     client: usize,
     pub(crate) member: usize,
-    /// The life of the member that received the call.
+    /// The incarnation of the member that received the call.
     pub(crate) life: Life,
     begun: Time,
-    /// True if nothing excuses a missing answer.
-    is_owed: bool,
+    /// Whether a missing response is a violation.
+    must_respond: bool,
     floor: Floor,
     pub(crate) caller: Caller,
     pub(crate) what: What,
@@ -89,11 +88,11 @@ impl Clients {
     }
 
     /// A new, unique value. Most are short; some take several pages.
-    pub(crate) fn value(&mut self, chance: &mut Chance) -> Bytes {
+    pub(crate) fn value(&mut self, rng: &mut Chance) -> Bytes {
         self.values += 1;
-        let length = match chance.below(40) {
-            0 => 5_000 + chance.below(20_000),
-            1..4 => chance.below(1_500),
+        let length = match rng.below(40) {
+            0 => 5_000 + rng.below(20_000),
+            1..4 => rng.below(1_500),
             _ => 0,
         };
         let mut value = format!("value {}", self.values).into_bytes();
@@ -101,32 +100,31 @@ impl Clients {
         value.into()
     }
 
-    fn known_lease(&self, chance: &mut Chance) -> Option<i64> {
-        (!self.leases.is_empty()).then(|| self.leases[chance.place(self.leases.len())])
+    fn known_lease(&self, rng: &mut Chance) -> Option<i64> {
+        (!self.leases.is_empty()).then(|| self.leases[rng.place(self.leases.len())])
     }
 }
 
 impl World {
-    /// A command of the operator, sent to any running member. Returns false if there is none. A
-    /// leader may refuse a command that another member has handed on, and then no answer comes
-    /// back. So an operator that needs an answer sends the command to the leader, as the server
-    /// does.
-    pub(crate) fn call_of_operator(&mut self, command: Command) -> bool {
-        let anybody = self.chance.place(self.members.len());
+    /// Sends an operator's command to a random member. Returns false if that member is down. The
+    /// leader may drop a forwarded command without a response, so once a response is required the
+    /// command goes directly to the leader, as in the server.
+    pub(crate) fn operator_call(&mut self, command: Command) -> bool {
+        let random_member = self.rng.place(self.members.len());
         let is_settled = self.clients.settled.is_some();
-        let place = self.leader().filter(|_| is_settled).unwrap_or(anybody);
-        if !self.members[place].is_up() {
+        let idx = self.leader().filter(|_| is_settled).unwrap_or(random_member);
+        if !self.members[idx].is_up() {
             return false;
         }
         let what = self.write(command);
-        self.call(self.plan.clients, place, what);
+        self.call(self.plan.clients, idx, what);
         true
     }
 
-    fn call(&mut self, client: usize, place: usize, what: What) {
+    fn call(&mut self, client: usize, idx: usize, what: What) {
         let floor = self.oracle.floor();
-        let life = self.members[place].life;
-        // A renewal may wait for an expiry that is under way, and is repeated after a while.
+        let life = self.members[idx].life;
+        // A renewal may wait for an expiry in flight, which is retried after a while.
         let bound = match what {
             What::Renew { .. } if self.clients.settled.is_some() => self.plan.pace.lessor.retry,
             _ => 0,
@@ -135,17 +133,17 @@ impl World {
             What::Write { command, .. } => Some(command),
             What::Read { .. } | What::Renew { .. } => None,
         };
-        let caller = self.caller(place, command);
+        let caller = self.caller(idx, command);
         // A member that has just joined must first catch up.
-        let serves = self.clients.served.get(&place).is_some_and(|&served| served > 0);
-        let (begun, is_owed) = (self.time, serves && self.clients.settled.is_some());
-        let call = Call { client, member: place, life, begun, is_owed, floor, caller, what };
+        let serves = self.clients.served.get(&idx).is_some_and(|&served| served > 0);
+        let (begun, must_respond) = (self.time, serves && self.clients.settled.is_some());
+        let call = Call { client, member: idx, life, begun, must_respond, floor, caller, what };
         let id = self.clients.next_call;
         self.clients.next_call += 1;
         self.clients.calls.insert(id, call);
-        let time = self.time + 1 + self.chance.below(MS);
-        self.queue.push(time, Event::Call(self.members[place].life, id, false));
-        self.queue.push(self.time + bound + self.plan.patience, Event::GiveUp(id));
+        let time = self.time + 1 + self.rng.below(MS);
+        self.queue.push(time, Event::Call(self.members[idx].life, id, false));
+        self.queue.push(self.time + bound + self.plan.call_timeout, Event::Timeout(id));
     }
 
     /// Schedules a client's next call.
@@ -154,7 +152,7 @@ impl World {
             self.operator.is_busy = false;
             return;
         }
-        let time = self.time + 1 + self.chance.below(self.plan.think);
+        let time = self.time + 1 + self.rng.below(self.plan.think);
         self.queue.push(time, Event::Client(client));
     }
 
@@ -168,30 +166,30 @@ impl World {
             return Ok(());
         }
         let count = self.members.len();
-        if self.clients.at[client] >= count || self.healing || self.chance.permille(50) {
-            self.clients.at[client] = self.chance.place(count);
+        if self.clients.at[client] >= count || self.healing || self.rng.permille(50) {
+            self.clients.at[client] = self.rng.place(count);
         }
-        let place = self.clients.at[client];
-        if !self.members[place].is_up() {
-            self.clients.at[client] = self.chance.place(count);
+        let idx = self.clients.at[client];
+        if !self.members[idx].is_up() {
+            self.clients.at[client] = self.rng.place(count);
             self.client_later(client);
             return Ok(());
         }
-        let what = self.next_call(place);
-        self.call(client, place, what);
+        let what = self.next_call(idx);
+        self.call(client, idx, what);
         Ok(())
     }
 
-    fn next_call(&mut self, place: usize) -> What {
+    fn next_call(&mut self, idx: usize) -> What {
         if let Some(command) = self.clear_alarm() {
             return self.write(command);
         }
-        if let Some(command) = self.step_of_following() {
+        if let Some(command) = self.migration_step() {
             return self.write(command);
         }
-        if self.chance.permille(self.plan.compactions) {
-            let back = self.chance.below(60) as i64;
-            let revision = (self.members[place].driver().machine.view().revision().0 - back).max(1);
+        if self.rng.permille(self.plan.compactions) {
+            let back = self.rng.below(60) as i64;
+            let revision = (self.members[idx].driver().machine.view().revision().0 - back).max(1);
             return self.write(Command::Compact { revision, physical: false });
         }
         if self.changes_users() {
@@ -199,19 +197,19 @@ impl World {
             return self.write(command);
         }
         if self.uses_v2() {
-            let command = self.change_of_v2(place);
+            let command = self.change_of_v2(idx);
             return self.write(command);
         }
-        match self.chance.below(100) {
+        match self.rng.below(100) {
             0..36 => self.put(),
             36..41 => self.delete(),
             41..53 => self.swap(),
             53..57 => self.grant(),
-            57..62 => match self.clients.known_lease(&mut self.chance) {
+            57..62 => match self.clients.known_lease(&mut self.rng) {
                 Some(lease) => What::Renew { lease, is_sure: false },
                 None => self.grant(),
             },
-            62..63 => match self.clients.known_lease(&mut self.chance) {
+            62..63 => match self.clients.known_lease(&mut self.rng) {
                 Some(id) => self.write(Command::LeaseRevoke { id }),
                 None => self.grant(),
             },
@@ -219,9 +217,9 @@ impl World {
             85..93 => What::Read { range: self.range(), linearizable: false },
             _ => {
                 let told = self.oracle.model.revision;
-                let revision = (told + 2 - self.chance.below(100) as i64).max(1);
+                let revision = (told + 2 - self.rng.below(100) as i64).max(1);
                 let range = Range { revision, ..self.range() };
-                What::Read { range, linearizable: self.chance.permille(500) }
+                What::Read { range, linearizable: self.rng.permille(500) }
             }
         }
     }
@@ -234,17 +232,17 @@ impl World {
     fn clear_alarm(&mut self) -> Option<Command> {
         let full = self.members.iter().any(|member| member.is_faulty);
         let standing = self.oracle.model.alarms.first().copied();
-        let Alarm { member, alarm } = standing.filter(|_| !full && self.chance.permille(300))?;
+        let Alarm { member, alarm } = standing.filter(|_| !full && self.rng.permille(300))?;
         Some(Command::Alarm { action: AlarmAction::Deactivate, member, alarm })
     }
 
     pub(crate) fn key(&mut self) -> Bytes {
-        format!("key {:02}", self.chance.below(self.plan.keys)).into()
+        format!("key {:02}", self.rng.below(self.plan.keys)).into()
     }
 
     /// A range of one key, some keys, or all keys.
     fn range(&mut self) -> Range {
-        let (key, range_end) = match self.chance.below(10) {
+        let (key, range_end) = match self.rng.below(10) {
             0..7 => (self.key(), Bytes::new()),
             7..9 => (self.key(), self.key()),
             _ => ("\0".into(), "\0".into()),
@@ -253,19 +251,19 @@ impl World {
     }
 
     fn put(&mut self) -> What {
-        let lease = match self.chance.below(5) {
-            0 => self.clients.known_lease(&mut self.chance).unwrap_or(0),
+        let lease = match self.rng.below(5) {
+            0 => self.clients.known_lease(&mut self.rng).unwrap_or(0),
             _ => 0,
         };
-        let (key, value) = (self.key(), self.clients.value(&mut self.chance));
-        let prev_kv = self.chance.permille(200);
+        let (key, value) = (self.key(), self.clients.value(&mut self.rng));
+        let prev_kv = self.rng.permille(200);
         self.write(Command::Put(Put { key, value, lease, prev_kv, ..Put::default() }))
     }
 
     fn delete(&mut self) -> What {
         let key = self.key();
-        let range_end = if self.chance.permille(200) { self.key() } else { Bytes::new() };
-        let prev_kv = self.chance.permille(300);
+        let range_end = if self.rng.permille(200) { self.key() } else { Bytes::new() };
+        let prev_kv = self.rng.permille(300);
         self.write(Command::DeleteRange(DeleteRange { key, range_end, prev_kv }))
     }
 
@@ -276,7 +274,7 @@ impl World {
         let now = self.oracle.model.range(&key, b"", self.oracle.model.revision).pop();
         let (version, modified, value) =
             now.map_or((0, 0, Bytes::new()), |kv| (kv.version, kv.mod_revision, kv.value));
-        let (target, operand) = match self.chance.below(4) {
+        let (target, operand) = match self.rng.below(4) {
             0 => (0, Operand::Version(version)),
             1 => (3, Operand::Value(value)),
             2 => (2, Operand::Mod(modified)),
@@ -285,12 +283,12 @@ impl World {
         let compare =
             Compare { result: 0, target, key: key.clone(), operand, ..Compare::default() };
         let put = |key, value| Op::Put(Put { key, value, prev_kv: true, ..Put::default() });
-        let mut success = vec![put(key.clone(), self.clients.value(&mut self.chance))];
+        let mut success = vec![put(key.clone(), self.clients.value(&mut self.rng))];
         let other = self.key();
         if other != key {
-            success.push(put(other, self.clients.value(&mut self.chance)));
+            success.push(put(other, self.clients.value(&mut self.rng)));
         }
-        if self.plan.has_users && self.chance.permille(500) {
+        if self.plan.has_users && self.rng.permille(500) {
             success = vec![Op::Txn(Txn { success, ..Txn::default() })];
         }
         let failure = vec![Op::Range(Range { key, ..Range::default() })];
@@ -300,7 +298,7 @@ impl World {
     fn grant(&mut self) -> What {
         self.clients.next_lease += 1;
         let least = self.plan.pace.lessor.election_timeout.div_ceil(SECOND);
-        let ttl = least.max(self.chance.pick(&[1, 2, 4, 9])) as i64;
+        let ttl = least.max(self.rng.pick(&[1, 2, 4, 9])) as i64;
         let id = self.clients.next_lease;
         self.write(Command::LeaseGrant { id, ttl })
     }
@@ -308,136 +306,136 @@ impl World {
     /// A call arrives at a member.
     pub(crate) fn call_arrives(
         &mut self,
-        place: usize,
+        idx: usize,
         id: CallId,
-        handed_on: bool,
+        is_forwarded: bool,
     ) -> Result<(), Fatal> {
         let Some(call) = self.clients.calls.get(&id) else { return Ok(()) };
         let (what, caller) = (call.what.clone(), call.caller.clone());
-        let now = self.members[place].clock(self.time);
-        let driver = self.members[place].driver_mut();
+        let now = self.members[idx].clock(self.time);
+        let driver = self.members[idx].driver_mut();
         match what {
             What::Write { request, command } => {
                 driver.propose(Proposal { call: id, request, caller, command })?;
             }
             What::Read { linearizable: true, .. } => driver.barrier(id),
-            What::Read { linearizable: false, .. } => driver.answer(id, Answer::MayRead),
-            // A leader uses its own Lessor.
-            What::Renew { lease, .. } if handed_on || driver.leases.lessor().is_leading() => {
+            What::Read { linearizable: false, .. } => driver.respond(id, Response::MayRead),
+            // A leader uses its own lessor.
+            What::Renew { lease, .. } if is_forwarded || driver.leases.lessor().is_leading() => {
                 driver.keep_alive(lease, id, now);
             }
             What::Renew { .. } => {
-                let leader = driver.role.leader.map(member::place);
-                self.hand_on(place, leader, id);
+                let leader = driver.role.leader.map(member::idx_of);
+                self.forward(idx, leader, id);
             }
         }
-        self.turn_later(place);
+        self.drive_later(idx);
         Ok(())
     }
 
-    /// Hands a renewal on to the leader, because only the leader counts the time of leases.
-    fn hand_on(&mut self, place: usize, leader: Option<usize>, id: CallId) {
+    /// Forwards a renewal to the leader, because only the leader tracks lease deadlines.
+    fn forward(&mut self, idx: usize, leader: Option<usize>, id: CallId) {
         let arrival = leader.and_then(|leader| {
-            let way = (place, leader);
-            let [first, _] = self.network.arrivals(&mut self.chance, self.time, way);
+            let way = (idx, leader);
+            let [first, _] = self.network.arrivals(&mut self.rng, self.time, way);
             Some((leader, first?))
         });
         match arrival.filter(|(leader, _)| self.members[*leader].is_up()) {
             Some((leader, time)) => {
                 self.queue.push(time, Event::Call(self.members[leader].life, id, true));
             }
-            None => self.members[place].driver_mut().answer(id, Answer::Refused),
+            None => self.members[idx].driver_mut().respond(id, Response::Failed),
         }
     }
 
-    /// A client has waited too long for its answer and gives up.
-    pub(crate) fn give_up(&mut self, id: CallId) -> Checked {
+    /// A call times out.
+    pub(crate) fn time_out(&mut self, id: CallId) -> Checked {
         let Some(call) = self.clients.calls.remove(&id) else { return Ok(()) };
-        self.totals.given_up += 1;
+        self.totals.timed_out += 1;
         let member = &self.members[call.member];
         ensure!(
-            !call.is_owed || !member.is_up() || member.life != call.life,
-            "member {} has not answered a call for {} ms: {:?}; members {:#?}",
+            !call.must_respond || !member.is_up() || member.life != call.life,
+            "member {} has not responded to a call for {} ms: {:?}; members {:#?}",
             call.member + 1,
             (self.time - call.begun) / MS,
             call.what,
-            self.standing()
+            self.diagnostics()
         );
         if let Some(driver) = &mut self.members[call.member].driver {
             driver.forget(id);
         }
-        self.disappointed(call.client);
+        self.switch_member(call.client);
         Ok(())
     }
 
-    fn disappointed(&mut self, client: usize) {
+    fn switch_member(&mut self, client: usize) {
         if let Some(at) = self.clients.at.get_mut(client) {
-            *at = self.chance.place(self.members.len());
+            *at = self.rng.place(self.members.len());
         }
         self.client_later(client);
     }
 
-    /// A client receives its answer.
-    pub(crate) fn answered(&mut self, place: usize, id: CallId, answer: Answer) -> Checked {
+    /// A client receives its response.
+    pub(crate) fn on_response(&mut self, idx: usize, id: CallId, response: Response) -> Checked {
         let Some(call) = self.clients.calls.remove(&id) else { return Ok(()) };
-        note!(self, "{}: answers {:?} with {answer:?}", place + 1, call.what);
-        match (&call.what, answer) {
-            (_, Answer::Refused) => {
+        note!(self, "{}: responds to {:?} with {response:?}", idx + 1, call.what);
+        match (&call.what, response) {
+            (_, Response::Failed) => {
                 self.totals.refused += 1;
-                self.disappointed(call.client);
+                self.switch_member(call.client);
                 return Ok(());
             }
-            (What::Write { request, command }, Answer::Applied(result)) => {
-                self.oracle.answered(*request, &result, call.floor).map_err(by(place))?;
+            (What::Write { request, command }, Response::Applied(result)) => {
+                self.oracle.on_response(*request, &result, call.floor).map_err(by(idx))?;
                 self.written(&call, command, &result);
             }
-            (What::Read { .. }, Answer::MayRead) if self.plan.has_users => {
+            (What::Read { .. }, Response::MayRead) if self.plan.has_users => {
                 self.clients.calls.insert(id, call);
-                return self.read_on(place, id);
+                return self.continue_read(idx, id);
             }
-            (What::Read { range, linearizable }, Answer::MayRead) => {
-                let result = self.members[place].driver().machine.view().range(range);
-                self.has_read(place, &call, (range, *linearizable), result)?;
+            (What::Read { range, linearizable }, Response::MayRead) => {
+                let result = self.members[idx].driver().machine.view().range(range);
+                self.has_read(idx, &call, (range, *linearizable), result)?;
             }
             // A deposed leader or a lagging member may not know a lease that exists.
-            (What::Renew { lease, is_sure: false }, Answer::Renewed(None)) => {
+            (What::Renew { lease, is_sure: false }, Response::Renewed(None)) => {
                 let what = What::Renew { lease: *lease, is_sure: true };
                 self.clients.calls.insert(id, Call { what, ..call });
-                self.members[place].driver_mut().barrier(id);
-                self.turn_later(place);
+                self.members[idx].driver_mut().barrier(id);
+                self.drive_later(idx);
                 return Ok(());
             }
-            (What::Renew { lease, is_sure: true }, Answer::MayRead) => {
-                let (lease, now) = (*lease, self.members[place].clock(self.time));
+            (What::Renew { lease, is_sure: true }, Response::MayRead) => {
+                let (lease, now) = (*lease, self.members[idx].clock(self.time));
                 self.clients.calls.insert(id, call);
-                self.members[place].driver_mut().keep_alive(lease, id, now);
-                self.turn_later(place);
+                self.members[idx].driver_mut().keep_alive(lease, id, now);
+                self.drive_later(idx);
                 return Ok(());
             }
-            (What::Renew { lease, .. }, Answer::Renewed(Some(ttl))) => {
+            (What::Renew { lease, .. }, Response::Renewed(Some(ttl))) => {
                 self.totals.renewals += 1;
                 self.oracle.promised(*lease, ttl, call.begun);
             }
-            (What::Renew { lease, is_sure: true }, Answer::Renewed(None)) => {
+            (What::Renew { lease, is_sure: true }, Response::Renewed(None)) => {
                 self.clients.leases.retain(|known| known != lease);
-                self.oracle.unknown_lease(*lease, call.floor).map_err(by(place))?;
+                self.oracle.unknown_lease(*lease, call.floor).map_err(by(idx))?;
             }
-            (what, answer) => {
-                return Err(Violation(format!("{what:?} is answered with {answer:?}")));
+            (what, response) => {
+                return Err(Violation(format!("{what:?} gets {response:?}")));
             }
         }
-        self.acknowledged(place, &call);
+        self.acknowledged(idx, &call);
         Ok(())
     }
 
-    /// A call is done, and its client goes on.
-    pub(crate) fn acknowledged(&mut self, place: usize, call: &Call) {
+    /// A call has completed, and its client continues.
+    pub(crate) fn acknowledged(&mut self, idx: usize, call: &Call) {
         self.totals.acknowledged += 1;
         self.totals.settled += u64::from(self.clients.settled.is_some());
-        // A member answers these before it has caught up, too.
+        // A member serves these even before it has caught up.
         let is_easy =
             matches!(call.what, What::Read { linearizable: false, .. } | What::Renew { .. });
-        *self.clients.served.entry(place).or_default() += u64::from(!is_easy);
+        *self.clients.served.entry(idx).or_default() += u64::from(!is_easy);
         self.client_later(call.client);
     }
 
@@ -467,7 +465,7 @@ impl World {
                 self.oracle.compacted(*revision);
             }
             (Command::Alarm { .. }, _) => self.totals.alarms += 1,
-            (Command::Follow(_), _) => self.totals.followed += 1,
+            (Command::Follow(_), _) => self.totals.migration_steps += 1,
             (Command::Membership(Membership::Promote(_)), _) => self.totals.promoted += 1,
             (Command::Membership(Membership::Remove(_)), _) => self.totals.removed += 1,
             (Command::Txn(txn), revd_replica::Answer::Txn(done)) if done.succeeded => {
@@ -476,7 +474,7 @@ impl World {
             }
             (Command::Txn(_), _) => self.totals.swaps_failed += 1,
             (_, revd_replica::Answer::V2(Ok(_))) => self.totals.v2_changes += 1,
-            (_, revd_replica::Answer::V2(Err(_))) => self.totals.v2_refused += 1,
+            (_, revd_replica::Answer::V2(Err(_))) => self.totals.v2_errors += 1,
             (Command::Auth(change), _) => {
                 self.totals.user_changes += 1;
                 let is_deletion = matches!(change, Change::DeleteUser { .. });
@@ -498,24 +496,24 @@ impl World {
         }
     }
 
-    /// Checks the result of a read, which the client gets now.
+    /// Checks the result of a read as the client receives it.
     pub(crate) fn has_read(
         &mut self,
-        place: usize,
+        idx: usize,
         call: &Call,
         (range, linearizable): (&Range, bool),
         result: Result<Ranged, ReadError>,
     ) -> Checked {
         let result = match result {
-            // The read has found the damage. The call gets no answer.
-            Err(ReadError::Fatal(fatal)) if self.members[place].is_rotten => {
-                return self.after(place, Err(fatal.into()));
+            // The read has found the corruption. The call gets no response.
+            Err(ReadError::Fatal(fatal)) if self.members[idx].is_corrupt => {
+                return self.after(idx, Err(fatal.into()));
             }
             result => result,
         };
         if linearizable {
             self.totals.reads += 1;
-            self.totals.reads_by_followers += u64::from(!self.members[place].leads());
+            self.totals.reads_by_followers += u64::from(!self.members[idx].leads());
         } else {
             self.totals.serializable += 1;
         }
@@ -524,6 +522,6 @@ impl World {
         self.totals.compacted_reads +=
             u64::from(matches!(&result, Err(error) if error.to_string() == compacted.to_string()));
         let floor = linearizable.then_some(call.floor);
-        self.oracle.read(range, &result, floor).map_err(by(place))
+        self.oracle.read(range, &result, floor).map_err(by(idx))
     }
 }

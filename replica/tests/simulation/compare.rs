@@ -1,4 +1,4 @@
-//! Compares the state of the members with the model and with each other.
+//! Compares each simulated member's state with the reference model and with the other members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,29 +15,29 @@ impl World {
     pub(crate) fn compare(&mut self) -> Checked {
         self.queue.push(self.time + SECOND / 2, Event::Compare);
         self.bring_up_and_down();
-        let place = self.chance.place(self.members.len());
-        if !self.members[place].is_up() {
+        let idx = self.rng.place(self.members.len());
+        if !self.members[idx].is_up() {
             return Ok(());
         }
-        if self.chance.permille(200) {
-            self.compare_hash(place)?;
+        if self.rng.permille(200) {
+            self.compare_hash(idx)?;
         }
-        self.compare_member(place)
+        self.compare_member(idx)
     }
 
-    /// Compares the hash of a member's history, as etcd computes it.
-    pub(crate) fn compare_hash(&mut self, place: usize) -> Checked {
-        if self.members[place].is_rotten {
+    /// Compares a member's HashKV with that of the others.
+    pub(crate) fn compare_hash(&mut self, idx: usize) -> Checked {
+        if self.members[idx].is_corrupt {
             return Ok(());
         }
-        let hashed = self.members[place].driver().machine.view().hash_kv(0);
+        let hashed = self.members[idx].driver().machine.view().hash_kv(0);
         match hashed {
             Ok(hashed) => {
                 self.totals.hashed += 1;
-                self.oracle.hashed(hashed).map_err(by(place))
+                self.oracle.hashed(hashed).map_err(by(idx))
             }
             Err(error) => {
-                ensure!(false, "member {} cannot hash: {error}", place + 1);
+                ensure!(false, "member {} cannot hash: {error}", idx + 1);
                 Ok(())
             }
         }
@@ -45,32 +45,32 @@ impl World {
 
     /// Compares a member's keys with the model at the member's revision. If the member has applied
     /// all entries, also compares everything else.
-    pub(crate) fn compare_member(&mut self, place: usize) -> Checked {
-        if self.members[place].is_rotten {
-            // The member has not found the damage yet.
+    pub(crate) fn compare_member(&mut self, idx: usize) -> Checked {
+        if self.members[idx].is_corrupt {
+            // The member has not found the corruption yet.
             return Ok(());
         }
         self.totals.compared += 1;
-        let machine = &self.members[place].driver().machine;
+        let machine = &self.members[idx].driver().machine;
         let applied = machine.applied();
         let committed = self.oracle.committed();
         ensure!(
             applied.index.0 <= committed
                 && self.oracle.term_of(applied.index.0) == Some(applied.term),
             "member {} has applied {applied}, which is not committed",
-            place + 1
+            idx + 1
         );
-        let hashes = machine.trail().hashes();
-        ensure!(machine.state_hash().is_some(), "member {} has lost its state hash", place + 1);
+        let hashes = machine.hash_history().hashes();
+        ensure!(machine.state_hash().is_some(), "member {} has lost its state hash", idx + 1);
         self.totals.state_hashes += hashes.len() as u64;
-        self.oracle.state_hashed(&hashes).map_err(by(place))?;
+        self.oracle.state_hashed(&hashes).map_err(by(idx))?;
         let model = &self.oracle.model;
-        compare_keys(&machine.view(), model).map_err(by(place))?;
+        compare_keys(&machine.view(), model).map_err(by(idx))?;
         let users = self.oracle.users.after(applied.index.0);
-        compare_users(&machine.rights().auth(), users).map_err(by(place))?;
-        crate::v2::compare_events(machine.v2(), &model.v2).map_err(by(place))?;
+        compare_users(&machine.permissions().auth(), users).map_err(by(idx))?;
+        crate::v2::compare_events(machine.v2(), &model.v2).map_err(by(idx))?;
         if applied.index.0 == committed {
-            compare_all(machine, model).map_err(by(place))?;
+            compare_all(machine, model).map_err(by(idx))?;
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ fn compare_all(machine: &Machine, model: &Model) -> Checked {
     ensure!(alarms == model.alarms, "knows the alarms {alarms:?}, it should be {:?}", model.alarms);
     ensure!(
         *machine.configuration() == model.configuration,
-        "counts by {:?}, it should be {:?}",
+        "has the configuration {:?}, it should be {:?}",
         machine.configuration(),
         model.configuration
     );

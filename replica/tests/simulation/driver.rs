@@ -1,8 +1,8 @@
-//! The driver of one simulated member. Like the driver in the server, it takes care of proposals,
-//! read indexes, leases, checkpoints, sweeps and disk space.
+//! The event loop (*driver*) of one simulated member. Like the real server's event loop, it handles
+//! proposals, read indexes, leases, checkpoints, removal of compacted records and disk space.
 //!
-//! The driver gets the time from the member's own clock. It runs a job when the world decides that
-//! the disk is ready for it. Messages and answers are left in [`Out`].
+//! The driver gets the time from the member's own clock, and runs each blocking disk job at a time
+//! that the simulator chooses. Messages and responses are collected in [`Outbox`].
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,53 +10,54 @@ use bytes::Bytes;
 use revd_raft::{
     EntryKind, Input, Message, Position, ReadId, Refused, Role, RoleChange, SnapshotRequest, Term,
 };
+use revd_replica::consensus::slow_disk;
 use revd_replica::job::PersistJob;
 use revd_replica::v2::{Expiry, Moment};
 use revd_replica::{
-    Alone, Application, Applied, Author, Caller, Command, Committed, Consensus, Decoded, Demand,
-    Fatal, Installation, Installed, Job, JobDone, Leases, LostProposal, Machine, NotLeader, Now,
-    Opened, Proposals, Reads, Received, Rejected, RequestId, SlowDisk, entry, lessor, slow_disk,
+    Application, Applied, Author, Caller, Command, Committed, Consensus, Decoded, Demand, Fatal,
+    Installation, Installed, Job, JobDone, Leases, LostProposal, Machine, NotLeader, Now, Opened,
+    Proposals, Reads, Received, Rejected, RequestId, SingleMemberReads, SlowDisk, entry, lessor,
 };
 
+use crate::admission::Admission;
+use crate::authorized_read::AuthorizedRead;
 use crate::event::SECOND;
-use crate::reading::Reading;
-use crate::room::Room;
 
-/// The number of a call.
+/// The id of a call.
 pub(crate) type CallId = usize;
 
-/// The answer to a call.
+/// The response to a call.
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub(crate) enum Response {
     /// The command was applied or rejected.
     Applied(Result<Applied, Rejected>),
     /// The published state may be read now.
     MayRead,
-    /// The seconds of the renewed lease; `None` if there is no such lease.
+    /// The renewed lease's TTL; `None` if there is no such lease.
     Renewed(Option<i64>),
-    /// The command was not carried out, or its result is unknown: ask again.
-    Refused,
+    /// The command was not executed, or its result is unknown: the client must retry.
+    Failed,
 }
 
-/// Everything that a member has for other members and clients.
+/// A member's pending output for its peers, its clients and the world.
 #[derive(Debug, Default)]
-pub(crate) struct Out {
+pub(crate) struct Outbox {
     pub(crate) messages: Vec<Message>,
     pub(crate) committed: Vec<(Position, EntryKind, Bytes)>,
-    pub(crate) answers: Vec<(CallId, Answer)>,
+    pub(crate) responses: Vec<(CallId, Response)>,
     pub(crate) roles: Vec<RoleChange>,
     pub(crate) snapshots: Vec<SnapshotRequest>,
     /// True if members or alarms have changed.
     pub(crate) facts_changed: bool,
     /// True if a snapshot was installed.
     pub(crate) is_replaced: bool,
-    /// How often entries or a checkpoint met a full disk.
+    /// How often entries or a checkpoint hit a full disk.
     pub(crate) waits: u64,
-    /// How often the leadership had to be confirmed.
+    /// How often leadership had to be confirmed.
     pub(crate) confirmations: u64,
-    /// How often this leader began to hand over because its disk was slow.
-    pub(crate) handed_over: u64,
-    /// How many proposals were made again, because a change of leaders had lost them.
+    /// How often this leader started a leadership transfer because its disk was slow.
+    pub(crate) slow_disk_transfers: u64,
+    /// How many proposals were retried because a leader change had lost them.
     pub(crate) lost: u64,
 }
 
@@ -71,26 +72,26 @@ pub(crate) struct Proposal {
 
 /// The driver's time settings.
 #[derive(Clone, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Timing {
     /// The time from the first change to the checkpoint.
     pub(crate) checkpoint: u64,
     /// The time between two steps of the scrub.
     pub(crate) scrub: u64,
-    /// The settings of the Lessor.
+    /// The lessor's options.
     pub(crate) lessor: lessor::Options,
-    /// The settings that decide which disk is slow.
+    /// The thresholds for slow disk detection.
     pub(crate) slow_disk: slow_disk::Options,
 }
 
-/// Calls that wait.
+/// Pending calls.
 #[derive(Default)]
 pub(crate) struct Waiting {
     /// Calls whose entry is not applied yet.
     pub(crate) proposals: Proposals<(CallId, Demand)>,
-    /// Proposals that wait for a leader, or for the end of an earlier change of members.
+    /// Proposals that wait for a leader, or for an earlier membership change to complete.
     pub(crate) early: VecDeque<Proposal>,
-    /// Reads of users that are under way.
-    pub(crate) readings: BTreeMap<CallId, Reading>,
+    /// Authorized reads in progress.
+    pub(crate) readings: BTreeMap<CallId, AuthorizedRead>,
 }
 
 pub(crate) struct Driver {
@@ -98,40 +99,40 @@ pub(crate) struct Driver {
     pub(crate) machine: Machine,
     pub(crate) leases: Leases<CallId>,
     pub(crate) reads: Reads<CallId>,
-    alone: Alone,
+    fast_path: SingleMemberReads,
     /// The number of confirmations that were already reported to the world.
     confirmations: u64,
     pub(crate) role: RoleChange,
     pub(crate) waiting: Waiting,
-    pub(crate) room: Room,
+    pub(crate) admission: Admission,
     slow_disk: SlowDisk,
-    pub(crate) out: Out,
-    /// A received snapshot, until consensus asks for its installation.
+    pub(crate) out: Outbox,
+    /// A received snapshot, until Raft requests its installation.
     pub(crate) received: Option<Received>,
-    /// Jobs for the disk, except those of the log.
+    /// Pending jobs, except persist jobs.
     pub(crate) jobs: Vec<Job>,
     pub(crate) checkpoint_at: Option<Now>,
     scrub_at: Option<Now>,
-    /// The time of day.
+    /// The wall-clock time.
     pub(crate) moment: Moment,
     expiry: Expiry,
-    pace: Pace,
+    pace: Timing,
 }
 
 impl Driver {
-    pub(crate) fn new(opened: Opened, pace: Pace, now: Now) -> Driver {
+    pub(crate) fn new(opened: Opened, pace: Timing, now: Now) -> Driver {
         Driver {
             consensus: opened.consensus,
             machine: opened.machine,
             leases: Leases::new(pace.lessor, opened.leases),
             reads: Reads::default(),
-            alone: Alone::default(),
+            fast_path: SingleMemberReads::default(),
             confirmations: 0,
             role: RoleChange::default(),
             waiting: Waiting::default(),
-            room: Room::default(),
+            admission: Admission::default(),
             slow_disk: SlowDisk::new(pace.slow_disk),
-            out: Out::default(),
+            out: Outbox::default(),
             received: None,
             jobs: Vec::new(),
             checkpoint_at: None,
@@ -146,7 +147,7 @@ impl Driver {
         self.role.role == Role::Leader
     }
 
-    /// Passes an input to consensus, which may refuse it.
+    /// Passes an input to consensus, which may reject it.
     pub(crate) fn input(&mut self, input: Input) {
         let _ = self.consensus.step(input);
     }
@@ -156,14 +157,14 @@ impl Driver {
         self.input(Input::Tick);
         let (status, successor) = (self.consensus.status(), self.consensus.successor());
         if let Some(slow) = self.slow_disk.look(now, &status, successor) {
-            self.out.handed_over += 1;
+            self.out.slow_disk_transfers += 1;
             self.input(Input::Transfer(slow.to));
         }
         self.reads.overdue(now);
     }
 
-    /// Proposes a command if there is space for it. Without a leader, or while this one hands over,
-    /// the command waits.
+    /// Proposes a command if there is space for it. Without a leader, or during a leadership
+    /// transfer, the command waits.
     ///
     /// # Errors
     /// [`Fatal`]: the member must stop.
@@ -173,8 +174,8 @@ impl Driver {
             return Ok(());
         }
         let demand = Demand::of(&proposal.command);
-        if !self.let_in(demand)? {
-            self.answer(proposal.call, Answer::Refused);
+        if !self.admit(demand)? {
+            self.respond(proposal.call, Response::Failed);
             return Ok(());
         }
         let Proposal { call, request, caller, command } = proposal.clone();
@@ -187,38 +188,38 @@ impl Driver {
                 self.waiting.early.push_back(proposal);
             }
             Err(_) => {
-                self.room.let_out(demand);
-                self.answer(call, Answer::Refused);
+                self.admission.release(demand);
+                self.respond(call, Response::Failed);
             }
         }
         Ok(())
     }
 
     /// Proposes a command for which no call waits.
-    pub(crate) fn propose_unasked(&mut self, command: Command) {
+    pub(crate) fn propose_internal(&mut self, command: Command) {
         let _ = self.consensus.propose_own(command);
     }
 
     /// Starts a linearizable read.
     pub(crate) fn barrier(&mut self, call: CallId) {
-        if self.alone.is_so() {
-            return self.answer(call, Answer::MayRead);
+        if self.fast_path.is_so() {
+            return self.respond(call, Response::MayRead);
         }
         self.reads.push(call);
     }
 
-    /// Drops a call whose client has given up.
+    /// Drops a call that has timed out.
     pub(crate) fn forget(&mut self, call: CallId) {
         self.waiting.early.retain(|proposal| proposal.call != call);
         self.reads.forget(|&waiting| waiting == call);
         self.waiting.readings.remove(&call);
         for (_, demand) in self.waiting.proposals.forget(|(waiting, _)| *waiting == call) {
-            self.room.let_out(demand);
+            self.admission.release(demand);
         }
     }
 
-    pub(crate) fn answer(&mut self, call: CallId, answer: Answer) {
-        self.out.answers.push((call, answer));
+    pub(crate) fn respond(&mut self, call: CallId, response: Response) {
+        self.out.responses.push((call, response));
     }
 
     pub(crate) fn keep_alive(&mut self, id: i64, call: CallId, now: Now) {
@@ -230,32 +231,32 @@ impl Driver {
     /// # Errors
     /// [`Fatal`]: the member must stop.
     pub(crate) fn run(&mut self, now: Now) -> Result<(), Fatal> {
-        self.turn(now)?;
+        self.drive(now)?;
         self.leases.expire_by_keys(&mut self.consensus, self.machine.store(), now);
         if self.leads()
             && let Some(expired) = self.expiry.due(self.machine.v2(), self.moment)
         {
-            self.propose_unasked(expired);
+            self.propose_internal(expired);
         }
-        self.turn(now)?;
+        self.drive(now)?;
         let confirmations = self.leases.confirmations();
         self.out.confirmations += confirmations - self.confirmations;
         self.confirmations = confirmations;
-        self.look_after_room(now)?;
+        self.check_space(now)?;
         self.start_work(now)
     }
 
-    /// Carries out the outputs of consensus until there are none left.
-    pub(crate) fn turn(&mut self, now: Now) -> Result<(), Fatal> {
+    /// Handles the output of consensus until there is none left.
+    pub(crate) fn drive(&mut self, now: Now) -> Result<(), Fatal> {
         if self.consensus.is_led() {
             for proposal in std::mem::take(&mut self.waiting.early) {
                 self.propose(proposal)?;
             }
         }
-        self.ask_read_index(now);
+        self.request_read_index(now);
         loop {
             let output = self.consensus.take();
-            self.alone.look(&self.consensus, self.machine.applied());
+            self.fast_path.look(&self.consensus, self.machine.applied());
             let idle = output.committed.is_empty() && output.reads.is_empty();
             if let Some(role) = output.role {
                 self.changed_role(role);
@@ -270,7 +271,7 @@ impl Driver {
             self.jobs.extend(output.jobs);
             self.out.messages.extend(output.messages);
             self.out.snapshots.extend(output.snapshots);
-            self.room.unwritten.extend(output.persist);
+            self.admission.unwritten.extend(output.persist);
             if let Some(install) = output.install {
                 self.install(install.position);
             }
@@ -278,20 +279,20 @@ impl Driver {
                 self.apply(output.committed, now)?;
             }
             let ready = self.reads.ready(self.machine.applied().index);
-            self.out.answers.extend(ready.map(|call| (call, Answer::MayRead)));
+            self.out.responses.extend(ready.map(|call| (call, Response::MayRead)));
             if idle {
                 break;
             }
         }
         let renewed = self.leases.answers().map(|(call, renewed)| match renewed {
-            Ok(seconds) => (call, Answer::Renewed(seconds)),
-            Err(NotLeader) => (call, Answer::Refused),
+            Ok(seconds) => (call, Response::Renewed(seconds)),
+            Err(NotLeader) => (call, Response::Failed),
         });
-        self.out.answers.extend(renewed);
+        self.out.responses.extend(renewed);
         Ok(())
     }
 
-    /// Installs the received snapshot in place of tree and log.
+    /// Installs the received snapshot, replacing the tree and the log.
     fn install(&mut self, position: Position) {
         match self.received.take() {
             Some(received) if received.position() == position => {
@@ -309,8 +310,8 @@ impl Driver {
         // These proposals may be in the snapshot. They are not applied here, so their result is
         // unknown.
         for (call, demand) in self.waiting.proposals.take_all() {
-            self.room.let_out(demand);
-            self.answer(call, Answer::Refused);
+            self.admission.release(demand);
+            self.respond(call, Response::Failed);
         }
         self.checkpoint_at.get_or_insert(Now(now.0 + self.pace.checkpoint));
         Ok(())
@@ -337,37 +338,37 @@ impl Driver {
         self.out.facts_changed |= application.facts_changed;
         for (id, result) in application.answers {
             if let Some((call, demand)) = self.waiting.proposals.applied(id) {
-                self.room.let_out(demand);
-                self.answer(call, Answer::Applied(result));
+                self.admission.release(demand);
+                self.respond(call, Response::Applied(result));
             }
         }
         self.checkpoint_at.get_or_insert(Now(now.0 + self.pace.checkpoint));
         begun.map_or(Ok(()), |begun| self.propose_lost(begun.term))
     }
 
-    /// Proposes again what the change of leaders to this term has lost.
+    /// Retries the proposals that were lost in the leader change to this term.
     fn propose_lost(&mut self, term: Term) -> Result<(), Fatal> {
         let lost: Vec<_> = self.waiting.proposals.lost(term).collect();
         self.out.lost += lost.len() as u64;
         for LostProposal { decoded, call: (call, demand), .. } in lost {
-            self.room.let_out(demand);
+            self.admission.release(demand);
             let Decoded { request, author, command } = decoded;
             self.propose(Proposal { call, request, caller: Caller::from(&author), command })?;
         }
         Ok(())
     }
 
-    /// Asks for one read index for all waiting calls.
-    fn ask_read_index(&mut self, now: Now) {
+    /// Requests one read index for all waiting calls.
+    fn request_read_index(&mut self, now: Now) {
         if let Err((_, calls)) = self.reads.ask(&mut self.consensus, now) {
-            calls.into_iter().for_each(|call| self.answer(call, Answer::Refused));
+            calls.into_iter().for_each(|call| self.respond(call, Response::Failed));
         }
     }
 
     fn read_failed(&mut self, id: ReadId) {
         self.leases.read_failed(id);
         let calls = self.reads.failed(id);
-        calls.into_iter().for_each(|call| self.answer(call, Answer::Refused));
+        calls.into_iter().for_each(|call| self.respond(call, Response::Failed));
     }
 
     fn changed_role(&mut self, role: RoleChange) {
@@ -426,12 +427,12 @@ impl Driver {
         }
     }
 
-    /// The next job of the log. Return it with [`Driver::written`].
+    /// The next persist job.
     pub(crate) fn next_write(&mut self) -> Option<PersistJob> {
-        self.room.unwritten.pop_front()
+        self.admission.unwritten.pop_front()
     }
 
-    /// The Lessor's options, for this election timeout and three heartbeats, in nanoseconds.
+    /// The lessor's options for these election and heartbeat intervals, in nanoseconds.
     pub(crate) fn lessor_options(
         election: u64,
         heartbeat: u64,

@@ -10,13 +10,13 @@ pub(crate) const SECOND: Time = 1_000 * MS;
 pub(crate) enum Event {
     /// A member's clock ticks.
     Tick(Life),
-    /// A member does what has become due.
-    Turn(Life),
+    /// A member runs one iteration of its driver loop.
+    Drive(Life),
     /// A message arrives.
     Deliver(Message),
-    /// A call arrives at a member. True if another member has handed it on.
+    /// A call arrives at a member. The flag is true if another member has forwarded it.
     Call(Life, usize, bool),
-    /// The disk runs the next job of the log.
+    /// The disk runs the next persist job.
     Persist(Life),
     /// The disk runs one of the other jobs.
     Work(Life),
@@ -26,12 +26,12 @@ pub(crate) enum Event {
     Unreachable(Life, NodeId),
     /// A stopped member starts.
     Start(usize),
-    /// A read of a user goes on.
+    /// An authorized read continues.
     Read(Life, usize),
     /// A client makes its next call.
     Client(usize),
-    /// A client gives up waiting for its call.
-    GiveUp(usize),
+    /// A client's call times out.
+    Timeout(usize),
     /// A watching client reads its stream.
     Watch(usize),
     /// A fault occurs.
@@ -41,12 +41,12 @@ pub(crate) enum Event {
     /// All links work again.
     Reconnect,
     /// A member's disk has space again.
-    MakeRoom(usize),
+    FreeSpace(usize),
     /// The next chunk of a snapshot arrives.
     Chunk(u64),
     /// The state of a member is compared with the model.
     Compare,
-    /// The operator changes members or the leader.
+    /// The operator changes the membership or transfers leadership.
     Operate,
 }
 
@@ -57,7 +57,7 @@ impl Event {
         matches!(
             self,
             Tick(_)
-                | Turn(_)
+                | Drive(_)
                 | Deliver(_)
                 | Call(..)
                 | Persist(_)

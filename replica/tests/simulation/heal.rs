@@ -1,4 +1,4 @@
-//! The end of a run: there are no more faults, and the cluster must recover.
+//! The liveness check at the end of a run: faults stop, and the cluster must recover.
 
 use revd_sim::{Checked, Time, Violation, ensure};
 
@@ -8,15 +8,15 @@ use crate::member::Member;
 use crate::watcher::Watcher;
 use crate::world::{World, note};
 
-/// The time in which a cluster without faults must answer every call and deliver every event.
-const SETTLED: Time = 3 * SECOND;
-const TOLD: Time = 5 * SECOND;
+/// How long the fault-free cluster must serve every call, and its deadline to deliver every event.
+const SETTLED_DURATION: Time = 3 * SECOND;
+const WATCH_DEADLINE: Time = 5 * SECOND;
 
-/// The time in which a healed cluster must serve calls at every member, and then come to rest: all
-/// calls answered, all leases expired, all entries applied and all events delivered on every
-/// member. This is many times what it normally takes.
-const SERVES: Time = 60 * SECOND;
-const RESTS: Time = 90 * SECOND;
+/// The deadlines for a healed cluster to serve calls at every member, and then to become idle: all
+/// calls completed, all leases expired, all entries applied and all events delivered. Both are many
+/// times what it normally takes.
+const SERVE_DEADLINE: Time = 60 * SECOND;
+const IDLE_DEADLINE: Time = 90 * SECOND;
 
 impl World {
     /// Ends all faults, waits until every member serves calls and then until no events are left,
@@ -25,56 +25,58 @@ impl World {
         note!(self, "everything is healed");
         self.healing = true;
         self.network.heal();
-        // A late message could still depose a leader, and a slow disk could still hold one up.
+        // A late message could still depose a leader, and a slow disk could still delay one.
         self.queue.hasten(self.time + 1, Event::may_be_held_up);
-        for place in 0..self.members.len() {
-            let member = &mut self.members[place];
+        for idx in 0..self.members.len() {
+            let member = &mut self.members[idx];
             member.paused_until = 0;
             member.slow_until = 0;
             member.is_faulty = false;
             member.will_crash = false;
             member.disk.crash_at(u64::MAX);
             member.disk.heal();
-            self.queue.push(self.time + 1, Event::Start(place));
-            // A member that starts reads all its files again, and finds the damage.
-            if self.members[place].is_rotten && self.members[place].is_up() {
-                self.kill(place);
+            self.queue.push(self.time + 1, Event::Start(idx));
+            // A restarted member reads all its files again, and finds the corruption.
+            if self.members[idx].is_corrupt && self.members[idx].is_up() {
+                self.kill(idx);
             }
         }
         let begun = self.time;
-        // A transfer that is under way may still begin an election.
+        // A leadership transfer in flight may still start an election.
         self.pass(2 * self.plan.pace.lessor.election_timeout)?;
         self.clients.served.clear();
-        self.until("every member serves", SERVES, World::is_served)?;
+        self.until("every member serves", SERVE_DEADLINE, World::is_served)?;
         self.totals.heal_milliseconds += (self.time - begun) / MS;
         self.serve()?;
         self.clients.quiet = true;
-        self.until("everything is done", RESTS, World::is_at_rest)?;
-        for place in 0..self.members.len() {
-            if self.is_member(place) {
-                self.compare_member(place)?;
-                self.compare_hash(place)?;
+        self.until("everything is done", IDLE_DEADLINE, World::is_idle)?;
+        for idx in 0..self.members.len() {
+            if self.is_member(idx) {
+                self.compare_member(idx)?;
+                self.compare_hash(idx)?;
             }
         }
         Ok(())
     }
 
-    /// Checks that without faults every call is answered and every event delivered, even while
-    /// members come and go. A client that gives up reports a violation.
+    /// Checks that without faults every call gets a response and every event is delivered, even
+    /// during membership changes. A timeout is a violation.
     fn serve(&mut self) -> Checked {
         self.clients.settled = Some(self.time);
         self.queue.push(self.time + 1, Event::Operate);
-        self.pass(SETTLED)?;
+        self.pass(SETTLED_DURATION)?;
         let revision = self.oracle.model.revision;
-        self.until("every watch has all events", TOLD, |world| world.is_told(revision))
-            .map_err(|Violation(what)| Violation(format!("a watch is silent: {what}")))
+        self.until("every watch has all events", WATCH_DEADLINE, |world| {
+            world.are_watches_synced(revision)
+        })
+        .map_err(|Violation(what)| Violation(format!("a watch is silent: {what}")))
     }
 
     /// Whether every watch has all events up to a revision, as far as its member has them. One that
     /// has joined late is still catching up.
-    fn is_told(&self, revision: i64) -> bool {
+    fn are_watches_synced(&self, revision: i64) -> bool {
         self.watchers.iter().all(|watcher| {
-            let driver = watcher.place().and_then(|place| self.members[place].driver.as_ref());
+            let driver = watcher.member_idx().and_then(|idx| self.members[idx].driver.as_ref());
             let there = driver.map_or(revision, |driver| driver.machine.view().revision().0);
             watcher.has_seen(revision.min(there), &self.oracle.model)
         })
@@ -90,20 +92,20 @@ impl World {
         }
         ensure!(
             false,
-            "no progress: waited in vain until {what}; calls {:?}, leases {:?}, alarms {:?}, \
+            "no progress: timed out waiting until {what}; calls {:?}, leases {:?}, alarms {:?}, \
              committed {}, watchers {:?}, members {:#?}",
             self.clients.calls,
             self.oracle.model.leases.keys(),
             self.oracle.model.alarms,
             self.oracle.committed(),
-            self.watchers.iter().map(Watcher::standing).collect::<Vec<_>>(),
-            self.standing()
+            self.watchers.iter().map(Watcher::diagnostics).collect::<Vec<_>>(),
+            self.diagnostics()
         );
         Ok(())
     }
 
-    /// What the running members know, for the report of a failure.
-    pub(crate) fn standing(&self) -> Vec<String> {
+    /// The status of the running members, for a failure report.
+    pub(crate) fn diagnostics(&self) -> Vec<String> {
         let running = self.members.iter().filter(|member| member.is_up());
         let standing = running.map(|member| {
             let Driver { consensus, machine, .. } = member.driver();
@@ -114,36 +116,36 @@ impl World {
         standing.collect()
     }
 
-    /// Whether the member in this place belongs to the cluster now.
-    pub(crate) fn is_member(&self, place: usize) -> bool {
-        self.oracle.model.configuration.contains(crate::member::id(place))
+    /// Whether the member at this index currently belongs to the cluster.
+    pub(crate) fn is_member(&self, idx: usize) -> bool {
+        self.oracle.model.configuration.contains(crate::member::id(idx))
     }
 
-    /// Whether every member has answered calls since the faults ended, no alarm stands, and no
-    /// earlier change of members will take the leader away.
+    /// Whether every member has served calls since the faults ended, no alarm is active, and no
+    /// earlier membership change will remove the leader.
     fn is_served(&self) -> bool {
         let all = 0..self.members.len();
         self.oracle.model.alarms.is_empty()
             && self.oracle.model.source.is_none()
-            && self.members.iter().all(Member::is_whole)
+            && self.members.iter().all(Member::has_all_data)
             && !self.operator.is_busy
             && self.leader().is_some_and(|leader| self.is_member(leader))
             && all
-                .filter(|&place| self.is_member(place))
-                .all(|place| self.clients.served.get(&place).is_some_and(|&served| served >= 3))
+                .filter(|&idx| self.is_member(idx))
+                .all(|idx| self.clients.served.get(&idx).is_some_and(|&served| served >= 3))
     }
 
     /// Whether no work is left anywhere.
-    fn is_at_rest(&self) -> bool {
+    fn is_idle(&self) -> bool {
         let committed = self.oracle.committed();
-        let has_applied = |place: usize| {
-            let driver = self.members[place].driver.as_ref();
+        let has_applied = |idx: usize| {
+            let driver = self.members[idx].driver.as_ref();
             driver.is_some_and(|driver| driver.machine.applied().index.0 == committed)
         };
         self.clients.calls.is_empty()
             && self.oracle.model.leases.is_empty()
             && !self.oracle.model.v2.is_expiring()
-            && (0..self.members.len()).filter(|&place| self.is_member(place)).all(has_applied)
-            && self.is_told(self.oracle.model.revision)
+            && (0..self.members.len()).filter(|&idx| self.is_member(idx)).all(has_applied)
+            && self.are_watches_synced(self.oracle.model.revision)
     }
 }

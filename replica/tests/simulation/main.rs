@@ -1,42 +1,51 @@
-//! Simulates whole clusters with faults of every kind. Each run follows from one seed. An oracle
-//! outside of the cluster checks the answers to clients and the state of the members.
+//! Deterministic simulation of whole clusters with fault injection. Each run is determined by one
+//! seed. An oracle outside the cluster checks the responses to clients and the state of the
+//! members.
 //!
-//! - `cargo test -p revd-replica --test simulation` runs a sample, and with `REVD_LONG=1` all runs.
+//! - `cargo test -p revd-replica --test simulation` runs a subset of the seeds, or all of them with
+//!   `REVD_LONG=1`.
 //! - `REVD_SOAK_SECONDS=n` runs new seeds for n seconds, as `cargo xtask soak` does.
-//! - `SEED=n` repeats the run of one seed. A failing run is reduced to the calls and faults that it
-//!   needs. It prints `ONLY=…`, which repeats the run with these alone.
-//! - `planted` adds deliberate bugs to members, which the oracle must find.
+//! - `SEED=n` repeats the run of one seed. A failing run is minimized to the calls and faults that
+//!   are needed to reproduce the failure. The test prints an `ONLY=…` setting, which repeats the
+//!   run with only those calls and faults.
+//! - The `planted` module adds deliberate bugs to members, which the oracle must find.
 //!
-//! Begin reading with `world`. Its queue of events drives the members (`member`, `driver`, `room`)
-//! and the network between them, with the settings in `plan`. `client` and `watcher` use the
-//! cluster, `operate` administers it, and `snapshot` transfers whole states. Some runs have users
-//! (`users`), whose reads are judged (`reading`, `glance`), some use the v2 API (`v2`), and some
-//! follow another cluster for a while (`follow`). `faults` causes faults and `rot` damages disks.
-//! `heal` ends all faults and checks that every call is answered. `oracle` has the rules, and
-//! `compare` checks the members' state against them.
-//! `slow_disk` is a separate experiment: which member leads, and how long writes take, if slow
-//! disks are the only fault. `power_loss` is another, with a single member.
+//! Start reading at `world`, whose event queue drives everything else:
+//!
+//! - `member`, `driver` and `admission` simulate a member. `plan` configures the members and the
+//!   network.
+//! - `client` and `watcher` use the cluster, `operator` administers it, and `snapshot` transfers
+//!   snapshots.
+//! - Some runs have authentication (`users`, `authorized_read`, `publish_probe`), the v2 API (`v2`)
+//!   or a live migration (`migration`).
+//! - `faults` injects faults, and `corruption` corrupts disks. `heal` stops all faults and checks
+//!   liveness.
+//! - `oracle` has the invariants, and `compare` checks the members' state against the oracle's
+//!   model.
+//!
+//! `slow_disk` is a separate experiment on leadership and write latency with slow disks as the only
+//! fault. `power_loss` is a separate crash test of a single member.
 
-// Code that tests share may unwrap, as tests may.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+// Shared test code may unwrap, as tests may.
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod admission;
+mod authorized_read;
 mod client;
 mod compare;
+mod corruption;
 mod driver;
 mod event;
 mod faults;
-mod follow;
-mod glance;
 mod heal;
 mod member;
-mod operate;
+mod migration;
+mod operator;
 mod oracle;
 mod plan;
 mod planted;
 mod power_loss;
-mod reading;
-mod room;
-mod rot;
+mod publish_probe;
 mod slow_disk;
 mod snapshot;
 mod totals;
@@ -52,7 +61,7 @@ use revd_sim::runs::{Seeds, World as _, run_all};
 use totals::Totals;
 use world::World;
 
-/// The number of runs in the long tier: over seven hours of simulated time.
+/// The number of runs in the long tier: over 7 hours of simulated time.
 const RUNS: u64 = 400;
 
 #[test]
@@ -62,8 +71,7 @@ fn every_promise_holds_under_every_fault() {
     let all = run_all::<World>(seeds);
     let simulated = all.totals.milliseconds as f64 / 1_000.0;
     println!(
-        "{} runs in {:.1} s: {simulated:.0} simulated seconds, {:.1} for each second of a \
-         processor",
+        "{} runs in {:.1} s: {simulated:.0} simulated seconds, {:.1} per CPU second",
         all.runs,
         started.elapsed().as_secs_f64(),
         simulated / all.work.as_secs_f64()
@@ -85,14 +93,14 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.reads_by_followers, 90_000, "linearizable reads by followers"),
         (totals.serializable, 60_000, "serializable reads"),
         (totals.old_reads, 35_000, "reads of old revisions"),
-        (totals.compacted_reads, 5_000, "reads refused because of a compaction"),
-        (totals.swaps, 40_000, "compare-and-swaps that held"),
-        (totals.swaps_failed, 20_000, "compare-and-swaps that did not"),
-        (totals.given_up, 15_000, "calls given up"),
+        (totals.compacted_reads, 5_000, "reads rejected as compacted"),
+        (totals.swaps, 40_000, "compare-and-swaps that succeeded"),
+        (totals.swaps_failed, 20_000, "compare-and-swaps that failed"),
+        (totals.timed_out, 15_000, "calls timed out"),
         (totals.grants, 20_000, "leases granted"),
         (totals.renewals, 20_000, "leases renewed"),
         (totals.revoked, 4_000, "leases revoked"),
-        (totals.expired, 15_000, "leases that ran out"),
+        (totals.expired, 15_000, "leases expired"),
         (totals.compactions, 1_500, "compactions"),
         (totals.sweeps, 10_000, "steps of compaction"),
         (totals.checkpoints, 200_000, "checkpoints"),
@@ -103,25 +111,25 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.watch_compacted, 2_000, "watches ended by a compaction"),
         (totals.user_changes, 3_500, "changes of users, roles and permissions"),
         (totals.users_deleted, 75, "users deleted"),
-        (totals.enabled, 300, "times that authentication was turned on"),
-        (totals.denied, 22_000, "writes refused for lack of a permission"),
-        (totals.nameless, 3_400, "writes refused because nobody was named"),
-        (totals.outdated, 4_500, "writes refused because of an old auth revision"),
+        (totals.enabled, 300, "times that authentication was enabled"),
+        (totals.denied, 22_000, "writes denied by permissions"),
+        (totals.nameless, 3_400, "writes rejected as anonymous"),
+        (totals.outdated, 4_500, "writes rejected for an old auth revision"),
         (totals.written_by_users, 30_000, "writes by users"),
         (totals.nested, 1_700, "nested transactions by users"),
-        (totals.judged, 40_000, "reads judged"),
-        (totals.judged_behind, 400, "reads judged by a member that lacked a change of users"),
-        (totals.judged_again, 2_200, "reads judged again"),
-        (totals.glances, 35_000, "looks at a member in the middle of a publication"),
-        (totals.reads_refused, 24_000, "reads refused"),
+        (totals.authorized, 40_000, "reads authorized"),
+        (totals.authorized_lagging, 400, "reads authorized with a lagging auth state"),
+        (totals.authorized_again, 2_200, "reads authorized again"),
+        (totals.probes, 35_000, "probes in the middle of publishing"),
+        (totals.reads_rejected, 24_000, "reads rejected"),
         (totals.snapshots_with_users, 330, "snapshots installed in runs with users"),
         (totals.v2_changes, 6_000, "changes by the v2 API"),
-        (totals.v2_refused, 12_000, "changes by the v2 API refused"),
-        (totals.v2_expired, 1_500, "nodes of the v2 API that ran out"),
+        (totals.v2_errors, 12_000, "v2 changes that failed"),
+        (totals.v2_expired, 1_500, "v2 nodes expired"),
         (totals.snapshots_with_v2, 300, "snapshots installed in runs with the v2 API"),
-        (totals.followed, 16_000, "steps of following another cluster"),
-        (totals.left_to_source, 11_000, "writes refused because the source makes them"),
-        (totals.overtaken, 8_000, "steps of following that came too late"),
+        (totals.migration_steps, 16_000, "live migration steps"),
+        (totals.left_to_source, 11_000, "writes rejected during live migration"),
+        (totals.overtaken, 8_000, "stale live migration steps"),
         (totals.leaders, 2_500, "leaders"),
         (totals.rivals, 250, "leaders elected while another still led"),
         (totals.confirmations, 120, "leaders that had to confirm their leadership"),
@@ -141,17 +149,17 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.waits, 20, "times that work waited for disk space"),
         (totals.alarms, 80, "NOSPACE alarms cleared"),
         (totals.slow_disks, 180, "slow disks"),
-        (totals.handed_over, 30, "leaders that handed over because of a slow disk"),
-        (totals.lost_proposals, 7_000, "proposals made again after a change of leaders"),
+        (totals.slow_disk_transfers, 30, "leadership transfers due to a slow disk"),
+        (totals.lost_proposals, 7_000, "proposals retried after a leader change"),
         (totals.cuts, 700, "partitions"),
         (totals.pauses, 450, "pauses"),
         (totals.broken, 130, "broken connections"),
-        (totals.lost_logs, 35, "logs found damaged"),
-        (totals.lost_trees, 35, "trees found damaged"),
-        (totals.refilled, 60, "members refilled"),
+        (totals.lost_logs, 35, "logs found corrupt"),
+        (totals.lost_trees, 35, "trees found corrupt"),
+        (totals.recovered, 60, "members recovered from peers"),
         (totals.lost_writes, 20, "writes of the tree that never reached the disk"),
-        (totals.rotten_roots, 40, "newest roots that rotted"),
-        (totals.settled, 20_000, "calls that had to be answered"),
+        (totals.corrupt_roots, 40, "newest roots corrupted"),
+        (totals.settled, 20_000, "calls that required a response"),
         (totals.compared, 20_000, "comparisons with the model"),
         (totals.hashed, 4_000, "hashes compared"),
         (totals.state_hashes, 1_000_000, "state hashes compared"),
@@ -170,7 +178,7 @@ fn digest(seed: u64) -> u64 {
 }
 
 #[test]
-fn a_seed_repeats_to_the_last_message() {
+fn a_seed_determines_every_message() {
     for seed in [3, 4, 5] {
         let first = digest(seed);
         assert_eq!(first, digest(seed), "seed {seed}");

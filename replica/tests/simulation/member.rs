@@ -1,4 +1,5 @@
-//! A simulated member: its disk, its clock, and its driver while it runs.
+//! A simulated member: its disk, its clock, and, while the member is running, its event loop
+//! (`Driver`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,44 +13,44 @@ use crate::driver::Driver;
 use crate::event::MS;
 use crate::plan::{Plan, TICK};
 
-/// The folder with the member's files.
+/// The member's data directory.
 pub(crate) const DIR: &str = "data";
 
 pub(crate) struct Member {
     pub(crate) life: Life,
     pub(crate) disk: Sim,
-    /// The founding members; empty if this member has joined later.
+    /// The initial members; empty if this member joined later.
     pub(crate) founders: Vec<revd_replica::Member>,
     /// `None` while the member is down.
     pub(crate) driver: Option<Driver>,
-    /// True if the member's next turn is scheduled.
-    pub(crate) turn_due: bool,
-    /// True while the disk runs a job of the log; the second flag is for other jobs.
+    /// True if the member's next loop iteration is scheduled.
+    pub(crate) drive_due: bool,
+    /// True while the disk runs a persist job; the second flag is for other jobs.
     pub(crate) writing: bool,
     pub(crate) working: bool,
     /// The process is paused until this time.
     pub(crate) paused_until: Time,
     /// The disk is slow until this time.
     pub(crate) slow_until: Time,
-    /// True if the disk fails writes or is full, so that the member may stop or refuse to start.
+    /// True if the disk fails writes or is full, so that the member may stop or fail to start.
     pub(crate) is_faulty: bool,
     /// True if the power will fail at a later operation.
     pub(crate) will_crash: bool,
-    /// True if the disk is damaged, and the member has not read all of it again.
-    pub(crate) is_rotten: bool,
-    /// Damage has missed the newest state of the tree. It may have hit the one before.
+    /// True if the disk is corrupt, and the member has not re-read all of it.
+    pub(crate) is_corrupt: bool,
+    /// True if corruption missed the tree's newest state. It may have hit the previous one.
     pub(crate) was_spared: bool,
-    /// True while the member is being refilled.
-    pub(crate) is_refilled: bool,
+    /// True while the member is recovering from its peers.
+    pub(crate) is_recovering: bool,
     /// The last committed entry when the member lost data. Until the member has this entry, it must
     /// neither vote nor acknowledge.
     pub(crate) needs: Option<u64>,
-    /// True if the member was removed and shut down for good.
+    /// True if the member was removed and shut down permanently.
     pub(crate) retired: bool,
     clock: Clock,
 }
 
-/// A monotonic clock: the time at which it was 0, and its speed in thousandths of the world's time.
+/// A monotonic clock: the world time at which it read 0, and its rate in thousandths of world time.
 #[derive(Clone, Copy, Debug)]
 struct Clock {
     zero: Time,
@@ -57,32 +58,32 @@ struct Clock {
 }
 
 impl Member {
-    /// A member that has not started yet. `place` counts from 0.
+    /// A member that has not started yet. `idx` counts from 0.
     pub(crate) fn new(
-        place: usize,
+        idx: usize,
         founders: Vec<revd_replica::Member>,
         plan: &Plan,
-        chance: &mut Chance,
+        rng: &mut Chance,
     ) -> Member {
-        let disk = Sim::new(chance.next());
+        let disk = Sim::new(rng.next());
         if plan.refuses_direct {
             disk.refuse_direct();
         }
         Member {
-            life: Life { member: place, incarnation: 0 },
+            life: Life { member: idx, incarnation: 0 },
             disk,
             founders,
             driver: None,
-            turn_due: false,
+            drive_due: false,
             writing: false,
             working: false,
             paused_until: 0,
             slow_until: 0,
             is_faulty: false,
             will_crash: false,
-            is_rotten: false,
+            is_corrupt: false,
             was_spared: false,
-            is_refilled: false,
+            is_recovering: false,
             needs: None,
             retired: false,
             clock: Clock { zero: 0, rate: 1_000 },
@@ -98,17 +99,17 @@ impl Member {
     }
 
     /// Whether the member has all its data, as far as the simulation knows.
-    pub(crate) fn is_whole(&self) -> bool {
-        !self.is_rotten && !self.is_refilled
+    pub(crate) fn has_all_data(&self) -> bool {
+        !self.is_corrupt && !self.is_recovering
     }
 
     /// The driver of a running member.
     pub(crate) fn driver(&self) -> &Driver {
-        self.driver.as_ref().expect("asked of members that are up")
+        self.driver.as_ref().expect("the member is up")
     }
 
     pub(crate) fn driver_mut(&mut self) -> &mut Driver {
-        self.driver.as_mut().expect("asked of members that are up")
+        self.driver.as_mut().expect("the member is up")
     }
 
     pub(crate) fn leads(&self) -> bool {
@@ -125,24 +126,24 @@ impl Member {
         TICK * 1_000 / self.clock.rate
     }
 
-    /// Begins a new life of the member. Its clock starts at 0, with a speed of its own.
-    pub(crate) fn begin(&mut self, time: Time, skew: u64, chance: &mut Chance) {
+    /// Starts a new incarnation of the member. Its clock restarts, with its own rate.
+    pub(crate) fn begin(&mut self, time: Time, skew: u64, rng: &mut Chance) {
         self.life.incarnation += 1;
         // The clock of a new process is slightly above 0.
-        let zero = time.saturating_sub(chance.below(50 * MS));
-        self.clock = Clock { zero, rate: chance.between(1_000 - skew, 1_000 + skew) };
+        let zero = time.saturating_sub(rng.below(50 * MS));
+        self.clock = Clock { zero, rate: rng.between(1_000 - skew, 1_000 + skew) };
     }
 
     /// Opens the member's files, or creates them.
     ///
     /// # Errors
-    /// As [`recover::open`].
-    pub(crate) fn open(&self, plan: &Plan, chance: &mut Chance) -> Result<Opened, OpenError> {
+    /// See [`recover::open`].
+    pub(crate) fn open(&self, plan: &Plan, rng: &mut Chance) -> Result<Opened, OpenError> {
         let identity = self.identity();
         let mut log = revd_wal::Options::default();
         log.segment_bytes = plan.segment_bytes;
         log.fill_ahead_bytes = plan.segment_bytes;
-        log.salt_seed = chance.next();
+        log.salt_seed = rng.next();
         let store = self.store_options(plan);
         let settings = Settings {
             identity,
@@ -151,7 +152,7 @@ impl Member {
             log,
             store,
             retention: plan.retention,
-            seed: chance.next(),
+            seed: rng.next(),
         };
         recover::open(Arc::new(self.disk.clone()), Path::new(DIR), settings)
     }
@@ -178,19 +179,19 @@ impl Member {
     /// Drops everything that is not on the disk.
     pub(crate) fn forget(&mut self) {
         self.driver = None;
-        self.turn_due = false;
+        self.drive_due = false;
         self.writing = false;
         self.working = false;
         self.paused_until = 0;
     }
 }
 
-/// The id of the member in this place.
-pub(crate) fn id(place: usize) -> NodeId {
-    NodeId(place as u64 + 1)
+/// The id of the member at this index.
+pub(crate) fn id(idx: usize) -> NodeId {
+    NodeId(idx as u64 + 1)
 }
 
-/// The place of the member with this id.
-pub(crate) fn place(id: NodeId) -> usize {
+/// The index of the member with this id.
+pub(crate) fn idx_of(id: NodeId) -> usize {
     id.0 as usize - 1
 }

@@ -1,5 +1,5 @@
-//! Adds deliberate bugs to members, to show that the oracle finds them. Assertions in consensus are
-//! turned off for this.
+//! Adds deliberate bugs to members, to show that the simulation's invariant checker (the oracle)
+//! finds them. Raft's internal assertions are disabled in these runs.
 
 use std::fmt::Write;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -21,38 +21,37 @@ pub(crate) enum Bug {
     Consensus(revd_raft::Bug),
 }
 
-/// Each bug, the number of seeds within which it must be found, and why the oracle must notice
-/// it. To add a bug, add a line to `Bug` in its crate, call `planted(…)` there, and add a line
-/// here.
+/// Each bug, the number of seeds within which it must be found, and the expected symptom. To add a
+/// bug, add a variant to `Bug` in its crate, call `planted(…)` there, and add a line here.
 const PLANTED: [(Bug, u64, &str); 37] = [
     (Replica(CheckpointBehind), 20, "an entry applied twice after a restart"),
     (Replica(CheckpointAheadOfLog), 600, "a tree that is ahead of its log"),
     (Replica(ForgetVote), 20, "a forgotten vote"),
-    (Replica(ExpireDeposed), 60, "a lease ended by a deposed leader"),
-    (Replica(RenewDeposed), 60, "a lease that runs out before its time"),
-    (Replica(DoubtAgain), 60, "a renewal that is never answered"),
-    (Replica(RenewBehindCheckpoint), 60, "a lease that runs out before its time"),
-    (Replica(CountFromGrant), 60, "a lease that runs out before its time"),
+    (Replica(ExpireDeposed), 60, "a lease expired by a deposed leader"),
+    (Replica(RenewDeposed), 60, "a lease that expires early"),
+    (Replica(DoubtAgain), 60, "a renewal without a response"),
+    (Replica(RenewBehindCheckpoint), 60, "a lease that expires early"),
+    (Replica(CountFromGrant), 60, "a lease that expires early"),
     (Replica(ForgetLeases), 20, "a lease that exists and cannot be renewed"),
     (Replica(KeepAcrossTerms), 60, "a member with a command that was never committed"),
     (Replica(ProposeTwice), 5, "a request applied twice"),
     (Replica(ProposeAgainTooEarly), 20, "a request applied twice"),
     (Replica(CountRemoved), 20, "a configuration with a member that was removed"),
     (Replica(InstallWithoutMembers), 60, "a member that does not know the others"),
-    (Replica(ForgetAlarms), 60, "a member without an alarm that stands"),
+    (Replica(ForgetAlarms), 60, "a member that lacks an active alarm"),
     (Replica(ForgetLeaseOfOwn), 20, "a state hash that differs from the others"),
-    (Replica(ForgetRejected), 5, "a call without an answer in a healthy cluster"),
+    (Replica(ForgetRejected), 5, "a call without a response in a healthy cluster"),
     (Replica(GiveUpRootBefore), 20, "a member that does not recover from the older root"),
     (Replica(ForgetRefill), 20, "a vote or acknowledgement by a member that has lost data"),
-    (Replica(InstallWithoutUsers), 60, "a member that judges by users from before a snapshot"),
+    (Replica(InstallWithoutUsers), 60, "a stale auth state after a snapshot"),
     (Replica(InstallWithoutV2), 60, "a member that lacks v2 nodes after a snapshot"),
-    (Replica(HoldOlderKeys), 60, "a read of what was out of reach as long as it was there"),
+    (Replica(HoldOlderKeys), 60, "a read of a value that was never permitted"),
     (Replica(HoldOlderRights), 60, "a read after its permission was revoked"),
-    (Replica(ShowKeysFirst), 60, "new keys with rights from before"),
+    (Replica(ShowKeysFirst), 60, "new keys with old permissions"),
     (Replica(SkipNested), 20, "a nested write without a permission"),
     (Replica(KeepGrants), 20, "a write with a revoked permission"),
     (Replica(PassOldRevision), 20, "a write by a caller of an old auth revision"),
-    (Replica(ForgetSource), 60, "a write that is up to the source"),
+    (Replica(ForgetSource), 60, "a write accepted during live migration"),
     (Replica(TakeOvertaken), 20, "a batch that was proposed twice"),
     (KeySpace(SkipRevisionAtCatchUp), 60, "a watch that misses a revision"),
     (KeySpace(DropWhenQueueIsFull), 20, "a watch that misses a revision"),
@@ -88,8 +87,8 @@ fn search((bug, seeds, why): (Bug, u64, &str)) -> (String, bool) {
     let known = KNOWN_SEEDS.iter().find(|(known, _)| *known == bug).map(|(_, seed)| *seed);
     for seed in known.into_iter().chain(0..seeds) {
         match attempt_with(seed, bug).map(|failed| (failed.what, failed.age)) {
-            // A member has stopped, or the healed cluster made no progress, before the oracle
-            // could tell why. This does not count.
+            // It does not count if a member has stopped, or the healed cluster has made no
+            // progress, before the oracle found a violation.
             Some((What::Violation(Violation(what)), age)) if !what.starts_with("no pro") => {
                 let what: String = what.chars().take(160).collect();
                 return (

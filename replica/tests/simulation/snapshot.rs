@@ -1,11 +1,11 @@
-//! Transfers snapshots between members, chunk by chunk.
+//! Transfers Raft snapshots between simulated members, chunk by chunk.
 
 use revd_raft::{Input, NodeId, SnapshotOutcome, SnapshotRequest};
 use revd_replica::{Incoming, Outgoing};
 use revd_sim::{Checked, Life, Time};
 
 use crate::event::{Event, MS, SECOND};
-use crate::member::{id, place};
+use crate::member::{id, idx_of};
 use crate::world::{World, note};
 
 /// The approximate size of a chunk in bytes.
@@ -14,7 +14,7 @@ const CHUNK: usize = 8 << 10;
 /// The longest pause between two chunks, unless one is lost.
 const CHUNK_PAUSE: Time = 30 * MS;
 
-/// A transfer from one life of a member to one life of another.
+/// A transfer from one incarnation of a member to one incarnation of another.
 pub(crate) struct Transfer {
     number: u64,
     from: Life,
@@ -24,7 +24,7 @@ pub(crate) struct Transfer {
 }
 
 impl World {
-    /// Starts the snapshots that a leader's consensus has asked for.
+    /// Starts the snapshots that a leader's Raft has requested.
     pub(crate) fn snapshots_wanted(&mut self, from: usize, wanted: &[SnapshotRequest]) {
         for request in wanted {
             let transfer = self.begin_transfer(from, request);
@@ -41,7 +41,7 @@ impl World {
     }
 
     fn begin_transfer(&mut self, from: usize, request: &SnapshotRequest) -> Option<Transfer> {
-        let to = place(request.to);
+        let to = idx_of(request.to);
         let receiver = self.members.get(to).filter(|member| member.is_up())?;
         let incoming = Incoming::begin(receiver.driver().machine.file()).ok()?;
         let to = receiver.life;
@@ -73,7 +73,7 @@ impl World {
         };
         let (from, to) = (transfer.from.member, transfer.to.member);
         let way = (from, to);
-        let [arrival, _] = self.network.arrivals(&mut self.chance, self.time, way);
+        let [arrival, _] = self.network.arrivals(&mut self.rng, self.time, way);
         let is_cut = arrival.is_none() && !self.network.reaches(from, to);
         if !self.lives(transfer.from) || !self.lives(transfer.to) || is_cut {
             if self.lives(transfer.from) {
@@ -102,11 +102,11 @@ impl World {
         }
         drop(transfer);
         self.snapshot_failed(from, id(to));
-        // The receiver may have stopped because its disk refused the chunk.
+        // The receiver may have stopped because its disk failed to write the chunk.
         self.after(to, Ok(()))
     }
 
-    /// The snapshot is complete. The receiver makes it durable and tells its consensus.
+    /// Completes a snapshot: the receiver makes it durable and passes it to Raft.
     fn arrived(&mut self, transfer: Transfer) -> Checked {
         let (from, to) = (transfer.from.member, transfer.to.member);
         let (term, position) = (transfer.outgoing.term(), transfer.outgoing.position());
@@ -122,10 +122,10 @@ impl World {
             // The receiver has applied the contents of the snapshot by now.
             driver.received = None;
         }
-        self.turn_later(to);
+        self.drive_later(to);
         let outcome = SnapshotOutcome::Delivered(position);
         self.members[from].driver_mut().consensus.sent(id(to), outcome);
-        self.turn_later(from);
+        self.drive_later(from);
         self.after(to, Ok(()))
     }
 }

@@ -1,9 +1,9 @@
-//! Watching clients. They start now or at an old revision, read fast or slowly, and continue at
-//! another member if theirs is gone. Every event is compared with the model.
+//! The simulated watch clients. They start at the current or an old revision, read fast or slowly,
+//! and resume at another member if theirs is down. Every event is compared with the model.
 //!
-//! Events must arrive in order, each exactly once, with all events of a revision together. A
-//! progress notification means that no event up to its revision is still to come. A watch may be
-//! ended only by a compaction of revisions that it still needs.
+//! Events must arrive in order, exactly once, with all events of a revision together. A progress
+//! notification means that no event up to its revision is still to come. A watch may be cancelled
+//! only by a compaction of revisions that it still needs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -16,10 +16,10 @@ use revd_mvcc::{KeyValue, NO_WATCHER, Watch, WatchOptions, WatchResponse, WatchS
 use revd_sim::{Chance, Checked, Life, Time, ensure};
 
 use crate::event::{Event, MS, SECOND};
-use crate::glance::Glance;
 use crate::oracle::Model;
 use crate::oracle::done::record;
 use crate::plan::Plan;
+use crate::publish_probe::PublishProbe;
 use crate::totals::Totals;
 use crate::world::{World, by};
 
@@ -43,14 +43,14 @@ struct Task {
     /// Whether there may be a response.
     is_woken: AtomicBool,
     /// Only in a run with users.
-    glance: Option<Glance>,
+    probe: Option<PublishProbe>,
 }
 
 impl Wake for Task {
     fn wake(self: Arc<Self>) {
         self.is_woken.store(true, Relaxed);
-        if let Some(glance) = &self.glance {
-            glance.look();
+        if let Some(probe) = &self.probe {
+            probe.look();
         }
     }
 }
@@ -71,41 +71,41 @@ struct Target {
 }
 
 impl Watcher {
-    pub(crate) fn new(plan: &Plan, chance: &mut Chance) -> Watcher {
-        let targets = (0..chance.between(1, 3)).map(|_| Target::new(plan, chance)).collect();
-        let tiny = chance.permille(400);
+    pub(crate) fn new(plan: &Plan, rng: &mut Chance) -> Watcher {
+        let targets = (0..rng.between(1, 3)).map(|_| Target::new(plan, rng)).collect();
+        let tiny = rng.permille(400);
         let mut options = WatchOptions::default();
         if tiny {
-            options.queue_responses = chance.between(1, 4) as usize;
+            options.queue_responses = rng.between(1, 4) as usize;
             options.queue_bytes = 4_000;
-            options.chunk_revisions = chance.between(1, 20) as usize;
+            options.chunk_revisions = rng.between(1, 20) as usize;
             options.chunk_bytes = 3_000;
-            options.chunk_records = chance.between(1, 20) as usize;
+            options.chunk_records = rng.between(1, 20) as usize;
             options.fragment_bytes = 1_000;
         }
-        let pace = chance.pick(&[10 * MS, 100 * MS, SECOND, 3 * SECOND]);
-        let takes = chance.pick(&[3, 1_000]);
+        let pace = rng.pick(&[10 * MS, 100 * MS, SECOND, 3 * SECOND]);
+        let takes = rng.pick(&[3, 1_000]);
         Watcher { targets, stream: None, task: Arc::default(), options, pace, takes }
     }
 
-    /// Whether all watches have received all that happened to their keys up to a revision.
+    /// Whether all watches have received all events for their keys up to a revision.
     pub(crate) fn has_seen(&self, revision: i64, model: &Model) -> bool {
         let has_all = |target: &Target| target.expected(revision, model).next().is_none();
         self.targets.iter().all(|target| target.next.is_some() && has_all(target))
     }
 
-    /// The place of the member to which this client is connected.
-    pub(crate) fn place(&self) -> Option<usize> {
+    /// The index of the member to which this client is connected.
+    pub(crate) fn member_idx(&self) -> Option<usize> {
         self.stream.as_ref().map(|(life, _)| life.member)
     }
 
     /// The member to which this client is connected, and the progress of its watches.
-    pub(crate) fn standing(&self) -> (Option<usize>, Vec<Option<i64>>) {
-        let member = self.place().map(|place| place + 1);
+    pub(crate) fn diagnostics(&self) -> (Option<usize>, Vec<Option<i64>>) {
+        let member = self.member_idx().map(|idx| idx + 1);
         (member, self.targets.iter().map(|target| target.next).collect())
     }
 
-    /// Opens a stream at a member, and continues all watches from their progress.
+    /// Opens a stream at a member, and resumes all watches.
     fn connect(&mut self, life: Life, stream: WatchStream) {
         for (number, target) in self.targets.iter_mut().enumerate() {
             target.parts.clear();
@@ -138,7 +138,7 @@ impl Watcher {
             model.revision
         );
         if response.watch_id == NO_WATCHER {
-            ensure!(!response.created, "a watch is refused: {}", response.cancel_reason);
+            ensure!(!response.created, "a watch is rejected: {}", response.cancel_reason);
             totals.watch_progress += 1;
             for target in &mut self.targets {
                 target.progress(response.revision, model)?;
@@ -170,23 +170,23 @@ impl Watcher {
 }
 
 impl Target {
-    fn new(plan: &Plan, chance: &mut Chance) -> Target {
-        let key = |chance: &mut Chance| Bytes::from(format!("key {:02}", chance.below(plan.keys)));
-        let (key, end) = match chance.below(3) {
-            0 => (key(chance), Bytes::new()),
-            1 => (Bytes::from("key"), key(chance)),
+    fn new(plan: &Plan, rng: &mut Chance) -> Target {
+        let key = |rng: &mut Chance| Bytes::from(format!("key {:02}", rng.below(plan.keys)));
+        let (key, end) = match rng.below(3) {
+            0 => (key(rng), Bytes::new()),
+            1 => (Bytes::from("key"), key(rng)),
             _ => ("\0".into(), "\0".into()),
         };
         let end = if key == "key" && end <= key { "\0".into() } else { end };
-        let filter = chance.below(10);
+        let filter = rng.below(10);
         Target {
             key,
             end,
-            prev_kv: chance.permille(300),
-            fragment: chance.permille(300),
+            prev_kv: rng.permille(300),
+            fragment: rng.permille(300),
             no_put: filter == 0,
             no_delete: filter == 1,
-            next: chance.permille(500).then_some(2),
+            next: rng.permille(500).then_some(2),
             parts: Vec::new(),
         }
     }
@@ -261,30 +261,30 @@ impl World {
     /// A watching client reads its stream.
     pub(crate) fn watch(&mut self, number: usize) -> Checked {
         let pace = if self.healing { 20 * MS } else { self.watchers[number].pace };
-        let time = self.time + 1 + self.chance.below(2 * pace);
+        let time = self.time + 1 + self.rng.below(2 * pace);
         self.queue.push(time, Event::Watch(number));
         let watcher = &mut self.watchers[number];
         let is_there = watcher.stream.as_ref().is_some_and(|(life, _)| {
             let member = &self.members[life.member];
             member.is_up() && member.life == *life
         });
-        if !is_there || (!self.healing && self.chance.permille(10)) {
+        if !is_there || (!self.healing && self.rng.permille(10)) {
             self.connect(number);
         }
         let watcher = &mut self.watchers[number];
         let Some((life, stream)) = &watcher.stream else { return Ok(()) };
-        let place = life.member;
-        if self.members[place].paused_until > self.time {
+        let idx = life.member;
+        if self.members[idx].paused_until > self.time {
             return Ok(());
         }
-        // While there are faults, a client reads little, and at any time. At the end it is a task,
-        // as in a server: it sleeps until the stream wakes it, and then reads all that there is.
+        // While there are faults, a client reads little, at random times. After healing it behaves
+        // like a server task: it sleeps until the stream wakes it, and then drains the stream.
         let task = watcher.task.clone();
         let sleeps = || self.healing && !task.is_woken.load(Relaxed);
         if sleeps() {
             return Ok(());
         }
-        match self.chance.below(20) {
+        match self.rng.below(20) {
             0 => stream.request_progress(),
             1 => stream.notify_progress(),
             _ => {}
@@ -309,17 +309,17 @@ impl World {
             // There may be more.
             task.is_woken.store(true, Relaxed);
             let ended = watcher.take(response, &self.oracle.model, &mut self.totals);
-            if ended.map_err(by(place))? {
+            if ended.map_err(by(idx))? {
                 watcher.stream = None;
             }
         }
-        task.glance.as_ref().map_or(Ok(()), |glance| self.check_glance(place, glance))
+        task.probe.as_ref().map_or(Ok(()), |probe| self.check_probe(idx, probe))
     }
 
     /// Connects to a random running member.
     fn connect(&mut self, number: usize) {
-        let place = self.chance.place(self.members.len());
-        let member = &self.members[place];
+        let idx = self.rng.place(self.members.len());
+        let member = &self.members[idx];
         let watcher = &mut self.watchers[number];
         watcher.stream = None;
         if !member.is_up() || member.paused_until > self.time {
@@ -328,8 +328,8 @@ impl World {
         let has_begun = watcher.targets.iter().all(|target| target.next.is_some());
         self.totals.watch_resumed += u64::from(has_begun);
         let machine = &member.driver().machine;
-        let glance = self.plan.has_users.then(|| Glance::new(machine));
-        watcher.task = Arc::new(Task { is_woken: AtomicBool::new(true), glance });
+        let probe = self.plan.has_users.then(|| PublishProbe::new(machine));
+        watcher.task = Arc::new(Task { is_woken: AtomicBool::new(true), probe });
         let stream = machine.hub().stream(watcher.options.clone());
         watcher.connect(member.life, stream);
     }

@@ -1,7 +1,8 @@
-//! A simulated cluster in one thread: the queue of events, and the effect of each event.
+//! The simulated cluster, in one thread: the event queue and the handling of each event.
 
 use revd_raft::{Body, Configuration, Input, Message, NodeId, Role};
-use revd_replica::{Fatal, wire};
+use revd_replica::Fatal;
+use revd_replica::consensus::wire;
 use revd_sim::{
     Chance, Checked, Choices, Life, Network, Queue, Time, Trace, Violation, ensure, runs,
 };
@@ -9,7 +10,7 @@ use revd_sim::{
 use crate::client::Clients;
 use crate::event::{Event, MS, SECOND};
 use crate::member::{self, Member};
-use crate::operate::Operator;
+use crate::operator::Operator;
 use crate::oracle::{Model, Oracle};
 use crate::plan::Plan;
 use crate::planted::Bug;
@@ -18,17 +19,17 @@ use crate::totals::Totals;
 use crate::watcher::Watcher;
 
 /// The length to which each event is cut when a failure prints the last events.
-const LINE: usize = 240;
+const TRACE_LINE_CHARS_MAX: usize = 240;
 
-/// One seed in so many has users.
+/// One seed in this many has authentication.
 const SEEDS_WITH_USERS: u64 = 5;
 
-/// One seed in so many uses the v2 API. Some of these have users, too.
+/// One seed in this many uses the v2 API. Some of these have authentication, too.
 const SEEDS_WITH_V2: u64 = 4;
 
-/// One seed in so many follows another cluster now and then. Half of these have users, and some use
-/// the v2 API.
-const SEEDS_THAT_FOLLOW: u64 = 10;
+/// Two seeds in this many have live migrations. Half of those have authentication, and some use the
+/// v2 API.
+const SEEDS_WITH_MIGRATION: u64 = 10;
 
 /// The source of a random action.
 #[derive(Clone, Copy, Debug)]
@@ -41,8 +42,8 @@ pub(crate) enum Actor {
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) choices: Choices,
-    /// Random numbers for the present event.
-    pub(crate) chance: Chance,
+    /// The RNG for the current event.
+    pub(crate) rng: Chance,
     pub(crate) time: Time,
     pub(crate) queue: Queue<Event>,
     pub(crate) members: Vec<Member>,
@@ -81,12 +82,12 @@ impl runs::World for World {
     const TRACED: usize = 60;
 
     fn new(seed: u64, length: Time, bug: Option<Bug>) -> Checked<World> {
-        let mut chance = Chance::new(seed);
-        let mut plan = Plan::new(&mut chance, length);
+        let mut rng = Chance::new(seed);
+        let mut plan = Plan::new(&mut rng, length);
         plan.has_users = seed.is_multiple_of(SEEDS_WITH_USERS);
         plan.has_v2 = seed % SEEDS_WITH_V2 == 1;
-        plan.follows = [3, 5].contains(&(seed % SEEDS_THAT_FOLLOW));
-        World::planned(plan, chance, bug)
+        plan.has_migration = [3, 5].contains(&(seed % SEEDS_WITH_MIGRATION));
+        World::planned(plan, rng, bug)
     }
 
     fn run(&mut self) -> Checked {
@@ -119,15 +120,15 @@ impl runs::World for World {
 
 impl World {
     /// A world with a given plan.
-    pub(crate) fn planned(plan: Plan, mut chance: Chance, bug: Option<Bug>) -> Checked<World> {
+    pub(crate) fn planned(plan: Plan, mut rng: Chance, bug: Option<Bug>) -> Checked<World> {
         let founders: Vec<_> = (0..plan.voters as usize).map(member_record).collect();
         let voters = founders.iter().map(|founder| NodeId(founder.id));
         let configuration =
             Configuration::new(voters, []).map_err(|error| Violation(error.to_string()))?;
         let oracle = Oracle::new(Model::new(&founders, configuration), plan.skew);
         let mut world = World {
-            choices: Choices::new(chance.next()),
-            chance,
+            choices: Choices::new(rng.next()),
+            rng,
             time: SECOND,
             queue: Queue::default(),
             members: Vec::new(),
@@ -144,16 +145,16 @@ impl World {
             digest: None,
             plan,
         };
-        for place in 0..founders.len() {
-            let member = Member::new(place, founders.clone(), &world.plan, &mut world.chance);
+        for idx in 0..founders.len() {
+            let member = Member::new(idx, founders.clone(), &world.plan, &mut world.rng);
             world.members.push(member);
-            world.queue.push(world.time, Event::Start(place));
+            world.queue.push(world.time, Event::Start(idx));
         }
         for client in 0..world.plan.clients {
             world.client_later(client);
         }
         for watcher in 0..world.plan.watchers {
-            world.watchers.push(Watcher::new(&world.plan, &mut world.chance));
+            world.watchers.push(Watcher::new(&world.plan, &mut world.rng));
             world.queue.push(world.time, Event::Watch(watcher));
         }
         world.queue.push(world.time + world.plan.faults, Event::Fault);
@@ -167,11 +168,11 @@ impl World {
 
     pub(crate) fn note(&mut self, line: String) {
         let (ms, rest) = (self.time / MS, self.time % MS / 1_000);
-        let short: String = line.chars().take(LINE).collect();
+        let short: String = line.chars().take(TRACE_LINE_CHARS_MAX).collect();
         self.trace.push(format!("{ms:>7}.{rest:03} {short}"));
     }
 
-    /// Handles all events of so much time.
+    /// Advances the simulation by `time`.
     pub(crate) fn pass(&mut self, time: Time) -> Checked {
         let end = self.time + time;
         while self.time < end {
@@ -186,12 +187,12 @@ impl World {
             return Err(Violation("there are no events left".to_owned()));
         };
         self.time = time;
-        self.chance = self.choices.at(time);
+        self.rng = self.choices.at(time);
         self.totals.events += 1;
         match event {
-            Event::Start(place) => self.start(place),
+            Event::Start(idx) => self.start(idx),
             Event::Client(client) => self.client(client),
-            Event::GiveUp(call) => self.give_up(call),
+            Event::Timeout(call) => self.time_out(call),
             Event::Watch(watcher) => self.watch(watcher),
             Event::Fault => self.fault(),
             Event::Restart => {
@@ -206,25 +207,24 @@ impl World {
                 self.network.reconnect();
                 Ok(())
             }
-            Event::MakeRoom(place) => {
-                self.make_room(place);
+            Event::FreeSpace(idx) => {
+                self.free_space(idx);
                 Ok(())
             }
             Event::Deliver(message) => self.deliver(message),
             Event::Tick(life)
-            | Event::Turn(life)
+            | Event::Drive(life)
             | Event::Call(life, ..)
             | Event::Read(life, _)
             | Event::Persist(life)
             | Event::Work(life)
             | Event::LeaderLost(life, _)
-            | Event::Unreachable(life, _) => self.of_a_life(life, event),
+            | Event::Unreachable(life, _) => self.handle_member_event(life, event),
         }
     }
 
-    /// Whether the next random action of an actor happens, when a failing run is being reduced. In
-    /// a healed world all actions happen, because the cluster would otherwise stand still for lack
-    /// of them.
+    /// Whether an actor's next random action happens; minimizing a failing run drops some. In a
+    /// healed world all actions happen, because the cluster would otherwise make no progress.
     pub(crate) fn happens(&mut self, actor: Actor) -> bool {
         if self.healing {
             return true;
@@ -234,14 +234,14 @@ impl World {
             Actor::Operator => 1,
             Actor::Client(client) => 2 + client as u64,
         };
-        let chance = self.choices.next(number);
-        chance.map(|chance| self.chance = chance).is_some()
+        let rng = self.choices.next(number);
+        rng.map(|rng| self.rng = rng).is_some()
     }
 
-    /// Handles an event for one life of a member. It is dropped if that life has ended, and delayed
-    /// while the process is paused.
-    fn of_a_life(&mut self, life: Life, event: Event) -> Checked {
-        let (place, member) = (life.member, &self.members[life.member]);
+    /// Handles an event for one incarnation of a member. It is dropped if that incarnation has
+    /// ended, and delayed while the process is paused.
+    fn handle_member_event(&mut self, life: Life, event: Event) -> Checked {
+        let (idx, member) = (life.member, &self.members[life.member]);
         if !member.is_up() || member.life != life {
             return Ok(());
         }
@@ -250,27 +250,27 @@ impl World {
             return Ok(());
         }
         let now = member.clock(self.time);
-        let driver = self.members[place].driver_mut();
-        driver.moment = crate::v2::moment(place, self.time);
+        let driver = self.members[idx].driver_mut();
+        driver.moment = crate::v2::moment(idx, self.time);
         let done = match event {
             Event::Tick(_) => {
                 driver.tick(now);
                 let done = driver.run(now);
-                let again = self.time + self.members[place].tick();
+                let again = self.time + self.members[idx].tick();
                 self.queue.push(again, Event::Tick(life));
                 done
             }
-            Event::Turn(_) => {
-                self.members[place].turn_due = false;
-                self.members[place].driver_mut().run(now)
+            Event::Drive(_) => {
+                self.members[idx].drive_due = false;
+                self.members[idx].driver_mut().run(now)
             }
-            Event::Call(_, call, handed_on) => self.call_arrives(place, call, handed_on),
-            Event::Read(_, call) => return self.read_on(place, call),
+            Event::Call(_, call, is_forwarded) => self.call_arrives(idx, call, is_forwarded),
+            Event::Read(_, call) => return self.continue_read(idx, call),
             Event::Persist(_) => {
-                self.members[place].writing = false;
-                self.members[place].driver_mut().write(now)
+                self.members[idx].writing = false;
+                self.members[idx].driver_mut().write(now)
             }
-            Event::Work(_) => self.work(place),
+            Event::Work(_) => self.work(idx),
             Event::LeaderLost(_, leader) => {
                 driver.input(Input::LeaderLost(leader));
                 Ok(())
@@ -281,18 +281,18 @@ impl World {
             }
             _ => Ok(()),
         };
-        self.after(place, done)
+        self.after(idx, done)
     }
 
     /// Runs a random job from those that wait. They may run in any order.
-    fn work(&mut self, place: usize) -> Result<(), Fatal> {
-        self.members[place].working = false;
-        let now = self.members[place].clock(self.time);
-        let driver = self.members[place].driver.as_mut().expect("the event is of its life");
+    fn work(&mut self, idx: usize) -> Result<(), Fatal> {
+        self.members[idx].working = false;
+        let now = self.members[idx].clock(self.time);
+        let driver = self.members[idx].driver.as_mut().expect("the member is up");
         if driver.jobs.is_empty() {
             return Ok(());
         }
-        let job = driver.jobs.swap_remove(self.chance.place(driver.jobs.len()));
+        let job = driver.jobs.swap_remove(self.rng.place(driver.jobs.len()));
         match job {
             revd_replica::Job::Checkpoint(_) => self.totals.checkpoints += 1,
             revd_replica::Job::Sweep(_) => self.totals.sweeps += 1,
@@ -308,124 +308,124 @@ impl World {
         driver.work(job, now)
     }
 
-    /// Handles the result of a member's step: messages, answers and jobs, or the end of the member.
-    pub(crate) fn after(&mut self, place: usize, done: Result<(), Fatal>) -> Checked {
-        let out = std::mem::take(&mut self.members[place].driver_mut().out);
+    /// Handles the result of a member's step: messages, responses and jobs, or the member stopping.
+    pub(crate) fn after(&mut self, idx: usize, done: Result<(), Fatal>) -> Checked {
+        let out = std::mem::take(&mut self.members[idx].driver_mut().out);
         for (at, kind, data) in out.committed {
             let seen = self.oracle.committed_entry(at, kind, &data, self.time);
-            seen.map_err(by(place))?;
+            seen.map_err(by(idx))?;
         }
-        if self.members[place].will_crash && self.members[place].has_no_power() {
+        if self.members[idx].will_crash && self.members[idx].has_no_power() {
             self.totals.torn += 1;
-            note!(self, "{}: the power fails in an operation", place + 1);
-            self.crash(place);
+            note!(self, "{}: the power fails in an operation", idx + 1);
+            self.crash(idx);
             return Ok(());
         }
         if let Err(fatal) = done {
-            return self.stopped(place, &fatal);
+            return self.stopped(idx, &fatal);
         }
         self.totals.waits += out.waits;
         self.totals.confirmations += out.confirmations;
         self.totals.lost_proposals += out.lost;
-        if out.handed_over > 0 {
-            self.totals.handed_over += out.handed_over;
-            note!(self, "{}: hands over because of its disk", place + 1);
+        if out.slow_disk_transfers > 0 {
+            self.totals.slow_disk_transfers += out.slow_disk_transfers;
+            note!(self, "{}: transfers leadership due to its disk", idx + 1);
         }
         for role in out.roles {
-            self.role_changed(place, role);
+            self.role_changed(idx, role);
         }
-        for (call, answer) in out.answers {
-            self.answered(place, call, answer)?;
-            if !self.members[place].is_up() {
-                // The member has found the damage on its disk.
+        for (call, response) in out.responses {
+            self.on_response(idx, call, response)?;
+            if !self.members[idx].is_up() {
+                // The member has found the corruption on its disk.
                 return Ok(());
             }
         }
-        self.look_after_refill(place);
+        self.track_recovery(idx);
         for message in out.messages {
-            self.check_word(&message)?;
+            self.check_vote_or_ack(&message)?;
             self.send(message);
         }
-        self.snapshots_wanted(place, &out.snapshots);
-        self.schedule(place);
+        self.snapshots_wanted(idx, &out.snapshots);
+        self.schedule(idx);
         if out.is_replaced {
-            self.compare_member(place)?;
+            self.compare_member(idx)?;
         }
         if out.facts_changed {
-            self.leave_if_removed(place);
+            self.leave_if_removed(idx);
         }
         Ok(())
     }
 
-    /// Schedules the member's next turn and the disk's next jobs.
-    fn schedule(&mut self, place: usize) {
-        let slow = self.members[place].slow_until > self.time;
+    /// Schedules the disk's next jobs.
+    fn schedule(&mut self, idx: usize) {
+        let slow = self.members[idx].slow_until > self.time;
         let (write, work) = if self.healing { (MS, MS) } else { (self.plan.write, self.plan.work) };
         let stretch = 1 + 40 * u64::from(slow);
         // The tree may be on another disk than the log.
-        let stretch_work = if self.chance.permille(500) { stretch } else { 1 };
-        let member = &mut self.members[place];
+        let stretch_work = if self.rng.permille(500) { stretch } else { 1 };
+        let member = &mut self.members[idx];
         let life = member.life;
         let driver = member.driver.as_ref().expect("it has not stopped");
-        let writes = !driver.room.unwritten.is_empty() && !driver.room.is_waiting;
+        let writes = !driver.admission.unwritten.is_empty() && !driver.admission.is_waiting;
         let works = !driver.jobs.is_empty();
         if writes && !member.writing {
             member.writing = true;
-            let time = self.time + 1 + self.chance.below(write) * stretch;
+            let time = self.time + 1 + self.rng.below(write) * stretch;
             self.queue.push(time, Event::Persist(life));
         }
         if works && !member.working {
             member.working = true;
-            let time = self.time + 1 + self.chance.below(work) * stretch_work;
+            let time = self.time + 1 + self.rng.below(work) * stretch_work;
             self.queue.push(time, Event::Work(life));
         }
     }
 
-    /// Schedules a turn of the member, because it has a new input.
-    pub(crate) fn turn_later(&mut self, place: usize) {
-        let member = &mut self.members[place];
-        if !std::mem::replace(&mut member.turn_due, true) {
-            let time = self.time + 1 + self.chance.below(self.plan.puts_off);
-            self.queue.push(time, Event::Turn(member.life));
+    /// Schedules an iteration of the member's loop, because it has a new input.
+    pub(crate) fn drive_later(&mut self, idx: usize) {
+        let member = &mut self.members[idx];
+        if !std::mem::replace(&mut member.drive_due, true) {
+            let time = self.time + 1 + self.rng.below(self.plan.batch_delay);
+            self.queue.push(time, Event::Drive(member.life));
         }
     }
 
     /// A member has stopped with an error.
-    fn stopped(&mut self, place: usize, fatal: &Fatal) -> Checked {
-        let member = &self.members[place];
-        let lost = fatal.lost().filter(|_| member.is_rotten);
+    fn stopped(&mut self, idx: usize, fatal: &Fatal) -> Checked {
+        let member = &self.members[idx];
+        let lost = fatal.lost().filter(|_| member.is_corrupt);
         let has_reason = member.is_faulty || lost.is_some();
-        ensure!(has_reason, "member {} stops for no reason: {fatal}", place + 1);
-        note!(self, "{}: stops: {fatal}", place + 1);
+        ensure!(has_reason, "member {} stops for no reason: {fatal}", idx + 1);
+        note!(self, "{}: stops: {fatal}", idx + 1);
         match lost {
-            Some(lost) => self.lost(place, lost),
+            Some(lost) => self.lost(idx, lost),
             None => self.totals.stopped += 1,
         }
-        self.kill(place);
+        self.kill(idx);
         Ok(())
     }
 
-    fn start(&mut self, place: usize) -> Checked {
-        if self.members[place].is_up() || self.members[place].retired {
+    fn start(&mut self, idx: usize) -> Checked {
+        if self.members[idx].is_up() || self.members[idx].retired {
             return Ok(());
         }
         let skew = if self.healing { 0 } else { self.plan.skew };
-        self.members[place].begin(self.time, skew, &mut self.chance);
-        let opened = match self.members[place].open(&self.plan, &mut self.chance) {
+        self.members[idx].begin(self.time, skew, &mut self.rng);
+        let opened = match self.members[idx].open(&self.plan, &mut self.rng) {
             Ok(opened) => opened,
-            Err(error) => return self.not_opened(place, &error),
+            Err(error) => return self.not_opened(idx, &error),
         };
         self.totals.starts += 1;
-        note!(self, "{}: starts: {:?}", place + 1, opened.report);
-        let member = &mut self.members[place];
+        note!(self, "{}: starts: {:?}", idx + 1, opened.report);
+        let member = &mut self.members[idx];
         let now = member.clock(self.time);
         if opened.report.damage.is_some() {
-            ensure!(member.is_rotten, "member {} has lost data", place + 1);
-            member.is_rotten = false;
+            ensure!(member.is_corrupt, "member {} has lost data", idx + 1);
+            member.is_corrupt = false;
             member.needs = Some(self.oracle.committed());
             self.totals.lost_logs += 1;
         }
-        member.is_refilled |= opened.report.is_refilled;
+        member.is_recovering |= opened.report.is_refilled;
         let mut driver = crate::driver::Driver::new(opened, self.plan.pace.clone(), now);
         if let Some(Bug::Consensus(bug)) = self.bug {
             driver.consensus.plant(bug);
@@ -434,41 +434,41 @@ impl World {
             driver.input(Input::Campaign);
         }
         member.driver = Some(driver);
-        let tick = self.time + 1 + self.chance.below(member.tick());
+        let tick = self.time + 1 + self.rng.below(member.tick());
         self.queue.push(tick, Event::Tick(member.life));
-        if !self.read_again(place)? {
+        if !self.verify_files(idx)? {
             return Ok(());
         }
-        self.compare_member(place)?;
-        self.after(place, Ok(()))
+        self.compare_member(idx)?;
+        self.after(idx, Ok(()))
     }
 
-    fn not_opened(&mut self, place: usize, error: &revd_replica::OpenError) -> Checked {
-        let member = &mut self.members[place];
+    fn not_opened(&mut self, idx: usize, error: &revd_replica::OpenError) -> Checked {
+        let member = &mut self.members[idx];
         let crashed = member.will_crash && member.has_no_power();
-        if let Some(lost) = error.lost().filter(|_| member.is_rotten) {
-            self.lost(place, lost);
-            self.kill(place);
+        if let Some(lost) = error.lost().filter(|_| member.is_corrupt) {
+            self.lost(idx, lost);
+            self.kill(idx);
             return Ok(());
         }
-        ensure!(crashed || member.is_faulty, "member {} cannot be opened: {error}", place + 1);
-        note!(self, "{}: does not start: {error}", place + 1);
+        ensure!(crashed || member.is_faulty, "member {} cannot be opened: {error}", idx + 1);
+        note!(self, "{}: does not start: {error}", idx + 1);
         if crashed {
             self.totals.torn += 1;
-            self.crash(place);
+            self.crash(idx);
         } else {
-            self.kill(place);
+            self.kill(idx);
         }
         Ok(())
     }
 
-    fn role_changed(&mut self, place: usize, change: revd_raft::RoleChange) {
-        note!(self, "{}: is {:?} in term {}", place + 1, change.role, change.term);
+    fn role_changed(&mut self, idx: usize, change: revd_raft::RoleChange) {
+        note!(self, "{}: is {:?} in term {}", idx + 1, change.role, change.term);
         if change.role == Role::Leader {
             self.totals.leaders += 1;
             let leaders = self.members.iter().filter(|member| member.leads()).count();
             self.totals.rivals += u64::from(leaders > 1);
-            self.transferred(place);
+            self.transferred(idx);
         }
     }
 
@@ -487,11 +487,11 @@ impl World {
                 *digest = (*digest ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
             }
         }
-        let (from, to) = (member::place(message.from), member::place(message.to));
+        let (from, to) = (member::idx_of(message.from), member::idx_of(message.to));
         let way = (from, to);
-        let [first, second] = self.network.arrivals(&mut self.chance, self.time, way);
-        // The streams between members may repeat any message except proposals that were handed on:
-        // the leader could not tell a repeated proposal from a new one.
+        let [first, second] = self.network.arrivals(&mut self.rng, self.time, way);
+        // The streams between members may duplicate any message except forwarded proposals: the
+        // leader could not tell a duplicate from a new proposal.
         if let Some(time) = second
             && !matches!(message.body, Body::Propose { .. })
         {
@@ -502,9 +502,9 @@ impl World {
             Some(time) => self.queue.push(time, Event::Deliver(message)),
             None => {
                 self.totals.lost += 1;
-                if self.chance.permille(100) {
+                if self.rng.permille(100) {
                     let life = self.members[from].life;
-                    let time = self.time + self.chance.below(10 * MS);
+                    let time = self.time + self.rng.below(10 * MS);
                     self.queue.push(time, Event::Unreachable(life, message.to));
                 }
             }
@@ -512,9 +512,9 @@ impl World {
     }
 
     fn deliver(&mut self, message: Message) -> Checked {
-        let (from, to) = (member::place(message.from), member::place(message.to));
-        // A network that keeps the order consists of connections. A broken connection loses the
-        // messages under way. In other networks they still arrive.
+        let (from, to) = (member::idx_of(message.from), member::idx_of(message.to));
+        // An in-order network consists of connections, and a broken connection loses the messages
+        // in flight. In other networks they still arrive.
         let broken = self.plan.in_order && !self.network.reaches(from, to);
         let Some(member) = self.members.get_mut(to).filter(|member| member.is_up() && !broken)
         else {
@@ -527,7 +527,7 @@ impl World {
         }
         self.totals.messages += 1;
         member.driver_mut().input(Input::Message(message));
-        self.turn_later(to);
+        self.drive_later(to);
         Ok(())
     }
 }
@@ -539,9 +539,9 @@ fn over_the_wire(message: &Message) -> Message {
     wire::decode(bytes.into()).expect("what was encoded decodes")
 }
 
-/// The member in this place, as the cluster stores it.
-pub(crate) fn member_record(place: usize) -> revd_replica::Member {
-    let id = member::id(place).0;
+/// The member at this index, as the cluster stores it.
+pub(crate) fn member_record(idx: usize) -> revd_replica::Member {
+    let id = member::id(idx).0;
     revd_replica::Member {
         id,
         peer_urls: vec![format!("http://member-{id}")],
@@ -550,6 +550,6 @@ pub(crate) fn member_record(place: usize) -> revd_replica::Member {
 }
 
 /// Adds the name of the member to a violation.
-pub(crate) fn by(place: usize) -> impl Fn(Violation) -> Violation {
-    move |Violation(what)| Violation(format!("member {} {what}", place + 1))
+pub(crate) fn by(idx: usize) -> impl Fn(Violation) -> Violation {
+    move |Violation(what)| Violation(format!("member {} {what}", idx + 1))
 }

@@ -1,12 +1,13 @@
-//! Signed tokens (JWT), for `--auth-token jwt,…`.
+//! JSON Web Tokens (JWT), selected with `--auth-token jwt,…`.
 //!
-//! A token says who its bearer is, as of which revision of the users and roles, and until when.
-//! Whoever has the key can check it: no member keeps a list, and a restart ends no token.
+//! A token carries a user name, an auth revision and an expiry time. It is stateless: any member
+//! with the key can verify it, and it survives restarts.
 //!
-//! Nothing in a token is read before its signature is found to be good. The signature is checked by
-//! the one method that the operator has chosen; the method that the token names only has to be the
-//! same.
+//! The signature is verified before any other part of the token is parsed. Verification always uses
+//! the configured `sign-method`. The token's `alg` header must name that method, so a token cannot
+//! choose how it is verified.
 
+mod cache;
 mod claims;
 mod files;
 #[cfg(feature = "fuzzing")]
@@ -16,7 +17,6 @@ mod options;
 mod pem;
 #[cfg(test)]
 mod tests;
-mod verified;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -27,39 +27,39 @@ use aws_lc_rs::digest::{self, SHA256};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use parking_lot::{Mutex, RwLock};
-use revd_member::fields::causes;
+use revd_net::fields::causes;
 
+use cache::TokenCache;
 pub(crate) use claims::Claims;
-use claims::Statement;
+use claims::TimedClaims;
 use files::{Fingerprint, KeyFiles};
 use keys::Keys;
 use options::Options;
-use verified::Verified;
 
-/// The longest token in bytes. Those that members sign have less than a thousand, but for very long
-/// user names; other issuers may add claims of their own.
+/// The maximum token length. Tokens that members issue are below 1,000 bytes unless the user name
+/// is very long, but other issuers may add their own claims.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
-/// The longest signature in bytes: that of an RSA key of 8,192 bits.
+/// The maximum signature length, which is that of an 8,192-bit RSA key.
 const SIGNATURE_BYTES_MAX: usize = 1024;
 
-/// Why a server cannot start with its `--auth-token jwt,…`. The texts begin as etcd's do.
+/// Why `--auth-token jwt,…` is invalid. Each message starts with etcd's text for the same error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JwtError {
     /// An option has no value.
     #[error("auth: invalid auth options: {0:?} in --auth-token is not of the form name=value")]
     NoValue(String),
-    /// An option is there twice.
-    #[error("auth: invalid auth options: --auth-token names {0} twice; leave one of them out")]
-    Twice(String),
-    /// There is no sign-method, or an unknown one.
+    /// An option is given twice.
+    #[error("auth: invalid auth options: {0} is given twice in --auth-token; remove one")]
+    Duplicate(String),
+    /// `sign-method` is missing or unknown.
     #[error(
         "auth: invalid auth options: --auth-token jwt needs a known sign-method, not {0:?}: HS256, \
          RS256, PS256 or ES256, one of these with 384 or 512, or EdDSA"
     )]
     Method(String),
-    /// The tokens have no time to live.
-    #[error("auth: invalid auth options: ttl={0} must be a time above zero, such as 5m or 1h30m")]
+    /// `ttl` is not a positive duration.
+    #[error("auth: invalid auth options: ttl={0} must be a positive duration, such as 5m")]
     Ttl(String),
     /// A key file cannot be read.
     #[error("auth: invalid auth options: cannot read {option}={}: {source}", path.display())]
@@ -71,10 +71,10 @@ pub(crate) enum JwtError {
         /// Why it cannot be read.
         source: std::io::Error,
     },
-    /// A key file has no key, or one of another kind.
+    /// A key file contains no key, or a key of the wrong type.
     #[error(
         "auth: invalid auth options: {option}={} has no key that {method} can use; it needs \
-         {needed} as PEM text without a password",
+         {needed} in an unencrypted PEM file",
         path.display()
     )]
     NoKey {
@@ -87,82 +87,85 @@ pub(crate) enum JwtError {
         /// The kind of key that this method needs.
         needed: &'static str,
     },
-    /// There is no key at all.
-    #[error("auth: missing key data: {method} needs {needed}; name its file in --auth-token")]
+    /// No key is configured.
+    #[error("auth: missing key data: {method} needs {needed}; set the key file in --auth-token")]
     NoKeys {
         /// The sign-method.
         method: &'static str,
-        /// What this method needs.
+        /// The kind of key that this method needs.
         needed: &'static str,
     },
-    /// What one key signs, the other one does not verify.
+    /// The public key does not belong to the private key.
     #[error(
-        "auth: public and private keys don't match: {} is not the public key of {}; leave out \
-         pub-key, and it is taken from priv-key",
+        "auth: public and private keys don't match: {} is not the public key of {}; omit \
+         pub-key to derive it from priv-key",
         public.display(), private.display()
     )]
     Mismatch {
-        /// The file of the public key.
+        /// The public key file.
         public: PathBuf,
-        /// The file of the private key.
+        /// The private key file.
         private: PathBuf,
     },
 }
 
-/// Why there is no token for somebody who has logged in.
+/// Why no token can be issued after a successful login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SignError {
-    /// The server has the public key alone. Clients see this text, which is etcd's.
+    /// The server has only the public key. Clients see this message, which is etcd's.
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,
-    /// The token would be longer than any member takes.
+    /// The token would exceed the maximum length that members accept.
     #[error("auth: the user name is too long for a token; shorten it, or use simple tokens")]
     TooLong,
-    /// The library for cryptography has failed.
-    #[error("auth: the key in priv-key cannot sign; replace it by a new one")]
+    /// The cryptography library failed to sign.
+    #[error("auth: signing with the key in priv-key failed; replace the key")]
     Failed,
 }
 
-/// Signs and verifies tokens. Follows its key files: a change is noticed within a second of use.
+/// Signs and verifies JWTs. Changed key files are hot-reloaded: they are checked on use, at most
+/// once per second.
 pub(crate) struct Jwt {
     files: KeyFiles,
     ttl: Duration,
     current: RwLock<Current>,
-    /// What the files held when they were last read.
-    seen: Mutex<Fingerprint>,
-    /// In which second since 1970 the files were last read.
-    looked: AtomicU64,
+    /// The fingerprint of the key files when they were last read.
+    fingerprint: Mutex<Fingerprint>,
+    /// The Unix time in seconds at which the key files were last read.
+    last_check_second: AtomicU64,
 }
 
-/// The keys in use, and the tokens that were verified by them.
+/// The current keys, and the cache of tokens that they have verified.
 struct Current {
     keys: Keys,
-    verified: Verified,
+    cache: TokenCache,
 }
 
 impl Jwt {
-    /// Reads the options that stand behind `jwt,` in `--auth-token`, and the key files that they
-    /// name. Without the option `ttl`, tokens live for `default_ttl`. Unknown options are logged.
+    /// Parses the options after `jwt,` in `--auth-token`, and loads the key files. `default_ttl`
+    /// applies if there is no `ttl` option. Unknown options are logged and ignored.
     ///
     /// # Errors
+    ///
     /// [`JwtError`].
     pub(crate) fn open(options: &str, default_ttl: Duration) -> Result<Self, JwtError> {
         let Options { files, ttl } = Options::parse(options, default_ttl)?;
         let contents = files.read();
-        let seen = contents.fingerprint();
+        let fingerprint = contents.fingerprint();
         let keys = files.keys(contents)?;
         Ok(Self {
             files,
             ttl,
-            current: RwLock::new(Current { keys, verified: Verified::default() }),
-            seen: Mutex::new(seen),
-            looked: AtomicU64::new(0),
+            current: RwLock::new(Current { keys, cache: TokenCache::default() }),
+            fingerprint: Mutex::new(fingerprint),
+            last_check_second: AtomicU64::new(0),
         })
     }
 
-    /// A token for a user, as of a revision of the users and roles.
+    /// Issues a token for a user at an auth revision.
     ///
     /// # Errors
+    ///
     /// [`SignError`].
     pub(crate) fn sign(
         &self,
@@ -170,8 +173,8 @@ impl Jwt {
         revision: u64,
         now: SystemTime,
     ) -> Result<String, SignError> {
-        self.follow_files(now);
-        let expiry = since_1970(now).saturating_add(self.ttl).as_secs();
+        self.reload_keys(now);
+        let expiry = unix_time(now).saturating_add(self.ttl).as_secs();
         let header = format!(r#"{{"alg":"{}","typ":"JWT"}}"#, self.files.method_name());
         let mut token = BASE64_URL_SAFE_NO_PAD.encode(header);
         token.push('.');
@@ -182,25 +185,27 @@ impl Jwt {
         if token.len() > TOKEN_BYTES_MAX { Err(SignError::TooLong) } else { Ok(token) }
     }
 
-    /// What a token says, if it is good now. The user may be unknown, and the revision an old one.
+    /// Returns a token's claims if it is valid at `now`. This checks neither that the user exists
+    /// nor that the auth revision is current.
     pub(crate) fn verify(&self, token: &str, now: SystemTime) -> Option<Claims> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }
-        self.follow_files(now);
-        // The lock is held to the end, so that nothing is remembered beside a newer key.
+        self.reload_keys(now);
+        // Hold the lock throughout, so that a token verified by an old key is not cached for a new
+        // one.
         let current = self.current.read();
         let hash = digest::digest(&SHA256, token.as_bytes());
-        let statement = current.verified.get(hash.as_ref()).or_else(|| {
-            let statement = self.read(token, &current.keys)?;
-            current.verified.remember(hash.as_ref(), statement.clone());
-            Some(statement)
+        let claims = current.cache.get(hash.as_ref()).or_else(|| {
+            let claims = self.read(token, &current.keys)?;
+            current.cache.insert(hash.as_ref(), claims.clone());
+            Some(claims)
         })?;
-        statement.at(since_1970(now))
+        claims.at(unix_time(now))
     }
 
-    /// What a token says, at whatever time, if its signature is good.
-    fn read(&self, token: &str, keys: &Keys) -> Option<Statement> {
+    /// Verifies a token's signature and parses its claims, without checking its validity period.
+    fn read(&self, token: &str, keys: &Keys) -> Option<TimedClaims> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, payload) = signed.split_once('.')?;
         if payload.contains('.') {
@@ -214,35 +219,35 @@ impl Jwt {
         let header = BASE64_URL_SAFE_NO_PAD.decode(header).ok()?;
         let payload = BASE64_URL_SAFE_NO_PAD.decode(payload).ok()?;
         let is_same = claims::method(&header)? == self.files.method_name();
-        if is_same { Statement::parse(&payload) } else { None }
+        if is_same { TimedClaims::parse(&payload) } else { None }
     }
 
-    /// Reads the key files again, at most once a second, and takes what is new. They are compared
-    /// by content, because their times need not change with it.
-    fn follow_files(&self, now: SystemTime) {
-        let second = since_1970(now).as_secs();
-        if self.looked.load(Relaxed) == second {
+    /// Rereads the key files at most once per second, and switches to changed keys. Files are
+    /// compared by content, because the content can change without the modification time.
+    fn reload_keys(&self, now: SystemTime) {
+        let second = unix_time(now).as_secs();
+        if self.last_check_second.load(Relaxed) == second {
             return;
         }
-        // Nobody waits for another who looks already.
-        let Some(mut seen) = self.seen.try_lock() else { return };
-        if self.looked.swap(second, Relaxed) == second {
+        // If another thread is already reloading, do not wait for it.
+        let Some(mut fingerprint) = self.fingerprint.try_lock() else { return };
+        if self.last_check_second.swap(second, Relaxed) == second {
             return;
         }
         let contents = self.files.read();
         let found = contents.fingerprint();
-        if *seen == found {
+        if *fingerprint == found {
             return;
         }
-        *seen = found;
+        *fingerprint = found;
         match self.files.keys(contents) {
             Ok(keys) => {
-                *self.current.write() = Current { keys, verified: Verified::default() };
-                tracing::info!("the key files for tokens have changed; the new keys are in use");
+                *self.current.write() = Current { keys, cache: TokenCache::default() };
+                tracing::info!("reloaded the JWT key files");
             }
             Err(error) => tracing::warn!(
                 error = causes(&error),
-                "the key files for tokens have changed, but cannot be used; the old keys stay"
+                "failed to reload the JWT key files; keeping the previous keys"
             ),
         }
     }
@@ -258,7 +263,7 @@ impl fmt::Debug for Jwt {
     }
 }
 
-/// The time since 1970, which is how tokens count it.
-fn since_1970(now: SystemTime) -> Duration {
+/// The time since the Unix epoch, which is the time base of JWT claims.
+fn unix_time(now: SystemTime) -> Duration {
     now.duration_since(UNIX_EPOCH).unwrap_or_default()
 }

@@ -1,16 +1,23 @@
-//! Who is calling: passwords, tokens, and names in certificates.
+//! Authentication and role-based access control (RBAC) for client requests.
 //!
-//! What is read here is read from callers who have not yet shown who they are, so everything has a
-//! bound.
+//! A caller is identified by a token that it obtained with its password (`tokens` or `jwt`), or,
+//! with mutual TLS, by the common name of its client certificate. The users, roles and permissions
+//! are replicated state: see `revd_replica::auth`.
+//!
+//! This module parses input from unauthenticated clients, so every size, queue and cache in it is
+//! bounded.
 
+pub(crate) mod audit;
+mod authenticator;
+mod authorize;
+mod identity;
 mod jwt;
-mod level;
-mod logins;
 mod passwords;
 mod tokens;
 
-pub(crate) use level::{Called, Level, Visitor};
-pub(crate) use logins::{Behind, Logins, check};
+pub(crate) use authenticator::{Authenticator, NotYetApplied, validate_settings};
+pub(crate) use authorize::{deny, verified_caller};
+pub(crate) use identity::{AccessLevel, CallerIdentity, IdentitySource, MethodInfo};
 pub(crate) use passwords::HashError;
 
 #[cfg(feature = "fuzzing")]
@@ -19,9 +26,9 @@ pub(crate) mod fuzzing {
     pub use super::tokens::fuzzing::*;
 }
 
-/// Bytes that nobody can guess.
-pub(crate) fn chance<const N: usize>() -> [u8; N] {
+/// Returns cryptographically secure random bytes.
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).expect("the library ends the process without random numbers");
+    aws_lc_rs::rand::fill(&mut bytes).expect("aws-lc aborts if the system RNG fails");
     bytes
 }

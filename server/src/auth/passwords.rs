@@ -1,9 +1,10 @@
-//! The hashing and checking of passwords.
+//! Hashes and verifies passwords with bcrypt.
 //!
-//! A check is meant to be dear: it takes tens of milliseconds of a processor. So checks run beside
-//! everything else, a few at a time, at a low priority, behind a bounded, fair queue. And a
-//! client that logs in for each of its streams, as those in Go do, costs one check: calls with the
-//! same password share it, and a right password is remembered for a while.
+//! bcrypt is slow by design: one check takes tens of milliseconds of CPU time. Checks therefore run
+//! on a limited number of low-priority threads, and wait in a bounded, fair queue. Concurrent
+//! logins with the same credentials share one check, and a correct password is cached for 10
+//! minutes. So a client that logs in for each stream, as etcd's Go client does, costs only one
+//! check.
 
 mod attempts;
 mod pool;
@@ -15,7 +16,7 @@ use std::fmt;
 use std::thread::available_parallelism;
 use std::time::Instant;
 
-use attempts::{Attempts, Proof};
+use attempts::{Attempts, Fingerprint};
 use aws_lc_rs::hmac::{Context, HMAC_SHA256, Key};
 use aws_lc_rs::rand::SystemRandom;
 use bcrypt::{BcryptError, HashParts, Version};
@@ -24,31 +25,31 @@ use pool::Pool;
 use queue::Requester;
 use zeroize::Zeroizing;
 
-/// How many bytes of a password count. A new one may have no more.
+/// bcrypt ignores bytes beyond this length. Longer new passwords are rejected.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// The logarithm of how much work a hash is, as `--bcrypt-cost` says it.
+/// The valid values of `--bcrypt-cost`, which is the base-2 logarithm of the number of rounds.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 const DEFAULT_COST: u32 = 10;
 
-/// How many checks may wait for their turn.
-const WAITING_MAX: usize = 1_024;
+/// The maximum number of checks that wait for a thread.
+const QUEUED_CHECKS_MAX: usize = 1_024;
 
-/// Too many passwords wait to be checked, or the system has no thread left.
+/// The queue of password checks is full, or no thread could be spawned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the password was not checked, because too many others wait; try again later")]
+#[error("too many password checks are queued; retry later")]
 pub(crate) struct Busy;
 
-/// Why there is no hash of a new password.
+/// Why a new password could not be hashed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HashError {
-    /// The password has more than 72 bytes. Clients see this text, which is etcd's.
+    /// The password is longer than 72 bytes. Clients see this message, which is etcd's.
     #[error("bcrypt: password length exceeds 72 bytes")]
     TooLong,
-    /// See there.
+    /// See [`Busy`].
     #[error(transparent)]
     Busy(#[from] Busy),
-    /// The system gives no random bytes.
+    /// The operating system provided no random bytes for the salt.
     #[error("cannot hash the password: {0}")]
     Failed(#[from] BcryptError),
 }
@@ -57,18 +58,19 @@ pub(crate) enum HashError {
 pub(crate) struct Passwords {
     cost: u32,
     pool: Pool,
-    /// For proofs, so that memory holds no password and no hash that another process could use.
+    /// The per-process HMAC key for fingerprints, so that the cache holds neither passwords nor
+    /// hashes that another process could use.
     key: Key,
     attempts: Mutex<Attempts>,
-    /// A hash that no password has.
-    nobody: String,
+    /// A well-formed hash that matches no password.
+    dummy_hash: String,
 }
 
 impl Passwords {
-    /// New hashes are as much work as `cost` says, from 4 to 31. Any other value means 10.
+    /// `cost` is the bcrypt cost for new hashes. Values outside 4 to 31 select the default of 10.
     pub(crate) fn new(cost: u32) -> Self {
-        let processors = available_parallelism().map_or(1, usize::from);
-        Self::with_pool(cost, Pool::new(processors, WAITING_MAX))
+        let cpus = available_parallelism().map_or(1, usize::from);
+        Self::with_pool(cost, Pool::new(cpus, QUEUED_CHECKS_MAX))
     }
 
     fn with_pool(cost: u32, pool: Pool) -> Self {
@@ -77,16 +79,17 @@ impl Passwords {
             cost,
             pool,
             key: Key::generate(HMAC_SHA256, &SystemRandom::new())
-                .expect("the library ends the process if there are no random bytes"),
+                .expect("aws-lc aborts if the system RNG fails"),
             attempts: Mutex::default(),
-            // Salt and hash are zeros.
-            nobody: format!("$2a${cost:02}${}", ".".repeat(53)),
+            // The salt and the hash are all zeros.
+            dummy_hash: format!("$2a${cost:02}${}", ".".repeat(53)),
         }
     }
 
-    /// The hash of a new password, as the store keeps it.
+    /// Hashes a new password, in the format in which it is stored.
     ///
     /// # Errors
+    ///
     /// [`HashError`].
     pub(crate) async fn hash(&self, connection: u64, password: &[u8]) -> Result<String, HashError> {
         if password.len() > PASSWORD_BYTES_MAX {
@@ -98,10 +101,11 @@ impl Passwords {
         Ok(hash?.format_for_version(Version::TwoA))
     }
 
-    /// Whether this is the password that the user's hash was made of. Only the first 72 bytes
-    /// count. No password belongs to a hash that is empty or broken.
+    /// Whether `password` matches `hash`. Only its first 72 bytes count. An empty or malformed hash
+    /// matches no password.
     ///
     /// # Errors
+    ///
     /// [`Busy`].
     pub(crate) async fn check(
         &self,
@@ -111,32 +115,33 @@ impl Passwords {
         hash: &str,
     ) -> Result<bool, Busy> {
         let password = &password[..password.len().min(PASSWORD_BYTES_MAX)];
-        let proof = self.proof([user.as_bytes(), hash.as_bytes(), password]);
-        let Some(attempt) = Attempts::join(&self.attempts, proof, Instant::now()) else {
+        let fingerprint = self.fingerprint([user.as_bytes(), hash.as_bytes(), password]);
+        let Some(attempt) = Attempts::join(&self.attempts, fingerprint, Instant::now()) else {
             return Ok(true);
         };
         let check = async {
-            let is_right = self.compare(self.requester(connection, user), password, hash).await?;
-            if is_right {
-                self.attempts.lock().remember(proof, Instant::now());
+            let is_correct = self.compare(self.requester(connection, user), password, hash).await?;
+            if is_correct {
+                self.attempts.lock().insert(fingerprint, Instant::now());
             }
-            Ok(is_right)
+            Ok(is_correct)
         };
         attempt.outcome(check).await
     }
 
-    /// Takes as long as the check of a wrong password, for a user who does not exist. So the time
-    /// of an answer does not tell whether there is such a user.
+    /// Runs a dummy check for a user that does not exist. It takes as long as checking a wrong
+    /// password, so the response time does not reveal whether the user exists.
     ///
     /// # Errors
-    /// [`Busy`], as for others.
-    pub(crate) async fn check_nobody(
+    ///
+    /// [`Busy`], as for an existing user.
+    pub(crate) async fn check_unknown_user(
         &self,
         connection: u64,
         user: &str,
         password: &[u8],
     ) -> Result<(), Busy> {
-        self.check(connection, user, password, &self.nobody).await.map(|_| ())
+        self.check(connection, user, password, &self.dummy_hash).await.map(|_| ())
     }
 
     /// Compares a password with a hash, on the pool.
@@ -146,25 +151,25 @@ impl Passwords {
         password: &[u8],
         hash: &str,
     ) -> Result<bool, Busy> {
-        let is_whole = hash.parse::<HashParts>().is_ok();
-        let hash = if is_whole { hash } else { &self.nobody }.to_owned();
+        let is_well_formed = hash.parse::<HashParts>().is_ok();
+        let hash = if is_well_formed { hash } else { &self.dummy_hash }.to_owned();
         let password = Zeroizing::new(password.to_vec());
         self.pool.run(requester, move || bcrypt::verify(&*password, &hash).unwrap_or(false)).await
     }
 
     fn requester(&self, connection: u64, user: &str) -> Requester {
-        let name = self.proof([user.as_bytes(), b"", b""]);
+        let name = self.fingerprint([user.as_bytes(), b"", b""]);
         Requester { connection, name: u64::from_le_bytes(name.as_chunks().0[0]) }
     }
 
-    /// What stands for these values in memory.
-    fn proof(&self, values: [&[u8]; 3]) -> Proof {
-        let mut proof = Context::with_key(&self.key);
+    /// A keyed hash of `values`, which is kept in memory instead of them.
+    fn fingerprint(&self, values: [&[u8]; 3]) -> Fingerprint {
+        let mut fingerprint = Context::with_key(&self.key);
         for value in values {
-            proof.update(&value.len().to_le_bytes());
-            proof.update(value);
+            fingerprint.update(&value.len().to_le_bytes());
+            fingerprint.update(value);
         }
-        proof.sign().as_ref().try_into().expect("SHA-256 has 32 bytes")
+        fingerprint.sign().as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 }
 

@@ -1,17 +1,18 @@
-//! The data directory: whether it is new, in use, or not a revd directory at all.
+//! Creates, locks and classifies the data directory: new, in use, or not revd's at all.
 //!
-//! A server keeps its member in `member/revd` (see `layout`). Earlier releases, and programs that
-//! pass [`DataDir::path`] to the lower crates themselves, use the flat layout:
+//! A server keeps its member's files in `member/revd` (see the module `layout`). Earlier releases,
+//! and applications that open a member at [`DataDir::path`] themselves, with revd's lower-level
+//! crates, use the *flat layout*, with all files at the top level:
 //!
 //! ```text
 //! <data dir>/lock    held by the process that uses the directory
-//! <data dir>/vote    the vote file; without it, the directory has no member yet
-//! <data dir>/tree    the stored data
-//! <data dir>/wal/    the log
+//! <data dir>/vote    Raft's term and vote; without this file, there is no member yet
+//! <data dir>/tree    the database
+//! <data dir>/wal/    the WAL
 //! ```
 //!
-//! The log may have a disk of its own (`--wal-dir`). Then `wal` is a link to the folder `wal` in
-//! that place. So the data directory remembers where the log is, whatever a later start asks for.
+//! With `--wal-dir`, `wal` is a symbolic link to `<wal dir>/wal`. A later start therefore finds the
+//! WAL even if it has different flags.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,14 +27,14 @@ pub(super) const LOCK: &str = "lock";
 /// The file that every member has, see `revd_replica::recover`.
 pub(super) const VOTE: &str = "vote";
 
-/// A file that is made and removed at the start, to find out whether the directory can be written.
+/// A file that is created and removed at startup, to test that the directory is writable.
 const PROBE: &str = ".touch";
 
-/// The folder of the log, also in a place of its own.
-pub(super) const LOG: &str = "wal";
+/// The name of the WAL directory, both in the member's directory and in `--wal-dir`.
+pub(super) const WAL: &str = "wal";
 
 /// Names that belong to a member. An interrupted first start may leave any of them.
-const OURS: &[&str] = &[
+const MEMBER_FILES: &[&str] = &[
     LOCK,
     VOTE,
     "vote.new",
@@ -42,84 +43,85 @@ const OURS: &[&str] = &[
     "tree.import",
     "tree.fresh",
     "tree.fresh.new",
-    LOG,
+    WAL,
     "refill",
     "refill.new",
     "damaged",
     revd_etcd::MARK,
-    crate::migration::SNAPSHOT,
+    super::SOURCE_SNAPSHOT,
 ];
 
 /// The directory that etcd's tools and runbooks treat as the member.
 pub(super) const MEMBER: &str = "member";
 
-/// Names that any directory may have: `lost+found` is made by file systems, `fixtures` has the
-/// certificates that a server makes for itself.
-const NEUTRAL: &[&str] = &["lost+found", PROBE, "fixtures"];
+/// Names that any directory may contain. File systems create `lost+found`, and `fixtures` has the
+/// server's self-signed certificates.
+const IGNORED_NAMES: &[&str] = &["lost+found", PROBE, "fixtures"];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
-    /// The directory cannot be made, listed or written.
+    /// The directory cannot be created, listed or written.
     #[error("cannot write to data directory {}: {source}", path.display())]
     Unwritable {
         /// The directory.
         path: PathBuf,
-        /// The error of the disk.
+        /// The I/O error.
         #[source]
         source: revd_disk::Error,
     },
-    /// The directory has a member of revd, and the data of an etcd member from elsewhere.
+    /// The directory has both a revd member and the data of an unrelated etcd member.
     #[error(
-        "data directory {} has a revd member and a folder `member` of etcd that it did not come \
-         from; move one of them away, or name another directory with --data-dir",
+        "data directory {} has both a revd member and an unrelated etcd `member` directory; move \
+         one of them away, or name another directory with --data-dir",
         .0.display()
     )]
     Etcd(PathBuf),
-    /// The directory belongs to another program.
+    /// The directory belongs to another application.
     #[error(
-        "data directory {} holds something else ({name}); name an empty one with --data-dir",
+        "data directory {} contains another application's files ({name}); set --data-dir to an \
+         empty directory",
         path.display()
     )]
     Foreign {
         /// The directory.
         path: PathBuf,
-        /// One of the foreign names.
+        /// A file that has one of revd's names, but was not created by revd.
         name: String,
     },
     /// Another process uses the directory.
     #[error("data directory {} is in use by another revd process", .0.display())]
     InUse(PathBuf),
-    /// The place for the log has other files, or another member's log.
+    /// `--wal-dir` contains other files, or another member's WAL.
     #[error(
-        "--wal-dir {} is not empty ({name}); the log needs a directory of its own. If these files \
+        "--wal-dir {} is not empty ({name}); the WAL needs its own directory. If these files \
          belong to a member that was removed or replaced, remove them too",
         path.display()
     )]
     LogNotEmpty {
-        /// The place for the log.
+        /// The WAL directory.
         path: PathBuf,
-        /// One of the names there.
+        /// One of the files in it.
         name: String,
     },
-    /// The member has its log in another place than it is told.
+    /// The member's WAL is not in the configured `--wal-dir`.
     #[error(
-        "the log of this member is in {}, not in --wal-dir {}; leave out --wal-dir, or move the \
-         log while the member is stopped, and put a link to it at {}",
+        "this member's WAL is in {}, not in --wal-dir {}; omit --wal-dir, or move the WAL while \
+         the member is stopped and create a symbolic link to it at {}",
         found.display(), asked.display(), link.display()
     )]
     LogElsewhere {
-        /// Where the log is.
+        /// Where the WAL is.
         found: PathBuf,
-        /// Where it should be.
+        /// The configured WAL directory.
         asked: PathBuf,
-        /// What leads to the log.
+        /// The symbolic link to the WAL.
         link: PathBuf,
     },
-    /// The member's log has a place of its own, and that does not exist now.
+    /// The member's WAL is in a separate directory, which does not exist.
     #[error(
-        "the log of this member is missing: {} leads nowhere; is its disk mounted?",
+        "this member's WAL is missing: {} is a dangling link; is its disk mounted?",
         .0.display()
     )]
     NoLog(PathBuf),
@@ -128,8 +130,9 @@ pub enum DirectoryError {
     EtcdRunning(PathBuf),
     /// There is a member in the flat layout, and another one in `member`.
     #[error(
-        "found two revd members, with {} and in {}. Move either the first one's vote, tree and wal \
-         or the directory `member` out of the data directory",
+        "found two revd members, one with the vote file {} and one in {}. Move one of them out of \
+         the data directory: either the first one's `vote`, `tree` and `wal`, or the directory \
+         `member`",
         first.display(), second.display()
     )]
     TwoMembers {
@@ -140,9 +143,9 @@ pub enum DirectoryError {
     },
     /// In the flat layout, `member` seems to have been replaced by a restore after the import.
     #[error(
-        "{dir}/member/snap/db is newer than this member's import of it, so a snapshot seems to \
-         have been restored there. To use that snapshot, move vote, tree, wal and {mark} out of \
-         {dir}; to keep the member's current data, move {dir}/member away",
+        "{dir}/member/snap/db was modified after this member imported it, so a snapshot seems to \
+         have been restored there. To use that snapshot, move `vote`, `tree`, `wal` and {mark} out \
+         of {dir}; to keep the member's current data, move {dir}/member away",
         dir = .0.display(), mark = revd_etcd::MARK
     )]
     RestoredAfterImport(PathBuf),
@@ -180,18 +183,18 @@ pub enum DirectoryError {
     Reverting(PathBuf),
     /// There is nothing to revert to.
     #[error(
-        "there are no files of etcd in {}/member/{ETCD_ASIDE}. Check --data-dir, or move to etcd \
+        "there are no etcd files in {}/member/{ETCD_ASIDE}. Check --data-dir, or move to etcd \
          with `etcdctl snapshot save` and `etcdutl snapshot restore`",
         .0.display()
     )]
     NoEtcdFiles(PathBuf),
-    /// etcd's database was kept, but its WAL is not where the flags say.
+    /// etcd's database was kept, but its WAL is not in the configured directory.
     #[error(
         "cannot find etcd's WAL for the member in {}; pass the --wal-dir that etcd had",
         .0.display()
     )]
     NoEtcdWal(PathBuf),
-    /// Files could not be moved. The next attempt continues.
+    /// Files could not be moved. The next attempt resumes the operation.
     #[error(
         "cannot rearrange the files in data directory {}: {source}. No data is lost: remove the \
          cause and run the same command again",
@@ -200,7 +203,7 @@ pub enum DirectoryError {
     Interrupted {
         /// The directory.
         path: PathBuf,
-        /// The error of the disk.
+        /// The I/O error.
         #[source]
         source: revd_disk::Error,
     },
@@ -211,24 +214,24 @@ pub enum DirectoryError {
 pub struct DataDir {
     path: PathBuf,
     contents: Contents,
-    /// Whether there are files of an etcd member.
+    /// Whether the directory has an etcd member's files.
     has_etcd: bool,
-    /// Foreign names in a directory that holds a member. They do no harm.
+    /// Unknown files in the directory. They are harmless.
     strays: Vec<String>,
     layout: Layout,
 }
 
 impl DataDir {
-    /// Makes the directory if it does not exist, checks the names in it, and locks it.
-    /// Unlike a server's start, this does not move a member in the flat layout into `member/revd`.
+    /// Creates the directory if needed, checks the file names in it, and locks it. Unlike a server
+    /// start, this does not move a member in the flat layout into `member/revd`.
     ///
     /// # Errors
-    /// [`DirectoryError`]. The member's data has not changed then.
+    /// [`DirectoryError`]. The member's data is unchanged.
     pub fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<DataDir, DirectoryError> {
         DataDir::open_with_log(disk, path, None)
     }
 
-    /// As [`DataDir::open`], for a member whose log has a place of its own, if one is given.
+    /// Like [`DataDir::open`], with an optional separate WAL directory.
     ///
     /// # Errors
     /// As [`DataDir::open`].
@@ -248,19 +251,19 @@ impl DataDir {
             return Ok(directory);
         }
         let exists = |name| disk.exists(&path.join(name)).map_err(unwritable);
-        directory.has_etcd = exists(MEMBER)? && !has_log(path, MEMBER, log);
+        directory.has_etcd = exists(MEMBER)? && !contains_wal_dir(path, MEMBER, log);
         if directory.has_etcd && exists(VOTE)? && !exists(revd_etcd::MARK)? {
             return Err(DirectoryError::Etcd(path.to_owned()));
         }
-        check_log_link(&**disk, &path.join(LOG))?;
+        check_wal_link(&**disk, &path.join(WAL))?;
         if let Some(log) = log {
-            place_log(&**disk, &path.join(LOG), log, directory.has_etcd)?;
+            link_wal_dir(&**disk, &path.join(WAL), log, directory.has_etcd)?;
         }
         Ok(directory)
     }
 
-    /// Makes the directory if it does not exist, locks it, and finds out what it contains. The
-    /// caller continues with [`DataDir::layout`].
+    /// Creates the directory if needed, locks it, and classifies its contents. The caller continues
+    /// with [`DataDir::layout`].
     pub(crate) fn lock(
         disk: &Arc<dyn Disk>,
         path: &Path,
@@ -294,26 +297,26 @@ impl DataDir {
         matches!(self.contents, Contents::Empty | Contents::Etcd | Contents::Restoring)
     }
 
-    /// Whether there are files of an etcd member beside those of this one.
+    /// Whether the directory has an etcd member's files.
     #[must_use]
     pub fn has_etcd(&self) -> bool {
         self.has_etcd
     }
 
-    /// Whether other processes are kept out. Some file systems have no locks.
+    /// Whether the lock excludes other processes. Some file systems do not support locks.
     #[must_use]
     pub fn excludes_processes(&self) -> bool {
         self.layout.excludes_processes()
     }
 
-    /// Foreign names in the directory, for a warning.
+    /// The names of unknown files in the directory, for a warning.
     #[must_use]
     pub fn strays(&self) -> &[String] {
         &self.strays
     }
 }
 
-/// Makes a directory if it does not exist, and locks it. Also returns the foreign names in it.
+/// Creates a data directory if needed, and locks it. Also returns the unknown file names in it.
 pub(crate) fn lock_layout(
     disk: &Arc<dyn Disk>,
     path: &Path,
@@ -333,39 +336,43 @@ pub(crate) fn lock_layout(
     Ok((layout, strays))
 }
 
-/// Returns the foreign names in the directory, which do no harm: those who start a member keep
-/// files of their own there. Refuses a directory where another program has files with the names of
-/// revd's.
+/// Returns the unknown file names in the directory. They are tolerated, because launchers keep
+/// their own files there. Fails if another application's files have names that revd uses.
 fn check_names(
     path: &Path,
     names: &[String],
     log: Option<&Path>,
 ) -> Result<Vec<String>, DirectoryError> {
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    let ours = has(LOCK) || has(VOTE);
+    let is_data_dir = has(LOCK) || has(VOTE);
     let foreign: Vec<String> = names
         .iter()
-        .filter(|name| !OURS.contains(&name.as_str()) && !NEUTRAL.contains(&name.as_str()))
-        .filter(|name| *name != MEMBER && *name != ETCD_BLOCKER && !has_log(path, name, log))
+        .filter(|name| {
+            !MEMBER_FILES.contains(&name.as_str()) && !IGNORED_NAMES.contains(&name.as_str())
+        })
+        .filter(|name| {
+            *name != MEMBER && *name != ETCD_BLOCKER && !contains_wal_dir(path, name, log)
+        })
         .cloned()
         .collect();
-    let taken =
-        names.iter().find(|name| OURS.contains(&name.as_str()) && !has_log(path, name, log));
-    match taken {
-        Some(name) if !ours && !foreign.is_empty() => {
+    let clashing = names
+        .iter()
+        .find(|name| MEMBER_FILES.contains(&name.as_str()) && !contains_wal_dir(path, name, log));
+    match clashing {
+        Some(name) if !is_data_dir && !foreign.is_empty() => {
             Err(DirectoryError::Foreign { path: path.to_owned(), name: name.clone() })
         }
         _ => Ok(foreign),
     }
 }
 
-/// Whether the log has its place below `name` in the directory.
-fn has_log(path: &Path, name: &str, log: Option<&Path>) -> bool {
+/// Whether the WAL directory `log` is `path/name` or inside it.
+fn contains_wal_dir(path: &Path, name: &str, log: Option<&Path>) -> bool {
     log.is_some_and(|log| log.starts_with(path.join(name)))
 }
 
 /// Fails if `link` is a link to a directory that does not exist.
-pub(super) fn check_log_link(disk: &dyn Disk, link: &Path) -> Result<(), DirectoryError> {
+pub(super) fn check_wal_link(disk: &dyn Disk, link: &Path) -> Result<(), DirectoryError> {
     let unusable = |source| DirectoryError::Unwritable { path: link.to_owned(), source };
     if disk.link_target(link).map_err(unusable)?.is_some()
         && !disk.exists(link).map_err(unusable)?
@@ -375,38 +382,38 @@ pub(super) fn check_log_link(disk: &dyn Disk, link: &Path) -> Result<(), Directo
     Ok(())
 }
 
-/// Makes `link` lead to a folder for the log in `place`. Changes nothing if the member has a log.
-/// The log of an etcd member may be in that place, too.
-pub(super) fn place_log(
+/// Points `link` to the subdirectory `wal` of `wal_dir`. Changes nothing if the member already has
+/// a WAL. With `has_etcd`, `wal_dir` may also contain etcd's WAL.
+pub(super) fn link_wal_dir(
     disk: &dyn Disk,
     link: &Path,
-    place: &Path,
+    wal_dir: &Path,
     has_etcd: bool,
 ) -> Result<(), DirectoryError> {
-    let unusable = |source| DirectoryError::Unwritable { path: place.to_owned(), source };
-    let place = disk.absolute(place).map_err(unusable)?;
+    let unusable = |source| DirectoryError::Unwritable { path: wal_dir.to_owned(), source };
+    let wal_dir = disk.absolute(wal_dir).map_err(unusable)?;
     let link = disk.absolute(link).map_err(unusable)?;
-    let folder = place.join(LOG);
-    if [&place, &folder].contains(&&link) {
-        // The usual place.
+    let target = wal_dir.join(WAL);
+    if [&wal_dir, &target].contains(&&link) {
+        // The default location needs no link.
         return Ok(());
     }
     if !disk.exists(&link).map_err(unusable)? {
-        disk.create_dir(&folder).map_err(unusable)?;
-        let beside = disk.list(&place).map_err(unusable)?;
-        let beside = beside.into_iter().filter(|name| name != LOG);
-        let mut names = beside.chain(disk.list(&folder).map_err(unusable)?);
-        let is_neutral = |name: &str| {
+        disk.create_dir(&target).map_err(unusable)?;
+        let siblings = disk.list(&wal_dir).map_err(unusable)?;
+        let siblings = siblings.into_iter().filter(|name| name != WAL);
+        let mut names = siblings.chain(disk.list(&target).map_err(unusable)?);
+        let is_ignored = |name: &str| {
             let is_etcds = name.starts_with(ETCD_ASIDE) || (has_etcd && is_etcd_wal(name));
-            NEUTRAL.contains(&name) || is_etcds
+            IGNORED_NAMES.contains(&name) || is_etcds
         };
-        if let Some(name) = names.find(|name| !is_neutral(name)) {
-            return Err(DirectoryError::LogNotEmpty { path: place, name });
+        if let Some(name) = names.find(|name| !is_ignored(name)) {
+            return Err(DirectoryError::LogNotEmpty { path: wal_dir, name });
         }
     }
-    match disk.link_dir(&link, &folder).map_err(unusable)? {
+    match disk.link_dir(&link, &target).map_err(unusable)? {
         None => Ok(()),
-        Some(found) => Err(DirectoryError::LogElsewhere { found, asked: place, link }),
+        Some(found) => Err(DirectoryError::LogElsewhere { found, asked: wal_dir, link }),
     }
 }
 
@@ -421,12 +428,12 @@ mod tests {
     }
 
     #[test]
-    fn an_absent_directory_is_made_with_its_parents() {
+    fn a_missing_directory_is_created_with_its_parents() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("a/b");
         assert!(open(&path).unwrap().is_new());
         assert!(!path.join(PROBE).exists());
-        // The lock file of an earlier start does not make the directory a foreign one.
+        // The lock file of an earlier start does not make the directory look foreign.
         assert!(open(&path).unwrap().is_new());
     }
 
@@ -442,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_of_etcd_are_for_the_member_that_has_taken_them_over() {
+    fn etcd_files_may_coexist_only_with_the_member_that_imported_them() {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("member")).unwrap();
         let found = open(root.path()).unwrap();
@@ -456,17 +463,17 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_of_another_program_is_refused() {
+    fn another_applications_directory_is_rejected() {
         let root = tempfile::tempdir().unwrap();
         std::fs::write(root.path().join("notes"), "").unwrap();
         std::fs::write(root.path().join("tree"), "oak").unwrap();
         let error = open(root.path()).unwrap_err().to_string();
-        assert!(error.contains("holds something else (tree)"), "{error}");
+        assert!(error.contains("application's files (tree)"), "{error}");
         assert_eq!(std::fs::read(root.path().join("tree")).unwrap(), b"oak");
     }
 
     #[test]
-    fn files_of_those_who_start_the_member_do_no_harm() {
+    fn unrelated_files_are_tolerated() {
         let root = tempfile::tempdir().unwrap();
         std::fs::write(root.path().join("config"), "").unwrap();
         let found = open(root.path()).unwrap();
@@ -480,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_remembers_where_the_log_is() {
+    fn the_data_directory_remembers_the_wal_directory() {
         let root = tempfile::tempdir().unwrap();
         let [data, fast, other] = ["data", "fast", "other"].map(|name| root.path().join(name));
         std::fs::create_dir_all(fast.join("lost+found")).unwrap();
@@ -491,7 +498,7 @@ mod tests {
         assert!(open(&data).unwrap().strays().is_empty());
         let error = open_with_log(&data, &other).unwrap_err();
         assert!(matches!(error, DirectoryError::LogElsewhere { .. }), "{error}");
-        // Another member must not share the place.
+        // Another member must not share the WAL directory.
         let error = open_with_log(&root.path().join("data2"), &fast).unwrap_err();
         assert!(matches!(error, DirectoryError::LogNotEmpty { .. }), "{error}");
         std::fs::rename(&fast, root.path().join("unmounted")).unwrap();
@@ -501,19 +508,19 @@ mod tests {
     }
 
     #[test]
-    fn the_log_may_lie_within_the_data_directory() {
-        for place in ["", "wal", "member/wal", "log"] {
+    fn the_wal_directory_may_be_inside_the_data_directory() {
+        for wal_dir in ["", "wal", "member/wal", "log"] {
             let root = tempfile::tempdir().unwrap();
             for _ in 0..2 {
-                let directory = open_with_log(root.path(), &root.path().join(place)).unwrap();
-                assert!(directory.strays().is_empty(), "{place}");
+                let directory = open_with_log(root.path(), &root.path().join(wal_dir)).unwrap();
+                assert!(directory.strays().is_empty(), "{wal_dir}");
                 std::fs::create_dir_all(root.path().join("wal")).unwrap();
             }
         }
     }
 
     #[test]
-    fn a_second_process_is_refused() {
+    fn a_second_process_is_locked_out() {
         let root = tempfile::tempdir().unwrap();
         let first = open(root.path()).unwrap();
         assert!(matches!(open(root.path()), Err(DirectoryError::InUse(_))));
@@ -522,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_cannot_be_made_is_refused() {
+    fn a_directory_that_cannot_be_created_is_an_error() {
         let root = tempfile::tempdir().unwrap();
         let file = root.path().join("file");
         std::fs::write(&file, "").unwrap();

@@ -1,34 +1,35 @@
 //! Discovery: how the members of a new cluster find each other without `--initial-cluster`.
 //!
-//! - [`registry`]: they meet at keys in a cluster that runs already;
-//! - [`service`]: they meet in a directory of a discovery service, which has etcd's v2 API;
-//! - [`srv`]: SRV records in the DNS name them.
+//! - [`registry`]: v3 discovery; members register in the key space of an existing cluster;
+//! - [`service`]: v2 discovery; members register with a service that has etcd's v2 API;
+//! - `srv`: DNS SRV records list the members. It needs the cargo feature `srv`.
 //!
-//! What the first two have in common is in [`meeting`].
+//! [`protocol`] has the logic that the first two share.
 
-mod meeting;
+mod protocol;
 mod registry;
 mod service;
+#[cfg(feature = "srv")]
 mod srv;
 
-use revd_member::tls::TlsError;
+use revd_net::tls::TlsError;
 
 use crate::config::{ClusterState, Config, Discovery};
-use meeting::meet;
+use protocol::register_and_wait;
 use registry::Registry;
 use service::Directory;
 
-/// Why discovery has failed. Waiting helps against none of these errors.
+/// Why discovery failed. Transient failures have been retried before any of these is returned.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DiscoveryError {
-    /// The member joins a running cluster, but registries and services only serve new clusters.
-    #[error("discovery finds the members of a new cluster; it cannot be used to join one")]
+    /// The member joins an existing cluster, but v2 and v3 discovery only bootstrap new ones.
+    #[error("v2 and v3 discovery bootstrap a new cluster, and cannot be used to join one")]
     Existing,
-    /// The operator has not written the size of the cluster.
+    /// The operator has not stored the cluster size.
     #[error("discovery: size key not found: no size of the cluster is written at {0}")]
     NoSize(String),
-    /// The size of the cluster is not a number above zero.
+    /// The cluster size is not a positive number.
     #[error(
         "discovery: size key is bad: it must be a number above zero, and the size of the cluster \
          at {key} is {found:?}"
@@ -40,14 +41,14 @@ pub enum DiscoveryError {
         found: String,
     },
     /// The new cluster is complete, and this member is not in it.
-    #[error("discovery: cluster is full; another one needs another token or URL")]
+    #[error("discovery: cluster is full; use a new token or URL for a new cluster")]
     Full,
     /// No SRV record names a member.
-    #[error("discovery: no members are found below {domain}: {why}")]
+    #[error("discovery: found no SRV records that list members for {domain}: {why}")]
     NoRecords {
         /// The domain that was searched.
         domain: String,
-        /// The answers of the name servers.
+        /// The lookup errors.
         why: String,
     },
     /// No SRV record names this member.
@@ -69,32 +70,34 @@ pub enum DiscoveryError {
         "discovery: cannot find this member in the SRV records, because DNS lookups failed: {0}"
     )]
     Lookup(String),
-    /// A certificate, a key or another file for TLS cannot be used.
+    /// A certificate, key or other TLS file cannot be used.
     #[error("discovery: {0}")]
     Tls(#[from] TlsError),
-    /// The running cluster lets this member not at its keys.
+    /// The registry cluster rejects the credentials or denies access to the discovery keys.
     #[error(
-        "discovery: the running cluster has refused: {0}. Check --discovery-user and \
-         --discovery-password; the user needs a role that may read and write below /_etcd/registry/"
+        "discovery: the discovery cluster denied access: {0}. Check --discovery-user and \
+         --discovery-password; the user needs a role that may read and write below \
+         /_etcd/registry/"
     )]
     Refused(String),
     /// There is no usable name server.
-    #[error("discovery: no server to ask for SRV records: {0}")]
+    #[error("discovery: no name server for SRV lookups: {0}")]
     Resolver(String),
     /// The discovery service has an entry for this member's peer URLs already.
     #[error(
         "discovery: found duplicate id: a member with the URLs of {entry} has registered at {key} \
          before. Either two members have the same --initial-advertise-peer-urls, or this one has \
-         lost its data directory; then the members of a new cluster need a new discovery URL"
+         lost its data directory. In the second case, bootstrap a new cluster with a new discovery \
+         URL"
     )]
     DuplicateId {
-        /// Where the entry is.
+        /// The key of the existing registration.
         key: String,
         /// What this member would have registered.
         entry: String,
     },
     /// Two members have registered with one name.
-    #[error("discovery: found duplicate name: two members have one name in {0}")]
+    #[error("discovery: found duplicate name: two members have the same name in {0}")]
     DuplicateName(String),
     /// The URL of the discovery service, or of its proxy, cannot be used.
     #[error("discovery: invalid URL {url:?}: {why}")]
@@ -104,45 +107,51 @@ pub enum DiscoveryError {
         /// What is wrong with it.
         why: String,
     },
-    /// What answers is no discovery service.
-    #[error("discovery: bad discovery endpoint: {url} answers {found}")]
+    /// The server at the URL is not a discovery service.
+    #[error("discovery: bad discovery endpoint: {url} responded with {found}")]
     BadEndpoint {
-        /// The URL that was asked for.
+        /// The requested URL.
         url: String,
-        /// The answer, shortened.
+        /// The response, truncated.
         found: String,
     },
     /// The registered entries do not form an initial cluster.
-    #[error("discovery: what is registered cannot be a cluster: {0}")]
+    #[error("discovery: the registrations do not form a valid cluster: {0}")]
     Malformed(String),
 }
 
-/// Replaces the initial cluster by the result of discovery, if the settings ask for discovery. The
-/// token of a registry, or the URL of a discovery service, also replaces the cluster's token. Only
-/// for a new member.
+/// Runs discovery, if it is configured, and stores the result in [`Config::initial_cluster`]. With
+/// v3 discovery the discovery token also replaces the cluster token; with v2 discovery the URL
+/// does. Call this only for a member without data.
 ///
-/// This waits without a time limit for a registry or service to answer, and for the other members
-/// to register, and for [`Config::dns_wait`] for SRV records and the addresses of their targets.
-/// SRV records also work for a member that joins a running cluster; the others do not.
+/// v2 and v3 discovery wait indefinitely for the service and for the other members. SRV discovery
+/// waits at most [`Config::dns_wait`] for the records and their targets, and is the only kind that
+/// works when joining an existing cluster.
 ///
 /// # Errors
 /// [`DiscoveryError`].
 pub async fn discover(config: &mut Config) -> Result<(), DiscoveryError> {
     let cluster = match config.discovery.clone() {
         None => return Ok(()),
+        #[cfg(feature = "srv")]
         Some(Discovery::Srv(srv)) => srv::find(config, &srv).await?,
+        #[cfg(not(feature = "srv"))]
+        Some(Discovery::Srv(_)) => {
+            let why = "revd-server was built without the cargo feature `srv`";
+            return Err(DiscoveryError::Resolver(why.to_owned()));
+        }
         Some(_) if config.initial_cluster_state == ClusterState::Existing => {
             return Err(DiscoveryError::Existing);
         }
         Some(Discovery::Registry(registry)) => {
-            let place = Registry::of(&registry, config.registry_user.as_ref(), &config.tls)?;
-            let cluster = meet(place, config, &registry.token).await?;
+            let backend = Registry::new(&registry, config.registry_user.as_ref(), &config.tls)?;
+            let cluster = register_and_wait(backend, config, &registry.token).await?;
             config.initial_cluster_token = registry.token;
             cluster
         }
         Some(Discovery::Service(service)) => {
-            let place = Directory::of(&service, &config.tls)?;
-            let cluster = meet(place, config, &service.url).await?;
+            let backend = Directory::new(&service, &config.tls)?;
+            let cluster = register_and_wait(backend, config, &service.url).await?;
             config.initial_cluster_token = service.url;
             cluster
         }
@@ -159,7 +168,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn a_member_that_joins_cannot_discover() {
+    async fn a_registry_cannot_be_used_to_join_a_cluster() {
         let registry = Registry {
             endpoints: vec!["127.0.0.1:1".into()],
             token: "t".into(),

@@ -1,53 +1,56 @@
-//! Questions to the other members before this one starts: who belongs to a cluster that this member
-//! joins, and whether a cluster that it is to found runs already.
+//! Joining an existing cluster, and the checks that a member makes against its peers before it
+//! starts.
+//!
+//! A joining member fetches the member list from a peer. An initial member verifies that its
+//! cluster has not been bootstrapped already.
 
 use std::time::Duration;
 
-use revd_member::Birth;
+use revd_member::Bootstrap;
 use revd_member::peer::Origin;
-use revd_member::questions::members::{self, PeerServer, Roll};
-use revd_member::tls::Dialler;
+use revd_member::peer_rpc::members::{self, MemberList, PeerServer};
 use revd_net::dns::{ResolveError, Retry};
+use revd_net::tls::Dialler;
 use revd_replica::{Identity, Member};
 
 use crate::config::{ClusterError, Config, InitialCluster, Url, Urls};
 
-/// How long one member may take to list the members (etcd's figure).
-const ASK: Duration = Duration::from_secs(10);
+/// Timeout of a member list request to one peer, as in etcd.
+const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// As [`ASK`], for a member that is to found a cluster. Most of the other members do not run yet
-/// (etcd's figure).
-const ASK_FOUNDER: Duration = Duration::from_secs(1);
+/// Timeout of that request while bootstrapping a new cluster, as in etcd. It is short because most
+/// peers are not running yet.
+const BOOTSTRAP_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often members that may just be starting are asked, and the pause in between.
-const TRIES: u32 = 30;
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+/// How often, and at what interval, peers that may still be starting are queried.
+const ATTEMPTS_MAX: u32 = 30;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why the cluster has no place for this member.
+/// Why this member cannot take part in the cluster.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// The settings describe no valid cluster.
+    /// The initial cluster configuration is invalid.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// No other member answers.
+    /// No peer responds.
     #[error("cannot fetch cluster info from peer urls: {0}")]
     Unreachable(String),
-    /// The settings and the cluster have different numbers of members.
+    /// `--initial-cluster` and the cluster have different numbers of members.
     #[error(
         "error validating peerURLs: member count is unequal: --initial-cluster has {listed}, the \
          cluster has {found} (add a member before it is started)"
     )]
     Count {
-        /// Members in `--initial-cluster`.
+        /// The number of members in `--initial-cluster`.
         listed: usize,
-        /// Members of the cluster.
+        /// The number of members in the cluster.
         found: usize,
     },
     /// The cluster has no member with these URLs.
     #[error(
-        "error validating peerURLs: unmatched member: --initial-cluster has {name} at {urls}, \
-         where the cluster has none"
+        "error validating peerURLs: unmatched member: --initial-cluster has {name} at {urls}, but \
+         no member of the cluster has these peer URLs"
     )]
     Unmatched {
         /// The member's name in `--initial-cluster`.
@@ -66,8 +69,7 @@ pub enum JoinError {
         /// The failed lookup.
         error: ResolveError,
     },
-    /// The member has run before. What it has promised since (votes, entries) is lost with its old
-    /// data directory.
+    /// The member has run before, and its votes and log entries were lost with its data directory.
     #[error(
         "member {id:x} has already been started once, and this data directory is empty: remove \
          the member from the cluster and add it again, which gives it a new id"
@@ -76,13 +78,13 @@ pub enum JoinError {
         /// The member's id.
         id: u64,
     },
-    /// The members that were asked belong to another cluster, or have removed this member.
-    #[error("the members in --initial-cluster do not know this one")]
+    /// The peers belong to another cluster, or have removed this member.
+    #[error("the members in --initial-cluster belong to another cluster, or have removed this one")]
     Stranger,
-    /// The other voters alone are no majority.
-    #[error("there is no majority of voters without it")]
+    /// The other voters do not form a quorum without this member.
+    #[error("the other voters do not form a quorum without this member")]
     Needed,
-    /// This member has founded the cluster before, and its old data directory is lost.
+    /// This initial member has been bootstrapped before, and its data directory is lost.
     #[error(
         "member {id:x} has already been bootstrapped, and this data directory is empty: remove \
          the member from the cluster and add it again with --initial-cluster-state=existing"
@@ -129,13 +131,13 @@ pub enum JoinError {
     },
 }
 
-/// Asks the other members of `--initial-cluster` for the id and the members of their cluster, and
-/// finds this member among them by its peer URLs. If `--initial-cluster` has DNS names, failures
-/// that a late or stale record can cause are retried for [`Config::dns_wait`].
+/// Fetches the cluster id and the member list from the peers in `--initial-cluster`, and finds this
+/// member in the list by its peer URLs. If `--initial-cluster` has DNS names, failures that a
+/// missing or stale record can cause are retried for [`Config::dns_wait`].
 ///
 /// # Errors
-/// [`JoinError`] if the settings do not fit the cluster, or nobody answers.
-pub async fn join(config: &Config, dialler: &Dialler) -> Result<Birth, JoinError> {
+/// [`JoinError`] if the configuration does not match the cluster, or no peer responds.
+pub async fn join(config: &Config, dialler: &Dialler) -> Result<Bootstrap, JoinError> {
     let listed = InitialCluster::parse(&config.initial_cluster)?;
     let has_names = listed.iter().flat_map(|(_, urls)| urls).any(Url::has_dns_name);
     let mut retry = Retry::new(config.dns_wait);
@@ -158,9 +160,10 @@ async fn try_join(
     config: &Config,
     listed: &InitialCluster,
     dialler: &Dialler,
-) -> Result<Birth, JoinError> {
+) -> Result<Bootstrap, JoinError> {
     let own_urls = listed.own_urls(config)?;
-    let Roll { cluster, generation, members } = ask_others(listed, &config.name, dialler).await?;
+    let MemberList { cluster, generation, members } =
+        fetch_member_list(listed, &config.name, dialler).await?;
     let found = members.len();
     if found != listed.iter().count() {
         return Err(JoinError::Count { listed: listed.iter().count(), found });
@@ -178,48 +181,49 @@ async fn try_join(
             own = Some(member);
         }
     }
-    let own = own.expect("its own URLs are among those that are listed");
+    let own = own.expect("this member's URLs are in the initial cluster");
     if !own.name.is_empty() {
         return Err(JoinError::Started { id: own.id });
     }
     let identity = Identity { cluster, member: own.id };
     let own = own.id;
     let met = members.into_iter().filter(|member| member.id != own).collect();
-    Ok(Birth { identity, founders: Vec::new(), met, generation })
+    Ok(Bootstrap { identity, founders: Vec::new(), met, generation })
 }
 
-/// Refuses to found a cluster that runs already with this member in it, or whose other members
-/// run etcd or started with data.
+/// Checks that a new cluster may be bootstrapped: this member has not run in it before, and no peer
+/// runs etcd or started with data.
 ///
 /// # Errors
-/// [`JoinError::Bootstrapped`], [`JoinError::Etcd`] or [`JoinError::OtherData`]. Members that do
-/// not answer are no reason to refuse.
-pub async fn check_unknown(birth: &Birth, dialler: &Dialler) -> Result<(), JoinError> {
-    check_first_start(birth, Origin::Empty, dialler).await
+/// [`JoinError::Bootstrapped`], [`JoinError::Etcd`] or [`JoinError::OtherData`]. Peers that do not
+/// respond are ignored.
+pub async fn check_unknown(bootstrap: &Bootstrap, dialler: &Dialler) -> Result<(), JoinError> {
+    check_first_start(bootstrap, Origin::Empty, dialler).await
 }
 
 /// As [`check_unknown`], for an initial member of any origin.
 pub(crate) async fn check_first_start(
-    birth: &Birth,
+    bootstrap: &Bootstrap,
     origin: Origin,
     dialler: &Dialler,
 ) -> Result<(), JoinError> {
-    let id = birth.identity.member;
-    let others = birth.founders.iter().filter(|founder| founder.id != id);
-    let mut asking = tokio::task::JoinSet::new();
-    for url in others.flat_map(|founder| founder.peer_urls.clone()) {
+    let id = bootstrap.identity.member;
+    let others = bootstrap.founders.iter().filter(|member| member.id != id);
+    let mut requests = tokio::task::JoinSet::new();
+    for url in others.flat_map(|member| member.peer_urls.clone()) {
         let dialler = dialler.clone();
-        asking.spawn(async move { (identify(&dialler, &url, ASK_FOUNDER).await, url) });
+        requests
+            .spawn(async move { (identify(&dialler, &url, BOOTSTRAP_CHECK_TIMEOUT).await, url) });
     }
     let is_empty = origin == Origin::Empty;
-    while let Some(response) = asking.join_next().await {
-        let (roll, theirs, url) = match response {
-            Ok((Ok(PeerServer::Revd(roll, theirs)), url)) => (roll, theirs, url),
+    while let Some(response) = requests.join_next().await {
+        let (list, peer_origin, url) = match response {
+            Ok((Ok(PeerServer::Revd(list, peer_origin)), url)) => (list, peer_origin, url),
             // A member with data waits for its peers to be converted.
             Ok((Ok(PeerServer::Etcd), url)) if is_empty => return Err(JoinError::Etcd { url }),
             _ => continue,
         };
-        let own = roll.members.iter().find(|member| member.id == id);
+        let own = list.members.iter().find(|member| member.id == id);
         if own.is_some_and(|own| !own.client_urls.is_empty()) {
             return Err(match is_empty {
                 true => JoinError::Bootstrapped { id },
@@ -228,7 +232,7 @@ pub(crate) async fn check_first_start(
         }
         // Two empty members would form a quorum without the one that has the data.
         if is_empty && own.is_some() {
-            check_origin(&url, Some(origin), theirs)?;
+            check_origin(&url, Some(origin), peer_origin)?;
         }
     }
     Ok(())
@@ -248,31 +252,33 @@ pub(crate) fn check_origin(
     }
 }
 
-/// Asks the other members of `--initial-cluster` whether this member belongs to their cluster, and
-/// whether they are a majority of voters without it. They may be starting just now, so they are
-/// asked for half a minute.
+/// Checks that this member can recover from the peers in `--initial-cluster`: it belongs to their
+/// cluster, and the other voters form a quorum without it. The peers may still be starting, so they
+/// are retried for about 30 s.
 ///
 /// # Errors
-/// [`JoinError`] if one of the two does not hold, or nobody answers.
+/// [`JoinError`] if either condition does not hold, or no peer responds.
 pub async fn check_spare(
     config: &Config,
     identity: Identity,
     dialler: &Dialler,
 ) -> Result<(), JoinError> {
     let listed = InitialCluster::parse(&config.initial_cluster)?;
-    let is_alone = listed.iter().all(|(name, _)| name == config.name);
-    let mut tries = if is_alone { 1 } else { TRIES };
-    let roll = loop {
-        tries -= 1;
-        match ask_others(&listed, &config.name, dialler).await {
-            Err(JoinError::Unreachable(_)) if tries > 0 => tokio::time::sleep(TRY_AGAIN).await,
-            answer => break answer?,
+    let is_single_member = listed.iter().all(|(name, _)| name == config.name);
+    let mut attempts_left = if is_single_member { 1 } else { ATTEMPTS_MAX };
+    let list = loop {
+        attempts_left -= 1;
+        match fetch_member_list(&listed, &config.name, dialler).await {
+            Err(JoinError::Unreachable(_)) if attempts_left > 0 => {
+                tokio::time::sleep(RETRY_INTERVAL).await
+            }
+            response => break response?,
         }
     };
     let is_own = |member: &&Member| member.id == identity.member;
-    let voters = roll.members.iter().filter(|member| !member.is_learner);
+    let voters = list.members.iter().filter(|member| !member.is_learner);
     let (all, others) = (voters.clone().count(), voters.filter(|voter| !is_own(voter)).count());
-    if roll.cluster != identity.cluster || !roll.members.iter().any(|member| is_own(&member)) {
+    if list.cluster != identity.cluster || !list.members.iter().any(|member| is_own(&member)) {
         Err(JoinError::Stranger)
     } else if 2 * others <= all {
         Err(JoinError::Needed)
@@ -281,18 +287,18 @@ pub async fn check_spare(
     }
 }
 
-/// The cluster and its members, as listed by the first other member that answers.
-async fn ask_others(
+/// Returns the member list of the first peer that responds.
+async fn fetch_member_list(
     listed: &InitialCluster,
     own_name: &str,
     dialler: &Dialler,
-) -> Result<Roll, JoinError> {
+) -> Result<MemberList, JoinError> {
     let others = listed.iter().filter(|(name, _)| *name != own_name);
     let mut failures = Vec::new();
     let mut etcd = None;
     for url in others.flat_map(|(_, urls)| urls.iter()) {
-        match identify(dialler, url.as_str(), ASK).await {
-            Ok(PeerServer::Revd(roll, _)) => return Ok(roll),
+        match identify(dialler, url.as_str(), MEMBER_LIST_TIMEOUT).await {
+            Ok(PeerServer::Revd(list, _)) => return Ok(list),
             Ok(_) => etcd = Some(JoinError::Etcd { url: url.to_string() }),
             Err(error) => failures.push(format!("{url}: {error}")),
         }
@@ -303,18 +309,18 @@ async fn ask_others(
     Err(etcd.unwrap_or_else(|| JoinError::Unreachable(failures.join("; "))))
 }
 
-/// Finds out which server has a peer URL, within a timeout.
+/// Queries a peer URL to find out whether revd or etcd serves it.
 pub(crate) async fn identify(
     dialler: &Dialler,
     url: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<PeerServer, String> {
-    let answer = tokio::time::timeout(limit, members::identify(dialler, url)).await;
-    let answer = answer.map_err(|_| format!("no answer within {limit:?}"))?;
-    answer.map_err(|error| error.to_string())
+    let response = tokio::time::timeout(timeout, members::identify(dialler, url)).await;
+    let response = response.map_err(|_| format!("no response within {timeout:?}"))?;
+    response.map_err(|error| error.to_string())
 }
 
-/// Finds the member with these peer URLs. Blocks for DNS lookups unless a member has the same text,
+/// Finds the member with these peer URLs. Blocks for DNS lookups unless the URLs match textually,
 /// so that the name of a member that is down need not resolve.
 fn position(members: &[Member], urls: &Urls) -> Result<Option<usize>, ResolveError> {
     let parse = |member: &Member| Urls::parse(&member.peer_urls.join(",")).unwrap_or_default();

@@ -1,10 +1,10 @@
-//! What happens before the member runs: find out its identity, and check that the data directory
-//! belongs to it.
+//! Cluster bootstrap: prepares the data directory and determines a new member's identity.
 //!
 //! This module does not interpret the member's files. It locks the directory, arranges the files in
-//! it, and passes it on with the identity for a *new* member. A founder of a cluster computes the
-//! identity from the flags; a member that joins a cluster gets it from the other members. A member
-//! that has run before keeps the identity in its vote file, whatever the flags say.
+//! it, and provides the identity for a *new* member. An initial member computes its identity from
+//! the configuration; a joining member gets it from its peers. A member that has run before uses
+//! the identity stored in its vote file (the file with Raft's term and vote), whatever the
+//! configuration says.
 
 mod directory;
 mod discovery;
@@ -22,29 +22,32 @@ pub(crate) use join::{check_first_start, check_origin, identify};
 pub(crate) use layout::{Contents, Layout};
 pub(crate) use names::{with_listed_urls, with_listed_urls_blocking};
 
-use revd_member::Birth;
+use revd_member::Bootstrap;
 use revd_replica::{Identity, Member};
 
 use crate::config::{ClusterError, Config, InitialCluster, Urls};
 
-/// Reads the initial cluster and computes the ids of its members. Only for a new member of a new
-/// cluster: after the first start these flags have no meaning.
+/// The file in the member's directory to which a live migration downloads the source's snapshot.
+pub(crate) const SOURCE_SNAPSHOT: &str = "source.snapshot";
+
+/// Parses the initial cluster and computes the cluster id and the member ids. Only for the first
+/// start of an initial member: afterwards these settings are ignored.
 ///
 /// # Errors
-/// [`ClusterError`] if the settings describe no cluster that can start.
-pub fn found(config: &Config) -> Result<Birth, ClusterError> {
+/// [`ClusterError`] if the initial cluster is invalid.
+pub fn found(config: &Config) -> Result<Bootstrap, ClusterError> {
     let cluster = InitialCluster::parse(&config.initial_cluster)?;
     let own_urls = cluster.own_urls(config)?;
     let id = |urls: &Urls| member_id(urls, &config.initial_cluster_token);
-    let founder = |(_, urls): (_, &Urls)| Member {
+    let member = |(_, urls): (_, &Urls)| Member {
         id: id(urls),
         peer_urls: urls.to_strings(),
         ..Member::default()
     };
-    let founders: Vec<Member> = cluster.iter().map(founder).collect();
-    let ids: Vec<u64> = founders.iter().map(|founder| founder.id).collect();
+    let founders: Vec<Member> = cluster.iter().map(member).collect();
+    let ids: Vec<u64> = founders.iter().map(|member| member.id).collect();
     let identity = Identity { cluster: cluster_id(&ids), member: id(own_urls) };
-    Ok(Birth { founders, identity, ..Birth::default() })
+    Ok(Bootstrap { founders, identity, ..Bootstrap::default() })
 }
 
 #[cfg(test)]
@@ -52,13 +55,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_settings_found_the_known_cluster() {
-        let birth = found(&Config::default()).unwrap();
+    fn default_settings_bootstrap_etcds_default_cluster() {
+        let bootstrap = found(&Config::default()).unwrap();
         let expected = Identity { cluster: 0xcdf8_1819_4e3a_8c32, member: 0x8e9e_05c5_2164_694d };
-        assert_eq!(birth.identity, expected);
-        let [founder] = &birth.founders[..] else { panic!("one member") };
+        assert_eq!(bootstrap.identity, expected);
+        let [member] = &bootstrap.founders[..] else { panic!("one member") };
         assert_eq!(
-            (founder.id, &founder.peer_urls[..]),
+            (member.id, &member.peer_urls[..]),
             (expected.member, &["http://localhost:2380".to_owned()][..])
         );
     }

@@ -1,16 +1,15 @@
-//! How users log in.
+//! Authentication settings: tokens and password hashing.
 
 /// The settings for passwords and tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthSettings {
-    /// The kind of tokens: `simple`; `jwt` with its options, such as
-    /// `jwt,sign-method=RS256,priv-key=/etc/key.pem`; or empty, if nobody is to log in with a
-    /// password.
+    /// The token provider: `simple`; `jwt` with its options, such as
+    /// `jwt,sign-method=RS256,priv-key=/etc/key.pem`; or empty, which disables password login.
     pub token: String,
-    /// How many seconds a token lives, and a simple one after each use.
+    /// The token lifetime in seconds. Each use of a simple token restarts it.
     pub token_ttl: u32,
-    /// How much work a password hash is: 4 to 31, each one twice as much as the one before. Other
-    /// numbers mean 10.
+    /// The bcrypt cost of password hashes, from 4 to 31; each step doubles the work. Other values
+    /// mean 10.
     pub bcrypt_cost: u32,
 }
 

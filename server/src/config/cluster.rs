@@ -1,14 +1,14 @@
-//! The initial cluster: the members at the first start, as `name=url,name=url`.
+//! Parses and validates `--initial-cluster`, the list of initial members: `name=url,name=url`.
 
 use super::{Config, UrlError, Urls};
 use revd_net::dns::ResolveError;
 use std::collections::BTreeMap;
 
-/// The URLs of the members of a new cluster, by the members' names.
+/// The peer URLs of a new cluster's members, by member name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster(BTreeMap<String, Urls>);
 
-/// Why the initial cluster is refused.
+/// Why the initial cluster is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterError {
@@ -45,7 +45,7 @@ pub enum ClusterError {
 }
 
 impl InitialCluster {
-    /// Reads the value of `--initial-cluster`; a repeated name adds a URL to its member.
+    /// Parses the value of `--initial-cluster`. A repeated name adds a URL to that member.
     ///
     /// # Errors
     /// An item is malformed, or two items have the same URL.
@@ -70,7 +70,7 @@ impl InitialCluster {
         let members = members
             .into_iter()
             .map(|(name, urls)| {
-                // Other flags may have no URL, but a member needs an address.
+                // Other URL lists may be empty, but a member needs an address.
                 if urls.is_empty() {
                     return Err(ClusterError::Item(name + "="));
                 }
@@ -80,16 +80,17 @@ impl InitialCluster {
         Ok(InitialCluster(members))
     }
 
-    /// All members: name and URLs, in the order of their names.
+    /// Each member's name and peer URLs, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Urls)> {
         self.0.iter().map(|(name, urls)| (name.as_str(), urls))
     }
 
-    /// The URLs of this member, after checking that it advertises the same ones.
+    /// Returns this member's listed URLs, after checking that it advertises the same ones. Blocks
+    /// for DNS lookups unless they match textually.
     ///
     /// # Errors
-    /// This member is missing, the URLs differ even after their host names have been resolved, or a
-    /// lookup has failed. Blocks for the lookups, if the URLs are not spelled alike.
+    /// This member is missing, the URLs differ even after resolving their hosts, or a lookup
+    /// failed.
     pub fn own_urls(&self, config: &Config) -> Result<&Urls, ClusterError> {
         let own = self
             .0
@@ -100,15 +101,14 @@ impl InitialCluster {
             return Ok(own);
         }
         let (cluster, flag) = ("--initial-cluster", "--initial-advertise-peer-urls");
-        missing(own, advertised, cluster, flag)?;
-        missing(advertised, own, flag, cluster)?;
+        check_all_listed(own, advertised, cluster, flag)?;
+        check_all_listed(advertised, own, flag, cluster)?;
         Ok(own)
     }
 }
 
-/// Refuses a URL of `urls` that `others` lacks. URLs are equal if their hosts have an address in
-/// common.
-fn missing(
+/// Fails if `others` lacks one of `urls`. Two hosts match if they resolve to a common address.
+fn check_all_listed(
     urls: &Urls,
     others: &Urls,
     flag: &'static str,
@@ -148,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn names_of_one_address_are_equal() {
+    fn hosts_that_resolve_to_the_same_address_match() {
         let found = check("a=http://localhost:1", "a", "http://127.0.0.1:1");
         assert_eq!(found.as_deref(), Ok("http://localhost:1"));
     }
 
     #[test]
-    fn malformed_items_are_refused() {
+    fn malformed_items_are_rejected() {
         for text in ["", "a", "=http://a:1", "a=http://a:1,"] {
             assert!(matches!(InitialCluster::parse(text), Err(ClusterError::Item(_))), "{text:?}");
         }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_without_this_member_is_refused() {
+    fn a_cluster_without_this_member_is_rejected() {
         let found = check("a=http://localhost:1", "b", "http://localhost:1");
         assert_eq!(found, Err(ClusterError::NoLocalName("b".into())));
     }

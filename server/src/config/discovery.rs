@@ -1,31 +1,32 @@
-//! How a new member finds the other members without `--initial-cluster`.
+//! Discovery settings: how a new member finds its peers without `--initial-cluster`.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use revd_member::fields::redact;
-use revd_member::tls::Settings as TlsSettings;
+use revd_net::fields::redact;
+use revd_net::tls::Settings as TlsSettings;
 
 /// How the members of a new cluster find each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Discovery {
-    /// The members meet at keys in a cluster that runs already.
+    /// v3 discovery: the members register in the key space of an existing cluster.
     Registry(Registry),
-    /// SRV records in the DNS name the members.
+    /// DNS SRV records list the members. Requires the cargo feature `srv`.
     Srv(Srv),
-    /// The members meet in a directory of a discovery service.
+    /// v2 discovery: the members register with a discovery service.
     Service(Service),
 }
 
-/// A discovery service: the new members meet in a directory of a key store that has etcd's v2 API.
+/// Settings for v2 discovery, in which new members register in a directory of a store with etcd's
+/// v2 API.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Service {
-    /// The URL of the directory, such as `http://10.0.0.9:2379/v2/keys/clusters/one`. As it is
-    /// written here, it also replaces `--initial-cluster-token`.
+    /// The URL of the directory, such as `http://10.0.0.9:2379/v2/keys/clusters/one`. Its exact
+    /// text also replaces `--initial-cluster-token`.
     pub url: String,
-    /// The HTTP proxy on the way to the service, as `host:port` with or without `http://`; none if
-    /// empty.
+    /// An HTTP proxy for reaching the service, as `host:port` with optional `http://`; empty for
+    /// none.
     pub proxy: String,
 }
 
@@ -37,53 +38,56 @@ impl fmt::Debug for Service {
     }
 }
 
-/// Which SRV records name the members.
+/// Settings for DNS SRV discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Srv {
-    /// The domain that has the records. Without a final dot, it is also looked up below the domains
-    /// in the system's search list.
+    /// The domain to query. Without a trailing dot, the system's search list is also tried.
     pub domain: String,
-    /// A part of the records' names, after the service; may be empty.
+    /// A suffix for the service name, as in `_etcd-server-<suffix>._tcp`; may be empty.
     pub suffix: String,
-    /// The name server to ask, if not the system's. The system's search list holds in either case.
+    /// The name server to query instead of the system's. The system's search list still applies.
     pub name_server: Option<SocketAddr>,
 }
 
 impl Srv {
-    /// The name of the records for `service`. It has a final dot if the domain has one.
+    /// The SRV record name for `service`. It has a trailing dot if the domain has one.
     #[must_use]
     pub fn record(&self, service: &str) -> String {
-        revd_net::srv::record(service, &self.suffix, &self.domain)
+        // `revd_net::srv::record` exists only with the feature `srv`.
+        let Self { suffix, domain, .. } = self;
+        let dash = if suffix.is_empty() { "" } else { "-" };
+        format!("_{service}{dash}{suffix}._tcp.{domain}")
     }
 }
 
-/// Where in a running cluster the new members meet.
+/// Settings for v3 discovery, in which new members register in an existing cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registry {
-    /// Addresses of the members of a cluster that runs already, `host:port` with `http://`,
-    /// `https://` or nothing before it.
+    /// The client endpoints of the existing cluster, as `host:port` with optional `http://` or
+    /// `https://`.
     pub endpoints: Vec<String>,
     /// The token that all members of one new cluster share. It also replaces
     /// `--initial-cluster-token`.
     pub token: String,
-    /// How long connecting may take.
+    /// The timeout for connecting.
     pub dial_timeout: Duration,
-    /// How long a request may take.
+    /// The timeout of each request.
     pub request_timeout: Duration,
-    /// What is shown and accepted with TLS. With `auto_tls`, any certificate is.
+    /// The client certificate and trusted CAs. With `auto_tls`, the server certificate is not
+    /// verified.
     pub tls: Box<TlsSettings>,
 }
 
-/// A user of the running cluster, if that has authentication.
+/// Credentials for the v3 discovery cluster, if it has authentication enabled.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RegistryUser {
-    /// The name.
+    /// The user name.
     pub name: String,
     /// The password.
     pub password: String,
 }
 
-/// Says who the user is, but not the password.
+/// Omits the password.
 impl fmt::Debug for RegistryUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RegistryUser").field("name", &self.name).finish_non_exhaustive()

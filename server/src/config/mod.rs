@@ -1,9 +1,13 @@
-//! The settings of a server as plain values, whether they come from flags, a file or a program.
+//! Server configuration: [`Config`] and the types of its fields.
+//!
+//! These are plain values. Parsing flags, environment variables and configuration files is left to
+//! the application.
 
 mod auth;
 mod cluster;
 mod discovery;
-mod follow;
+mod migration;
+mod origin;
 pub(crate) mod setting_names;
 mod validate;
 
@@ -13,16 +17,17 @@ use std::time::Duration;
 pub use auth::AuthSettings;
 pub use cluster::{ClusterError, InitialCluster};
 pub use discovery::{Discovery, Registry, RegistryUser, Service, Srv};
-pub use follow::{Source, SourceUser};
+pub use migration::{Source, SourceUser};
+pub(crate) use origin::{is_valid_origin, parse_origin};
 pub use revd_member::DEFAULT_QUOTA;
 pub use revd_member::auto_compaction::{AutoCompaction, CompactionMode};
-pub use revd_member::tls::{Protocol, Settings as TlsSettings};
-pub use revd_member::url::{Scheme, Url, UrlError, Urls};
+pub use revd_net::tls::{Protocol, Settings as TlsSettings};
+pub use revd_net::url::{Scheme, Url, UrlError, Urls};
 pub use setting_names::name_flags_in_errors;
 pub use validate::Invalid;
 
 use revd_member::Options;
-use revd_member::tls::Dialler;
+use revd_net::tls::Dialler;
 
 use crate::{ETCD_VERSION, limits};
 
@@ -36,7 +41,7 @@ pub enum ClusterState {
 }
 
 impl ClusterState {
-    /// The value as the flag has it.
+    /// The flag value: `new` or `existing`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -46,7 +51,10 @@ impl ClusterState {
     }
 }
 
-/// The settings of a server. [`Config::default`] has those of a start without any flag.
+/// The configuration of a server. Most fields are named after etcd's flags.
+///
+/// [`Config::default`] is the configuration of `revd` without flags, which listens on localhost.
+/// [`Config::new`] listens nowhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
@@ -54,123 +62,121 @@ pub struct Config {
     pub name: String,
     /// The directory that holds all files of this member.
     pub data_dir: PathBuf,
-    /// Where to listen for clients: addresses or Unix sockets, with TLS or without. Two URLs with
-    /// one address and different schemes share a port.
+    /// The listen URLs for clients: TCP addresses or Unix sockets, with or without TLS. Two URLs
+    /// that differ only in their scheme share a port.
     pub listen_client_urls: Urls,
-    /// Where clients reach this member; may be empty.
+    /// The client URLs to advertise to the cluster; may be empty.
     pub advertise_client_urls: Urls,
-    /// Where to listen for other members, likewise.
+    /// The listen URLs for peers, in the same forms as `listen_client_urls`.
     pub listen_peer_urls: Urls,
-    /// Where to serve HTTP without gRPC. If there are such URLs, `listen_client_urls` serve gRPC
-    /// alone.
+    /// The listen URLs for HTTP without gRPC. If any are set, `listen_client_urls` serve only gRPC.
     pub listen_client_http_urls: Urls,
-    /// Where else to serve metrics and health checks, likewise; nowhere by default.
+    /// Additional listen URLs for metrics and health checks; none by default.
     pub listen_metrics_urls: Urls,
     /// Whether other processes may listen on the same ports (`SO_REUSEPORT`).
     pub reuse_port: bool,
-    /// The host names under which HTTP requests of clients may come; all if empty or `*`.
+    /// The accepted `Host` names of clients' HTTP requests; any if empty or `*`.
     pub host_whitelist: Vec<String>,
-    /// The web sites whose scripts may read the answers to HTTP requests, such as
-    /// `https://pages.example:8443`; all if empty or `*`.
+    /// The origins that CORS allows, such as `https://pages.example:8443`; any if empty or `*`.
     pub cors: Vec<String>,
-    /// Whether the services can be called with JSON over HTTP, below `/v3/`.
+    /// Whether to serve the JSON gateway under `/v3/`.
     pub json_gateway: bool,
-    /// Where other members reach this one, at its first start.
+    /// The peer URLs to advertise to the cluster.
     pub initial_advertise_peer_urls: Urls,
     /// The members of a new cluster, as `name=url,name=url`. Read only when the data directory is
     /// empty.
     pub initial_cluster: String,
-    /// How to find the initial cluster instead. Used only when the data directory is empty.
+    /// How to discover the initial cluster instead. Used only when the data directory is empty.
     pub discovery: Option<Discovery>,
-    /// Who reads and writes the keys of [`Discovery::Registry`].
+    /// The credentials for [`Discovery::Registry`].
     pub registry_user: Option<RegistryUser>,
-    /// The cluster that this one follows until it takes its place. For a cluster without keys.
+    /// The source cluster of a live migration. This cluster must have no data of its own.
     pub follow: Option<Source>,
-    /// Whether an empty data directory starts a cluster or joins one.
+    /// Whether a member without data bootstraps a new cluster or joins an existing one.
     pub initial_cluster_state: ClusterState,
-    /// Whether this member goes on as the only one of its cluster, with the data that it has.
+    /// Whether to make this member a single-member cluster, keeping its data.
     pub force_new_cluster: bool,
-    /// Whether changes of members that put the quorum at risk are refused.
+    /// Whether to reject membership changes that put the quorum at risk.
     pub strict_reconfig_check: bool,
-    /// Most learners that the cluster may have at one time.
+    /// The maximum number of learners in the cluster.
     pub max_learners: u32,
-    /// Whether a leader promotes learners by itself once they have caught up.
+    /// Whether the leader automatically promotes learners that have caught up.
     pub promote_learners: bool,
-    /// Whether a leader hands leadership over if its disk is slower than the other members' disks.
+    /// Whether the leader transfers leadership if its disk is slower than its peers' disks.
     pub hand_over_if_slow: bool,
-    /// A part of what the ids of member and cluster are computed from.
+    /// The cluster token, which is hashed into the initial member ids and the cluster id.
     pub initial_cluster_token: String,
-    /// Largest encoded proposal, in bytes.
+    /// The maximum size of an encoded proposal, in bytes.
     pub max_request_bytes: u32,
-    /// Most operations in one branch of a transaction.
+    /// The maximum number of operations in one branch of a transaction.
     pub max_txn_ops: u32,
-    /// Time between two heartbeats of a leader, in milliseconds; above zero.
+    /// The leader's heartbeat interval in milliseconds; must be positive.
     pub heartbeat_interval: u32,
-    /// How long a follower waits for a leader before it starts an election, in milliseconds; 5
-    /// heartbeats to 50 s.
+    /// The election timeout in milliseconds: at least 5 heartbeat intervals, and at most 50 s.
     pub election_timeout: u32,
-    /// The storage quota in bytes, as given: 0 means the default, a negative number no quota. See
+    /// The storage quota in bytes: 0 means the default, and a negative number no quota. See
     /// [`Config::quota`].
     pub quota_backend_bytes: i64,
-    /// A warning is logged when applying entries, or answering a range, takes longer.
+    /// A warning is logged if applying entries or reading a range takes longer than this.
     pub warning_apply: Duration,
-    /// A warning is logged when a request of the key space takes longer.
+    /// A warning is logged if a KV request takes longer than this.
     pub warning_request: Duration,
-    /// After this long without traffic, the server pings a client; never if zero.
+    /// The idle time after which the server pings a client; zero disables keepalive pings.
     pub keepalive_interval: Duration,
-    /// How long a client may take to answer the ping. If zero, there are no pings.
+    /// How long a client may take to acknowledge a ping; zero disables keepalive pings.
     pub keepalive_timeout: Duration,
-    /// How far the pings of a client have to be apart. Three that come sooner end its connection.
+    /// The minimum interval between a client's pings. Three violations close its connection.
     pub keepalive_min_time: Duration,
-    /// Most calls that one connection may have open; 0 and [`u32::MAX`] mean no limit.
+    /// The maximum number of concurrent streams per connection; 0 and [`u32::MAX`] mean no limit.
     pub max_concurrent_streams: u32,
-    /// How many bytes of memory clients may hold, as given: 0 means half of the machine's memory, a
-    /// negative number no bound. See [`Config::client_bytes`].
+    /// The client memory budget in bytes: 0 means half of the machine's memory, and a negative
+    /// number no limit. See [`Config::client_bytes`].
     pub max_client_bytes: i64,
-    /// Which history the member compacts by itself.
+    /// The auto-compaction mode and retention.
     pub auto_compaction: AutoCompaction,
-    /// How many applied entries stay in the log for members that lag behind.
+    /// How many applied entries the Raft log retains for lagging followers.
     pub catch_up_entries: u32,
-    /// Whether the leader replicates the remaining time of its leases.
+    /// Whether the leader replicates the remaining TTLs of leases.
     pub lease_checkpoint: bool,
-    /// Whether `/metrics` shows how long calls take.
+    /// Whether `/metrics` has a latency histogram for each gRPC method.
     pub extensive_metrics: bool,
-    /// How many applied entries lead to a checkpoint of the tree at the latest; above zero.
+    /// The maximum number of applied entries between database checkpoints; must be positive.
     pub checkpoint_entries: u32,
-    /// Whether a member asks the others before it begins an election, so that one that was cut off
-    /// does not depose a leader when it comes back.
+    /// Whether to use Raft pre-vote, so that a member that returns from a partition does not depose
+    /// the leader.
     pub pre_vote: bool,
-    /// The time between two comparisons of this member's state with the other members' states; zero
-    /// means that it is never compared.
+    /// The interval of the corruption check, which compares this member's state hash with its
+    /// peers'; zero disables it.
     pub comparison_interval: Duration,
-    /// A watcher that asked for progress notifications gets one after this long without an event:
-    /// at least 100 ms; 10 minutes if zero.
+    /// The idle time after which a watcher gets a progress notification, if it requested them. At
+    /// least 100 ms; zero means 10 minutes.
     pub watch_progress_interval: Duration,
-    /// Most revisions that a compaction handles in one step, rounded up to whole pages of the
-    /// history; 0 leaves it to the member.
+    /// The maximum number of revisions per compaction step, rounded up to whole pages of the
+    /// history; 0 lets the member choose.
     pub compaction_batch: u32,
-    /// The pause between two steps of a compaction, at most a day; zero leaves it to the member.
+    /// The pause between compaction steps, at most a day; zero lets the member choose.
     pub compaction_pause: Duration,
-    /// Whether acknowledged writes may be lost when the machine fails, for the sake of speed.
+    /// Whether to skip disk syncs. This is faster, but a machine failure can lose acknowledged
+    /// writes, or all data.
     pub without_sync: bool,
-    /// Whether profiles of the process are served under `/debug/pprof`.
+    /// Whether to serve CPU profiles under `/debug/pprof`. Requires the cargo feature `pprof`.
     pub profiling: bool,
-    /// Whether clients are served etcd's v2 API, and new clusters find each other through it.
+    /// Whether to serve etcd's v2 API, which other clusters can also use for v2 discovery.
     pub enable_v2: bool,
-    /// How users log in.
+    /// Token and password settings.
     pub auth: AuthSettings,
-    /// Where the spans of calls are sent; nowhere by default.
+    /// Distributed tracing settings; `None`, the default, disables tracing.
     pub spans: Option<Spans>,
-    /// A directory of its own for the log, best on a disk of its own; by default the log is in the
-    /// data directory. Counts at the first start; the data directory remembers it.
+    /// A separate directory for the WAL, ideally on its own disk. By default the WAL is in the data
+    /// directory. It takes effect at the first start, and the data directory remembers it.
     pub wal_dir: Option<PathBuf>,
-    /// The TLS options of the ports for clients and monitoring.
+    /// TLS settings for the client and metrics ports.
     pub client_tls: TlsSettings,
-    /// The TLS options of the ports for other members, and of the connections to them.
+    /// TLS settings for the peer ports, and for connections to peers.
     pub peer_tls: TlsSettings,
-    /// The versions and cipher suites of TLS, on all ports.
+    /// TLS versions and cipher suites, for all ports.
     pub tls: Protocol,
-    /// For how many years certificates are made that the server makes itself; above zero.
+    /// The validity of self-signed certificates in years; must be positive.
     pub self_signed_cert_validity: u32,
     /// How long each step of the first start waits for DNS records that are missing or stale.
     pub dns_wait: Duration,
@@ -180,16 +186,16 @@ pub struct Config {
     pub peer_source_address: Option<std::net::IpAddr>,
 }
 
-/// How the spans of calls are exported, by OTLP over gRPC.
+/// Distributed tracing settings. Spans are exported with OTLP over gRPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spans {
     /// The collector, as `host:port`.
     pub address: String,
-    /// The name of the service that the spans belong to.
+    /// The OpenTelemetry `service.name`.
     pub service_name: String,
-    /// What tells this member from others of the service; may be empty.
+    /// The OpenTelemetry `service.instance.id`; omitted if empty.
     pub instance_id: String,
-    /// How many of a million calls are sampled, if the caller has not decided that.
+    /// Calls to sample per million. A `traceparent` header from the client takes precedence.
     pub sampling_rate: u32,
 }
 
@@ -263,12 +269,12 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The settings of a member that founds a cluster of its own and listens nowhere. The embedding
-    /// program calls the member within the process, unless it sets URLs to listen on.
+    /// The configuration of a single-member cluster without listeners. Unless the application adds
+    /// listen URLs, it calls the server through [`Server::channel`](crate::Server::channel).
     pub fn new(name: impl Into<String>, data_dir: impl Into<PathBuf>) -> Config {
         let (name, data_dir) = (name.into(), data_dir.into());
         let default = Config::default();
-        // The URL only goes into the ids of member and cluster. Nobody connects to it.
+        // The URL only determines the member and cluster ids; it is never dialled.
         let initial_cluster = format!("{name}={}", default.initial_advertise_peer_urls);
         Config {
             name,
@@ -281,8 +287,8 @@ impl Config {
         }
     }
 
-    /// The settings for the member behind the server. The server adds what dials other members with
-    /// TLS, which needs files.
+    /// The options for the server's member. They have the default dialler: the server replaces it
+    /// after it has loaded the peer TLS files.
     #[must_use]
     pub fn member_options(&self) -> Options {
         Options {
@@ -313,13 +319,13 @@ impl Config {
         }
     }
 
-    /// Bytes of storage at which growth is refused; `None` if there is no quota.
+    /// The storage quota in bytes; `None` if there is none.
     #[must_use]
     pub fn quota(&self) -> Option<u64> {
         self.member_options().quota()
     }
 
-    /// Bytes of memory that clients may hold at one time; `None` if there is no bound.
+    /// The client memory budget in bytes; `None` if there is no limit.
     #[must_use]
     pub fn client_bytes(&self) -> Option<u64> {
         match self.max_client_bytes {
@@ -328,8 +334,8 @@ impl Config {
         }
     }
 
-    /// How long a write, a linearizable read, or the calls in progress at a stop may take: 5 s plus
-    /// two election timeouts.
+    /// The timeout for writes, linearizable reads, and draining calls during graceful shutdown: 5 s
+    /// plus two election timeouts.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
         self.member_options().request_timeout()
@@ -341,7 +347,7 @@ impl Config {
         self.advertise_client_urls.to_strings()
     }
 
-    /// Heartbeats in an election timeout.
+    /// The number of heartbeat intervals in an election timeout.
     #[must_use]
     pub fn election_ticks(&self) -> u32 {
         self.election_timeout / self.heartbeat_interval.max(1)

@@ -1,18 +1,18 @@
-//! Makes errors name the fields of [`Config`](super::Config) in place of flags.
+//! Rewrites error messages to name [`Config`](super::Config) fields instead of flags.
 //!
-//! Error texts are written once, in several crates, with the flags of the `revd` binary. They are
-//! translated here, when the errors that leave this crate are displayed.
+//! Error messages are written once, in several crates, with the flags of the `revd` binary. They
+//! are translated here, when an error that leaves this crate is displayed.
 
 use std::error::Error;
 use std::iter::successors;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use revd_member::tls::Towards;
+use revd_net::tls::TlsRole;
 
 static NAMES_FLAGS: AtomicBool = AtomicBool::new(false);
 
-/// Makes the errors of starts and restores in this process name etcd's flags, such as `--wal-dir`,
-/// in place of settings, such as `Config::wal_dir`. For applications that take those flags.
+/// Makes start and restore errors in this process name etcd's flags, such as `--wal-dir`, instead
+/// of fields, such as `Config::wal_dir`. For applications that accept those flags.
 pub fn name_flags_in_errors() {
     NAMES_FLAGS.store(true, Relaxed);
 }
@@ -51,20 +51,21 @@ const OTHER_NAME: &[(&str, &str)] = &[
     ("discovery-srv", "discovery.domain"),
     ("discovery-token", "discovery.token"),
     ("discovery-user", "registry_user.name"),
+    ("enable-pprof", "profiling"),
     ("follow-password-file", "follow.user.password_file"),
     ("socket-reuse-port", "reuse_port"),
     ("tls-max-version", "tls.max_version"),
     ("tls-min-version", "tls.min_version"),
 ];
 
-const TLS_SIDES: [(Towards, &str); 4] = [
-    (Towards::Clients, "client_tls"),
-    (Towards::Members, "peer_tls"),
-    (Towards::Registry, "discovery.tls"),
-    (Towards::Source, "follow.tls"),
+const TLS_FIELDS: [(TlsRole, &str); 4] = [
+    (TlsRole::Clients, "client_tls"),
+    (TlsRole::Members, "peer_tls"),
+    (TlsRole::Registry, "discovery.tls"),
+    (TlsRole::Source, "follow.tls"),
 ];
 
-/// The options of a TLS side, as [`Towards::flag`] takes them.
+/// The TLS option names, in the form that [`TlsRole::flag`] accepts.
 const TLS_OPTIONS: &[&str] = &[
     "auto-tls",
     "cert-allowed-cn",
@@ -79,7 +80,7 @@ const TLS_OPTIONS: &[&str] = &[
     "trusted-ca-file",
 ];
 
-/// The field behind a flag, which is given with its dashes.
+/// The field for a flag, which includes its leading dashes.
 fn field(flag: &str) -> Option<String> {
     let name = flag.strip_prefix("--")?;
     if SAME_NAME.contains(&name) {
@@ -88,13 +89,13 @@ fn field(flag: &str) -> Option<String> {
     if let Some((_, field)) = OTHER_NAME.iter().find(|(other, _)| *other == name) {
         return Some((*field).to_owned());
     }
-    TLS_SIDES.iter().find_map(|(towards, side)| {
-        let option = TLS_OPTIONS.iter().find(|option| towards.flag(option) == flag)?;
-        Some(format!("{side}.{}", option.replace("cert-allowed", "allowed").replace('-', "_")))
+    TLS_FIELDS.iter().find_map(|(role, settings)| {
+        let option = TLS_OPTIONS.iter().find(|option| role.flag(option) == flag)?;
+        Some(format!("{settings}.{}", option.replace("cert-allowed", "allowed").replace('-', "_")))
     })
 }
 
-/// Replaces each known flag that begins a word. So paths and quoted values stay as they are.
+/// Replaces each known flag at the start of a word, so that paths and quoted values are unchanged.
 fn translate(text: &str) -> String {
     let word = |word: &str| {
         let rest = word.trim_start_matches(['(', '`']);
@@ -128,7 +129,7 @@ pub(crate) trait FlagError {
         translate(&text)
     }
 
-    /// The first cause that [`FlagError::text`] has not taken in.
+    /// The first cause that is not part of [`FlagError::text`].
     fn remaining_source(&self) -> Option<&(dyn Error + 'static)> {
         causes(self).nth(if NAMES_FLAGS.load(Relaxed) { 0 } else { merged_causes(self) })
     }
@@ -191,10 +192,10 @@ mod tests {
     fn the_fields_exist() {
         let config = format!("{:#?}", Config::default());
         let flags = SAME_NAME.iter().chain(OTHER_NAME.iter().map(|(flag, _)| flag));
-        let tls = TLS_OPTIONS.iter().map(|option| Towards::Members.flag(option));
+        let tls = TLS_OPTIONS.iter().map(|option| TlsRole::Members.flag(option));
         for flag in flags.map(|flag| format!("--{flag}")).chain(tls) {
             let field = field(&flag).unwrap();
-            // The default has no value for an optional setting, and so none of its fields.
+            // An optional setting is `None` by default, so its fields cannot be checked.
             for name in field.split('.') {
                 assert!(config.contains(&format!(" {name}: ")), "{field}");
                 if config.contains(&format!(" {name}: None")) {

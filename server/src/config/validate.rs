@@ -1,19 +1,17 @@
-//! The rules that all settings must keep, wherever they come from.
+//! Validation of the URL, TLS and timing settings in a [`Config`], and of the features it needs.
 
-use revd_member::fields::causes;
-use revd_member::tls::{ProtocolError, SettingsError, Towards};
+use revd_net::tls::{ProtocolError, SettingsError, TlsRole};
 
-use super::{Config, Url, Urls};
-use crate::http::access;
+use super::{Config, Discovery, Url, Urls};
 
-/// The setting with the URLs to listen on for other members.
+/// The flag with the listen URLs for peers.
 const PEER_URLS: &str = "listen-peer-urls";
 
-/// The longest election timeout in milliseconds, as in etcd. Without a leader, a cluster stands
-/// still for this long.
-const LONGEST_ELECTION: u32 = 50_000;
+/// The maximum election timeout, as in etcd. A cluster that loses its leader is unavailable for
+/// that long.
+const ELECTION_TIMEOUT_MS_MAX: u32 = 50_000;
 
-/// Why a server cannot start with its settings. The texts name the settings by etcd's flags.
+/// Why a configuration is invalid. The messages refer to settings by etcd's flag names.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Invalid {
@@ -39,10 +37,10 @@ pub enum Invalid {
     /// The election timeout is longer than 50 s.
     #[error("--election-timeout[{0}ms] is too long, and should be set less than 50000ms")]
     ElectionTooLong(u32),
-    /// A URL to listen on has a host name instead of an IP address.
+    /// A listen URL has a host name instead of an IP address.
     #[error("expected IP in URL for binding ({0})")]
     ListenName(Url),
-    /// A URL to listen on asks for TLS, and there is no certificate.
+    /// A listen URL requires TLS, but no certificate is configured.
     #[error(
         "--{name} {url} needs a certificate: set {} and {}, or {}",
         side.flag("cert-file"), side.flag("key-file"), side.flag("auto-tls")
@@ -52,27 +50,27 @@ pub enum Invalid {
         name: &'static str,
         /// The URL.
         url: Url,
-        /// The side whose settings lack the certificate.
-        side: Towards,
+        /// Whether the client or the peer settings lack the certificate.
+        side: TlsRole,
     },
-    /// The options of one side contradict each other.
+    /// The client or the peer TLS settings are inconsistent.
     #[error(transparent)]
     Tls(#[from] SettingsError),
-    /// The versions or cipher suites of TLS cannot be used.
+    /// The TLS versions or cipher suites are invalid.
     #[error(transparent)]
     Protocol(#[from] ProtocolError),
-    /// Self-made certificates would end at once.
+    /// The validity of self-signed certificates is zero.
     #[error("--self-signed-cert-validity is invalid, it should be greater than 0")]
     Validity,
-    /// A URL is to serve gRPC alone and HTTP alone.
+    /// The same URL is configured as both a gRPC-only and an HTTP-only listener.
     #[error(
         "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {0}"
     )]
     Shared(Url),
-    /// An item of the list of web sites is no web site.
-    #[error("--cors {0:?} must be \"*\" or a web site, such as \"https://pages.example:8443\"")]
+    /// An item of `--cors` is neither `*` nor a web origin.
+    #[error("--cors {0:?} must be \"*\" or an origin, such as \"https://pages.example:8443\"")]
     Site(String),
-    /// An advertised URL has no host, so others cannot use it.
+    /// An advertised URL has no host, so clients or peers cannot connect to it.
     #[error("--{name} '{url}' must be \"host:port\"")]
     AdvertisedHost {
         /// The setting.
@@ -80,52 +78,59 @@ pub enum Invalid {
         /// The URL.
         url: Url,
     },
-    /// The tokens of users cannot be issued and checked as the settings say.
+    /// The auth token settings, or the keys that they name, are invalid.
     #[error("{0}")]
     Tokens(String),
+    /// A setting needs a cargo feature that this build lacks.
+    #[error(
+        "--{name} needs the cargo feature `{feature}` of revd-server, which this build lacks; \
+         enable the feature, or remove the setting"
+    )]
+    MissingFeature {
+        /// The setting.
+        name: &'static str,
+        /// The cargo feature.
+        feature: &'static str,
+    },
 }
 
 impl Config {
-    /// Checks all rules. This looks at the settings and the keys that they name, not at other
-    /// files, ports or name servers.
-    ///
-    /// # Errors
-    /// [`Invalid`], for the first rule that is broken.
-    pub fn validate(&self) -> Result<(), Invalid> {
-        self.check_urls()?;
-        if let Some(item) = self.cors.iter().find(|item| !access::is_site(item)) {
-            return Err(Invalid::Site(item.clone()));
+    /// Checks that this build has the cargo features that the settings need.
+    pub(crate) fn check_features(&self) -> Result<(), Invalid> {
+        if self.profiling && !cfg!(feature = "pprof") {
+            return Err(Invalid::MissingFeature { name: "enable-pprof", feature: "pprof" });
         }
-        crate::auth::check(&self.auth).map_err(|error| Invalid::Tokens(causes(&error)))?;
-        self.check_tls()?;
-        self.check_timing()
+        if matches!(self.discovery, Some(Discovery::Srv(_))) && !cfg!(feature = "srv") {
+            return Err(Invalid::MissingFeature { name: "discovery-srv", feature: "srv" });
+        }
+        Ok(())
     }
 
-    /// Checks the options for TLS, without their files.
+    /// Checks the TLS settings, without reading any file.
     ///
     /// # Errors
     /// [`Invalid`].
     pub fn check_tls(&self) -> Result<(), Invalid> {
         self.tls.check()?;
-        for (towards, settings) in
-            [(Towards::Clients, &self.client_tls), (Towards::Members, &self.peer_tls)]
+        for (role, settings) in
+            [(TlsRole::Clients, &self.client_tls), (TlsRole::Members, &self.peer_tls)]
         {
-            settings.check(towards)?;
+            settings.check(role)?;
             if settings.auto_tls && self.self_signed_cert_validity == 0 {
                 return Err(Invalid::Validity);
             }
-            let is_its = |name: &str| (name == PEER_URLS) == (towards == Towards::Members);
-            for (name, urls) in self.listen_urls().into_iter().filter(|(name, _)| is_its(name)) {
+            let has_role = |name: &str| (name == PEER_URLS) == (role == TlsRole::Members);
+            for (name, urls) in self.listen_urls().into_iter().filter(|(name, _)| has_role(name)) {
                 let secure = urls.iter().find(|url| url.is_secure());
                 if let (Some(url), false) = (secure, settings.has_certificate()) {
-                    return Err(Invalid::NoCertificate { name, url: url.clone(), side: towards });
+                    return Err(Invalid::NoCertificate { name, url: url.clone(), side: role });
                 }
             }
         }
         Ok(())
     }
 
-    /// The URLs to listen on, with the names of their settings.
+    /// All lists of listen URLs, each with its flag name.
     pub(crate) const fn listen_urls(&self) -> [(&'static str, &Urls); 4] {
         [
             (PEER_URLS, &self.listen_peer_urls),
@@ -135,7 +140,7 @@ impl Config {
         ]
     }
 
-    /// Checks the URLs to listen on and the advertised URLs.
+    /// Checks the listen URLs and the advertised URLs.
     ///
     /// # Errors
     /// [`Invalid`].
@@ -177,7 +182,7 @@ impl Config {
         if heartbeat.saturating_mul(5) > election {
             return Err(Invalid::ElectionTooShort { election, heartbeat });
         }
-        if election > LONGEST_ELECTION {
+        if election > ELECTION_TIMEOUT_MS_MAX {
             return Err(Invalid::ElectionTooLong(election));
         }
         Ok(())
@@ -188,7 +193,7 @@ impl Config {
 mod tests {
     use super::*;
 
-    fn refused(change: impl FnOnce(&mut Config)) -> String {
+    fn validation_error(change: impl FnOnce(&mut Config)) -> String {
         let mut config = Config::default();
         assert_eq!(config.validate(), Ok(()));
         change(&mut config);
@@ -196,12 +201,15 @@ mod tests {
     }
 
     #[test]
-    fn each_list_of_urls_to_listen_on_is_checked() {
+    fn every_list_of_listen_urls_is_checked() {
         let urls = |text: &str| Urls::parse(text).unwrap();
-        let why = refused(|config| config.listen_client_http_urls = urls("http://a.example:1"));
+        let why =
+            validation_error(|config| config.listen_client_http_urls = urls("http://a.example:1"));
         assert!(why.starts_with("expected IP in URL"), "{why}");
-        // The default address for clients under another name.
-        let why = refused(|config| config.listen_client_http_urls = urls("http://127.0.0.1:2379"));
+        // The same address as the default client URL, `http://localhost:2379`.
+        let why = validation_error(|config| {
+            config.listen_client_http_urls = urls("http://127.0.0.1:2379")
+        });
         assert!(why.ends_with("on the same url http://127.0.0.1:2379"), "{why}");
         let mut config = Config { listen_client_urls: urls("unix://a"), ..Config::default() };
         config.listen_client_http_urls = urls("unix://b");
@@ -211,16 +219,17 @@ mod tests {
     #[test]
     fn a_url_with_tls_needs_a_certificate() {
         let urls = |text: &str| Urls::parse(text).unwrap();
-        let why = refused(|config| config.listen_metrics_urls = urls("unixs://127.0.0.1:8002"));
+        let why =
+            validation_error(|config| config.listen_metrics_urls = urls("unixs://127.0.0.1:8002"));
         let expected = "--listen-metrics-urls unixs://127.0.0.1:8002 needs a certificate: set \
                         --cert-file and --key-file, or --auto-tls";
         assert_eq!(why, expected);
-        let why = refused(|config| {
+        let why = validation_error(|config| {
             config.client_tls.auto_tls = true;
             config.listen_peer_urls = urls("https://127.0.0.1:1");
         });
         assert!(why.ends_with("or --peer-auto-tls"), "{why}");
-        let why = refused(|config| {
+        let why = validation_error(|config| {
             config.peer_tls.auto_tls = true;
             config.self_signed_cert_validity = 0;
         });
@@ -228,8 +237,26 @@ mod tests {
     }
 
     #[test]
-    fn a_site_that_is_none_is_named() {
-        let why = refused(|config| config.cors = vec!["*".to_owned(), "a.example".to_owned()]);
+    fn a_setting_is_rejected_exactly_if_its_feature_is_disabled() {
+        let srv =
+            crate::config::Srv { domain: "a".into(), suffix: String::new(), name_server: None };
+        let with_srv = Config { discovery: Some(Discovery::Srv(srv)), ..Config::default() };
+        let with_pprof = Config { profiling: true, ..Config::default() };
+        for (config, feature, is_enabled) in [
+            (with_srv, "feature `srv`", cfg!(feature = "srv")),
+            (with_pprof, "feature `pprof`", cfg!(feature = "pprof")),
+        ] {
+            match config.validate() {
+                Ok(()) => assert!(is_enabled, "{feature}"),
+                Err(error) => assert!(!is_enabled && error.to_string().contains(feature)),
+            }
+        }
+    }
+
+    #[test]
+    fn an_invalid_cors_origin_is_reported() {
+        let why =
+            validation_error(|config| config.cors = vec!["*".to_owned(), "a.example".to_owned()]);
         assert!(why.starts_with("--cors \"a.example\" must be"), "{why}");
     }
 }

@@ -1,11 +1,11 @@
 //! Entry points for the fuzz target of the JSON mapping.
 
 use super::read;
-use super::requests::Values;
-use super::schema::{MessageId, SCHEMA};
+use super::requests::JsonSplitter;
 use super::write::Writer;
+use crate::grpc::schema::{MessageId, SCHEMA};
 
-/// The type of a request or response of the gateway.
+/// The protobuf type of a gateway request or response.
 #[derive(Clone, Copy, Debug)]
 pub struct MessageType(MessageId);
 
@@ -13,7 +13,12 @@ impl MessageType {
     /// The request and response types of all methods.
     #[must_use]
     pub fn all() -> Vec<Self> {
-        SCHEMA.methods.iter().flat_map(|method| [method.request, method.answer]).map(Self).collect()
+        SCHEMA
+            .methods
+            .iter()
+            .flat_map(|method| [method.request, method.response])
+            .map(Self)
+            .collect()
     }
 
     /// The full protobuf name.
@@ -42,7 +47,7 @@ impl MessageType {
 /// The JSON values of a request stream that arrives `step` bytes at a time.
 #[must_use]
 pub fn json_values(stream: &[u8], step: usize) -> Vec<Vec<u8>> {
-    let (mut values, mut found) = (Values::default(), Vec::new());
+    let (mut values, mut found) = (JsonSplitter::default(), Vec::new());
     for piece in stream.chunks(step) {
         values.add(piece);
         found.extend(std::iter::from_fn(|| values.next()));

@@ -1,123 +1,135 @@
-//! The JSON gateway: the services as JSON over HTTP, below `/v3/`.
+//! The JSON gateway: serves the gRPC services as JSON over HTTP under `/v3/`, like etcd's
+//! grpc-gateway.
 //!
 //! ```text
-//! path ──► method          JSON ──► message ──► a service ──► message ──► JSON
-//!      schema                  read      LocalCall        stream     write
+//! JSON ──► protobuf ──► service ──► protobuf ──► JSON
+//!      read       LocalCall                 write
 //! ```
 //!
-//! - `schema`, `descriptor`: paths and types of messages, from the .proto files. No service has a
-//!   line of code here;
-//! - `read`, `write`: between JSON and the bytes of messages;
-//! - `requests`: the JSON values of a request that is a stream;
-//! - `answers`: answers and refusals as HTTP has them;
-//! - `websocket`: the same for browsers, over a websocket.
+//! Paths and message types come from the .proto files, through `grpc::schema`, so the gateway has
+//! no per-service code.
 //!
-//! A call goes the way of all calls: the same limits, counters, deadlines, tokens and permissions
-//! hold. But no certificate tells who asks.
+//! - `read`, `write`: transcoding between JSON and encoded protobuf;
+//! - `requests`: splits a streaming request body into JSON values;
+//! - `responses`: HTTP responses and errors;
+//! - `websocket`: the gateway over a websocket, for browsers (cargo feature `websockets`).
+//!
+//! A gateway call takes the same path as a gRPC call, with the same limits, metrics, deadlines,
+//! tokens and permissions. The one difference is that the common name of a client certificate does
+//! not authenticate a gateway caller as a user.
 
-mod answers;
-mod descriptor;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod read;
 mod requests;
-pub(crate) mod schema;
+mod responses;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "websockets")]
 mod websocket;
+#[cfg(not(feature = "websockets"))]
+mod websocket_disabled;
 mod write;
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, HeaderValue, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method as HttpMethod, Response};
 
-use crate::grpc::{
-    GRPC_TIMEOUT, LocalCall, Opening, PREFIX, Question as Requested, Services, Step,
-};
-use crate::http::body::{AnswerBody, BodyError, RequestBody};
-use crate::http::serve::Call as Held;
+use crate::errors;
+use crate::grpc::schema::{MessageId, Method, SCHEMA};
+use crate::grpc::{BoxedBody, GRPC_TIMEOUT, LocalCall, PREFIX, RequestHead, Services, Step};
 use crate::limits::{self, Account, Reservation};
-use crate::rpc::errors;
 use crate::status::{Code, Status};
-use requests::Requests;
-use schema::{MessageId, Method, SCHEMA};
+use crate::transport::body::{BodyError, RequestBody, ResponseBody};
+use crate::transport::shutdown::Call as ShutdownGuard;
+use requests::RequestStream;
 use write::{WriteError, Writer};
 
-pub(crate) use answers::foreign;
-pub(crate) use websocket::is_asked as is_websocket;
+pub(crate) use responses::origin_not_allowed;
 
-/// What begins the names of header fields that are for the service.
-const METADATA: &str = "grpc-metadata-";
+/// HTTP headers with this prefix are passed to the service as gRPC metadata.
+const METADATA_PREFIX: &str = "grpc-metadata-";
 
-/// So many bytes of an answer are gathered. The rest of a longer one is made while it is sent.
-const WHOLE: usize = 1 << 20;
+/// A response is buffered up to this size. The rest of a large range is streamed.
+const BUFFERED_RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// Translating JSON takes up to this many times its size: the message, and one value unescaped and
-/// decoded.
+/// Transcoding JSON needs up to this multiple of its size: for the message, and for one value both
+/// unescaped and base64-decoded.
 const TRANSLATION_COPIES: usize = 3;
 
-/// How the services are reached over HTTP.
+/// The routing table from HTTP paths to gRPC methods.
 pub(crate) struct Gateway {
-    /// By path, without what all paths begin with.
+    /// Keyed by path, without the `/v3/` prefix.
     routes: HashMap<&'static str, Route>,
 }
 
-/// The way to a method.
+/// The gRPC method for one path.
 struct Route {
     method: &'static Method,
-    /// How a call begins whose client sends no metadata.
-    opening: Opening,
+    /// The request head for a call without metadata, built once.
+    call_head: RequestHead,
 }
 
-/// What is asked.
-pub(crate) struct Question {
+/// The body of a gateway request, and the resources that the request holds.
+pub(crate) struct GatewayRequest {
     pub(crate) body: RequestBody,
-    /// Pays for the memory that the question and its answer take.
+    /// Charged for the memory of the request and its response.
     pub(crate) account: Account,
-    /// While this is held, a stop of the server waits for the answer.
-    pub(crate) held: Option<Held>,
+    /// Graceful shutdown waits for the response while this is held.
+    pub(crate) held: Option<ShutdownGuard>,
 }
 
 /// Whether a path belongs to the gateway.
-pub(crate) fn has(path: &str) -> bool {
-    inner(path).is_some()
+pub(crate) fn matches_path(path: &str) -> bool {
+    strip_api_prefix(path).is_some()
 }
 
-/// Whether the method at a path waits for other clients, without a time limit.
+/// Whether the method at a path may block indefinitely.
 pub(crate) fn is_open_ended(path: &str) -> bool {
-    matches!(inner(path), Some("watch" | "lock/lock" | "election/campaign" | "election/observe"))
+    matches!(
+        strip_api_prefix(path),
+        Some("watch" | "lock/lock" | "election/campaign" | "election/observe")
+    )
 }
 
-/// A path without its beginning. etcd 3.3 had another one, which clients still use.
-fn inner(path: &str) -> Option<&str> {
+/// Whether a request asks to upgrade to a websocket. Some clients offer other upgrades, which are
+/// ignored.
+pub(crate) fn is_websocket(head: &Parts) -> bool {
+    let protocol = head.headers.get(UPGRADE).map(HeaderValue::as_bytes);
+    protocol.is_some_and(|name| name.eq_ignore_ascii_case(b"websocket"))
+}
+
+/// Strips `/v3/` from a path, or `/v3beta/`, the prefix of etcd 3.3 that some clients still use.
+fn strip_api_prefix(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
 impl Gateway {
     pub(crate) fn new() -> Self {
         let routes = SCHEMA.methods.iter().flat_map(|method| {
-            let opening = Opening::new(&method.name, HeaderMap::new());
+            let call_head = RequestHead::new(&method.name, HeaderMap::new());
             method.paths.iter().map(move |path| {
-                let path = inner(path).expect("the .proto files have paths below /v3/");
-                (path, Route { method, opening: opening.clone() })
+                let path = strip_api_prefix(path)
+                    .expect("every path in the .proto files starts with /v3/");
+                (path, Route { method, call_head: call_head.clone() })
             })
         });
         Self { routes: routes.collect() }
     }
 
-    /// Answers a request. Without `services`, the member is still starting.
-    pub(crate) async fn answer(
+    /// Handles a request. `services` is `None` while the member is starting.
+    pub(crate) async fn handle(
         &self,
         services: Option<&Services>,
         head: &Parts,
-        question: Question,
-    ) -> Response<AnswerBody> {
-        match self.serve(services, head, question).await {
-            Ok(answer) => answer,
-            Err(status) => answers::refused(&status),
+        input: GatewayRequest,
+    ) -> Response<ResponseBody> {
+        match self.serve(services, head, input).await {
+            Ok(response) => response,
+            Err(status) => responses::error_response(&status),
         }
     }
 
@@ -125,20 +137,20 @@ impl Gateway {
         &self,
         services: Option<&Services>,
         head: &Parts,
-        question: Question,
-    ) -> Result<Response<AnswerBody>, Status> {
+        input: GatewayRequest,
+    ) -> Result<Response<ResponseBody>, Status> {
         let route = self.route(head)?;
-        let opening = route.opening(&head.headers)?;
+        let call_head = route.call_head(&head.headers)?;
         let services = services.ok_or_else(starting)?;
-        if route.method.takes_stream {
-            converse(services, route.method, &opening, question).await
+        if route.method.is_client_streaming {
+            call_with_request_stream(services, route.method, &call_head, input).await
         } else {
-            ask(services, route.method, &opening, question).await
+            call_with_one_request(services, route.method, &call_head, input).await
         }
     }
 
     fn route(&self, head: &Parts) -> Result<&Route, Status> {
-        let route = inner(head.uri.path()).and_then(|path| self.routes.get(path));
+        let route = strip_api_prefix(head.uri.path()).and_then(|path| self.routes.get(path));
         let route = route.ok_or_else(|| Status::new(Code::NotFound, "Not Found"))?;
         match head.method {
             HttpMethod::POST => Ok(route),
@@ -152,11 +164,11 @@ fn starting() -> Status {
 }
 
 impl Route {
-    /// How a call with these header fields begins.
-    fn opening(&self, headers: &HeaderMap) -> Result<Opening, Status> {
+    /// Converts HTTP headers to the head of a gRPC request.
+    fn call_head(&self, headers: &HeaderMap) -> Result<RequestHead, Status> {
         let mut metadata = HeaderMap::new();
         for (name, value) in headers {
-            let name = match name.as_str().strip_prefix(METADATA) {
+            let name = match name.as_str().strip_prefix(METADATA_PREFIX) {
                 Some(name) => HeaderName::from_bytes(name.as_bytes()).ok(),
                 None => Some(AUTHORIZATION).filter(|known| known == name),
             };
@@ -164,26 +176,26 @@ impl Route {
                 metadata.append(name, value.clone());
             }
         }
-        let opening = match metadata.is_empty() {
-            true => self.opening.clone(),
-            false => Opening::new(&self.method.name, metadata),
+        let call_head = match metadata.is_empty() {
+            true => self.call_head.clone(),
+            false => RequestHead::new(&self.method.name, metadata),
         };
-        let Some(timeout) = headers.get(GRPC_TIMEOUT) else { return Ok(opening) };
-        let opening = opening.with_timeout(Some(timeout.as_bytes()));
-        if opening.has_good_timeout() {
-            return Ok(opening);
+        let Some(timeout) = headers.get(GRPC_TIMEOUT) else { return Ok(call_head) };
+        let call_head = call_head.with_timeout(Some(timeout.as_bytes()));
+        if call_head.has_valid_timeout() {
+            return Ok(call_head);
         }
         let timeout = String::from_utf8_lossy(timeout.as_bytes());
         Err(Status::new(Code::InvalidArgument, format!("invalid grpc-timeout: {timeout}")))
     }
 }
 
-/// The longest JSON that may still be a message of the allowed size.
-fn most(services: &Services) -> usize {
-    services.receive_bytes_max().saturating_mul(limits::JSON_TIMES)
+/// The maximum size of a JSON request, derived from the maximum message size.
+fn json_bytes_max(services: &Services) -> usize {
+    services.receive_bytes_max().saturating_mul(limits::JSON_SIZE_FACTOR)
 }
 
-/// Makes a message of JSON, with what gRPC puts before it.
+/// Transcodes JSON to a length-prefixed gRPC message.
 fn framed(id: MessageId, json: &[u8], account: &Account) -> Result<Bytes, Status> {
     let mut reservation = Reservation::new(account);
     reservation.resize(TRANSLATION_COPIES * json.len()).map_err(errors::exhausted)?;
@@ -192,13 +204,14 @@ fn framed(id: MessageId, json: &[u8], account: &Account) -> Result<Bytes, Status
     let read = read::message(id, json, &mut frame);
     read.map_err(|error| Status::new(Code::InvalidArgument, error.to_string()))?;
     let length = u32::try_from(frame.len() - PREFIX);
-    let length = length.map_err(|_| Status::new(Code::ResourceExhausted, "4 GiB are too much"))?;
+    let length =
+        length.map_err(|_| Status::new(Code::ResourceExhausted, "the request exceeds 4 GiB"))?;
     frame[1..PREFIX].copy_from_slice(&length.to_be_bytes());
     Ok(frame.into())
 }
 
-/// What a client is told if the body of its request cannot be had.
-fn unread(error: BodyError) -> Status {
+/// The status for a request body that cannot be read.
+fn body_error_status(error: BodyError) -> Status {
     match error {
         BodyError::Exhausted(exhausted) => errors::exhausted(exhausted),
         BodyError::TooLong(_) => Status::new(Code::ResourceExhausted, error.to_string()),
@@ -208,62 +221,64 @@ fn unread(error: BodyError) -> Status {
     }
 }
 
-fn unwritten(error: WriteError) -> Status {
+fn write_error_status(error: WriteError) -> Status {
     match error {
         WriteError::Malformed => Status::internal(error.to_string()),
         WriteError::Exhausted(exhausted) => errors::exhausted(exhausted),
     }
 }
 
-/// Makes a call with one request.
-async fn ask(
+/// Serves a unary or server-streaming call.
+async fn call_with_one_request(
     services: &Services,
     method: &'static Method,
-    opening: &Opening,
-    question: Question,
-) -> Result<Response<AnswerBody>, Status> {
-    let Question { mut body, account, held } = question;
-    let json = body.whole(most(services), &account).await.map_err(unread)?;
+    call_head: &RequestHead,
+    input: GatewayRequest,
+) -> Result<Response<ResponseBody>, Status> {
+    let GatewayRequest { mut body, account, held } = input;
+    let json =
+        body.read_to_end(json_bytes_max(services), &account).await.map_err(body_error_status)?;
     let request = framed(method.request, &json, &account)?;
     drop(json);
-    let mut call = LocalCall::begin((services, &account), opening, request, None);
-    if method.answers_stream {
-        return Ok(answers::stream(call, method.answer, account, held).await);
+    let mut call = LocalCall::begin((services, &account), call_head, request, None);
+    if method.is_server_streaming {
+        return Ok(responses::stream(call, method.response, account, held).await);
     }
-    let (mut json, mut before) = (Writer::new(method.answer).charged_to(&account), PREFIX);
+    let (mut json, mut prefix_bytes) = (Writer::new(method.response).charged_to(&account), PREFIX);
     loop {
         match call.next().await {
             Step::Begun => {}
             Step::Message(piece) => {
                 let mut reservation = Reservation::new(&account);
                 reservation.resize(piece.len()).map_err(errors::exhausted)?;
-                json.add(&piece[std::mem::take(&mut before)..]).map_err(unwritten)?;
+                json.add(&piece[std::mem::take(&mut prefix_bytes)..])
+                    .map_err(write_error_status)?;
             }
             Step::Done => break,
             Step::Failed(failure) => return Err(failure.status),
         }
-        if call.is_long() && json.written() > WHOLE {
-            return Ok(answers::long(call, json, held));
+        if call.is_long() && json.written() > BUFFERED_RESPONSE_BYTES_MAX {
+            return Ok(responses::chunked(call, json, held));
         }
     }
-    json.end().map_err(unwritten)?;
-    // The transport pays for it from here on.
-    Ok(answers::whole(json.take().into()))
+    json.end().map_err(write_error_status)?;
+    // From here on, the transport charges for the response.
+    Ok(responses::buffered(json.take().into()))
 }
 
-/// Makes a call whose requests are a stream.
-async fn converse(
+/// Serves a bidirectional streaming call.
+async fn call_with_request_stream(
     services: &Services,
     method: &'static Method,
-    opening: &Opening,
-    question: Question,
-) -> Result<Response<AnswerBody>, Status> {
-    let Question { body, account, held } = question;
-    // It lasts as long as the client likes.
+    call_head: &RequestHead,
+    input: GatewayRequest,
+) -> Result<Response<ResponseBody>, Status> {
+    let GatewayRequest { body, account, held } = input;
+    // The client decides when the stream ends, so graceful shutdown does not wait for it.
     drop(held);
-    let mut requests = Requests::new(method.request, body, most(services), &account);
+    let mut requests = RequestStream::new(method.request, body, json_bytes_max(services), &account);
     let first = requests.next().await.transpose()?.unwrap_or_default();
-    let requests: Requested = Box::pin(requests);
-    let call = LocalCall::begin((services, &account), opening, first, Some(requests));
-    Ok(answers::stream(call, method.answer, account, None).await)
+    let requests: BoxedBody = Box::pin(requests);
+    let call = LocalCall::begin((services, &account), call_head, first, Some(requests));
+    Ok(responses::stream(call, method.response, account, None).await)
 }

@@ -1,9 +1,10 @@
-//! From JSON to the bytes of a message, without a value in between.
+//! Transcodes JSON directly to encoded protobuf, without building an intermediate value.
 //!
-//! The rules are those of Go's protojson, which etcd uses: names as in the .proto files or in camel
-//! case, whole numbers in any form, also as text; bytes in base64. What is unknown is ignored.
+//! The rules are those of Go's protojson, which etcd uses. Field names are as in the .proto files
+//! or in camel case, integers may use any JSON number syntax and may be quoted, and bytes are
+//! base64. Unknown fields and enum names are ignored.
 //!
-//! No refusal repeats a value, which may be a password.
+//! Error messages never quote a value, because it may be a password.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -16,9 +17,9 @@ use serde::de::{
 };
 use serde_json::value::RawValue;
 
-use super::schema::{Field, Kind, Message, MessageId, SCHEMA};
+use crate::grpc::schema::{Field, Kind, Message, MessageId, SCHEMA};
 
-/// Why a text is no message.
+/// Why JSON input is not a valid message.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid JSON: {0}")]
 pub(super) struct Malformed(String);
@@ -26,10 +27,10 @@ pub(super) struct Malformed(String);
 impl From<serde_json::Error> for Malformed {
     fn from(error: serde_json::Error) -> Self {
         let text = error.to_string();
-        // These words would go on with the value.
+        // serde's "invalid type" message would quote the value.
         Self(match text.starts_with("invalid type") {
             true => format!(
-                "a value is not of the type of its field at line {} column {}",
+                "wrong value type for the field at line {} column {}",
                 error.line(),
                 error.column()
             ),
@@ -38,16 +39,17 @@ impl From<serde_json::Error> for Malformed {
     }
 }
 
-/// Adds the message to `out` that the first value in the text stands for. What follows it does not
-/// matter. A text without any value is an empty message.
+/// Encodes the first JSON value in `text` and appends it to `out`. Trailing input is ignored, and
+/// blank input is an empty message.
 ///
 /// # Errors
-/// [`Malformed`]. Then what was added means nothing.
+///
+/// [`Malformed`]. The bytes appended to `out` are then meaningless.
 pub(super) fn message(id: MessageId, text: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
     if text.iter().all(|byte| b" \t\r\n".contains(byte)) {
         return Ok(());
     }
-    // It refuses values that lie deeper than 128 levels.
+    // serde_json limits the nesting depth to 128.
     let mut json = serde_json::Deserializer::from_slice(text);
     json.deserialize_map(Fields { message: SCHEMA.message(id), out })?;
     Ok(())
@@ -68,35 +70,35 @@ impl<'de> Visitor<'de> for Fields<'_> {
 
     fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<(), M::Error> {
         let Self { message, out } = self;
-        let (mut seen, mut chosen) = (0_u64, 0_u64);
-        while let Some(place) = map.next_key_seed(Name(message))? {
-            let Some(place) = place else {
+        let (mut seen, mut oneofs_set) = (0_u64, 0_u64);
+        while let Some(index) = map.next_key_seed(FieldName(message))? {
+            let Some(index) = index else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
-            let field = &message.fields[place];
-            let refuse =
+            let field = &message.fields[index];
+            let field_error =
                 |why| M::Error::custom(format!("field {:?} of {} {why}", field.name, message.name));
-            if seen & (1 << place) != 0 {
-                return Err(refuse("is there twice"));
+            if seen & (1 << index) != 0 {
+                return Err(field_error("is set twice"));
             }
-            seen |= 1 << place;
-            let is_given = map.next_value_seed(Content { field, out })?;
+            seen |= 1 << index;
+            let is_given = map.next_value_seed(FieldValue { field, out })?;
             if let Some(oneof) = field.oneof.filter(|_| is_given) {
-                if chosen & (1 << oneof) != 0 {
-                    return Err(refuse("is there beside another one in whose place it is"));
+                if oneofs_set & (1 << oneof) != 0 {
+                    return Err(field_error("conflicts with another field of the same oneof"));
                 }
-                chosen |= 1 << oneof;
+                oneofs_set |= 1 << oneof;
             }
         }
         Ok(())
     }
 }
 
-/// Reads the name of a field as its place.
-struct Name<'a>(&'a Message);
+/// Reads a field name and returns the field's index in its message.
+struct FieldName<'a>(&'a Message);
 
-impl<'de> DeserializeSeed<'de> for Name<'_> {
+impl<'de> DeserializeSeed<'de> for FieldName<'_> {
     type Value = Option<usize>;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Option<usize>, D::Error> {
@@ -104,7 +106,7 @@ impl<'de> DeserializeSeed<'de> for Name<'_> {
     }
 }
 
-impl Visitor<'_> for Name<'_> {
+impl Visitor<'_> for FieldName<'_> {
     type Value = Option<usize>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -116,13 +118,13 @@ impl Visitor<'_> for Name<'_> {
     }
 }
 
-/// Reads what a field holds. Returns whether that is anything: `null` is nothing.
-struct Content<'a> {
+/// Reads the value of a field. Returns `false` for `null`, which leaves the field unset.
+struct FieldValue<'a> {
     field: &'a Field,
     out: &'a mut Vec<u8>,
 }
 
-impl<'de> DeserializeSeed<'de> for Content<'_> {
+impl<'de> DeserializeSeed<'de> for FieldValue<'_> {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<bool, D::Error> {
@@ -142,7 +144,7 @@ impl<'de> DeserializeSeed<'de> for Content<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Content<'_> {
+impl<'de> Visitor<'de> for FieldValue<'_> {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -167,7 +169,7 @@ impl<'de> Visitor<'de> for Content<'_> {
 }
 
 /// Reads all elements of a list.
-struct Items<'a>(Content<'a>);
+struct Items<'a>(FieldValue<'a>);
 
 impl<'de> Visitor<'de> for Items<'_> {
     type Value = ();
@@ -177,24 +179,24 @@ impl<'de> Visitor<'de> for Items<'_> {
     }
 
     fn visit_seq<S: SeqAccess<'de>>(self, mut list: S) -> Result<(), S::Error> {
-        let Content { field, out } = self.0;
-        while list.next_element_seed(Item(Content { field, out }))?.is_some() {}
+        let FieldValue { field, out } = self.0;
+        while list.next_element_seed(Item(FieldValue { field, out }))?.is_some() {}
         Ok(())
     }
 }
 
 /// Reads one value, which must not be `null`.
-struct Item<'a>(Content<'a>);
+struct Item<'a>(FieldValue<'a>);
 
 impl<'de> DeserializeSeed<'de> for Item<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        let Content { field, out } = self.0;
+        let FieldValue { field, out } = self.0;
         let Kind::Message(id) = field.kind else {
             return scalar(field, <&RawValue>::deserialize(json)?.get(), out);
         };
-        put_tag(field, BYTES, out);
+        put_tag(field, WIRE_LEN, out);
         let start = out.len();
         json.deserialize_map(Fields { message: SCHEMA.message(id), out })?;
         put_length_before(start, out);
@@ -202,26 +204,27 @@ impl<'de> DeserializeSeed<'de> for Item<'_> {
     }
 }
 
-/// The wire types of protobuf.
-const NUMBER: u32 = 0;
-const BYTES: u32 = 2;
+/// Protobuf wire types.
+const WIRE_VARINT: u32 = 0;
+const WIRE_LEN: u32 = 2;
 
-/// Adds a field with the value that a JSON text stands for.
+/// Appends a scalar field whose JSON value is `text`.
 fn scalar<E: Error>(field: &Field, text: &str, out: &mut Vec<u8>) -> Result<(), E> {
     put_scalar(field, text, out)
         .map_err(|expected| E::custom(format!("field {:?} must be {expected}", field.name)))
 }
 
-/// As [`scalar`]. An error says what the value must be.
+/// Implements [`scalar`]. The error describes the expected value.
 fn put_scalar(field: &Field, text: &str, out: &mut Vec<u8>) -> Result<(), &'static str> {
     let number = match field.kind {
         Kind::Text => {
-            let text = content(text).ok_or("text")?;
+            let text = string_value(text).ok_or("a string")?;
             put_bytes(field, text.as_bytes(), out);
             return Ok(());
         }
         Kind::Bytes => {
-            let bytes = content(text).and_then(|text| decode(&text)).ok_or("text in base64")?;
+            let bytes =
+                string_value(text).and_then(|text| decode(&text)).ok_or("a base64 string")?;
             put_bytes(field, &bytes, out);
             return Ok(());
         }
@@ -230,37 +233,37 @@ fn put_scalar(field: &Field, text: &str, out: &mut Vec<u8>) -> Result<(), &'stat
             "false" => 0,
             _ => return Err("true or false"),
         },
-        Kind::Enum(id) => match content(text) {
+        Kind::Enum(id) => match string_value(text) {
             Some(name) => match SCHEMA.values(id).iter().find(|(known, _)| *known == name) {
                 Some((_, number)) => i64::from(*number) as u64,
                 None => return Ok(()),
             },
-            None => within::<i32>(whole(text)).ok_or("the name or the number of a value")?,
+            None => encode_signed::<i32>(parse_integer(text)).ok_or("an enum name or number")?,
         },
-        Kind::Int64 => within::<i64>(number(text)).ok_or("a whole number of 64 bits")?,
-        Kind::Int32 => within::<i32>(number(text)).ok_or("a whole number of 32 bits")?,
+        Kind::Int64 => encode_signed::<i64>(number(text)).ok_or("a 64-bit integer")?,
+        Kind::Int32 => encode_signed::<i32>(number(text)).ok_or("a 32-bit integer")?,
         Kind::Uint64 => {
             let number = number(text).and_then(|number| u64::try_from(number).ok());
-            number.ok_or("a whole number of 64 bits from 0 on")?
+            number.ok_or("an unsigned 64-bit integer")?
         }
         Kind::Uint32 => {
             let number = number(text).and_then(|number| u32::try_from(number).ok());
-            number.ok_or("a whole number of 32 bits from 0 on")?.into()
+            number.ok_or("an unsigned 32-bit integer")?.into()
         }
-        Kind::Message(_) => unreachable!("the caller reads messages"),
+        Kind::Message(_) => unreachable!("the caller handles fields of message type itself"),
     };
-    put_tag(field, NUMBER, out);
-    put_number(number, out);
+    put_tag(field, WIRE_VARINT, out);
+    put_varint(number, out);
     Ok(())
 }
 
-/// A number with a sign as it is encoded, if its type can hold it.
-fn within<T: TryFrom<i128> + Into<i64>>(number: Option<i128>) -> Option<u64> {
+/// The varint value of a signed integer, if it fits in `T`.
+fn encode_signed<T: TryFrom<i128> + Into<i64>>(number: Option<i128>) -> Option<u64> {
     number.and_then(|number| T::try_from(number).ok()).map(|number| number.into() as u64)
 }
 
-/// What a string holds; `None` if the text is no string.
-fn content(text: &str) -> Option<Cow<'_, str>> {
+/// Unquotes and unescapes a JSON string; `None` for any other value.
+fn string_value(text: &str) -> Option<Cow<'_, str>> {
     let inner = text.strip_prefix('"')?.strip_suffix('"')?;
     match inner.contains('\\') {
         true => serde_json::from_str::<String>(text).ok().map(Cow::Owned),
@@ -268,36 +271,36 @@ fn content(text: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-/// A number, or a string that holds one.
+/// Parses an integer, which may be quoted.
 fn number(text: &str) -> Option<i128> {
-    let Some(inner) = content(text) else { return whole(text) };
-    // Only what is a number without quotes is one within them.
+    let Some(inner) = string_value(text) else { return parse_integer(text) };
+    // The quoted text must itself be a valid JSON number.
     let is_number = serde_json::from_str::<&RawValue>(&inner).is_ok_and(|raw| raw.get() == inner);
-    if is_number { whole(&inner) } else { None }
+    if is_number { parse_integer(&inner) } else { None }
 }
 
-/// A value of JSON, if it is a whole number. That may be written with a point or an exponent.
-fn whole(text: &str) -> Option<i128> {
-    /// No number of 64 bits has more digits.
-    const DIGITS: usize = 20;
+/// Parses a JSON number with an integer value. It may have a decimal point or an exponent.
+fn parse_integer(text: &str) -> Option<i128> {
+    /// The maximum number of digits in a 64-bit integer.
+    const DIGITS_MAX: usize = 20;
     let digits = text.strip_prefix('-').unwrap_or(text);
     if !digits.starts_with(|first: char| first.is_ascii_digit()) {
         return None;
     }
-    if digits.len() <= DIGITS && digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    if digits.len() <= DIGITS_MAX && digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return text.parse().ok();
     }
     let (mantissa, exponent) = digits.split_once(['e', 'E']).unwrap_or((digits, "0"));
-    let (before, behind) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let behind = behind.trim_end_matches('0');
-    let written = format!("{before}{behind}");
+    let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let fraction = fraction.trim_end_matches('0');
+    let written = format!("{integer}{fraction}");
     let significant = written.trim_start_matches('0');
     if significant.is_empty() {
         return Some(0);
     }
-    // How many zeros follow the digits; below zero, how many of the digits must be zeros.
-    let zeros = exponent.parse::<i32>().ok()? as isize - behind.len() as isize;
-    let kept = significant.len().checked_add_signed(zeros).filter(|kept| *kept <= DIGITS)?;
+    // The number of zeros to append or, if negative, of trailing digits that must be zero.
+    let zeros = exponent.parse::<i32>().ok()? as isize - fraction.len() as isize;
+    let kept = significant.len().checked_add_signed(zeros).filter(|kept| *kept <= DIGITS_MAX)?;
     let (kept, rest) = significant.split_at(kept.min(significant.len()));
     if rest.bytes().any(|byte| byte != b'0') {
         return None;
@@ -314,18 +317,20 @@ const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpo
 }
 
 static STANDARD: GeneralPurpose = engine(&alphabet::STANDARD, DecodePaddingMode::RequireCanonical);
-static STANDARD_BARE: GeneralPurpose = engine(&alphabet::STANDARD, DecodePaddingMode::RequireNone);
-static FOR_URLS: GeneralPurpose = engine(&alphabet::URL_SAFE, DecodePaddingMode::RequireCanonical);
-static FOR_URLS_BARE: GeneralPurpose = engine(&alphabet::URL_SAFE, DecodePaddingMode::RequireNone);
+static STANDARD_NO_PAD: GeneralPurpose =
+    engine(&alphabet::STANDARD, DecodePaddingMode::RequireNone);
+static URL_SAFE: GeneralPurpose = engine(&alphabet::URL_SAFE, DecodePaddingMode::RequireCanonical);
+static URL_SAFE_NO_PAD: GeneralPurpose =
+    engine(&alphabet::URL_SAFE, DecodePaddingMode::RequireNone);
 
-/// Base64 in either alphabet, padded or not, with or without line breaks.
+/// Decodes standard or URL-safe base64, with optional padding and line breaks.
 fn decode(text: &str) -> Option<Vec<u8>> {
-    let is_for_urls = text.contains(['-', '_']);
-    let engine = match (is_for_urls, text.len().is_multiple_of(4)) {
+    let is_url_safe = text.contains(['-', '_']);
+    let engine = match (is_url_safe, text.len().is_multiple_of(4)) {
         (false, true) => &STANDARD,
-        (false, false) => &STANDARD_BARE,
-        (true, true) => &FOR_URLS,
-        (true, false) => &FOR_URLS_BARE,
+        (false, false) => &STANDARD_NO_PAD,
+        (true, true) => &URL_SAFE,
+        (true, false) => &URL_SAFE_NO_PAD,
     };
     match text.contains(['\r', '\n']) {
         true => engine.decode(text.replace(['\r', '\n'], "")).ok(),
@@ -334,23 +339,23 @@ fn decode(text: &str) -> Option<Vec<u8>> {
 }
 
 fn put_tag(field: &Field, wire: u32, out: &mut Vec<u8>) {
-    put_number(u64::from(field.number << 3 | wire), out);
+    put_varint(u64::from(field.number << 3 | wire), out);
 }
 
 pub(super) fn put_bytes(field: &Field, bytes: &[u8], out: &mut Vec<u8>) {
-    put_tag(field, BYTES, out);
-    put_number(bytes.len() as u64, out);
+    put_tag(field, WIRE_LEN, out);
+    put_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
 }
 
-fn put_number(number: u64, out: &mut Vec<u8>) {
+fn put_varint(number: u64, out: &mut Vec<u8>) {
     prost::encoding::encode_varint(number, out);
 }
 
-/// Puts the length of what begins at `start` before it.
+/// Inserts the length of `out[start..]` at `start`, as a varint.
 fn put_length_before(start: usize, out: &mut Vec<u8>) {
     let length = out.len() - start;
-    put_number(length as u64, out);
+    put_varint(length as u64, out);
     let width = out.len() - start - length;
     out[start..].rotate_right(width);
 }

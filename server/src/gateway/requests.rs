@@ -1,4 +1,5 @@
-//! The requests of a stream: values of JSON, one after the other.
+//! Splits the body of a streaming gateway call into JSON values, and transcodes each to a gRPC
+//! message.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -7,33 +8,46 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use hyper::body::{Body, Frame};
 
-use super::schema::MessageId;
-use super::{framed, unread};
+use super::{body_error_status, framed};
+use crate::errors;
 use crate::grpc::BodyError;
-use crate::http::body::RequestBody;
+use crate::grpc::schema::MessageId;
 use crate::limits::{Account, Reservation, UNCHARGED_BYTES};
-use crate::rpc::errors;
 use crate::status::{Code, Status};
+use crate::transport::body::RequestBody;
 
-/// The requests that come in a body, as messages with what gRPC puts before them.
-pub(super) struct Requests {
+/// The requests in an HTTP body, as length-prefixed gRPC messages.
+pub(super) struct RequestStream {
     id: MessageId,
     body: RequestBody,
-    values: Values,
-    /// The most bytes that a value may have.
-    most: usize,
+    values: JsonSplitter,
+    /// The maximum size of one JSON value.
+    value_bytes_max: usize,
     account: Account,
-    /// Pays for the text in `values`.
+    /// The memory reservation for the buffer in `values`.
     reservation: Reservation,
-    /// Whether something has come that is no request. What follows does not matter, but it is read:
-    /// otherwise nobody would learn that the client has gone.
-    is_over: bool,
+    /// Set after an invalid request. The rest of the body is discarded, but must still be read to
+    /// detect that the client has disconnected.
+    is_discarding: bool,
 }
 
-impl Requests {
-    pub(super) fn new(id: MessageId, body: RequestBody, most: usize, account: &Account) -> Self {
+impl RequestStream {
+    pub(super) fn new(
+        id: MessageId,
+        body: RequestBody,
+        value_bytes_max: usize,
+        account: &Account,
+    ) -> Self {
         let (account, reservation) = (account.clone(), Reservation::new(account));
-        Self { id, body, values: Values::default(), most, account, reservation, is_over: false }
+        Self {
+            id,
+            body,
+            values: JsonSplitter::default(),
+            value_bytes_max,
+            account,
+            reservation,
+            is_discarding: false,
+        }
     }
 
     /// The next request; `None` at the end of the body.
@@ -43,34 +57,36 @@ impl Requests {
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         loop {
-            if !self.is_over
+            if !self.is_discarding
                 && let Some(value) = self.values.next()
             {
                 return Poll::Ready(Some(framed(self.id, &value, &self.account)));
             }
             self.release_spare()?;
-            let piece = ready!(self.body.poll_next(cx)).transpose().map_err(unread)?;
-            let Some(piece) = piece else {
-                // A value that breaks off is refused as any other that is none.
-                let rest = self.values.take_rest().filter(|_| !self.is_over);
+            let chunk = ready!(self.body.poll_next(cx)).transpose().map_err(body_error_status)?;
+            let Some(chunk) = chunk else {
+                // A truncated value is rejected like any other invalid one.
+                let rest = self.values.take_rest().filter(|_| !self.is_discarding);
                 return Poll::Ready(rest.map(|rest| framed(self.id, &rest, &self.account)));
             };
-            if self.is_over {
+            if self.is_discarding {
                 continue;
             }
-            let grown = self.reservation.grow(&mut self.values.text, piece.len());
+            let grown = self.reservation.grow(&mut self.values.text, chunk.len());
             grown.map_err(errors::exhausted)?;
-            self.values.add(&piece);
+            self.values.add(&chunk);
             let length = self.values.length();
-            if length > self.most {
-                let text =
-                    format!("a request has more than the {} bytes that are allowed", self.most);
+            if length > self.value_bytes_max {
+                let text = format!(
+                    "a request in the stream exceeds the limit of {} bytes",
+                    self.value_bytes_max
+                );
                 return Poll::Ready(Some(Err(Status::new(Code::ResourceExhausted, text))));
             }
         }
     }
 
-    /// Gives back the memory of a long request that is done.
+    /// Releases the spare buffer capacity that a large request has left.
     fn release_spare(&mut self) -> Result<(), Status> {
         let text = &mut self.values.text;
         if text.capacity() > UNCHARGED_BYTES.max(2 * text.len()) {
@@ -80,11 +96,11 @@ impl Requests {
     }
 }
 
-impl Body for Requests {
+impl Body for RequestStream {
     type Data = Bytes;
     type Error = BodyError;
 
-    /// As etcd does, this takes whatever is no request for the end, without a word.
+    /// As in etcd, an invalid request silently ends the request stream.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -92,7 +108,7 @@ impl Body for Requests {
         loop {
             return Poll::Ready(match ready!(self.poll_next(cx)) {
                 Some(Err(status)) if status.code() == Code::InvalidArgument => {
-                    self.is_over = true;
+                    self.is_discarding = true;
                     continue;
                 }
                 request => request.map(|request| request.map(Frame::data).map_err(Into::into)),
@@ -101,33 +117,33 @@ impl Body for Requests {
     }
 }
 
-/// Cuts a text into its values, which have to be objects. Other values come out as well, in pieces,
-/// none of which is an object.
+/// Splits a byte stream into JSON objects. Other top-level input is returned too, possibly in
+/// fragments, which then fail to parse as objects.
 #[derive(Debug, Default)]
-pub(super) struct Values {
+pub(super) struct JsonSplitter {
     text: Vec<u8>,
-    /// Where the next value begins, how much of it was looked at, and what was found there.
+    /// The start of the current value, the scan position, and the parser state at that position.
     start: usize,
-    seen: usize,
+    scanned: usize,
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
-impl Values {
-    pub(super) fn add(&mut self, piece: &[u8]) {
-        self.text.extend_from_slice(piece);
+impl JsonSplitter {
+    pub(super) fn add(&mut self, chunk: &[u8]) {
+        self.text.extend_from_slice(chunk);
     }
 
-    /// How many bytes wait for the end of their value.
+    /// The number of buffered bytes.
     fn length(&self) -> usize {
         self.text.len()
     }
 
-    /// The next value, once all of it is there.
+    /// Returns the next value, if it is complete.
     pub(super) fn next(&mut self) -> Option<Vec<u8>> {
-        while let Some(byte) = self.text.get(self.seen) {
-            self.seen += 1;
+        while let Some(byte) = self.text.get(self.scanned) {
+            self.scanned += 1;
             match byte {
                 _ if self.is_escaped => self.is_escaped = false,
                 b'\\' if self.is_in_string => self.is_escaped = true,
@@ -137,25 +153,25 @@ impl Values {
                 b'}' | b']' => self.depth = self.depth.saturating_sub(1),
                 b' ' | b'\t' | b'\r' | b'\n' => {
                     if self.depth == 0 {
-                        self.start = self.seen;
+                        self.start = self.scanned;
                     }
                     continue;
                 }
                 _ => {}
             }
             if self.depth == 0 && !self.is_in_string {
-                let value = self.text[self.start..self.seen].to_vec();
-                self.start = self.seen;
+                let value = self.text[self.start..self.scanned].to_vec();
+                self.start = self.scanned;
                 return Some(value);
             }
         }
         self.text.drain(..self.start);
-        self.seen -= self.start;
+        self.scanned -= self.start;
         self.start = 0;
         None
     }
 
-    /// What has no end, if there is anything.
+    /// Takes the incomplete value at the end of the input, if there is one.
     pub(super) fn take_rest(&mut self) -> Option<Vec<u8>> {
         Some(std::mem::take(self).text).filter(|text| !text.is_empty())
     }
@@ -166,13 +182,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_cut_into_its_objects_wherever_it_is_torn() {
+    fn objects_are_found_at_any_chunk_boundary() {
         let text = r#" {"a":"}\"{"}{"b":[{}]}
             {} "#;
         for step in 1..=text.len() {
-            let (mut values, mut found) = (Values::default(), Vec::new());
-            for piece in text.as_bytes().chunks(step) {
-                values.add(piece);
+            let (mut values, mut found) = (JsonSplitter::default(), Vec::new());
+            for chunk in text.as_bytes().chunks(step) {
+                values.add(chunk);
                 found.extend(std::iter::from_fn(|| values.next()));
             }
             let expected = [r#"{"a":"}\"{"}"#, r#"{"b":[{}]}"#, "{}"].map(str::as_bytes);
@@ -182,8 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_is_no_whole_value() {
-        let mut values = Values::default();
+    fn bare_literals_are_split_into_invalid_fragments() {
+        let mut values = JsonSplitter::default();
         values.add(b"null");
         assert_eq!(values.next().as_deref(), Some(&b"n"[..]));
         values.add(b"{\"a\":");

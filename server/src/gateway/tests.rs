@@ -1,12 +1,13 @@
-//! Between JSON and messages, with the rules of etcd's gateway and with random messages.
+//! Tests for JSON transcoding: the rules of etcd's gateway, and round trips of random messages.
 
 use prost::Message as _;
 use revd_api::etcdserverpb as pb;
 use serde_json::Value;
 
-use super::schema::{Field, Kind, MessageId, SCHEMA};
+use super::read;
 use super::write::Writer;
-use super::{read, schema};
+use crate::grpc::schema;
+use crate::grpc::schema::{Field, Kind, MessageId, SCHEMA};
 
 fn id(name: &str) -> MessageId {
     let named = |id: &MessageId| SCHEMA.message(*id).name == format!("etcdserverpb.{name}");
@@ -40,7 +41,7 @@ fn rule_21_1_names_are_those_of_the_proto_files_or_in_camel_case() {
 }
 
 #[test]
-fn rule_21_2_whole_numbers_have_many_forms() {
+fn rule_21_2_integers_have_many_forms() {
     for (text, number) in [
         ("5", 5),
         ("-5", -5),
@@ -69,8 +70,8 @@ fn rule_21_2_whole_numbers_have_many_forms() {
         r#""{\"é.é\":1}""#,
     ]);
     for text in wrong {
-        let refused = lease(&format!("{{\"TTL\":{text}}}")).unwrap_err();
-        assert!(refused.contains("field \"TTL\" must be a whole number"), "{text}: {refused}");
+        let error = lease(&format!("{{\"TTL\":{text}}}")).unwrap_err();
+        assert!(error.contains("field \"TTL\" must be a 64-bit integer"), "{text}: {error}");
     }
     let member = |text: &str| read("MemberRemoveRequest", &format!("{{\"ID\":{text}}}"));
     let id = |text| pb::MemberRemoveRequest::decode(&*member(text).unwrap()).unwrap().id;
@@ -93,13 +94,13 @@ fn rule_21_3_bytes_are_base64_in_either_alphabet() {
         assert_eq!(range(&format!("{{\"key\":\"{text}\"}}")).unwrap().key, bytes, "{text}");
     }
     for text in [r#""a""#, r#""Y===""#, r#""YQ=""#, r#""+_8=""#, r#""Y Q==""#, "5", "true", "[]"] {
-        let refused = range(&format!("{{\"key\":{text}}}")).unwrap_err();
-        assert!(refused.contains("field \"key\" must be text in base64"), "{text}: {refused}");
+        let error = range(&format!("{{\"key\":{text}}}")).unwrap_err();
+        assert!(error.contains("field \"key\" must be a base64 string"), "{text}: {error}");
     }
 }
 
 #[test]
-fn rule_21_4_and_21_5_enums_and_switches() {
+fn rule_21_4_and_21_5_enums_and_booleans() {
     let order = |text: &str| range(&format!("{{\"sort_order\":{text}}}")).map(|r| r.sort_order);
     for (text, number) in
         [("\"DESCEND\"", 2), ("\"descend\"", 0), ("\"2\"", 0), ("2", 2), ("77", 77)]
@@ -117,7 +118,7 @@ fn rule_21_4_and_21_5_enums_and_switches() {
 }
 
 #[test]
-fn rule_21_6_to_21_8_what_is_missing_double_or_too_much() {
+fn rule_21_6_to_21_8_missing_duplicate_and_trailing_input() {
     let nothing = r#"{"key":null,"limit":null,"serializable":null,"sort_order":null}"#;
     assert_eq!(range(nothing), Ok(pb::RangeRequest::default()));
     assert_eq!(range(" \n"), Ok(pb::RangeRequest::default()));
@@ -137,7 +138,7 @@ fn rule_21_6_to_21_8_what_is_missing_double_or_too_much() {
     }
     let compare = |json| read("Compare", json);
     assert!(compare(r#"{"version":1,"value":null}"#).is_ok());
-    assert!(compare(r#"{"version":1,"value":""}"#).unwrap_err().contains("beside another"));
+    assert!(compare(r#"{"version":1,"value":""}"#).unwrap_err().contains("same oneof"));
     assert!(read("TxnRequest", r#"{"compare":null,"success":[]}"#).is_ok());
     assert!(read("TxnRequest", r#"{"compare":[null]}"#).is_err());
     assert!(read("TxnRequest", r#"{"compare":{}}"#).is_err());
@@ -145,9 +146,10 @@ fn rule_21_6_to_21_8_what_is_missing_double_or_too_much() {
 
 #[test]
 fn cve_2024_24786_invalid_json_ends_and_depth_is_bounded() {
-    for begun in ["{\"a\":", "{\"a\":[", "{\"a\":{\"b\":", "{\"a\"", "{\"key\":\"", "{\"key\":\"\\"]
+    for truncated in
+        ["{\"a\":", "{\"a\":[", "{\"a\":{\"b\":", "{\"a\"", "{\"key\":\"", "{\"key\":\"\\"]
     {
-        assert!(range(begun).is_err(), "{begun}");
+        assert!(range(truncated).is_err(), "{truncated}");
     }
     let nested = |times: usize| {
         let (begin, end) = (r#"{"success":[{"request_txn":"#.repeat(times), "}]}".repeat(times));
@@ -160,7 +162,7 @@ fn cve_2024_24786_invalid_json_ends_and_depth_is_bounded() {
 }
 
 #[test]
-fn a_refusal_repeats_no_password() {
+fn errors_never_quote_a_password() {
     for json in [
         r#"{"password":12345678}"#,
         r#"{"options":"12345678"}"#,
@@ -168,13 +170,13 @@ fn a_refusal_repeats_no_password() {
         r#"{"password":{"12345678":1}}"#,
         r#""12345678""#,
     ] {
-        let refused = read("AuthUserAddRequest", json).unwrap_err();
-        assert!(!refused.contains("12345678"), "{refused}");
+        let error = read("AuthUserAddRequest", json).unwrap_err();
+        assert!(!error.contains("12345678"), "{error}");
     }
 }
 
 #[test]
-fn rule_21_9_answers_have_the_names_of_the_proto_files_and_no_zeros() {
+fn rule_21_9_responses_use_proto_names_and_omit_defaults() {
     let write = |name: &str, message: Vec<u8>| {
         let mut json = Writer::new(id(name));
         json.add(&message).unwrap();
@@ -206,7 +208,7 @@ fn rule_21_9_answers_have_the_names_of_the_proto_files_and_no_zeros() {
 }
 
 #[test]
-fn a_long_answer_may_come_in_pieces_and_in_any_order() {
+fn a_large_response_may_arrive_in_chunks_and_in_any_field_order() {
     let kv =
         |key: &'static str| revd_api::mvccpb::KeyValue { key: key.into(), ..Default::default() };
     let part = |keys: &[&'static str], count| {
@@ -216,8 +218,8 @@ fn a_long_answer_may_come_in_pieces_and_in_any_order() {
     };
     let mut json = Writer::new(id("RangeResponse"));
     let mut text = Vec::new();
-    for piece in [part(&[], 3), part(&["a", "b"], 0), Vec::new(), part(&["c"], 0)] {
-        json.add(&piece).unwrap();
+    for chunk in [part(&[], 3), part(&["a", "b"], 0), Vec::new(), part(&["c"], 0)] {
+        json.add(&chunk).unwrap();
         text.extend(json.take());
     }
     json.end().unwrap();
@@ -241,10 +243,10 @@ fn a_response_that_ends_inside_a_nested_message_is_an_error() {
     }
 }
 
-/// Draws numbers, always the same ones for a seed (splitmix64).
-struct Dice(u64);
+/// A seeded random number generator (splitmix64).
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -257,7 +259,7 @@ impl Dice {
         (self.next() % limit as u64) as usize
     }
 
-    /// A message as `read` writes it: fields in their order, and no zeros.
+    /// A random message in the encoding that `read` produces: fields in order, no default values.
     fn message(&mut self, id: MessageId, depth: usize) -> Vec<u8> {
         let (mut out, mut chosen) = (Vec::new(), None);
         for field in &SCHEMA.message(id).fields {
@@ -303,7 +305,7 @@ impl Dice {
 #[test]
 fn random_messages_of_every_type_go_to_json_and_back_unchanged() {
     for (seed, id) in (0..20).flat_map(|seed| SCHEMA.all().map(move |id| (seed, id))) {
-        let message = Dice(seed).message(id, 4);
+        let message = Rng(seed).message(id, 4);
         let mut json = Writer::new(id);
         json.add(&message).unwrap();
         json.end().unwrap();
@@ -321,19 +323,19 @@ fn random_messages_of_every_type_go_to_json_and_back_unchanged() {
 fn mutated_json_and_arbitrary_bytes_never_panic() {
     let all: Vec<_> = SCHEMA.all().collect();
     for seed in 0..20_000 {
-        let mut dice = Dice(seed);
-        let id = all[dice.below(all.len())];
-        let mut message = dice.message(id, 2);
+        let mut rng = Rng(seed);
+        let id = all[rng.below(all.len())];
+        let mut message = rng.message(id, 2);
         let mut json = Writer::new(id);
         json.add(&message).unwrap();
         json.end().unwrap();
         let mut json = json.take();
-        for _ in 0..=dice.below(4) {
+        for _ in 0..=rng.below(4) {
             for text in [&mut json, &mut message] {
-                let at = dice.below(text.len() + 1);
+                let at = rng.below(text.len() + 1);
                 let byte =
-                    *b"\"\\{}[]:,0-.eE\xff\0".get(dice.below(20)).unwrap_or(&(dice.next() as u8));
-                match dice.below(3) {
+                    *b"\"\\{}[]:,0-.eE\xff\0".get(rng.below(20)).unwrap_or(&(rng.next() as u8));
+                match rng.below(3) {
                     0 => text.insert(at, byte),
                     1 if at < text.len() => text[at] = byte,
                     _ => text.truncate(at),
@@ -344,7 +346,7 @@ fn mutated_json_and_arbitrary_bytes_never_panic() {
         if read::message(id, &json, &mut out).is_ok() {
             Writer::new(id).add(&out).expect("what was read can be written");
         }
-        // It may be refused, and must not panic.
+        // This may fail, but must not panic.
         let _ = Writer::new(id).add(&message);
     }
 }

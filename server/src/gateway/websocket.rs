@@ -1,8 +1,8 @@
-//! The gateway over a websocket, for pages in browsers: each message of the client is a request,
-//! each message of the server one JSON object.
+//! The JSON gateway over a websocket, for browsers. Each client message is one request, and each
+//! server message is one JSON object.
 //!
-//! A browser sends no header fields of a page's choice. So the token comes as a sub-protocol
-//! (`Bearer, TOKEN`), or in the cookie `token`, which goes first.
+//! Browsers cannot set headers on a websocket request. The token is therefore taken from the
+//! `token` cookie or, if there is none, from the subprotocol list (`Bearer, TOKEN`).
 
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
@@ -29,46 +29,40 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::{Gateway, Question, answers, starting};
+use super::{Gateway, GatewayRequest, responses, starting};
+use crate::errors;
 use crate::grpc::Services;
-use crate::http::body::{AnswerBody, Inflow, RequestBody};
-use crate::http::upgrade::Upgrade;
 use crate::limits::{self, Account, Reservation};
-use crate::rpc::errors;
 use crate::status::{Code, Status};
+use crate::transport::body::{BodyBuffer, RequestBody, ResponseBody};
+use crate::transport::upgrade::Upgrade;
 
-/// What a server proves with that it speaks the protocol (RFC 6455, section 1.3).
+/// The constant from which `Sec-WebSocket-Accept` is computed (RFC 6455, section 1.3).
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// The sub-protocol that brings a token.
+/// The subprotocol that precedes a token.
 const BEARER: &str = "Bearer";
 
-/// What is read from a client at a time.
-const READ: usize = 4096;
+/// The size of one socket read.
+const READ_BUFFER_BYTES: usize = 4096;
 
-/// How often the longest response is in memory: queued, being sent, and in the socket's write
-/// buffer, which grows by doubling and never shrinks.
+/// How many copies of the longest response may be in memory: one queued, one being sent, and two in
+/// the socket's write buffer, which grows by doubling and never shrinks.
 const RESPONSE_COPIES: usize = 4;
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
-/// Whether a request asks for a websocket. Some clients ask for other protocols, without need.
-pub(crate) fn is_asked(head: &Parts) -> bool {
-    let asked = head.headers.get(UPGRADE).map(HeaderValue::as_bytes);
-    asked.is_some_and(|name| name.eq_ignore_ascii_case(b"websocket"))
-}
-
 impl Gateway {
-    /// Goes on with a request as a websocket.
-    pub(crate) fn converse(
+    /// Accepts a websocket upgrade, and serves the call over the upgraded connection.
+    pub(crate) fn upgrade_to_websocket(
         self: &Arc<Self>,
         services: Option<&Services>,
         head: &Parts,
         account: Account,
         upgrade: Upgrade,
-    ) -> Response<AnswerBody> {
+    ) -> Response<ResponseBody> {
         let accepted = self.accept(services, head, account, upgrade);
-        accepted.unwrap_or_else(|status| answers::refused(&status))
+        accepted.unwrap_or_else(|status| responses::error_response(&status))
     }
 
     fn accept(
@@ -77,70 +71,73 @@ impl Gateway {
         head: &Parts,
         account: Account,
         upgrade: Upgrade,
-    ) -> Result<Response<AnswerBody>, Status> {
+    ) -> Result<Response<ResponseBody>, Status> {
         let (mut request, ()) = Request::new(()).into_parts();
         (request.method, request.uri) = (Method::POST, head.uri.clone());
         request.headers.extend(token(&head.headers).map(|token| (AUTHORIZATION, token)));
-        let takes_stream = self.route(&request)?.method.takes_stream;
+        let is_client_streaming = self.route(&request)?.method.is_client_streaming;
         let services = services.ok_or_else(starting)?.clone();
-        let is_known = head.headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|known| known == "13");
-        let key = head.headers.get(SEC_WEBSOCKET_KEY).filter(|_| is_known).ok_or_else(|| {
-            let text = "a websocket needs Sec-WebSocket-Version: 13 and a Sec-WebSocket-Key";
-            Status::new(Code::InvalidArgument, text)
-        })?;
-        let proof = STANDARD.encode(Sha1::digest([key.as_bytes(), GUID].concat()));
+        let is_supported =
+            head.headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|known| known == "13");
+        let key =
+            head.headers.get(SEC_WEBSOCKET_KEY).filter(|_| is_supported).ok_or_else(|| {
+                let text = "a websocket needs Sec-WebSocket-Version: 13 and a Sec-WebSocket-Key";
+                Status::new(Code::InvalidArgument, text)
+            })?;
+        let accept_key = STANDARD.encode(Sha1::digest([key.as_bytes(), GUID].concat()));
 
         let charge = account.charge(2 * limits::WEBSOCKET_MESSAGE).map_err(errors::exhausted)?;
         let gateway = Arc::clone(self);
         upgrade.serve(move |stream| async move {
             let _charge = charge;
             let config = WebSocketConfig::default()
-                .read_buffer_size(READ)
+                .read_buffer_size(READ_BUFFER_BYTES)
                 .write_buffer_size(0)
                 .max_message_size(Some(limits::WEBSOCKET_MESSAGE))
                 .max_frame_size(Some(limits::WEBSOCKET_MESSAGE));
             let mut socket = Socket::from_raw_socket(stream, Role::Server, Some(config)).await;
-            let inflow = Inflow::default();
-            let body = RequestBody::Inflow(inflow.clone());
-            let question = Question { body, account: account.clone(), held: None };
-            let (texts, answers) = mpsc::channel(1);
-            let answer = async {
-                let answer = gateway.answer(Some(&services), &request, question).await;
+            let requests = BodyBuffer::default();
+            let body = RequestBody::BodyBuffer(requests.clone());
+            let input = GatewayRequest { body, account: account.clone(), held: None };
+            let (texts, lines) = mpsc::channel(1);
+            let respond = async {
+                let response = gateway.handle(Some(&services), &request, input).await;
                 let mut reservation = Reservation::new(&account);
-                tell(answer, &mut reservation, texts).await;
+                send_lines(response, &mut reservation, texts).await;
                 pending().await
             };
             let frame = tokio::select! {
-                // First it takes requests, and then there is room for more.
+                // Poll the call first: it consumes requests, which frees capacity for `relay`.
                 biased;
-                frame = answer => frame,
-                frame = talk(&mut socket, &inflow, takes_stream, answers) => frame,
+                frame = respond => frame,
+                frame = relay(&mut socket, &requests, is_client_streaming, lines) => frame,
             };
             // The call has been dropped, so a client that is slow to close holds no watch or lock.
             let _ = tokio::time::timeout(DRAIN_TIMEOUT, close(socket, frame)).await;
         });
 
-        let mut answer = Response::new(AnswerBody::from(Full::default()));
-        *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let fields = answer.headers_mut();
+        let mut response = Response::new(ResponseBody::from(Full::default()));
+        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+        let fields = response.headers_mut();
         fields.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         fields.insert(UPGRADE, HeaderValue::from_static("websocket"));
-        let proof = HeaderValue::from_str(&proof).expect("base64 is fit for a header");
-        fields.insert(SEC_WEBSOCKET_ACCEPT, proof);
+        let accept_key =
+            HeaderValue::from_str(&accept_key).expect("base64 text is a valid header value");
+        fields.insert(SEC_WEBSOCKET_ACCEPT, accept_key);
         if protocols(&head.headers).any(|protocol| protocol == BEARER) {
             fields.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-/// The sub-protocols that the client offers.
+/// The subprotocols that the client offers.
 fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let fields = headers.get_all(SEC_WEBSOCKET_PROTOCOL).into_iter();
     fields.filter_map(|field| field.to_str().ok()).flat_map(|field| field.split(',')).map(str::trim)
 }
 
-/// The token of the client.
+/// The client's auth token, from its cookie or its subprotocols.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookies = headers.get_all(COOKIE).into_iter().filter_map(|field| field.to_str().ok());
     let mut cookies = cookies.flat_map(|field| field.split(';'));
@@ -149,57 +146,57 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::from_str(cookie.or_else(protocol)?).ok()
 }
 
-/// Sends an answer as texts, one for each line.
-async fn tell(
-    answer: Response<AnswerBody>,
+/// Sends each line of a response body as one text message.
+async fn send_lines(
+    response: Response<ResponseBody>,
     reservation: &mut Reservation,
     texts: mpsc::Sender<String>,
 ) {
-    let (mut body, mut text, mut longest) = (answer.into_body(), Vec::new(), 0);
+    let (mut body, mut text, mut longest) = (response.into_body(), Vec::new(), 0);
     while texts.reserve().await.is_ok()
-        && let Some(Ok(piece)) = body.frame().await
+        && let Some(Ok(chunk)) = body.frame().await
     {
-        let piece = piece.into_data().unwrap_or_default();
-        longest = longest.max(text.len() + piece.len());
+        let chunk = chunk.into_data().unwrap_or_default();
+        longest = longest.max(text.len() + chunk.len());
         if reservation.resize(RESPONSE_COPIES * longest).is_err() {
             return;
         }
-        text.extend_from_slice(&piece);
+        text.extend_from_slice(&chunk);
         if text.last() == Some(&b'\n') {
             text.pop();
-            let line = String::from_utf8(std::mem::take(&mut text)).expect("JSON is text");
+            let line = String::from_utf8(std::mem::take(&mut text)).expect("JSON is valid UTF-8");
             if texts.send(line).await.is_err() {
                 return;
             }
         }
     }
     if !text.is_empty() {
-        // An error means that the client has gone.
-        let _ = texts.send(String::from_utf8(text).expect("JSON is text")).await;
+        // Sending fails only if the client has disconnected.
+        let _ = texts.send(String::from_utf8(text).expect("JSON is valid UTF-8")).await;
     }
 }
 
-/// Passes messages on in both directions, until one side has said all. Returns the Close frame to
-/// send, unless the client has sent one first.
-async fn talk(
+/// Relays messages in both directions until one side finishes. Returns the Close frame to send,
+/// unless the client has sent one first.
+async fn relay(
     socket: &mut Socket,
-    inflow: &Inflow,
-    takes_stream: bool,
-    mut answers: mpsc::Receiver<String>,
+    requests: &BodyBuffer,
+    is_client_streaming: bool,
+    mut lines: mpsc::Receiver<String>,
 ) -> Option<CloseFrame> {
     loop {
-        let has_room = poll_fn(|cx| {
-            inflow.taken(cx.waker());
-            if inflow.held() == 0 { Poll::Ready(()) } else { Poll::Pending }
+        let has_capacity = poll_fn(|cx| {
+            requests.taken(cx.waker());
+            if requests.held() == 0 { Poll::Ready(()) } else { Poll::Pending }
         });
         let next = async {
-            has_room.await;
+            has_capacity.await;
             socket.next().await
         };
-        let ended = tokio::select! {
+        let result = tokio::select! {
             message = next => match message {
                 Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => {
-                    inflow.receive(&message.into_data(), !takes_stream);
+                    requests.receive(&message.into_data(), !is_client_streaming);
                     Ok(())
                 }
                 Some(Ok(Message::Close(_))) | None => return None,
@@ -208,13 +205,13 @@ async fn talk(
                 Some(Ok(_)) => Ok(()),
                 Some(Err(error)) => Err(error),
             },
-            answer = answers.recv() => match answer {
-                Some(answer) => socket.send(Message::text(answer)).await,
+            response = lines.recv() => match response {
+                Some(response) => socket.send(Message::text(response)).await,
                 None => return Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }),
             },
         };
-        if let Err(error) = ended {
-            tracing::debug!(error = %error, "a websocket ends");
+        if let Err(error) = result {
+            tracing::debug!(error = %error, "closing a websocket after an error");
             return close_frame(&error);
         }
     }
@@ -225,7 +222,7 @@ fn close_frame(error: &Error) -> Option<CloseFrame> {
     let (code, reason) = match error {
         Error::Capacity(_) => (
             CloseCode::Size,
-            format!("a request may have {} bytes here", limits::WEBSOCKET_MESSAGE),
+            format!("a websocket message exceeds the limit of {} bytes", limits::WEBSOCKET_MESSAGE),
         ),
         Error::Utf8(_) => (CloseCode::Invalid, "a text message is not valid UTF-8".to_owned()),
         Error::Protocol(_) => (CloseCode::Protocol, "a frame violates RFC 6455".to_owned()),

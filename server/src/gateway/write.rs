@@ -1,23 +1,23 @@
-//! From the bytes of a message to JSON, without a value in between.
+//! Transcodes encoded protobuf directly to JSON, without building an intermediate value.
 //!
-//! Fields come in the order of the .proto file and under its names. Zeros and empty values are left
-//! out, numbers of 64 bits are text, bytes are base64.
+//! Fields have the names and the order of the .proto file. Default values are omitted, 64-bit
+//! integers are strings, and bytes are base64.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::encoding::decode_varint;
 
-use super::schema::{Field, Kind, Message, MessageId, SCHEMA};
+use crate::grpc::schema::{Field, Kind, Message, MessageId, SCHEMA};
 use crate::limits::{Account, Exhausted, Reservation};
 use WriteError::Malformed;
 
-/// Why a message was not written.
+/// Why a message could not be transcoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum WriteError {
-    /// These are no bytes of a message.
-    #[error("an answer of the member cannot be read")]
+    /// The input is not a valid protobuf message.
+    #[error("cannot convert the response to JSON: malformed protobuf")]
     Malformed,
-    /// The client's connection has no memory for the text.
+    /// The JSON output exceeds the client's memory budget.
     #[error(transparent)]
     Exhausted(#[from] Exhausted),
 }
@@ -28,45 +28,45 @@ const SPARE_BYTES: usize = 128;
 /// The longest escape sequence for one byte of a string.
 const ESCAPE_BYTES: usize = 6;
 
-/// Writes a message. It may come in several pieces: then the elements of a list may go on in the
-/// next piece, and so may a nested message. A piece ends between two fields of some message.
+/// Writes one message as JSON. The input may arrive in chunks, and a repeated field or a nested
+/// message may span several of them. Each chunk must end at a field boundary, at any nesting level.
 #[derive(Debug)]
 pub(super) struct Writer {
     message: &'static Message,
-    /// What was written and not taken.
+    /// The output that has not been taken yet.
     out: Vec<u8>,
-    /// Pays for `out` before it grows. After `take`, it pays for the taken text until more is
+    /// Reserves memory before `out` grows. After `take`, it covers the taken output until more is
     /// added.
     reservation: Option<Reservation>,
-    /// The list that the last piece has left open.
+    /// The index of the repeated field whose JSON array the last chunk left open.
     open: Option<usize>,
-    /// The nested messages that the last piece has left incomplete, the outermost first.
+    /// The nested messages that the last chunk left incomplete, outermost first.
     nested: Vec<Nested>,
-    is_begun: bool,
-    /// Where the fields of the messages that are being written stand.
+    is_started: bool,
+    /// A stack with the field positions of the messages that are being written.
     runs: Vec<Run>,
 }
 
-/// A nested message that continues in the next piece.
+/// A nested message that continues in the next chunk.
 #[derive(Clone, Copy, Debug)]
 struct Nested {
     message: &'static Message,
-    /// Its bytes that are still to come, without those of an incomplete message in it.
+    /// The bytes still to come, excluding those of an incomplete message nested in this one.
     remaining: usize,
-    /// The list of its parent that it is an element of.
+    /// The index of the parent's repeated field, if this message is an element of one.
     parent_list: Option<usize>,
 }
 
-/// Values of one field that follow each other.
+/// The byte range of consecutive values of one field.
 #[derive(Clone, Copy, Debug)]
 struct Run {
-    /// The place of the field in its message.
-    place: usize,
+    /// The index of the field in its message.
+    index: usize,
     from: usize,
     to: usize,
 }
 
-/// A value as it is encoded.
+/// A protobuf value in wire format.
 #[derive(Clone, Copy, Debug)]
 enum Value<'a> {
     Number(u64),
@@ -81,44 +81,45 @@ impl Writer {
             reservation: None,
             open: None,
             nested: Vec::new(),
-            is_begun: false,
+            is_started: false,
             runs: Vec::new(),
         }
     }
 
-    /// The same behind other text.
-    pub(super) fn within(id: MessageId, text: &[u8]) -> Self {
+    /// A writer whose output starts with `text`.
+    pub(super) fn with_prefix(id: MessageId, text: &[u8]) -> Self {
         Self { out: text.to_vec(), ..Self::new(id) }
     }
 
-    /// Charges the text to a client.
+    /// Charges the output to a client's account.
     pub(super) fn charged_to(self, account: &Account) -> Self {
         Self { reservation: Some(Reservation::new(account)), ..self }
     }
 
-    /// Writes the next piece.
+    /// Transcodes the next chunk.
     ///
     /// # Errors
-    /// [`WriteError`]
-    pub(super) fn add(&mut self, mut piece: &[u8]) -> Result<(), WriteError> {
-        if !std::mem::replace(&mut self.is_begun, true) {
+    ///
+    /// [`WriteError`].
+    pub(super) fn add(&mut self, mut chunk: &[u8]) -> Result<(), WriteError> {
+        if !std::mem::replace(&mut self.is_started, true) {
             self.out.push(b'{');
         }
-        while !piece.is_empty() {
+        while !chunk.is_empty() {
             let (message, remaining) = match self.nested.last() {
                 Some(nested) => (nested.message, nested.remaining),
                 None => (self.message, usize::MAX),
             };
-            let own = &piece[..piece.len().min(remaining)];
-            let (whole, mut incomplete) = own.split_at(whole_fields(own));
+            let own = &chunk[..chunk.len().min(remaining)];
+            let (complete, mut incomplete) = own.split_at(complete_fields_len(own));
             let open = self.open.take();
-            self.open = self.fields(message, whole, open)?;
+            self.open = self.fields(message, complete, open)?;
             let inner = match incomplete.is_empty() {
                 true => None,
                 false => Some(self.begin_nested(message, &mut incomplete)?),
             };
             let taken = own.len() - incomplete.len();
-            piece = &piece[taken..];
+            chunk = &chunk[taken..];
             if let Some(nested) = self.nested.last_mut() {
                 let left = remaining - taken;
                 let inner = inner.map_or(0, |inner| inner.remaining);
@@ -135,16 +136,16 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes the tag and the length of a nested message from `bytes`, and opens its object.
+    /// Consumes the tag and length of a nested message from `bytes`, and opens its JSON object.
     fn begin_nested(&mut self, parent: &Message, bytes: &mut &[u8]) -> Result<Nested, WriteError> {
         let tag = decode_varint(bytes).map_err(|_| Malformed)?;
         let length = decode_varint(bytes).map_err(|_| Malformed)?;
         let has_tag = |field: &Field| u64::from(field.number) << 3 | 2 == tag;
-        let place = parent.fields.iter().position(has_tag).ok_or(Malformed)?;
-        let field = &parent.fields[place];
+        let index = parent.fields.iter().position(has_tag).ok_or(Malformed)?;
+        let field = &parent.fields[index];
         let Kind::Message(id) = field.kind else { return Err(Malformed) };
         match self.open.take() {
-            Some(list) if list == place => self.out.push(b','),
+            Some(list) if list == index => self.out.push(b','),
             other => {
                 self.out.extend(other.map(|_| b']'));
                 self.label(field);
@@ -155,33 +156,34 @@ impl Writer {
         Ok(Nested {
             message: SCHEMA.message(id),
             remaining: usize::try_from(length).map_err(|_| Malformed)?,
-            parent_list: field.is_list.then_some(place),
+            parent_list: field.is_list.then_some(index),
         })
     }
 
-    /// How many bytes were written and not taken.
+    /// The number of output bytes that have not been taken.
     pub(super) fn written(&self) -> usize {
         self.out.len()
     }
 
-    /// Takes what was written.
+    /// Takes the output written so far.
     pub(super) fn take(&mut self) -> Vec<u8> {
-        // What comes next depends on whether something is there before it.
+        // Keep output that ends in an opening bracket: the next write checks it to omit the comma.
         match self.out.last() {
             Some(b'{' | b'[') => Vec::new(),
             _ => std::mem::take(&mut self.out),
         }
     }
 
-    /// There is no further piece.
+    /// Finishes the message.
     ///
     /// # Errors
-    /// [`WriteError::Malformed`] if the last piece ended inside a nested message.
+    ///
+    /// [`WriteError::Malformed`] if the last chunk ended inside a nested message.
     pub(super) fn end(&mut self) -> Result<(), WriteError> {
         if !self.nested.is_empty() {
             return Err(Malformed);
         }
-        if !std::mem::replace(&mut self.is_begun, true) {
+        if !std::mem::replace(&mut self.is_started, true) {
             self.out.push(b'{');
         }
         if self.open.take().is_some() {
@@ -200,8 +202,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes fields behind those that are there. A list is left open at the end, since it may go
-    /// on.
+    /// Appends fields to the current object. A final array is left open, because it may continue,
+    /// and the index of its field is returned.
     fn fields(
         &mut self,
         message: &'static Message,
@@ -211,21 +213,21 @@ impl Writer {
         let first = self.runs.len();
         self.find(message, bytes)?;
         let runs = &mut self.runs[first..];
-        if !runs.is_sorted_by_key(|run| run.place) {
-            runs.sort_by_key(|run| run.place);
+        if !runs.is_sorted_by_key(|run| run.index) {
+            runs.sort_by_key(|run| run.index);
         }
         for at in first..self.runs.len() {
-            let Run { place, from, to } = self.runs[at];
-            let (field, mut values) = (&message.fields[place], &bytes[from..to]);
-            if open.is_some_and(|list| list != place) {
+            let Run { index, from, to } = self.runs[at];
+            let (field, mut values) = (&message.fields[index], &bytes[from..to]);
+            if open.is_some_and(|list| list != index) {
                 self.out.push(b']');
                 open = None;
             }
             if field.is_list {
                 while !values.is_empty() {
                     let value = next(&mut values)?.1;
-                    self.elements(field, value, open != Some(place))?;
-                    open = Some(place);
+                    self.elements(field, value, open != Some(index))?;
+                    open = Some(index);
                 }
                 continue;
             }
@@ -249,30 +251,30 @@ impl Writer {
         Ok(open)
     }
 
-    /// Notes where the fields are that the message knows.
+    /// Records the positions of the known fields in `runs`.
     fn find(&mut self, message: &Message, bytes: &[u8]) -> Result<(), WriteError> {
-        let (mut rest, mut at, mut place) = (bytes, 0, 0);
+        let (mut rest, mut at, mut index) = (bytes, 0, 0);
         let first = self.runs.len();
         while !rest.is_empty() {
             let number = next(&mut rest)?.0;
             let (from, to) = (at, bytes.len() - rest.len());
             at = to;
-            // Fields mostly come in their order, or the same one again.
+            // Fields usually repeat or come in order, so search from the previous one first.
             let found = |field: &Field| field.number == number;
-            let behind = message.fields[place..].iter().position(found).map(|more| place + more);
-            let Some(found) = behind.or_else(|| message.fields.iter().position(found)) else {
+            let after = message.fields[index..].iter().position(found).map(|more| index + more);
+            let Some(found) = after.or_else(|| message.fields.iter().position(found)) else {
                 continue;
             };
-            place = found;
+            index = found;
             match self.runs[first..].last_mut() {
-                Some(run) if run.place == place && run.to == from => run.to = to,
-                _ => self.runs.push(Run { place, from, to }),
+                Some(run) if run.index == index && run.to == from => run.to = to,
+                _ => self.runs.push(Run { index, from, to }),
             }
         }
         Ok(())
     }
 
-    /// Writes the elements of a list that a value holds. Numbers may be packed, many in one.
+    /// Writes the array elements in one value, which may hold several packed numbers.
     fn elements(
         &mut self,
         field: &Field,
@@ -344,7 +346,7 @@ impl Writer {
     }
 
     fn token(&mut self, value: &(impl serde::Serialize + ?Sized)) {
-        serde_json::to_writer(&mut self.out, value).expect("numbers and texts have a form in JSON");
+        serde_json::to_writer(&mut self.out, value).expect("numbers and strings always serialize");
     }
 
     fn quoted(&mut self, number: &impl serde::Serialize) {
@@ -358,21 +360,21 @@ impl Writer {
         let start = self.out.len();
         self.out.resize(start + bytes.len().div_ceil(3) * 4, 0);
         let written = STANDARD.encode_slice(bytes, &mut self.out[start..]);
-        self.out.truncate(start + written.expect("there is room for each third byte"));
+        self.out.truncate(start + written.expect("the buffer is large enough for the base64 text"));
         self.out.push(b'"');
     }
 }
 
-/// How many bytes at the beginning are whole fields.
-fn whole_fields(bytes: &[u8]) -> usize {
-    let (mut rest, mut whole) = (bytes, 0);
+/// The length of the longest prefix that consists of complete fields.
+fn complete_fields_len(bytes: &[u8]) -> usize {
+    let (mut rest, mut complete) = (bytes, 0);
     while !rest.is_empty() && next(&mut rest).is_ok() {
-        whole = bytes.len() - rest.len();
+        complete = bytes.len() - rest.len();
     }
-    whole
+    complete
 }
 
-/// Takes the next field: its number and its value.
+/// Consumes the next field, and returns its number and value.
 fn next<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Value<'a>), WriteError> {
     let tag = decode_varint(bytes).map_err(|_| Malformed)?;
     let number = u32::try_from(tag >> 3).map_err(|_| Malformed)?;
@@ -385,7 +387,7 @@ fn next<'a>(bytes: &mut &'a [u8]) -> Result<(u32, Value<'a>), WriteError> {
             *bytes = rest;
             Value::Bytes(value)
         }
-        // The interface has no numbers of a fixed width.
+        // The etcd API has no fixed-width fields.
         _ => return Err(Malformed),
     };
     Ok((number, value))

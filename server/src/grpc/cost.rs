@@ -1,31 +1,32 @@
-//! Estimates the memory that serving a request takes, from its encoded form.
+//! Estimates, before a request is decoded, how much memory the server needs to serve it.
 //!
-//! The length alone does not tell: an empty operation of a transaction has 2 bytes on the wire and
-//! more than 100 once it is decoded. So the elements of repeated fields are counted first, in a
-//! pass that allocates nothing. The message types come from the .proto files, so a new method or
-//! field needs no code here.
+//! The encoded length is a poor estimate: an empty transaction operation is 2 bytes on the wire and
+//! more than 100 once decoded. So the elements of repeated fields are counted first, in a pass that
+//! allocates nothing. That pass finds the repeated fields through the message descriptors from the
+//! .proto files, so a new method or field needs no code here.
 
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use revd_api::etcdserverpb::RequestOp;
 
-use crate::gateway::schema::{Kind, MessageId, SCHEMA};
+use super::schema::{Kind, MessageId, SCHEMA};
 
-/// How often the bytes of a request are in memory at once: the message, its log entry or forwarded
-/// copy, and the buffer in which that is written or sent.
+/// How many copies of a request are in memory at once: the message, its Raft log entry or forwarded
+/// copy, and the buffer from which that is written or sent.
 pub(crate) const COPIES: usize = 3;
 
 /// The same for locks and elections, which build keys, ranges and further requests from a name.
 const RECIPE_COPIES: usize = 12;
 
-/// A message in a list: the largest such type, in a `Vec` that may be half empty, again while the
-/// log entry is encoded, and its part of the response.
+/// The cost of one element of a repeated message field. It covers the largest such type in a
+/// half-empty `Vec`, a copy while the log entry is encoded, and its part of the response.
 const MESSAGE_BYTES: usize = 4 * size_of::<RequestOp>();
 
-/// A string in a list, with its allocation, and the copies that validation makes.
+/// The cost of one element of a repeated string field, with its allocation and the copies that
+/// validation makes.
 const STRING_BYTES: usize = 8 * size_of::<String>();
 
-/// A number in a list that may be half empty.
+/// The cost of one element of a repeated numeric field, in a half-empty `Vec`.
 const NUMBER_BYTES: usize = 2 * size_of::<u64>();
 
 /// The nesting depth at which prost rejects a message.
@@ -40,11 +41,13 @@ pub(super) struct RequestCost {
 }
 
 impl RequestCost {
+    /// The cost model of a method.
+    ///
     /// # Panics
     /// The .proto files have no such method.
     pub(super) fn of(service: &str, method: &str) -> Self {
         let request = SCHEMA.request(&format!("/{service}/{method}"));
-        let request = request.expect("the table of services has the methods of the .proto files");
+        let request = request.expect("every listed method is in the .proto files");
         let is_recipe = matches!(service, "v3lockpb.Lock" | "v3electionpb.Election");
         Self {
             copies: if is_recipe { RECIPE_COPIES } else { COPIES },

@@ -1,11 +1,13 @@
-//! One call from its first byte to the end of its answer, whatever has brought it: a connection of
-//! HTTP/2, or a program that hosts the server.
+//! [`Exchange`]: the sans-I/O state machine of one gRPC call, shared by HTTP/2 and in-process
+//! calls.
 //!
-//! An exchange is a value: data go in, and who owns it asks for the next step. It has no clock.
-//! It reserves the memory for its requests itself, before they are decoded or queued. Its owner
-//! pays for what [`Exchange::kept`] reports and for the response, and ends it ([`Exchange::fail`])
-//! when its deadline has passed or there is no memory left for it. The call is counted from
-//! beginning to end; one that nobody waits for any more, and that is dropped, counts as cancelled.
+//! The transport passes in request data and polls for the next [`Step`]. The exchange reserves
+//! memory for requests before they are decoded or queued. The transport has two further duties. It
+//! charges the exchange's buffers ([`Exchange::kept`]) and the response to the client's memory
+//! budget. And because the exchange has no timer, the transport ends the call ([`Exchange::fail`])
+//! when the call's deadline passes. It ends the call in the same way if the budget is exhausted.
+//! The exchange also records the call's metrics; if it is dropped before the call ends, the call
+//! counts as cancelled.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,45 +15,43 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
-use revd_client::FORWARDED;
-use revd_member::trail::Trail;
+use revd_member::trace::RequestTrace;
 use tokio_stream::Stream;
 
-use super::elsewhere;
-use super::line::{FarEnd, Line};
+use super::call::{Call, Records};
 use super::memory::CallMemory;
-use super::opening::{Compression, Opening};
+use super::request_head::{Compression, RequestHead};
+use super::request_stream::{RequestQueue, RequestReceiver};
 use super::services::Services;
+use super::span::CallSpan;
 use super::traffic::{Method, Shape};
-use super::wire::{self, Cutter, PREFIX};
-use crate::auth::{Behind, Visitor};
-use crate::call::{Call, Records, Voucher};
+use super::wire::{self, MessageSplitter, PREFIX};
+use crate::auth::CallerIdentity;
+use crate::auth::IdentitySource;
+use crate::errors::{self, EtcdError};
 use crate::limits::Account;
-use crate::rpc::checks::Door;
-use crate::rpc::errors::{self, Refusal};
-use crate::spans::Span;
 use crate::status::{Code, Status};
 
-/// What a call does next.
+/// The next output of a call.
 #[derive(Debug)]
 pub enum Step {
-    /// The service has begun to answer with a stream. Its first message may come much later.
+    /// A streaming response has started. Its first message may come much later.
     Begun,
-    /// The next message of the answer as it is sent, or a part of a long one. A stream may have
-    /// several that are whole, one behind the other.
+    /// Framed response bytes: one message, part of a large message, or several complete messages of
+    /// a stream.
     Message(Bytes),
-    /// The answer is complete.
+    /// The call has succeeded.
     Done,
     /// The call has failed.
     Failed(Failure),
 }
 
-/// Why a call has failed, and the status of HTTP with which that is said.
+/// The gRPC status and HTTP status code of a failed call.
 #[derive(Debug)]
 pub struct Failure {
     /// 200, unless the request itself was malformed.
     pub http: u16,
-    /// What the client is told.
+    /// The gRPC status.
     pub status: Status,
 }
 
@@ -61,285 +61,252 @@ impl From<Status> for Failure {
     }
 }
 
-/// The request of a call, as the table of services gets it.
-pub(super) enum Asked {
-    /// The only message.
+/// The undecoded input of a call.
+pub(crate) enum CallInput {
+    /// A single request message.
     One(Bytes),
     /// A stream of messages.
-    Many(FarEnd),
+    Many(RequestReceiver),
 }
 
-type Later<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
+type ResultFuture<T> = Pin<Box<dyn Future<Output = Result<T, Status>> + Send>>;
 
-/// The messages of an answer, as they are sent.
-pub(super) type Messages = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
+/// The encoded and framed messages of a response.
+pub(crate) type Messages = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
-/// An answer as it is sent.
-pub(super) struct Sent {
-    /// The message, with its five bytes.
-    pub(super) first: Bytes,
-    /// What follows in the same message.
-    pub(super) records: Option<Records>,
+/// An encoded unary response.
+pub(crate) struct EncodedResponse {
+    /// The start of the message, including its 5-byte prefix.
+    pub(crate) first: Bytes,
+    /// The rest of the message, if it is streamed.
+    pub(crate) records: Option<Records>,
 }
 
-/// The work of a service for one call.
-pub(super) enum Work {
-    /// One message.
-    One(Later<Sent>),
-    /// The records of a long message, of which the beginning was sent.
+/// The state of the service's handler for one call.
+pub(crate) enum Work {
+    /// A unary response is pending.
+    One(ResultFuture<EncodedResponse>),
+    /// The start of a large message was sent, and its records follow.
     Records(Messages),
-    /// A stream that has not begun.
-    Begins(Later<Messages>),
-    /// A stream.
+    /// A streaming response has not started.
+    StreamPending(ResultFuture<Messages>),
+    /// A streaming response is in progress.
     Many(Messages),
-    /// The service has no part in the call any more.
+    /// The call has failed, and the handler was dropped.
     Failed(Failure),
     Done,
 }
 
 impl Work {
-    /// The work for a method of this shape, which starts once `work` resolves.
-    pub(super) fn later(shape: Shape, work: impl Future<Output = Self> + Send + 'static) -> Self {
+    /// Defers a handler until `work` resolves. Its result must match `shape`.
+    pub(crate) fn later(shape: Shape, work: impl Future<Output = Self> + Send + 'static) -> Self {
         match shape {
             Shape::Unary => Self::One(Box::pin(async move {
                 match work.await {
                     Self::One(later) => later.await,
                     Self::Failed(failure) => Err(failure.status),
-                    _ => unreachable!("the shape of a method does not change"),
+                    _ => unreachable!(
+                        "the handler's result matches the method type (unary or streaming)"
+                    ),
                 }
             })),
-            Shape::ServerStream | Shape::BidiStream => Self::Begins(Box::pin(async move {
+            Shape::ServerStream | Shape::BidiStream => Self::StreamPending(Box::pin(async move {
                 match work.await {
-                    Self::Begins(later) => later.await,
+                    Self::StreamPending(later) => later.await,
                     Self::Failed(failure) => Err(failure.status),
-                    _ => unreachable!("the shape of a method does not change"),
+                    _ => unreachable!(
+                        "the handler's result matches the method type (unary or streaming)"
+                    ),
                 }
             })),
         }
     }
 
-    /// Lets the service work with a trail.
-    fn follow(self, trail: Trail) -> Self {
+    /// Runs the handler within a request trace.
+    pub(crate) fn follow(self, trace: RequestTrace) -> Self {
         match self {
-            Self::One(work) => Self::One(Box::pin(trail.follow(work))),
-            Self::Begins(work) => Self::Begins(Box::pin(trail.follow(work))),
+            Self::One(work) => Self::One(Box::pin(trace.follow(work))),
+            Self::StreamPending(work) => Self::StreamPending(Box::pin(trace.follow(work))),
             other => other,
         }
     }
 }
 
-/// A call under way.
+/// A gRPC call in progress.
 pub struct Exchange {
-    ledger: Ledger,
-    cutter: Cutter,
+    metrics: CallMetrics,
+    splitter: MessageSplitter,
     deadline: Option<Instant>,
     stage: Stage,
-    /// Bytes of the answer that are in memory and were not given out.
+    /// Response bytes that are in memory but not yet returned by [`Exchange::poll`].
     ready: usize,
     /// `None` once the request is no longer needed.
     memory: Option<CallMemory>,
-    /// Bytes of the client's window that queued messages took when the call failed.
+    /// The flow-control bytes that queued messages held when the call failed.
     unreleased: usize,
 }
 
 enum Stage {
-    /// The only message has not arrived.
-    Asked(Box<Waiting>),
-    Works(Work),
-    /// The requests are a stream.
-    Talks(Work, Line),
+    /// The single request message has not arrived.
+    CallInput(Box<(Services, PendingCall)>),
+    Running(Work),
+    /// The handler is running, and the client is streaming requests to it.
+    Bidirectional(Work, RequestQueue),
 }
 
-/// What a service needs beside the message.
-pub(super) struct Waiting {
-    services: Services,
-    pub(super) method: Arc<Method>,
-    pub(super) call: Call<()>,
-    trail: Option<Trail>,
-}
-
-impl Waiting {
-    /// Has the call served: here, or by the cluster that this one follows.
-    pub(super) fn start(mut self, asked: Asked) -> Work {
-        // The certificate belongs to the proxy or member that forwards the call, not to its caller.
-        if matches!(self.call.voucher.as_deref(), Some(Voucher::Certificate(_)))
-            && self.call.metadata.contains_key(FORWARDED)
-        {
-            self.call.voucher = None;
-        }
-        match self.services.all().follow.source().cloned() {
-            Some(source) => elsewhere::start(&source, self, asked),
-            None => self.start_here(asked),
-        }
-    }
-
-    pub(super) fn door(&self) -> &Door {
-        self.services.door()
-    }
-
-    pub(super) fn start_here(self, asked: Asked) -> Work {
-        match self.door().identify(&self.call) {
-            Ok(identity) => self.serve_as(identity, asked),
-            // This member first has to apply what the caller's token relies on.
-            Err(Behind) => Work::later(self.method.shape, async move {
-                let identity = self.door().identify_later(&self.call).await;
-                self.serve_as(identity, asked)
-            }),
-        }
-    }
-
-    pub(super) fn serve_as(mut self, identity: Visitor, asked: Asked) -> Work {
-        self.call.identity = identity;
-        let Self { services, method, call, trail } = self;
-        let work = (method.serve)(services.all(), call.with(asked));
-        match trail {
-            Some(trail) => work.follow(trail),
-            None => work,
-        }
-    }
+/// Everything that is needed to dispatch a call, except its input.
+pub(crate) struct PendingCall {
+    pub(crate) method: Arc<Method>,
+    pub(crate) call: Call<()>,
+    pub(crate) trace: Option<RequestTrace>,
 }
 
 impl Exchange {
-    /// Begins a call. Its client pays with `account` for requests and long reads.
+    /// Starts a call. Its requests and long reads are charged to `account`.
     #[must_use]
-    pub fn begin(services: &Services, opening: &Opening, account: &Account) -> Self {
-        Self::begin_with(None, services, opening, account)
+    pub fn begin(services: &Services, request_head: &RequestHead, account: &Account) -> Self {
+        Self::begin_with(None, services, request_head, account)
     }
 
-    /// Begins a call with a voucher. If another service asks, the meters and the spans have its own
-    /// call alone.
+    /// Starts a call with an identity source. A call from another service gets no metrics and no
+    /// span, because the outer call has them.
     pub(crate) fn begin_with(
-        voucher: Option<Arc<Voucher>>,
+        identity_source: Option<Arc<IdentitySource>>,
         services: &Services,
-        opening: &Opening,
+        request_head: &RequestHead,
         account: &Account,
     ) -> Self {
-        let Some(method) = opening.method(services.traffic()) else {
-            return Self::refused(services.unknown(opening.path()));
+        let Some(method) = request_head.method(services.traffic()) else {
+            return Self::refused(services.unknown(request_head.path()));
         };
-        let is_inner = matches!(voucher.as_deref(), Some(Voucher::Service(_)));
-        let span = match is_inner {
-            false => services.span(method, opening.metadata()),
+        let is_internal = matches!(identity_source.as_deref(), Some(IdentitySource::Service(_)));
+        let span = match is_internal {
+            false => services.dispatch().span(method, request_head.metadata()),
             true => None,
         };
-        let (note, trail) = (span.as_ref().map(Span::note), span.as_ref().map(Span::trail));
-        let ledger = match is_inner {
-            false => Ledger::open(Arc::clone(method), services.traffic().takes_times, span),
-            true => Ledger::default(),
+        let (observer, trace) = span.as_ref().map(|span| (span.observer(), span.trace())).unzip();
+        let metrics = match is_internal {
+            false => CallMetrics::open(Arc::clone(method), services.traffic().takes_times, span),
+            true => CallMetrics::default(),
         };
         let mut exchange = Self {
-            ledger,
-            cutter: Cutter::new(opening.compression().clone(), services.receive_bytes_max()),
+            metrics,
+            splitter: MessageSplitter::new(
+                request_head.compression().clone(),
+                services.receive_bytes_max(),
+            ),
             deadline: None,
-            stage: Stage::Works(Work::Done),
+            stage: Stage::Running(Work::Done),
             ready: 0,
             memory: Some(CallMemory::new(account, method.cost)),
             unreleased: 0,
         };
-        match &opening.timeout {
+        match &request_head.timeout {
             Err(why) => {
                 let status = Status::internal(format!("malformed grpc-timeout: {why}"));
                 exchange.fail(Failure { http: 400, status });
                 return exchange;
             }
-            // With a timer, a call that is answered at once would succeed.
+            // Fail now: with a timer, a call that completes immediately would succeed.
             Ok(Some(after)) if after.is_zero() => {
-                exchange.fail(too_late().into());
+                exchange.fail(deadline_exceeded().into());
                 return exchange;
             }
             Ok(after) => exchange.deadline = after.map(|after| Instant::now() + after),
         }
-        if let Compression::Unknown(name) = opening.compression() {
+        if let Compression::Unknown(name) = request_head.compression() {
             exchange.fail(wire::unknown_compression(name).into());
             return exchange;
         }
         let call = Call {
             message: (),
-            identity: Visitor::default(),
-            method: method.called,
-            voucher,
+            identity: CallerIdentity::default(),
+            method: method.info,
+            identity_source,
             deadline: exchange.deadline,
-            metadata: Arc::clone(opening.metadata()),
+            metadata: Arc::clone(request_head.metadata()),
             account: account.clone(),
-            note,
+            observer: observer.map(Box::new),
         };
-        let (services, method) = (services.clone(), Arc::clone(method));
-        let waiting = Waiting { services, call, trail, method };
-        exchange.stage = if waiting.method.shape == Shape::BidiStream {
-            let line = Line::new(account);
-            Stage::Talks(waiting.start(Asked::Many(line.far_end())), line)
+        let pending = PendingCall { call, trace, method: Arc::clone(method) };
+        exchange.stage = if pending.method.shape == Shape::BidiStream {
+            let queue = RequestQueue::new(account);
+            Stage::Bidirectional(
+                services.dispatch().start(pending, CallInput::Many(queue.receiver())),
+                queue,
+            )
         } else {
-            Stage::Asked(Box::new(waiting))
+            Stage::CallInput(Box::new((services.clone(), pending)))
         };
         exchange
     }
 
-    /// A call that no service sees and nobody counts.
+    /// A call that fails immediately, without reaching a service or the metrics.
     #[must_use]
     pub fn refused(failure: impl Into<Failure>) -> Self {
         Self {
-            ledger: Ledger::default(),
-            cutter: Cutter::new(Compression::None, 0),
+            metrics: CallMetrics::default(),
+            splitter: MessageSplitter::new(Compression::None, 0),
             deadline: None,
-            stage: Stage::Works(Work::Failed(failure.into())),
+            stage: Stage::Running(Work::Failed(failure.into())),
             ready: 0,
             memory: None,
             unreleased: 0,
         }
     }
 
-    /// When the client stops waiting, if it says so.
+    /// The client's deadline, if it has set one.
     #[must_use]
     pub const fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
-    /// How many bytes are kept: of an incomplete message, and of an answer that was not given out.
+    /// The bytes buffered for an incomplete request message and for an unsent part of the response.
     #[must_use]
     pub fn kept(&self) -> usize {
-        self.cutter.capacity() + self.ready
+        self.splitter.capacity() + self.ready
     }
 
-    /// Ends the call in place of the service, and drops everything that the service holds.
+    /// Fails the call, and drops the handler with everything that it holds.
     pub fn fail(&mut self, failure: Failure) {
-        self.ledger.close(failure.status.code());
-        self.cutter.clear();
+        self.metrics.close(failure.status.code());
+        self.splitter.clear();
         (self.ready, self.memory, self.unreleased) = (0, None, self.held());
-        self.stage = Stage::Works(Work::Failed(failure));
+        self.stage = Stage::Running(Work::Failed(failure));
     }
 
     /// Ends a call whose deadline has passed.
     pub fn expire(&mut self) {
-        self.fail(too_late().into());
+        self.fail(deadline_exceeded().into());
     }
 
-    /// Takes data of the request; `ends` tells whether they were the last. Returns how many bytes
-    /// the client may send anew at once.
+    /// Passes in request data. `ends` marks the end of the request. Returns how many bytes can be
+    /// released to flow control immediately.
     pub fn receive(&mut self, mut data: Bytes, ends: bool) -> usize {
         let mut free = data.len();
         loop {
-            // Once a service has its only message, further ones mean nothing.
-            if matches!(self.stage, Stage::Works(_)) {
+            // Once the handler has its single request, further data is ignored.
+            if matches!(self.stage, Stage::Running(_)) {
                 return free;
             }
             let before = data.len();
-            let Some(message) = self.cutter.next(&mut data) else { break };
+            let Some(message) = self.splitter.next(&mut data) else { break };
             match (message, &self.stage) {
-                (Ok(message), Stage::Talks(_, line)) => {
-                    self.ledger.received(message.len());
+                (Ok(message), Stage::Bidirectional(_, queue)) => {
+                    self.metrics.received(message.len());
                     let held = before - data.len();
                     let cost = self.memory.as_ref().map_or(0, |memory| memory.cost.bytes(&message));
-                    match line.push(message, held, cost) {
+                    match queue.push(message, held, cost) {
                         Ok(()) => free -= held,
                         Err(exhausted) => self.fail(errors::exhausted(exhausted).into()),
                     }
                 }
                 (Ok(message), _) => {
-                    self.ledger.received(message.len());
+                    self.metrics.received(message.len());
                     self.start(message);
                 }
-                (Err(status), Stage::Talks(_, line)) => {
-                    line.end(Err(status));
+                (Err(status), Stage::Bidirectional(_, queue)) => {
+                    queue.end(Err(status));
                     return free;
                 }
                 (Err(status), _) => self.fail(status.into()),
@@ -357,90 +324,95 @@ impl Exchange {
         {
             return self.fail(errors::exhausted(exhausted).into());
         }
-        let done = Stage::Works(Work::Done);
-        if let Stage::Asked(waiting) = std::mem::replace(&mut self.stage, done) {
-            self.stage = Stage::Works(waiting.start(Asked::One(message)));
+        let done = Stage::Running(Work::Done);
+        if let Stage::CallInput(pending) = std::mem::replace(&mut self.stage, done) {
+            let (services, pending) = *pending;
+            self.stage =
+                Stage::Running(services.dispatch().start(pending, CallInput::One(message)));
         }
     }
 
-    /// The client has said all.
+    /// Handles the end of the request.
     fn end(&mut self) {
-        let is_whole = self.cutter.gathered() == 0;
+        let is_complete = self.splitter.buffered() == 0;
         let cut_off = || Status::internal("unexpected EOF");
         match &self.stage {
-            Stage::Asked(_) if is_whole => {
+            Stage::CallInput(_) if is_complete => {
                 let text = "cardinality violation: received no request message from \
                             non-client-streaming RPC";
                 self.fail(Status::internal(text).into());
             }
-            Stage::Asked(_) => self.fail(cut_off().into()),
-            Stage::Talks(_, line) => line.end(if is_whole { Ok(()) } else { Err(cut_off()) }),
-            Stage::Works(_) => {}
+            Stage::CallInput(_) => self.fail(cut_off().into()),
+            Stage::Bidirectional(_, queue) => {
+                queue.end(if is_complete { Ok(()) } else { Err(cut_off()) })
+            }
+            Stage::Running(_) => {}
         }
     }
 
-    /// How many bytes the client may send anew since the service has taken more.
+    /// The bytes that the service has consumed since the previous call, which can now be released
+    /// to flow control.
     pub fn taken(&self, cx: &Context<'_>) -> usize {
         match &self.stage {
-            Stage::Talks(_, line) => line.taken(cx.waker()),
+            Stage::Bidirectional(_, queue) => queue.taken(cx.waker()),
             _ => 0,
         }
     }
 
-    /// How many bytes the client may send anew, in other calls, if this one ends now.
+    /// The bytes that must be released to the connection's flow control if the call ends now.
     #[must_use]
     pub fn held(&self) -> usize {
         match &self.stage {
-            Stage::Talks(_, line) => line.held(),
+            Stage::Bidirectional(_, queue) => queue.held(),
             _ => self.unreleased,
         }
     }
 
-    /// Waits until the service has taken enough of the client's messages. Who has flow control
-    /// needs no other bound.
-    pub(super) fn poll_room(&self, cx: &Context<'_>) -> Poll<()> {
+    /// Waits until the request queue has capacity. This provides backpressure for transports
+    /// without flow control.
+    pub(super) fn poll_capacity(&self, cx: &Context<'_>) -> Poll<()> {
         match &self.stage {
-            Stage::Talks(_, line) => line.poll_room(cx.waker()),
+            Stage::Bidirectional(_, queue) => queue.poll_capacity(cx.waker()),
             _ => Poll::Ready(()),
         }
     }
 
-    /// Whether the answer may have many messages, and the client decides when they go out.
+    /// Whether the response is streamed, so that backpressure from the client paces it.
     #[must_use]
     pub const fn is_stream(&self) -> bool {
         match &self.stage {
-            Stage::Asked(_) => false,
-            Stage::Works(work) => {
-                matches!(work, Work::Records(_) | Work::Begins(_) | Work::Many(_))
+            Stage::CallInput(_) => false,
+            Stage::Running(work) => {
+                matches!(work, Work::Records(_) | Work::StreamPending(_) | Work::Many(_))
             }
-            Stage::Talks(..) => true,
+            Stage::Bidirectional(..) => true,
         }
     }
 
-    /// Whether the rest of the answer keeps a state of the store in being.
+    /// Whether the rest of the response pins a state of the store.
     #[must_use]
     pub const fn is_long(&self) -> bool {
-        matches!(self.stage, Stage::Works(Work::Records(_)))
+        matches!(self.stage, Stage::Running(Work::Records(_)))
     }
 
-    /// Whether the requests are a stream.
-    pub(super) const fn takes_requests(&self) -> bool {
-        matches!(self.stage, Stage::Talks(..))
+    /// Whether the client streams its requests.
+    pub(super) const fn has_request_stream(&self) -> bool {
+        matches!(self.stage, Stage::Bidirectional(..))
     }
 
-    /// Whether nothing can happen until the client has sent its message.
+    /// Whether the call is waiting for its single request message.
     #[must_use]
     pub const fn waits_for_message(&self) -> bool {
-        matches!(self.stage, Stage::Asked(_))
+        matches!(self.stage, Stage::CallInput(_))
     }
 
-    /// Whether the call ends without its client's doing. A stop waits for such calls.
+    /// Whether the call ends without action by the client. Graceful shutdown waits for such calls.
     #[must_use]
     pub fn ends_by_itself(&self) -> bool {
-        self.ledger.method.as_ref().is_some_and(|method| method.ends_by_itself())
+        self.metrics.method.as_ref().is_some_and(|method| method.ends_by_itself())
     }
 
-    /// What the call does next. Must not be asked again after the end.
+    /// Polls for the next step. Must not be called after [`Step::Done`] or [`Step::Failed`].
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         match self.memory.as_ref().and_then(CallMemory::request) {
             Some(request) => request.sync_scope(|| self.poll_work(cx)),
@@ -450,16 +422,17 @@ impl Exchange {
 
     fn poll_work(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
         let work = match &mut self.stage {
-            Stage::Asked(_) => return Poll::Pending,
-            Stage::Works(work) | Stage::Talks(work, _) => work,
+            Stage::CallInput(_) => return Poll::Pending,
+            Stage::Running(work) | Stage::Bidirectional(work, _) => work,
         };
         let step = match work {
             Work::One(later) => match ready!(later.as_mut().poll(cx)) {
-                Ok(Sent { first, records }) => {
-                    let behind = records.as_ref().map_or(0, |records| records.bytes);
-                    self.ledger.sent(first.len() - PREFIX + behind);
+                Ok(EncodedResponse { first, records }) => {
+                    let trailing_bytes = records.as_ref().map_or(0, |records| records.bytes);
+                    self.metrics.sent(first.len() - PREFIX + trailing_bytes);
                     self.ready = records.as_ref().map_or(0, |records| records.ready);
-                    // The records are read with the request's keys.
+                    // Streamed records are read using the request's keys, so keep its reservation
+                    // for them.
                     self.memory = self.memory.take().filter(|_| records.is_some());
                     *work = records.map_or(Work::Done, |records| Work::Records(records.pieces));
                     return Poll::Ready(Step::Message(first));
@@ -474,7 +447,7 @@ impl Exchange {
                 Some(Err(status)) => Step::Failed(status.into()),
                 None => Step::Done,
             },
-            Work::Begins(later) => match ready!(later.as_mut().poll(cx)) {
+            Work::StreamPending(later) => match ready!(later.as_mut().poll(cx)) {
                 Ok(messages) => {
                     *work = Work::Many(messages);
                     Step::Begun
@@ -482,16 +455,16 @@ impl Exchange {
                 Err(status) => Step::Failed(status.into()),
             },
             Work::Many(messages) => match ready!(messages.as_mut().poll_next(cx)) {
-                Some(Ok(together)) => {
-                    self.ledger.sent_together(&together);
-                    return Poll::Ready(Step::Message(together));
+                Some(Ok(batch)) => {
+                    self.metrics.sent_batch(&batch);
+                    return Poll::Ready(Step::Message(batch));
                 }
                 Some(Err(status)) => Step::Failed(status.into()),
                 None => Step::Done,
             },
             Work::Failed(_) => {
                 let Work::Failed(failure) = std::mem::replace(work, Work::Done) else {
-                    unreachable!("it was looked at above")
+                    unreachable!("the enclosing match arm is for `Work::Failed`")
                 };
                 Step::Failed(failure)
             }
@@ -499,33 +472,33 @@ impl Exchange {
         };
         match &step {
             Step::Begun | Step::Message(_) => {}
-            Step::Done => self.ledger.close(Code::Ok),
-            Step::Failed(failure) => self.ledger.close(failure.status.code()),
+            Step::Done => self.metrics.close(Code::Ok),
+            Step::Failed(failure) => self.metrics.close(failure.status.code()),
         }
         Poll::Ready(step)
     }
 }
 
-fn too_late() -> Status {
-    Refusal::DeadlineExceeded.into()
+fn deadline_exceeded() -> Status {
+    EtcdError::DeadlineExceeded.into()
 }
 
-/// Counts the beginning of a call, its messages, and its end only once.
+/// Records a call's start, messages and end in the metrics. The end is recorded exactly once.
 #[derive(Debug, Default)]
-struct Ledger {
+struct CallMetrics {
     /// `None` once the call has ended.
     method: Option<Arc<Method>>,
-    /// When the call began, if its time is measured.
-    begun: Option<Instant>,
-    /// Set if the call is sampled. In a box, because few are.
-    span: Option<Box<Span>>,
+    /// Set if handling times are measured.
+    started_at: Option<Instant>,
+    /// Set if the call is sampled.
+    span: Option<Box<dyn CallSpan>>,
 }
 
-impl Ledger {
-    fn open(method: Arc<Method>, takes_times: bool, span: Option<Span>) -> Self {
+impl CallMetrics {
+    fn open(method: Arc<Method>, takes_times: bool, span: Option<Box<dyn CallSpan>>) -> Self {
         method.start();
-        let begun = takes_times.then(Instant::now);
-        Self { method: Some(method), begun, span: span.map(Box::new) }
+        let started_at = takes_times.then(Instant::now);
+        Self { method: Some(method), started_at, span }
     }
 
     fn received(&self, bytes: usize) {
@@ -540,16 +513,16 @@ impl Ledger {
         }
     }
 
-    fn sent_together(&self, together: &[u8]) {
+    fn sent_batch(&self, batch: &[u8]) {
         if let Some(method) = &self.method {
-            let count = wire::messages(together).count();
-            method.send(count as u64, (together.len() - count * PREFIX) as u64);
+            let count = wire::messages(batch).count();
+            method.send(count as u64, (batch.len() - count * PREFIX) as u64);
         }
     }
 
     fn close(&mut self, code: Code) {
         if let Some(method) = self.method.take() {
-            method.end(code, self.begun.map(|begun| begun.elapsed()));
+            method.end(code, self.started_at.map(|started_at| started_at.elapsed()));
         }
         if let Some(span) = self.span.take() {
             span.end(code);
@@ -557,7 +530,7 @@ impl Ledger {
     }
 }
 
-impl Drop for Ledger {
+impl Drop for CallMetrics {
     fn drop(&mut self) {
         self.close(Code::Cancelled);
     }

@@ -1,10 +1,10 @@
-//! Entry points for the fuzz target of gRPC.
+//! Entry points for the gRPC fuzz target.
 
 use bytes::Bytes;
 
-use super::Opening;
+use super::RequestHead;
 use super::cost::RequestCost;
-use super::wire::{self, Cutter, PREFIX};
+use super::wire::{self, MessageSplitter, PREFIX};
 use crate::status::Status;
 
 /// The messages of a request body that arrives `step` bytes at a time, and the error that ended it.
@@ -13,22 +13,22 @@ use crate::status::Status;
 /// The parser buffers more than one message, or leaves data unread.
 #[must_use]
 pub fn grpc_messages(
-    opening: &Opening,
+    request_head: &RequestHead,
     body: &[u8],
     step: usize,
     bytes_max: usize,
 ) -> (Vec<Bytes>, Option<Status>) {
-    let (mut cutter, mut found) =
-        (Cutter::new(opening.compression().clone(), bytes_max), Vec::new());
-    drop(opening.timeout_field());
+    let (mut splitter, mut found) =
+        (MessageSplitter::new(request_head.compression().clone(), bytes_max), Vec::new());
+    drop(request_head.timeout_field());
     for mut piece in body.chunks(step).map(Bytes::copy_from_slice) {
-        while let Some(message) = cutter.next(&mut piece) {
+        while let Some(message) = splitter.next(&mut piece) {
             match message {
                 Ok(message) => found.push(message),
                 Err(status) => return (found, Some(status)),
             }
         }
-        assert!(piece.is_empty() && cutter.gathered() < PREFIX + bytes_max);
+        assert!(piece.is_empty() && splitter.buffered() < PREFIX + bytes_max);
     }
     (found, None)
 }

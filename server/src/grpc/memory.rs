@@ -1,4 +1,4 @@
-//! The memory that one call reserves for its requests, whichever transport has brought it.
+//! The memory that a gRPC call reserves for its request, on any transport.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::limits::{Account, Exhausted, UNCHARGED_BYTES};
 pub(super) struct CallMemory {
     account: Account,
     pub(super) cost: RequestCost,
-    /// Pays for the only request, in any form and in any queue. Its proposals share it.
+    /// Covers a single request in every form and queue. Its Raft proposals share the guard.
     request: Option<MemoryGuard>,
 }
 
@@ -21,7 +21,7 @@ impl CallMemory {
         Self { account: account.clone(), cost, request: None }
     }
 
-    /// Reserves what the only request of the call takes once it is decoded.
+    /// Reserves the memory that a single request needs once it is decoded.
     pub(super) fn reserve_request(&mut self, message: &[u8]) -> Result<(), Exhausted> {
         let bytes = self.cost.bytes(message);
         if bytes > UNCHARGED_BYTES {

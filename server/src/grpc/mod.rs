@@ -1,45 +1,56 @@
-//! gRPC: from the bytes of a request to a [`Call`](crate::call::Call) of a service, and back.
+//! The gRPC layer: turns request bytes into a [`Call`](crate::grpc::call::Call) to a service, and
+//! its responses into bytes.
 //!
 //! ```text
-//! Opening + data ──► Exchange ──► the table's function ──► a service
-//!                       │◄───────────── messages ◄────────────┘
-//!                       ▼
-//!        http::http2, or the answer to a call from within the process
+//! RequestHead + data ──► Exchange ──► Dispatch ──► a service
+//!                         │  ▲                         │
+//!                         │  └──────── messages ───────┘
+//!                         ▼
+//!           transport::http2, or an in-process caller
 //! ```
 //!
-//! - `opening`: what a client says before its first message;
-//! - `wire`: the bytes before and behind messages;
-//! - `cost`, `memory`: what a call reserves before its request is decoded, and for how long;
-//! - [`exchange`]: one call from its first byte to the end of its answer; counts it;
-//! - [`services`]: the table of all methods;
-//! - `work`, `line`: the requests on their way to a service, and its answers;
-//! - `elsewhere`: passes calls on to the cluster that this one follows;
-//! - `inside`: calls from within the process, and of the JSON gateway;
-//! - [`traffic`]: counts calls, messages and bytes by method.
+//! - `request_head`: the path, metadata and timeout of a call;
+//! - `wire`: message framing and decompression;
+//! - `cost`, `memory`: the memory that a call reserves before its request is decoded;
+//! - [`exchange`]: the state machine of one call;
+//! - `methods`, [`services`]: the table of all methods, and the handle that dispatches to them;
+//! - `work`, `request_stream`: adapters between bytes and typed handlers, and the request queue;
+//! - `in_process`: calls without a socket, from an application that runs the server as a library,
+//!   from other services and from the JSON gateway;
+//! - `schema`, `descriptor`: the message types and HTTP paths from the .proto files;
+//! - [`traffic`], `span`: per-method metrics, and tracing hooks.
 
+pub mod call;
 mod cost;
-mod elsewhere;
+mod descriptor;
 pub mod exchange;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
-mod inside;
-mod line;
+mod in_process;
 mod memory;
-mod opening;
+pub(crate) mod methods;
+mod request_head;
+mod request_stream;
+pub(crate) mod schema;
 pub mod services;
+pub(crate) mod span;
 pub mod traffic;
-mod wire;
-mod work;
+pub(crate) mod wire;
+pub(crate) mod work;
 
 pub(crate) use cost::COPIES;
 pub use exchange::{Exchange, Failure, Step};
-pub(crate) use inside::Inner;
-pub use inside::{Answer, Served};
-pub(crate) use inside::{BodyError, LocalCall, Question};
-pub(crate) use opening::GRPC_TIMEOUT;
-pub use opening::Opening;
+pub(crate) use in_process::InternalChannel;
+pub use in_process::{Answer, Served};
+pub(crate) use in_process::{BodyError, BoxedBody, LocalCall};
+pub(crate) use request_head::GRPC_TIMEOUT;
+pub use request_head::RequestHead;
 pub use services::Services;
 pub(crate) use services::WeakServices;
 pub use traffic::Traffic;
 pub(crate) use wire::{PREFIX, append, begin, escaped, messages};
-pub(crate) use work::{Streamed, TOGETHER};
+pub(crate) use work::{BATCH_BYTES, Streamed};
+
+/// The former name of [`RequestHead`].
+#[deprecated(note = "renamed to `RequestHead`")]
+pub type Opening = RequestHead;

@@ -1,31 +1,31 @@
-//! Counts calls, messages and bytes by method.
+//! Per-method gRPC metrics: counts of calls, messages and bytes, and handling times.
 //!
-//! The counting happens where calls arrive and answers leave, on the frames themselves, so no
-//! service knows of it. A call that nobody waits for any more counts as cancelled.
+//! Each call's state machine (`Exchange`) records the metrics as messages arrive and leave, so
+//! services need no code for it. A call that is dropped before it ends counts as cancelled.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::cost::RequestCost;
-use super::services::{Listed, METHODS, Serve};
-use crate::auth::Called;
+use super::methods::{Listed, METHODS};
+use crate::auth::MethodInfo;
 use crate::limits::{LABEL_BYTES_MAX, truncate};
 use crate::status::Code;
 
-/// How many messages go in each direction.
+/// Whether a method streams its requests or responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// One request, one answer.
+    /// One request, one response.
     Unary,
-    /// One request, many answers.
+    /// One request, a stream of responses.
     ServerStream,
-    /// Many requests, many answers.
+    /// A stream in each direction.
     BidiStream,
 }
 
 impl Shape {
-    /// The name in metrics.
+    /// The label value in metrics.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
@@ -36,10 +36,10 @@ impl Shape {
     }
 }
 
-/// How many codes a call can end with.
+/// The number of gRPC status codes.
 const CODES: usize = Code::ALL.len();
 
-/// Upper bounds of the buckets of handling times, in seconds (etcd's).
+/// The upper bounds of the handling time histogram's buckets in seconds, as in etcd.
 pub const HANDLING_BOUNDS: [f64; 11] =
     [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
@@ -50,10 +50,11 @@ pub struct Method {
     pub service: &'static str,
     /// The method's name in its service.
     pub name: &'static str,
-    /// How many messages go in each direction.
+    /// Whether the method streams.
     pub shape: Shape,
-    pub(super) called: &'static Called,
-    pub(super) serve: Serve,
+    pub(crate) info: &'static MethodInfo,
+    /// The row of the method in the table, counted across services.
+    pub(crate) row: usize,
     pub(super) cost: RequestCost,
     started: AtomicU64,
     handled: [AtomicU64; CODES],
@@ -65,38 +66,37 @@ pub struct Method {
     handling_nanoseconds: AtomicU64,
 }
 
-/// The numbers of one method at one moment.
+/// A snapshot of one method's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Counts {
-    /// Calls begun.
+    /// Calls started.
     pub started: u64,
     /// Calls ended, by code.
     pub handled: [u64; CODES],
     /// Messages received.
     pub received: u64,
-    /// Bytes of the received messages, without the five bytes before each message.
+    /// Bytes of received messages, excluding their 5-byte prefixes.
     pub received_bytes: u64,
     /// Messages sent.
     pub sent: u64,
-    /// Bytes of the sent messages, without the five bytes before each message.
+    /// Bytes of sent messages, excluding their 5-byte prefixes.
     pub sent_bytes: u64,
-    /// How many calls took how long: a number for each bucket of [`HANDLING_BOUNDS`], and one for
-    /// all longer calls. All are 0 if times are not measured.
+    /// The handling time histogram: one count for each bucket of [`HANDLING_BOUNDS`], and one for
+    /// longer calls. All are 0 unless times are measured.
     pub handling: [u64; HANDLING_BOUNDS.len() + 1],
     /// The sum of these times, in seconds.
     pub handling_seconds: f64,
 }
 
 impl Method {
-    fn new(service: &'static str, listed: &(&'static Called, Shape, Serve)) -> Self {
-        let (called, shape, serve) = *listed;
+    fn new(service: &'static str, (info, shape): (&'static MethodInfo, Shape), row: usize) -> Self {
         Self {
             service,
-            name: called.name,
+            name: info.name,
             shape,
-            called,
-            serve,
-            cost: RequestCost::of(service, called.name),
+            info,
+            row,
+            cost: RequestCost::of(service, info.name),
             started: AtomicU64::new(0),
             handled: Default::default(),
             received: AtomicU64::new(0),
@@ -108,7 +108,7 @@ impl Method {
         }
     }
 
-    /// Whether a call ends without its client's doing. Others last as long as the client likes.
+    /// Whether a call ends without action by the client, unlike a watch or a wait for a lock.
     #[must_use]
     pub fn ends_by_itself(&self) -> bool {
         let waits = ["Observe", "Watch", "Lock", "Campaign"];
@@ -137,7 +137,7 @@ impl Method {
         self.sent_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// The numbers of the method at this moment.
+    /// A snapshot of the counters.
     pub fn counts(&self) -> Counts {
         let load = |number: &AtomicU64| number.load(Relaxed);
         Counts {
@@ -157,9 +157,9 @@ impl Method {
 #[derive(Debug)]
 pub struct Traffic {
     services: Vec<(&'static str, Vec<Arc<Method>>)>,
-    /// Whether the times of calls are measured.
+    /// Whether handling times are measured.
     pub takes_times: bool,
-    /// Accepted calls, by the version that their clients claim.
+    /// Accepted calls, by the API version that the client reports.
     pub requests: Requests,
 }
 
@@ -170,18 +170,19 @@ impl Default for Traffic {
 }
 
 impl Traffic {
-    /// Counters at zero.
+    /// Creates zeroed counters for all methods.
     #[must_use]
     pub fn new(takes_times: bool) -> Self {
+        let mut rows = 0..;
         let of_service = |(service, methods): &Listed| {
-            let method = |listed| Arc::new(Method::new(service, listed));
-            (*service, methods.iter().map(method).collect())
+            let method = |(listed, row): (&_, _)| Arc::new(Method::new(service, *listed, row));
+            (*service, methods.iter().zip(&mut rows).map(method).collect())
         };
         let services = METHODS.iter().map(of_service).collect();
         Self { services, takes_times, requests: Requests::default() }
     }
 
-    /// The method of a path `/package.Service/Method`, if there is one.
+    /// Looks up a method by its path, `/package.Service/Method`.
     #[must_use]
     pub fn of(&self, path: &str) -> Option<&Arc<Method>> {
         let (service, name) = path.strip_prefix('/')?.split_once('/')?;
@@ -195,18 +196,18 @@ impl Traffic {
     }
 }
 
-/// How many versions of clients are counted apart. All others count as one.
-const VERSIONS: usize = 16;
+/// The number of client versions that are counted separately. All others share one counter.
+const VERSIONS_MAX: usize = 16;
 
-/// The names for clients that do not say their version, and for clients past the bound.
+/// The labels for clients that report no version, and for versions beyond the limit.
 const UNKNOWN: &str = "unknown";
 const OTHERS: &str = "others";
 
-/// Accepted calls by the client's version: unary calls and streams.
+/// Counts of accepted unary and streaming calls, by client version.
 #[derive(Debug, Default)]
 pub struct Requests {
     unknown: [AtomicU64; 2],
-    versions: [OnceLock<(Box<str>, [AtomicU64; 2])>; VERSIONS],
+    versions: [OnceLock<(Box<str>, [AtomicU64; 2])>; VERSIONS_MAX],
     others: [AtomicU64; 2],
 }
 
@@ -222,8 +223,8 @@ impl Requests {
             Some(OTHERS) => return &self.others,
             Some(version) => truncate(version, LABEL_BYTES_MAX),
         };
-        for place in &self.versions {
-            let (known, counts) = place.get_or_init(|| ((*version).into(), Default::default()));
+        for slot in &self.versions {
+            let (known, counts) = slot.get_or_init(|| ((*version).into(), Default::default()));
             if **known == *version {
                 return counts;
             }
@@ -231,7 +232,7 @@ impl Requests {
         &self.others
     }
 
-    /// Each version with its unary calls and its streams. Versions without a call are left out.
+    /// The unary and streaming call counts of each version that has made a call.
     pub fn counts(&self) -> Vec<(&str, [u64; 2])> {
         let known = self.versions.iter().filter_map(OnceLock::get);
         let known = known.map(|(version, counts)| (&**version, counts));
@@ -247,9 +248,9 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// The table has exactly the methods of the interface.
+    /// The table has exactly the methods of the .proto files.
     #[test]
-    fn every_method_of_the_interface_is_counted() {
+    fn every_api_method_is_counted() {
         let set = prost_reflect::DescriptorPool::decode(revd_api::FILE_DESCRIPTOR_SET).unwrap();
         let listed: BTreeSet<_> = Traffic::default()
             .methods()
@@ -298,18 +299,18 @@ mod tests {
         let requests = Requests::default();
         assert_eq!(requests.counts(), []);
         requests.count(None, false);
-        for n in 0..VERSIONS + 2 {
+        for n in 0..VERSIONS_MAX + 2 {
             requests.count(Some(&format!("3.{n}")), true);
         }
         requests.count(Some("3.0"), false);
         let counts = requests.counts();
-        assert_eq!(counts.len(), VERSIONS + 2);
+        assert_eq!(counts.len(), VERSIONS_MAX + 2);
         assert_eq!(counts[0], ("3.0", [1, 1]));
-        assert_eq!(counts[VERSIONS..], [("unknown", [1, 0]), ("others", [0, 2])]);
+        assert_eq!(counts[VERSIONS_MAX..], [("unknown", [1, 0]), ("others", [0, 2])]);
     }
 
     #[test]
-    fn a_long_version_is_counted_under_its_beginning() {
+    fn a_long_version_is_truncated() {
         let requests = Requests::default();
         for length in [LABEL_BYTES_MAX + 1, 1 << 20] {
             requests.count(Some(&"v".repeat(length)), false);

@@ -1,13 +1,16 @@
-//! The memory that clients hold, counted for each connection and for all together.
+//! The client memory budget: a limit on the memory that the server holds for all its clients,
+//! accounted per connection and in total.
 //!
-//! One rule divides the memory: *a connection may hold as much as is left for all others*. One
-//! greedy connection gets half of it, two get a third each, and there is always as much left for
-//! the next connection as the greediest one holds. So the server need not tell clients apart, such
-//! as a busy client with many watches from a broken one that only opens streams.
+//! One rule divides the memory: *a connection may hold at most as much memory as is still free in
+//! the budget*. So a connection that takes all it can stops at half of the budget, when the other
+//! half is free, and two such connections stop at a third each. Some memory is thus always left for
+//! a new connection. The server therefore need not classify clients, for example to tell a busy
+//! client with many watches from a broken one that only opens streams.
 //!
-//! The budget counts what can stay in memory between two steps of a thread: the connection, its
-//! open calls, requests from their first byte until the member has released them, and responses
-//! until they are sent. The figures for connections and calls are measured, and rounded up.
+//! The budget counts memory that can stay allocated between two polls of a task: the connection,
+//! its open calls, requests from their first byte until the member releases them, and responses
+//! until they are sent. Each connection and each call is also charged a fixed amount, which is its
+//! measured memory use, rounded up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -15,12 +18,12 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::long_reads;
+use super::long_reads_max;
 
-/// Buffers and state of one connection.
+/// The fixed charge for the buffers and state of one connection.
 const CONNECTION_BYTES: i64 = 32 * 1024;
 
-/// The connection gets no more memory now.
+/// The connection has used up its share of the memory budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "too much memory is held for this connection; read pending responses or close streams and \
@@ -28,7 +31,7 @@ const CONNECTION_BYTES: i64 = 32 * 1024;
 )]
 pub struct Exhausted;
 
-/// The memory that all clients together may hold. Cheap to clone.
+/// The memory budget that all clients share. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Budget(Arc<Pool>);
 
@@ -40,22 +43,22 @@ struct Pool {
 }
 
 impl Budget {
-    /// A budget of this size.
+    /// Creates a budget of `bytes`.
     #[must_use]
     pub fn new(bytes: u64) -> Self {
-        // A quarter of the largest number, so that a sum of two cannot overflow.
+        // Capped, so that adding two amounts cannot overflow.
         let limit = i64::try_from(bytes).unwrap_or(i64::MAX).min(i64::MAX / 4);
-        let reads = Arc::new(Semaphore::new(2 * long_reads()));
+        let reads = Arc::new(Semaphore::new(2 * long_reads_max()));
         Self(Arc::new(Pool { limit, held: AtomicI64::new(0), reads }))
     }
 
-    /// A budget that nobody uses up, for connections that are trusted and bounded in number.
+    /// A budget without a limit, for connections that are trusted and bounded in number.
     #[must_use]
     pub fn unlimited() -> Self {
         Self::new(u64::MAX)
     }
 
-    /// How many bytes all connections hold now.
+    /// The bytes that all connections currently hold.
     #[must_use]
     pub fn held(&self) -> u64 {
         u64::try_from(self.0.held.load(Relaxed)).unwrap_or(0)
@@ -66,46 +69,45 @@ impl Budget {
     /// # Errors
     /// [`Exhausted`] if there is no memory for another connection.
     pub fn open(&self) -> Result<Account, Exhausted> {
-        let account = Account(Arc::new(Purse {
+        let account = Account(Arc::new(AccountState {
             budget: self.clone(),
             held: AtomicI64::new(0),
-            reads: Arc::new(Semaphore::new(long_reads())),
+            reads: Arc::new(Semaphore::new(long_reads_max())),
         }));
         account.take(CONNECTION_BYTES)?;
         Ok(account)
     }
 }
 
-/// The memory that one connection holds. Each call of the connection carries the account. Cheap to
-/// clone.
+/// The memory account of one connection, shared by all of its calls. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Account(Arc<Purse>);
+pub struct Account(Arc<AccountState>);
 
 #[derive(Debug)]
-struct Purse {
+struct AccountState {
     budget: Budget,
     held: AtomicI64,
     reads: Arc<Semaphore>,
 }
 
-/// The permission for one long read. The next read may begin when this is dropped.
+/// A permit for one long read. Dropping it lets the next read start.
 #[derive(Debug)]
-pub struct Turn {
-    _of_connection: OwnedSemaphorePermit,
-    _of_all: OwnedSemaphorePermit,
+pub struct ReadPermit {
+    _connection: OwnedSemaphorePermit,
+    _global: OwnedSemaphorePermit,
 }
 
-impl Drop for Purse {
+impl Drop for AccountState {
     fn drop(&mut self) {
         self.budget.0.held.fetch_sub(*self.held.get_mut(), Relaxed);
     }
 }
 
 impl Account {
-    /// An account that nobody uses up, for calls from within the process.
+    /// An account without a limit, for in-process calls.
     #[must_use]
     pub fn unlimited() -> Self {
-        Budget::unlimited().open().expect("an unlimited budget has room for an account")
+        Budget::unlimited().open().expect("an unlimited budget can open an account")
     }
 
     /// Identifies the connection among those that are open.
@@ -115,8 +117,8 @@ impl Account {
 
     fn take(&self, bytes: i64) -> Result<(), Exhausted> {
         let pool = &self.0.budget.0;
-        // The counters briefly include a charge that fails. One that is far too large would make
-        // the charges of other connections fail meanwhile.
+        // The counters briefly include a charge that fails. Reject a hopeless one first, so that it
+        // cannot make concurrent charges of other connections fail.
         if bytes > signed(self.available()) {
             return Err(Exhausted);
         }
@@ -125,16 +127,16 @@ impl Account {
         if own <= pool.limit - all {
             return Ok(());
         }
-        self.give(bytes);
+        self.refund(bytes);
         Err(Exhausted)
     }
 
-    fn give(&self, bytes: i64) {
+    fn refund(&self, bytes: i64) {
         self.0.held.fetch_sub(bytes, Relaxed);
         self.0.budget.0.held.fetch_sub(bytes, Relaxed);
     }
 
-    /// How many bytes the connection holds now.
+    /// The bytes that the connection currently holds.
     pub(crate) fn held(&self) -> usize {
         usize::try_from(self.0.held.load(Relaxed)).unwrap_or(0)
     }
@@ -146,30 +148,32 @@ impl Account {
         usize::try_from(unused.max(0) / 2).unwrap_or(usize::MAX)
     }
 
-    /// Takes memory from the account, until the [`Charge`] is dropped.
+    /// Charges `bytes` to the account until the [`Charge`] is dropped.
     ///
     /// # Errors
-    /// [`Exhausted`] if the connection gets no more memory.
+    /// [`Exhausted`] if the connection would exceed its share.
     pub fn charge(&self, bytes: usize) -> Result<Charge, Exhausted> {
         let bytes = signed(bytes);
         self.take(bytes)?;
         Ok(Charge { account: self.clone(), bytes })
     }
 
-    /// Waits until the connection may begin another read that may be long. The size of the answer
-    /// is charged only when it is known, so only a few such reads run at a time. A call waits first
-    /// for the other calls of its connection, and then for those of other connections: a client
-    /// that asks for much holds up itself.
-    pub async fn long_read(&self) -> Turn {
-        let turn = async |turns: &Arc<Semaphore>| {
-            Arc::clone(turns).acquire_owned().await.expect("nobody closes it")
+    /// Waits for a permit to start a potentially long read. A response can be charged only once its
+    /// size is known, so only a few such reads run concurrently. A call queues first within its
+    /// connection and then globally, so a client that sends many delays mainly itself.
+    pub async fn long_read(&self) -> ReadPermit {
+        let acquire = async |permits: &Arc<Semaphore>| {
+            Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed")
         };
-        let of_connection = turn(&self.0.reads).await;
-        Turn { _of_connection: of_connection, _of_all: turn(&self.0.budget.0.reads).await }
+        let connection_permit = acquire(&self.0.reads).await;
+        ReadPermit {
+            _connection: connection_permit,
+            _global: acquire(&self.0.budget.0.reads).await,
+        }
     }
 }
 
-/// Memory that is held until this is dropped.
+/// Memory that is charged to an [`Account`] until this is dropped.
 #[derive(Debug)]
 pub struct Charge {
     account: Account,
@@ -177,23 +181,22 @@ pub struct Charge {
 }
 
 impl Charge {
-    /// Charges for another number of bytes from now on.
+    /// Changes the charge to `bytes`.
     ///
     /// # Errors
-    /// [`Exhausted`] if the connection gets no more memory. The charge stays as it was.
+    /// [`Exhausted`] if the connection would exceed its share. The charge is then unchanged.
     pub fn resize(&mut self, bytes: usize) -> Result<(), Exhausted> {
         let more = signed(bytes) - self.bytes;
         if more > 0 {
             self.account.take(more)?;
         } else {
-            self.account.give(-more);
+            self.account.refund(-more);
         }
         self.bytes += more;
         Ok(())
     }
 
-    /// Ties the charge to bytes that are to be sent: it ends when the last reference to them is
-    /// dropped.
+    /// Attaches the charge to `bytes`, so that it is released when their last reference is dropped.
     #[must_use]
     pub fn tie(self, bytes: Bytes) -> Bytes {
         struct Tied(Bytes, #[allow(dead_code, reason = "held until it is dropped")] Charge);
@@ -208,7 +211,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.account.give(self.bytes);
+        self.account.refund(self.bytes);
     }
 }
 
@@ -222,7 +225,7 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// Charges one mebibyte after another until the account refuses.
+    /// Charges 1 MiB at a time until the account is exhausted.
     fn take_all(account: &Account) -> Vec<Charge> {
         std::iter::from_fn(|| account.charge(MIB).ok()).collect()
     }
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_charge_tied_to_bytes_ends_with_them() {
+    fn a_charge_tied_to_bytes_is_released_with_them() {
         let budget = Budget::new(1 << 30);
         let account = budget.open().unwrap();
         let before = budget.held();
@@ -269,19 +272,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn long_reads_of_one_connection_hold_up_no_other() {
+    async fn long_reads_of_one_connection_do_not_block_others() {
         let budget = Budget::new(1 << 30);
         let [greedy, other] = [(); 2].map(|()| budget.open().unwrap());
         let mut running = Vec::new();
-        for _ in 0..long_reads() {
+        for _ in 0..long_reads_max() {
             running.push(greedy.long_read().await);
         }
         let waiting = greedy.long_read();
         tokio::pin!(waiting);
         tokio::select! {
             biased;
-            _ = &mut waiting => panic!("a connection has more long reads than it may"),
-            _turn = other.long_read() => {}
+            _ = &mut waiting => panic!("a connection exceeded its long-read limit"),
+            _permit = other.long_read() => {}
         }
         running.pop();
         waiting.await;

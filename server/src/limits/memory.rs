@@ -1,18 +1,18 @@
-//! How much memory this process may use.
+//! Detects the memory available to this process, including cgroup limits.
 
 use std::path::Path;
 
-/// Bytes that are assumed if the system does not say.
-const UNKNOWN: u64 = 2 << 30;
+/// The memory that is assumed if `/proc/meminfo` cannot be read.
+const FALLBACK_BYTES: u64 = 2 << 30;
 
-/// The machine's memory in bytes, or the limit of the process's control group if that is less.
+/// The machine's memory in bytes, or the process's cgroup limit if that is lower.
 #[must_use]
-pub fn of_machine() -> u64 {
+pub fn machine_memory() -> u64 {
     let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
-    let machine = total(&read(Path::new("/proc/meminfo"))).unwrap_or(UNKNOWN);
+    let machine = total(&read(Path::new("/proc/meminfo"))).unwrap_or(FALLBACK_BYTES);
     let groups = read(Path::new("/proc/self/cgroup"));
     let limits = limit_files(&groups);
-    // A group without a limit has "max" there, or a number beyond all memory.
+    // An unlimited cgroup has "max" (v2) or a huge number (v1).
     let limits = limits.iter().filter_map(|path| read(Path::new(path)).trim().parse().ok());
     limits.fold(machine, u64::min)
 }
@@ -23,9 +23,8 @@ fn total(meminfo: &str) -> Option<u64> {
     Some(kilobytes.parse::<u64>().ok()? * 1024)
 }
 
-/// The files with the memory limits of the control groups in `/proc/self/cgroup` and of all groups
-/// around them, for both versions of control groups. Inside a container, often only the outermost
-/// file is visible.
+/// The memory limit files of the cgroups in `/proc/self/cgroup` and of all their ancestors, for
+/// cgroup v1 and v2. Inside a container, often only the root's file is visible.
 fn limit_files(groups: &str) -> Vec<String> {
     let mut files = Vec::new();
     for line in groups.lines() {
@@ -51,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limits_of_all_groups_around_the_process_count() {
+    fn the_limits_of_all_ancestor_cgroups_apply() {
         let version_2 = ["/sys/fs/cgroup/a/b", "/sys/fs/cgroup/a", "/sys/fs/cgroup"];
         assert_eq!(limit_files("0::/a/b\n"), version_2.map(|group| format!("{group}/memory.max")));
         let version_1 = "5:cpu,cpuacct:/x\n4:memory:/\n";
@@ -62,6 +61,6 @@ mod tests {
     fn the_memory_of_the_machine_is_read() {
         assert_eq!(total("MemTotal:       2048 kB\nMemFree: 1 kB\n"), Some(2 << 20));
         assert_eq!(total(""), None);
-        assert!(of_machine() > 64 << 20);
+        assert!(machine_memory() > 64 << 20);
     }
 }

@@ -1,44 +1,44 @@
-//! How much of this machine clients may use, and what happens at each bound.
+//! Resource limits for clients, and the backpressure or error that applies at each limit.
 //!
-//! | what | bound | at the bound |
+//! | resource | limit | at the limit |
 //! | --- | --- | --- |
-//! | connections | file descriptors less 150 ([`client_limit`]) | accepting pauses |
-//! | memory held by all clients | half of the machine's ([`Budget`]) | as in the next two rows |
-//! | memory held by one connection | as much as is left for all others ([`Account`]) | RESOURCE_EXHAUSTED |
-//! | a request, decoded and in any queue | the same memory, reserved before it is decoded | RESOURCE_EXHAUSTED, status 429 |
-//! | events that wait for a watch stream | half of the connection's memory | its watchers read the history |
+//! | connections | the file descriptor limit minus 150 ([`client_limit`]) | accepting pauses |
+//! | memory of all clients | by default, half of the machine's memory ([`Budget`]) | RESOURCE_EXHAUSTED or status 429 |
+//! | memory of one connection | as much as is still free in that budget ([`Account`]) | RESOURCE_EXHAUSTED |
+//! | a decoded or queued request | the connection's memory, reserved before decoding | RESOURCE_EXHAUSTED, status 429 |
+//! | events queued for watch streams | half of the connection's memory | the watchers catch up from the stored history instead |
 //! | error texts, metric labels, keys in log lines | 2 KiB, 64 bytes, 256 bytes | truncated |
-//! | a call that waits for a lock or for leadership | 33 KiB of the same memory | RESOURCE_EXHAUSTED |
-//! | long reads under way | two for each processor, half of them for one connection | further ones wait |
-//! | answers that the client does not read | 256 KiB after its memory is used up | the connection is closed |
-//! | open calls of one connection | `--max-concurrent-streams`, if set | REFUSED_STREAM |
-//! | calls of one connection that are served at a time, streams apart | [`SERVED`] | further ones wait |
-//! | calls that are given up before any answer, or end by a mistake | [`CANCELLED`] more than answered calls | GOAWAY |
-//! | frames that lead to nothing | [`IDLE_FRAMES`] in a row | GOAWAY |
-//! | headers of a call, as they are sent | [`METADATA_BYTES`] | GOAWAY |
-//! | the same after decompression | as much, or an eighth of the connection's memory | status 431, or GOAWAY at twice [`METADATA_BYTES`] |
-//! | form that a request to the v2 API has | 10 MiB | error 210 |
-//! | headers of HTTP/1.1 | [`HTTP1_BUFFER`] | status 431 |
-//! | time for an answer that is read while it is sent | [`LONG_ANSWER`] | DEADLINE_EXCEEDED |
-//! | time for a backup | the same, and a second for each [`BACKUP_RATE`] bytes | DEADLINE_EXCEEDED |
-//! | bytes sent but not yet read by the server | [`STREAM_WINDOW`], [`CONNECTION_WINDOW`] | flow control |
-//! | bytes read from one connection at a time | [`TURN`] | other connections have their turn |
-//! | PING, SETTINGS and refused calls | [`OWED_FRAMES`] answers wait | nothing more is read |
-//! | pings of a client | two come sooner than `--grpc-keepalive-min-time` | GOAWAY at the next |
-//! | time for the handshake of TLS | 10 s | the connection is closed |
-//! | time until a new connection shows its protocol | [`BEGINNING_TIMEOUT`] | the connection is closed |
-//! | connections of gRPC while the member starts | as above, all connections | they wait, unread ([`Gate`]) |
-//! | time to close a connection that the server has ended | 1 s, and 1 MiB of further words | it is cut |
+//! | a waiting `Lock` or `Campaign` call | charged 33 KiB of the connection's memory | RESOURCE_EXHAUSTED |
+//! | concurrent long reads | two per CPU in total, one per CPU for each connection | further reads wait |
+//! | responses that the client does not read | 256 KiB beyond the connection's memory | the connection is closed |
+//! | open calls per connection | `--max-concurrent-streams`, if set | REFUSED_STREAM |
+//! | active calls per connection, except open-ended ones such as watches | [`ACTIVE_CALLS_MAX`] | further calls wait |
+//! | calls cancelled or reset before their response | [`CANCELLED`]; each completed call lowers the count by one | GOAWAY |
+//! | consecutive frames that make no progress | [`IDLE_FRAMES`] | GOAWAY |
+//! | HTTP/2 request headers, encoded | [`METADATA_BYTES`] | GOAWAY |
+//! | HTTP/2 request headers, decoded | [`METADATA_BYTES`], or 1/8 of the connection's available memory | status 431; GOAWAY at twice [`METADATA_BYTES`] |
+//! | form body of a v2 API request | 10 MiB | v2 error code 210 (invalid form) |
+//! | HTTP/1.1 request headers | [`HTTP1_BUFFER`] | status 431 |
+//! | time to send a large range response | [`LARGE_RESPONSE_TIMEOUT`] | DEADLINE_EXCEEDED |
+//! | time to send a backup | [`LARGE_RESPONSE_TIMEOUT`], plus 1 s per [`BACKUP_RATE`] bytes | DEADLINE_EXCEEDED |
+//! | request bytes not yet consumed | [`STREAM_WINDOW`], [`CONNECTION_WINDOW`] | flow control |
+//! | size of one socket read | [`READ_BYTES_MAX`] | the task yields to other connections |
+//! | unsent PING and SETTINGS acknowledgements, and resets | [`OWED_FRAMES`] | reading pauses |
+//! | client pings sooner than `--grpc-keepalive-min-time` | 2 | GOAWAY |
+//! | time for the TLS handshake | 10 s | the connection is closed |
+//! | time until a new connection reveals its protocol | [`BEGINNING_TIMEOUT`] | the connection is closed |
+//! | gRPC connections while the member starts | the connection limit | they wait, and the server does not read from them ([`Gate`]) |
+//! | input that is discarded after the server closes a connection | 1 s, and 1 MiB | the socket is dropped |
 //! | the rest of a request that already has its response | 16 MiB, and 2 s (HTTP/1.1) or up to 4 s (HTTP/2) | the connection is closed, or the stream is reset |
-//! | time that a call with JSON waits while the member starts | [`START`] | status 503 |
-//! | the body of a request with JSON | [`JSON_TIMES`] as long as the largest message | status 429 |
-//! | time for such a body, if it comes in pieces | [`BODY_TIMEOUT`] | status 400 |
-//! | a message over a websocket | [`WEBSOCKET_MESSAGE`] | the websocket is closed |
-//! | time for a header of HTTP/1.1 | [`HEADER_TIMEOUT`] | the connection is closed |
-//! | time without an answer to a ping | `--grpc-keepalive-interval`, `-timeout` | the connection is closed |
+//! | time that a JSON call waits while the member starts | [`STARTUP_WAIT`] | status 503 |
+//! | JSON request body | [`JSON_SIZE_FACTOR`] times the largest message | status 429 |
+//! | time to receive the rest of a JSON request body | [`BODY_TIMEOUT`] | status 400 |
+//! | websocket message | [`WEBSOCKET_MESSAGE`] | the websocket is closed |
+//! | time to receive HTTP/1.1 headers | [`HEADER_TIMEOUT`] | the connection is closed |
+//! | time without a response to a keepalive ping | `--grpc-keepalive-interval`, `--grpc-keepalive-timeout` | the connection is closed |
 //!
-//! [`client_limit`]: crate::http::listen::client_limit
-//! [`Gate`]: crate::http::gate::Gate
+//! [`client_limit`]: crate::transport::listen::client_limit
+//! [`Gate`]: crate::router::gate::Gate
 
 mod budget;
 mod memory;
@@ -49,89 +49,104 @@ mod watch_queue;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-pub use budget::{Account, Budget, Charge, Exhausted, Turn};
-pub use memory::of_machine as machine_memory;
+pub use budget::{Account, Budget, Charge, Exhausted, ReadPermit};
+pub use memory::machine_memory;
 pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
 pub(crate) use text::{truncate, truncate_lossy};
 pub(crate) use watch_queue::WatchQueueBudget;
+
+/// How many bytes a received message may exceed the request size limit by, as in etcd. This allows
+/// for framing, metadata, and requests that never reach the Raft log.
+pub(crate) const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 
 /// The longest error text, in bytes. Texts may quote a request. Percent-encoded, this still fits
 /// into the 8 KiB of trailers that gRPC clients accept.
 pub(crate) const ERROR_TEXT_BYTES_MAX: usize = 2 << 10;
 
-/// The longest value of a metric label that a client chooses, in bytes.
+/// The longest client-supplied value of a metric label, in bytes.
 pub(crate) const LABEL_BYTES_MAX: usize = 64;
 
 /// How many bytes of a key, path or header value a log line, span or error text quotes.
 pub(crate) const QUOTED_BYTES_MAX: usize = 256;
 
-/// How long a new connection may be silent. Clients send their first bytes at once; a silent
-/// connection only takes a file descriptor from others.
+/// How long a new connection may take to send its first bytes. Real clients send them immediately,
+/// and a silent connection wastes a file descriptor.
 pub const BEGINNING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a client may take to send the header of a request (etcd's figure).
+/// How long a client may take to send HTTP/1.1 request headers, as in etcd.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// How many bytes of one call a client may send before the server reads them. The window of a call
-/// has room for most requests as a whole; the window of a connection bounds what one client can
-/// make the server keep.
+/// The HTTP/2 receive window of a stream, in bytes. Most requests fit into it entirely.
 pub const STREAM_WINDOW: u32 = 1024 * 1024;
-/// As [`STREAM_WINDOW`], for all calls of a connection together.
+/// The HTTP/2 receive window of a connection, in bytes. It bounds the unconsumed request data of
+/// one client.
 pub const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
-/// So many calls of a connection are served at a time, without those that last as long as their
-/// client likes. Further ones wait at the door, and not in the queue that all connections share:
-/// there, a client that asks for very much would be before all others.
-pub const SERVED: usize = 2_000;
+/// The maximum number of calls that a connection runs concurrently, not counting open-ended ones
+/// such as watches. Further calls wait in a per-connection queue. In the member's shared queue, a
+/// client that sends very many requests would delay all other clients.
+pub const ACTIVE_CALLS_MAX: usize = 2_000;
 
-/// How many calls a client may give up before it has had any answer; each answered call gives one
-/// back. Then its connection is closed. The number is high because many goroutines that give up
-/// together are no attack.
+/// How many calls a client may cancel before their responses start. Each completed call lowers the
+/// count by one, and exceeding it closes the connection. The limit is high because a legitimate
+/// client may cancel many goroutines at once.
 pub const CANCELLED: u32 = 10_000;
 
-/// How many frames that lead to nothing may follow each other.
+/// The maximum number of consecutive HTTP/2 frames that make no progress.
 pub const IDLE_FRAMES: u32 = 10_000;
 
-/// How many answers to pings, settings and broken rules may wait to be sent.
+/// The maximum number of unsent PING and SETTINGS acknowledgements and stream resets.
 pub const OWED_FRAMES: u32 = 1_000;
 
-/// The largest header of a call (the figure of gRPC's servers in Go). It counts against the memory
-/// of the connection.
+/// The maximum size of a call's headers, as in grpc-go. They are charged to the connection's
+/// account.
 pub const METADATA_BYTES: u32 = 16 << 20;
 
-/// How long a client may take over the answer to a long range. Meanwhile the store keeps what was
-/// there when the range began.
-pub const LONG_ANSWER: Duration = Duration::from_secs(10 * 60);
+/// How long a client may take to read a large range response. Until then, the store retains the
+/// state that the range reads.
+pub const LARGE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-/// How many bytes of a backup a client must take each second, on average, beyond that time.
+/// The minimum average rate at which a client must read a backup, in bytes per second. It applies
+/// after an allowance of [`LARGE_RESPONSE_TIMEOUT`].
 pub const BACKUP_RATE: u64 = 1 << 20;
 
-/// How many bytes of an incomplete header a connection of HTTP/1.1 keeps.
+/// The size of the HTTP/1.1 read buffer in bytes, which limits the request headers.
 pub const HTTP1_BUFFER: usize = 64 * 1024;
 
-/// How long a call with JSON waits for a member that is starting. A start takes less, unless the
-/// member waits for others; then the client had better ask another one.
-pub const START: Duration = Duration::from_secs(1);
+/// How long a JSON call waits for a starting member. Startup is faster than this unless the member
+/// is waiting for peers, in which case the client should try another member.
+pub const STARTUP_WAIT: Duration = Duration::from_secs(1);
 
-/// How often the largest message goes into the largest body with JSON. A transaction of many small
-/// operations is that much longer in JSON, if it is written with line breaks.
-pub const JSON_TIMES: usize = 8;
+/// The limit for a JSON body, as a multiple of the largest gRPC message. A transaction with many
+/// small operations is this much larger as pretty-printed JSON.
+pub const JSON_SIZE_FACTOR: usize = 8;
 
-/// How long a request over a websocket may be. Each websocket is charged for two of them: one may
-/// be on its way while the last one waits.
+/// The maximum size of a websocket request in bytes. Each websocket is charged for two, because one
+/// can be arriving while the previous one is queued.
 pub const WEBSOCKET_MESSAGE: usize = 64 * 1024;
 
-/// How long a client may take to send the rest of a body whose beginning has come. Bodies that are
-/// streams have no such limit.
+/// How long a client may take to finish a request body that it has started. Streaming requests are
+/// exempt.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// How many bytes are read from a connection at a time.
-pub const TURN: usize = 64 * 1024;
+/// The maximum size of one read from a connection.
+pub const READ_BYTES_MAX: usize = 64 * 1024;
 
-/// Long reads that one connection may have under way, one for each processor. All connections
-/// together may have twice as many. More would only hold memory.
-fn long_reads() -> usize {
-    // Cached, because each new connection asks, and the system's answer costs file reads.
-    static PROCESSORS: OnceLock<usize> = OnceLock::new();
-    *PROCESSORS.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from))
+/// The maximum number of concurrent long reads per connection: one per CPU. The global limit is
+/// twice that. More would only use memory.
+fn long_reads_max() -> usize {
+    // Cached, because every new connection needs it and the lookup reads files.
+    static CPUS: OnceLock<usize> = OnceLock::new();
+    *CPUS.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from))
 }
+
+/// The former name of [`ReadPermit`].
+#[deprecated(note = "renamed to `ReadPermit`")]
+pub type Turn = ReadPermit;
+
+// The former names of these constants.
+#[doc(hidden)]
+pub use self::{
+    ACTIVE_CALLS_MAX as SERVED, JSON_SIZE_FACTOR as JSON_TIMES,
+    LARGE_RESPONSE_TIMEOUT as LONG_ANSWER, READ_BYTES_MAX as TURN, STARTUP_WAIT as START,
+};

@@ -1,4 +1,4 @@
-//! A charge that follows the size of a buffer or queue.
+//! A reservation in the client memory budget that grows and shrinks with a buffer or queue.
 
 use super::{Account, Charge, Exhausted};
 
@@ -42,7 +42,7 @@ impl Reservation {
         self.resize(self.bytes.saturating_add(bytes))
     }
 
-    /// Makes room for `more` bytes in a buffer whose whole capacity this reservation pays for.
+    /// Reserves capacity for `more` bytes in a buffer, and charges for its whole capacity.
     ///
     /// # Errors
     /// [`Exhausted`]: the buffer has not grown.

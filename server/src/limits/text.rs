@@ -1,4 +1,4 @@
-//! Truncates text that comes from clients before it is kept, logged or sent back.
+//! Truncates client-supplied text before it is stored, logged or echoed in an error.
 
 use std::borrow::Cow;
 

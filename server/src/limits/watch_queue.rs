@@ -1,4 +1,4 @@
-//! Charges the events that wait in the queue of a watch stream to the stream's connection.
+//! Charges the queued events of a watch stream to the memory account of its connection.
 
 use revd_mvcc::QueueBudget;
 
@@ -28,8 +28,8 @@ impl QueueBudget for WatchQueueBudget {
         if bytes == self.charged {
             return true;
         }
-        // A watcher can read the history instead, whereas other calls would fail. So queues leave
-        // half of the connection's memory to those.
+        // A watcher can fall back to reading history, whereas other calls would fail. So queues
+        // leave half of the connection's memory to those calls.
         let is_short = || self.account.held() + (bytes - self.charged) > self.account.available();
         if (bytes > self.charged && is_short()) || self.reservation.resize(bytes).is_err() {
             return false;

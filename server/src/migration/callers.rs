@@ -1,8 +1,10 @@
-//! Authorizes callers during a live migration.
+//! Authorizes callers during a live migration, in which this cluster replicates a running source
+//! cluster.
 //!
-//! Until cutover the source cluster owns the users and issues the tokens. The local copy of the
-//! users is empty before the first copy and can lag afterwards, so "authentication is off here"
-//! never admits a caller by itself.
+//! Until cutover, when writes move to this cluster, the source cluster owns the users and issues
+//! the tokens. This cluster has no users until it first copies them, and its copy can lag
+//! afterwards. So a caller is never admitted merely because authentication appears to be disabled
+//! in this cluster.
 //!
 //! | caller | forwarded call | call that this cluster serves |
 //! | --- | --- | --- |
@@ -11,7 +13,8 @@
 //! | with only a client certificate | rejected | authorized against the replicated users |
 //! | anonymous | rejected | rejected |
 //!
-//! The credentials of `--follow-user` and `--follow-cert` never authorize a caller.
+//! This cluster's own credentials for the source (`--follow-user`, `--follow-cert`) never authorize
+//! a caller.
 
 use std::time::{Duration, Instant};
 
@@ -24,11 +27,12 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::source::is_connection_error;
 use super::{Error, Migration, POLL_INTERVAL};
-use crate::auth::Visitor;
-use crate::call::{Call, Voucher};
-use crate::rpc::audit;
-use crate::rpc::checks::Door;
-use crate::rpc::errors::Refusal;
+use crate::auth::Authenticator;
+use crate::auth::CallerIdentity;
+use crate::auth::IdentitySource;
+use crate::auth::audit;
+use crate::errors::EtcdError;
+use crate::grpc::call::Call;
 use crate::status::{Code, Status};
 
 /// How long the source may take to respond to the first probe or to a token check.
@@ -46,12 +50,12 @@ const CONNECTION_HEADERS: [&str; 8] = [
     "origin",
 ];
 
-/// etcd takes no identity from the client certificate of a request with this header, which its own
-/// JSON gateway sets. A placeholder token would not do: etcd 3.4 rejects unknown tokens even while
+/// etcd ignores the client certificate's identity on a request with this header, which its own JSON
+/// gateway sets. A placeholder token would not work: etcd 3.4 rejects unknown tokens even while
 /// authentication is off.
 const ETCD_GATEWAY: &str = "grpcgateway-accept";
 
-/// What a method demands of its caller.
+/// The privilege that a method requires of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Privilege {
     /// Any authenticated user.
@@ -60,8 +64,8 @@ pub(crate) enum Privilege {
     Admin,
 }
 
-/// The metadata of a forwarded call: the caller's own, and the headers that keep the source from
-/// taking `--follow-cert` for the caller's certificate.
+/// The metadata of a forwarded call: the caller's own, plus headers that stop the source from
+/// treating `--follow-cert` as the caller's certificate.
 pub(crate) fn forwarded_metadata(headers: &HeaderMap) -> MetadataMap {
     let mut headers = headers.clone();
     CONNECTION_HEADERS.iter().for_each(|name| drop(headers.remove(*name)));
@@ -71,10 +75,11 @@ pub(crate) fn forwarded_metadata(headers: &HeaderMap) -> MetadataMap {
     metadata
 }
 
-/// An error status of the source, for the caller.
+/// Converts an error status from the source into the status for the caller.
 pub(crate) fn source_status(status: &tonic::Status) -> Status {
     if is_connection_error(status) {
-        // As on a connection of their own, clients then retry and reopen their streams.
+        // `Unavailable` makes clients retry and reopen their streams, as if their own connection
+        // had failed.
         let text = format!("the connection to the source cluster was lost: {}", status.message());
         return Status::new(Code::Unavailable, text);
     }
@@ -92,9 +97,9 @@ fn has_token(headers: &HeaderMap) -> bool {
 
 /// Rejects a caller without a token.
 fn reject_without_token<T>(call: &Call<T>) -> Status {
-    let name = match call.voucher.as_deref() {
-        Some(Voucher::Certificate(name)) if !name.is_empty() => name,
-        _ => return reject(&Caller::Anonymous, call, Refusal::UserEmpty),
+    let name = match call.identity_source.as_deref() {
+        Some(IdentitySource::Certificate(name)) if !name.is_empty() => name,
+        _ => return reject(&Caller::Anonymous, call, EtcdError::UserEmpty),
     };
     let text = "a client certificate cannot identify the caller to the source cluster of this live \
                 migration: log in with a password, or use the source cluster until cutover";
@@ -102,20 +107,20 @@ fn reject_without_token<T>(call: &Call<T>) -> Status {
     Status::new(Code::Unauthenticated, text)
 }
 
-fn reject<T>(caller: &Caller, call: &Call<T>, why: Refusal) -> Status {
-    audit::refused(caller, call.method.name, why);
+fn reject<T>(caller: &Caller, call: &Call<T>, why: EtcdError) -> Status {
+    audit::denied(caller, call.method.name, why);
     why.into()
 }
 
 impl Migration {
-    /// The connection for the calls of clients. It never logs in.
+    /// The connection for forwarded calls. It never logs in.
     pub(crate) async fn callers_connection(&self) -> Result<Connection, Status> {
         let source = self.source().map_err(unavailable)?;
         source.callers_connection().await.map_err(unavailable)
     }
 
-    /// Whether the source has authentication on, as far as this member knows. A complete copy has
-    /// the users, so a member can tell without the source.
+    /// Whether the source has authentication on, if known. A complete copy includes the users, so
+    /// the source need not have responded.
     fn known_source_auth(&self) -> Option<bool> {
         let observed = self.0.monitor.lock().auth.map(|(_, is_on)| is_on);
         observed.or_else(|| self.has_copy().then(|| self.0.member.rights().is_enabled()))
@@ -123,13 +128,13 @@ impl Migration {
 
     /// As [`Self::known_source_auth`], but waits for the first probe.
     async fn source_auth(&self) -> Result<bool, Status> {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             if let Some(is_on) = self.known_source_auth() {
                 return Ok(is_on);
             }
             self.source().map_err(unavailable)?;
-            if begun.elapsed() > SOURCE_TIMEOUT {
+            if started.elapsed() > SOURCE_TIMEOUT {
                 return Err(self.unreachable_source());
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -155,40 +160,41 @@ impl Migration {
     /// Authorizes a call that this cluster serves. Returns the identity to serve it with.
     pub(crate) async fn authorize<T: Sync>(
         &self,
-        door: &Door,
+        authenticator: &Authenticator,
         call: &Call<T>,
         needed: Privilege,
-    ) -> Result<Visitor, Status> {
+    ) -> Result<CallerIdentity, Status> {
         let has_token = has_token(&call.metadata);
         if self.0.member.rights().is_enabled() {
             if !has_token && self.has_source_disabled_auth().await {
-                return Ok(Visitor::internal());
+                return Ok(CallerIdentity::internal());
             }
             // A certificate, or a JWT whose key both clusters have, needs no help from the source.
-            let caller = door.caller_now(call);
+            let caller =
+                authenticator.identify_now(&call.metadata, call.identity_source.as_deref());
             if caller.known() == Ok(&Caller::Anonymous) {
-                // A login there may have brought no token.
+                // The client may have no token because it logged in at the wrong cluster.
                 self.reject_other_cluster()?;
             }
             if !has_token || caller.known().is_ok() {
                 match needed {
-                    Privilege::User => door.check_identity(&caller, call.method.name)?,
-                    Privilege::Admin => door.check_admin(&caller, call.method.name)?,
+                    Privilege::User => authenticator.check_identity(&caller, call.method.name)?,
+                    Privilege::Admin => authenticator.check_admin(&caller, call.method.name)?,
                 }
                 return Ok(caller);
             }
         } else if !self.source_auth().await? {
-            return Ok(Visitor::default());
+            return Ok(CallerIdentity::default());
         } else if !has_token {
             return Err(reject_without_token(call));
         }
         // The source does not reveal the name behind a token.
         let unnamed = Caller::User { name: String::new(), auth_revision: 1 };
         match (self.privilege_at_source(call).await?, needed) {
-            (Privilege::Admin, _) => Ok(Visitor::internal()),
+            (Privilege::Admin, _) => Ok(CallerIdentity::internal()),
             (Privilege::User, Privilege::User) => Ok(Ok(unnamed).into()),
             (Privilege::User, Privilege::Admin) => {
-                Err(reject(&unnamed, call, Refusal::PermissionDenied))
+                Err(reject(&unnamed, call, EtcdError::PermissionDenied))
             }
         }
     }
@@ -201,8 +207,9 @@ impl Migration {
         self.check_source().is_ok() && source.is_auth_on().await.is_ok_and(|is_on| !is_on)
     }
 
-    /// Another cluster must not vouch for a caller. Before this member has logged in at its source
-    /// it cannot tell, and the operator needs the status to find out why.
+    /// Fails if `--follow` leads to the wrong cluster, which must not authorize a caller. Other
+    /// errors pass: until this member has logged in at the source the cluster id is unknown, and
+    /// the operator needs the status call to diagnose that.
     fn reject_other_cluster(&self) -> Result<(), Status> {
         match self.check_source() {
             Err(error @ Error::OtherCluster { .. }) => Err(unavailable(error)),
@@ -210,7 +217,8 @@ impl Migration {
         }
     }
 
-    /// What the source grants to the caller's token, found out with a call that only root may make.
+    /// The privilege of the caller's token at the source, tested with a call that only root may
+    /// make.
     async fn privilege_at_source<T: Sync>(&self, call: &Call<T>) -> Result<Privilege, Status> {
         self.reject_other_cluster()?;
         let mut request = tonic::Request::new(AuthUserListRequest {});
@@ -222,7 +230,7 @@ impl Migration {
             Err(status) => match status.code() {
                 tonic::Code::PermissionDenied => Ok(Privilege::User),
                 tonic::Code::Unauthenticated => {
-                    Err(reject(&Caller::Anonymous, call, Refusal::InvalidAuthToken))
+                    Err(reject(&Caller::Anonymous, call, EtcdError::InvalidAuthToken))
                 }
                 _ => Err(source_status(&status)),
             },

@@ -1,7 +1,7 @@
-//! Finds clients that use the source directly.
+//! Detects clients that still use the source cluster directly.
 //!
-//! etcd's API does not list its clients, but its metrics count the calls of each method. What this
-//! cluster has not forwarded comes from other clients.
+//! etcd's API does not list its clients, but its metrics count the calls of each method. Any calls
+//! beyond those that this cluster has forwarded must come from direct clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -77,7 +77,7 @@ impl Drop for ForwardedCall {
     }
 }
 
-/// What the metrics of one member of the source say.
+/// The values scraped from `/metrics` of one source member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct SourceMetrics {
     calls: Calls,
@@ -96,7 +96,7 @@ fn parse(page: &str) -> Option<(u64, SourceMetrics)> {
         };
         let method = || (label("grpc_service"), label("grpc_method"));
         let Ok(value) = value.parse::<f64>() else { continue };
-        // Keeps the sums from overflowing, whatever the page says.
+        // Prevents overflow in the sums, whatever the page contains.
         let count = value.clamp(0.0, 1e12) as i64;
         match name {
             "etcd_server_id" => id = u64::from_str_radix(label("server_id"), 16).ok(),
@@ -111,7 +111,7 @@ fn parse(page: &str) -> Option<(u64, SourceMetrics)> {
 
 impl Source {
     async fn scrape(&self, url: &str) -> Option<(u64, SourceMetrics)> {
-        let stream = self.side().dialler().dial_offering(url, &["http/1.1"]).await.ok()?;
+        let stream = self.tls().dialler().dial_offering(url, &["http/1.1"]).await.ok()?;
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
         let (mut sender, connection) = handshake.await.ok()?;
         let host = url.split_once("://").map_or(url, |(_, host)| host);
@@ -121,13 +121,13 @@ impl Source {
             let body = sender.send_request(request.ok()?).await.ok()?.into_body();
             Limited::new(body, METRICS_BYTES_MAX).collect().await.ok()
         };
-        // The connection ends with the sender.
+        // The connection closes when the sender is dropped.
         let (body, _) = tokio::join!(exchange, connection);
         parse(std::str::from_utf8(&body?.to_bytes()).ok()?)
     }
 
-    /// The metrics of each started member. An advertised URL may lead to another server from here,
-    /// so each page says whose it is.
+    /// Scrapes each started member. An advertised URL may reach a different server from here, so
+    /// pages are matched to members by their `etcd_server_id`.
     pub(super) async fn metrics(&self) -> Result<Vec<SourceMetrics>, String> {
         let mut members = self.members().await.map_err(|error| error.to_string())?;
         members.retain(|member| !member.client_urls.is_empty());
@@ -156,8 +156,8 @@ impl Source {
     }
 }
 
-/// The calls of other clients. Both clusters are counted while calls come and go, so the true
-/// numbers lie between two bounds.
+/// Counts of the calls that other clients make at the source. The two clusters are not sampled at
+/// the same instant, so the counts are a lower and an upper bound.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OtherClients {
     pub(super) at_least: Calls,

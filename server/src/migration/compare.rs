@@ -1,4 +1,4 @@
-//! Proves that the copy equals the source: history, leases and users.
+//! Verifies that the migrated copy equals the source cluster: history, leases and users.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ const ATTEMPTS: u32 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Migration {
-    /// Records a mismatch, which stops replication and local reads on all members for good.
+    /// Records a mismatch, which permanently stops replication and local reads on all members.
     pub(super) async fn diverge(&self, term: u64, why: String) -> Error {
         let recorded = self.record(term, |state| state.mismatch.clone_from(&why)).await;
         recorded.err().unwrap_or(Error::Mismatch(why))
@@ -43,7 +43,8 @@ fn difference(view: &View, source: SourceHash, bumped: u64) -> Result<Option<Str
     let (here, there) = (hashed.hash, source.hash);
     Ok((here != there).then(|| {
         format!(
-            "HashKV at revision {revision} is {there} there and {here} here, as after a restore"
+            "HashKV at revision {revision} is {there} at the source but {here} in this cluster; \
+             the source may have been restored from a backup"
         )
     }))
 }
@@ -79,8 +80,8 @@ impl Session<'_> {
         let (hash, took) = self
             .during(|source| {
                 Box::pin(async move {
-                    let begun = Instant::now();
-                    (source.hash().await, begun.elapsed())
+                    let started = Instant::now();
+                    (source.hash().await, started.elapsed())
                 })
             })
             .await?;
@@ -89,11 +90,11 @@ impl Session<'_> {
         self.migration.check_cluster_id(hash.header.cluster_id)?;
         self.catch_up(hash.header.revision).await?;
         self.compact(hash.compact_revision).await?;
-        let (begun, view) = (Instant::now(), self.migration.0.member.view().clone());
+        let (started, view) = (Instant::now(), self.migration.0.member.view().clone());
         let bumped = self.migration.0.member.migration().map_or(0, |state| state.bumped_revision);
         let difference = tokio::task::spawn_blocking(move || difference(&view, hash, bumped));
         let difference = difference.await??;
-        self.history.comparison = Throttle::after(took + begun.elapsed());
+        self.history.comparison = Throttle::after(took + started.elapsed());
         difference.map_or(Ok(hash.header.revision), |why| Err(Error::Mismatch(why)))
     }
 
@@ -112,7 +113,8 @@ impl Session<'_> {
         let view = self.migration.0.member.view();
         ids.sort_unstable();
         let missing = ids.iter().copied().find(|id| view.lease(LeaseId(*id)).is_none());
-        // A key that names a missing lease never expires at the source, and has such a lease here.
+        // A key that refers to a missing lease never expires at the source. Here it gets a lease
+        // with the maximum TTL.
         let expires = |id: &LeaseId| view.lease(*id).is_some_and(|it| it.ttl != LEASE_TTL_MAX);
         let is_extra = |id: &LeaseId| ids.binary_search(&id.0).is_err() && expires(id);
         match missing.or_else(|| view.lease_ids().into_iter().find(is_extra).map(|id| id.0)) {

@@ -1,15 +1,18 @@
-//! Cutover: this cluster takes the writes from the source.
+//! Live migration cutover: writes move from the source cluster to this one.
 //!
-//! A CORRUPT alarm at the source rejects all writes there, from one entry of its log on. Once the
-//! data is proved equal after that, one step ends the migration.
+//! This cluster's leader raises a CORRUPT alarm at the source. Once the source has applied the
+//! alarm, it rejects writes. The leader then verifies that both clusters have the same data, and
+//! proposes a final Raft entry that ends the migration.
 //!
-//! Whichever process fails meanwhile, one of the two clusters accepts writes afterwards, and
-//! never both:
+//! Even if a process fails during cutover, exactly one of the two clusters accepts writes
+//! afterwards:
 //!
-//! - the final step counts only in the term of the leader that proposed it;
-//! - each session first waits for the steps of earlier leaders. If the migration continues after
-//!   that, none of them can end it any more, and the session clears the alarms of all attempts;
-//! - each attempt has an alarm of its own, so a late request to clear one does not affect the next.
+//! - the final entry takes effect only in the term of the leader that proposed it;
+//! - before a leader starts to replicate the source, it waits until the entries of earlier leaders
+//!   are applied. If the migration has not ended by then, no earlier cutover attempt can end it, so
+//!   the leader clears the alarms of those attempts, and the source accepts writes again;
+//! - each attempt raises its own alarm, so a delayed request to clear an earlier attempt's alarm
+//!   does not unblock writes during a later attempt.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -24,14 +27,16 @@ use super::session::Session;
 use super::source::{Source, first_listening};
 use super::{Error, Migration, POLL_INTERVAL};
 
-/// How long the source's writes may be blocked, besides three times what the comparison has taken.
+/// How long the source's writes may be blocked, in addition to three times the duration of the last
+/// comparison.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The TTLs of all leases are read before writes are blocked, and again afterwards if that takes no
 /// longer than this.
 const BLOCKED_TTL_READS_MAX: Duration = Duration::from_millis(100);
 
-/// For the last request after cutover. Renewals at the source are not honoured until it ends.
+/// The timeout of the final check of the users. Lease renewals at the source are not honoured until
+/// it completes.
 const USERS_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a repeated request waits for a source that may have been stopped.
@@ -47,7 +52,7 @@ pub(crate) struct CutoverOptions {
 
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    /// The last revision of the source; 0 unless this request has cut over.
+    /// The source's last revision; 0 unless this request performed the cutover.
     pub(crate) revision: i64,
     /// How long writes were blocked.
     pub(crate) blocked: Duration,
@@ -55,7 +60,7 @@ pub(crate) struct Outcome {
     pub(crate) warnings: Vec<String>,
 }
 
-/// A request to the leader's session.
+/// A cutover request, queued for the leader's session.
 pub(super) struct Request {
     options: CutoverOptions,
     response: oneshot::Sender<Result<Outcome, Error>>,
@@ -63,7 +68,7 @@ pub(super) struct Request {
 
 impl Request {
     pub(super) fn respond(self, result: Result<Outcome, Error>) {
-        // Sending fails if the caller has gone.
+        // Sending fails if the caller has cancelled.
         let _ = self.response.send(result);
     }
 }
@@ -89,7 +94,7 @@ impl Migration {
             }
         };
         match result {
-            // An earlier or concurrent request has done it.
+            // An earlier or concurrent request has completed the cutover.
             Err(_) if self.0.member.has_followed() => self.repeat_cutover().await,
             result => result,
         }
@@ -119,14 +124,14 @@ impl Migration {
             return Ok(());
         }
         Err(Error::Precondition(format!(
-            "this cluster cut over from cluster {:x} at revision {then} and copies nothing since, \
-             but --follow leads to cluster {:x} at revision {now}. Stop that cluster; or, to \
-             migrate its data, start all members on empty data directories",
+            "this cluster cut over from cluster {:x} at revision {then} and has copied nothing \
+             since, but --follow points to cluster {:x}, which is at revision {now}. Stop that \
+             cluster; or, to migrate its data, start all members on empty data directories",
             state.source_cluster_id, header.cluster_id
         )))
     }
 
-    /// Ends the migration without the source.
+    /// Ends the migration without contacting a running source (`--source-gone`).
     async fn promote(&self, term: u64, dry_run: bool) -> Result<Outcome, Error> {
         let rejected = |why: String| Err(Error::Precondition(format!("cannot promote: {why}")));
         self.0.member.barrier().await.map_err(Error::Member)?;
@@ -136,7 +141,10 @@ impl Migration {
         });
         let stop = "stop all its members first, or cut over without --source-gone";
         if let Some((member, _)) = reached {
-            return rejected(format!("the source cluster responds to {}; {stop}", name(&member)));
+            return rejected(format!(
+                "the source cluster still responds to requests from {}; {stop}",
+                name(&member)
+            ));
         }
         if let Some(source) = &self.0.source
             && source.responds().await
@@ -151,7 +159,7 @@ impl Migration {
         {
             return rejected(format!(
                 "the source's endpoint {url} accepts connections; stop it, or restart the leader \
-                 with --follow={recorded} so that it can check"
+                 with --follow={recorded} so that the leader can check that endpoint"
             ));
         }
         let revision = self.0.member.view().revision().0;
@@ -215,7 +223,8 @@ impl Migration {
 }
 
 impl Session<'_> {
-    /// Breaks if the session must end: it may have failed, or have blocked the source's writes.
+    /// Serves a cutover request. Breaks if the session must end, because it failed or may have
+    /// blocked the source's writes.
     pub(super) async fn serve(&mut self, request: Request) -> ControlFlow<()> {
         if request.response.is_closed() {
             return ControlFlow::Continue(());
@@ -251,39 +260,42 @@ impl Session<'_> {
             let took = self.history.comparison.took;
             outcome.checks.push(format!(
                 "the histories are equal up to revision {revision}; comparing them took \
-                 {took:.0?}, for which cutover blocks writes"
+                 {took:.0?}, and cutover blocks writes for about as long"
             ));
         }
         Ok(outcome)
     }
 
-    /// After an error, the next session unblocks the source.
+    /// Performs the cutover. After an error, the next session unblocks the source.
     async fn block_and_end(&mut self, mut outcome: Outcome) -> Result<Outcome, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         self.sync_leases(true).await?;
-        let (rereads_ttls, begun) = (begun.elapsed() < BLOCKED_TTL_READS_MAX, Instant::now());
+        let (rereads_ttls, started) = (started.elapsed() < BLOCKED_TTL_READS_MAX, Instant::now());
         let (history, has_version) = (&*self.history, self.history.users.is_some());
         let mut timeout = BLOCKED_TIMEOUT + 3 * (history.comparison.took + history.lease_sync.took);
         if !has_version {
             timeout += 3 * history.user_copy;
         }
         let proved = tokio::time::timeout(timeout, self.block_and_compare(rereads_ttls)).await;
-        let late = format!("the comparison took over {timeout:.0?}; run the command again");
+        let late = format!(
+            "comparing the two clusters timed out after {timeout:.0?}; run the command again"
+        );
         outcome.revision = proved.unwrap_or(Err(Error::Precondition(late)))?;
         self.migration.end(self.term, outcome.revision).await?;
-        outcome.blocked = begun.elapsed();
+        outcome.blocked = started.elapsed();
         tracing::info!(revision = outcome.revision, took = ?outcome.blocked, "completed cutover");
-        // etcd accepts changes of users in spite of the alarm.
+        // etcd accepts user and role changes despite the alarm.
         let users = tokio::time::timeout(USERS_CHECK_TIMEOUT, self.source.users_version()).await;
         if matches!(users, Ok(Ok(now @ Some(_))) if has_version && now != self.history.users) {
-            let text =
-                "users or roles changed at the source during cutover: repeat the change here";
+            let text = "users or roles changed at the source during cutover: repeat the change \
+                        in this cluster";
             outcome.warnings.push(text.to_owned());
         }
         Ok(outcome)
     }
 
-    /// Blocks the source's writes, and proves equality. Returns the source's last revision.
+    /// Blocks the source's writes, and verifies that the data is equal. Returns the source's last
+    /// revision.
     async fn block_and_compare(&mut self, rereads_ttls: bool) -> Result<i64, Error> {
         self.history.attempt = self.history.attempt.wrapping_add(1);
         let cluster = self.migration.0.member.status().cluster_id;

@@ -1,11 +1,11 @@
-//! Why a live migration makes no progress.
+//! Errors of live migration and cutover.
 
 use revd_member::driver::CallError;
-use revd_member::questions::entries::Unready;
+use revd_member::peer_rpc::entries::Unready;
 
-use crate::rpc::errors::call_failed;
+use crate::errors::call_failed;
 
-/// Each text says what the operator can do, unless a retry is all that it takes.
+/// Each message says what the operator can do, unless a retry is enough.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(
@@ -19,7 +19,7 @@ pub(crate) enum Error {
     )]
     OwnData,
     #[error(
-        "--follow leads to cluster {found:x}, but the migration is from cluster {expected:x}: \
+        "--follow points to cluster {found:x}, but the migration is from cluster {expected:x}: \
          correct --follow, or, if the source was restored or replaced, start all members again \
          on empty data directories"
     )]
@@ -38,8 +38,8 @@ pub(crate) enum Error {
     )]
     Account(String),
     #[error(
-        "all members are upgraded now, so the source is copied again: run `revd follow-status \
-         --wait`, and then this command"
+        "all members have now been upgraded, so the source cluster is being copied again: run \
+         `revd follow-status --wait`, then repeat this command"
     )]
     Upgraded,
     #[error("the live migration has not begun: `revd follow-status` says why")]
@@ -76,7 +76,7 @@ pub(crate) enum Error {
     #[error("this member is not the leader")]
     NotLeader,
     #[error(
-        "the cluster follows no other one: to begin a live migration, start all members with \
+        "no live migration is in progress: to begin a live migration, start all members with \
          --follow on empty data directories"
     )]
     NotMigrating,

@@ -1,8 +1,9 @@
-//! Begins the migration, and runs one replication session after another while this member leads.
+//! The control loop of a live migration: starts the migration, and replicates the source cluster
+//! while this member is the leader.
 
 use std::time::{Duration, Instant};
 
-use revd_member::questions::entries;
+use revd_member::peer_rpc::entries;
 use revd_replica::{MigrationPhase, MigrationState};
 use tokio::sync::mpsc;
 
@@ -47,7 +48,7 @@ impl Migration {
             let text = is_failure.then(|| error.to_string());
             let previous = std::mem::replace(&mut *self.0.last_error.lock(), text.clone());
             if is_failure && (previous != text || logged_at.elapsed() > LOG_INTERVAL) {
-                tracing::warn!(%error, "cannot follow the source cluster; retrying");
+                tracing::warn!(%error, "cannot replicate the source cluster; retrying");
                 logged_at = Instant::now();
             }
             while let Ok(request) = requests.try_recv() {
@@ -62,7 +63,8 @@ impl Migration {
         }
     }
 
-    /// Any member with `--follow` begins the migration, so a leader without it accepts no writes.
+    /// Starts the migration. Any member with `--follow` does this, so that a leader without the
+    /// flag accepts no writes.
     async fn begin(&self) -> Result<(), Error> {
         if self.0.member.status().leader == 0 {
             return Err(Error::NotLeader);
@@ -98,7 +100,7 @@ impl Migration {
         history: &mut History,
         requests: &mut mpsc::Receiver<Request>,
     ) -> Result<(), Error> {
-        // What earlier leaders have proposed is applied then, or never will be.
+        // After the barrier, each proposal of an earlier leader has been applied or never will be.
         self.0.member.barrier().await.map_err(Error::Member)?;
         self.check_term(term)?;
         if self.0.member.has_followed() {
@@ -150,7 +152,8 @@ impl Migration {
         }
     }
 
-    /// Only the leader replicates, so one that cannot use the source makes way for one that can.
+    /// Transfers leadership to a member that reaches the source, if this one does not. Only the
+    /// leader replicates.
     async fn transfer_to_member_with_source(&self) {
         let is_right = |id: Option<u64>| id.is_some_and(|id| self.check_cluster_id(id).is_ok());
         if is_right(self.report().source_cluster_id) {

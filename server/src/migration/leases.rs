@@ -1,7 +1,9 @@
-//! After cutover, keeps each lease alive for as long as it is alive at the source.
+//! After the cutover of a live migration, keeps each lease alive in this cluster for as long as it
+//! is alive in the source cluster.
 //!
-//! The source still acknowledges renewals. A client that has not moved would believe that it holds
-//! a lock which this cluster gives to another client when the lease expires here.
+//! The source still acknowledges lease renewals from clients that have not switched to this
+//! cluster. If such a lease expired here, this cluster could give a lock to another client while
+//! the first client believes that it still holds the lock.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -13,7 +15,7 @@ use super::{Migration, POLL_INTERVAL};
 /// How many leases are checked at a time.
 const BATCH_LEASES_MAX: usize = 128;
 
-/// How long a batch waits for the source. The shortest leases have about a second left by then.
+/// How long a batch waits for the source. The shortest leases have about 1 s left by then.
 const BATCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The source may have run for this long after it last responded to a probe.
@@ -91,8 +93,9 @@ impl Migration {
         }
     }
 
-    /// Renews a lease if it may outlive its deadline here. `there` is `None` if the source has not
-    /// responded. Returns the next check, unless the lease has ended in either cluster.
+    /// Renews a lease here if it may outlive its local deadline at the source. `there` is `None` if
+    /// the source did not respond. Returns the next check, unless the lease has expired or was
+    /// revoked in either cluster.
     async fn keep(
         &self,
         id: i64,
@@ -109,7 +112,7 @@ impl Migration {
         let retry = Some(Reverse((now + CHECK_INTERVAL_MIN, last, id)));
         let Ok(here) = member.remaining_here(id).await else { return retry };
         let (mut seconds, _) = here?;
-        // Both are rounded down.
+        // Both TTLs are rounded down.
         if seconds <= remaining_there.saturating_add(1) {
             let Ok(renewed) = member.renew_here(id).await else { return retry };
             seconds = renewed?;

@@ -1,24 +1,26 @@
-//! Live migration: this cluster replicates a running source cluster until cutover.
+//! Live migration: this cluster replicates a running source cluster until cutover, when writes move
+//! from the source to this cluster.
 //!
 //! ```text
-//!  clients ──► grpc::elsewhere ───────────────► source     calls about keys, leases and users
+//!  clients ──► services::forward ─────────────► source     calls about keys, leases and users
 //!                                                 │
-//!            all members ◄── log ◄── session ◄────┘        on the leader: what has changed there
+//!            all members ◄── log ◄── session ◄────┘        on the leader: the source's changes
 //! ```
 //!
 //! | module | runs on | job |
 //! | --- | --- | --- |
-//! | `source`, `watch` | | requests to the source |
+//! | `source`, `watch` | where needed | requests to the source |
 //! | `monitor` | each member | probes the source; lag and metrics |
 //! | `serving`, `callers` | each member | which calls are forwarded, served or rejected |
-//! | `reports` | each member | tells the leader how the member is configured |
-//! | `leader` | each member | begins the migration; runs sessions while the member leads |
-//! | `session`, `compare` | leader | replicates the source, and proves that the data is equal |
+//! | `reports` | each member | reports the member's configuration to the leader |
+//! | `leader` | each member | starts the migration; runs sessions while the member leads |
+//! | `session`, `compare` | leader | replicates the source, and verifies that the data is equal |
 //! | `preflight`, `clients`, `cutover` | leader | the checks before cutover, and cutover |
 //! | `leases` | leader | after cutover, keeps leases that clients still renew at the source |
 //!
-//! The migration is replicated state ([`MigrationState`]). A member's flags only say how it reaches
-//! the source.
+//! A *session* is one run of replication on the leader: it copies the source's data and then
+//! replays the source's changes. The progress of the migration is replicated through Raft
+//! ([`MigrationState`]). A member's flags only say how that member connects to the source.
 
 mod callers;
 mod clients;
@@ -40,7 +42,6 @@ pub(crate) use callers::{Privilege, forwarded_metadata, source_status};
 pub(crate) use clients::ForwardedCall;
 pub(crate) use cutover::{CutoverOptions, Outcome};
 pub(crate) use error::Error;
-pub(crate) use source::SNAPSHOT;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,7 +50,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use revd_member::Handle;
 use revd_member::driver::CallError;
-use revd_member::tls::Side;
+use revd_net::tls::TlsContext;
 use revd_replica::{Command, Follow, MigrationPhase, MigrationState};
 use tokio::sync::mpsc;
 
@@ -88,12 +89,17 @@ struct Shared {
 }
 
 impl Migration {
-    /// Connects to the source later, with the TLS settings of `side`.
-    pub(crate) fn new(member: &Handle, config: &Config, side: Option<Side>, dir: &Path) -> Self {
+    /// Does not connect yet. `tls` is the TLS context for the source.
+    pub(crate) fn new(
+        member: &Handle,
+        config: &Config,
+        tls: Option<TlsContext>,
+        dir: &Path,
+    ) -> Self {
         let (requests, queued) = mpsc::channel(REQUESTS_MAX);
         let migration = Self(Arc::new(Shared {
             member: member.clone(),
-            source: config.follow.clone().zip(side).map(|(flags, side)| Source::new(flags, side)),
+            source: config.follow.clone().zip(tls).map(|(flags, tls)| Source::new(flags, tls)),
             dir: dir.to_owned(),
             max_txn_ops: config.max_txn_ops,
             monitor: Mutex::new(Monitor::new()),
@@ -119,8 +125,8 @@ impl Migration {
         tokio::join!(migrate, self.monitor_source());
     }
 
-    /// Whether the source has the authoritative data: the cluster migrates, or this member's flags
-    /// say that it is to.
+    /// Whether the source has the authoritative data: the cluster is migrating, or this member has
+    /// `--follow` and cutover has not happened.
     pub(crate) fn is_on(&self) -> bool {
         let member = &self.0.member;
         member.is_following() || (self.0.source.is_some() && !member.has_followed())
@@ -129,11 +135,11 @@ impl Migration {
     /// As [`Self::is_on`], but linearizable. If true, the source has everything that was
     /// acknowledged before the call.
     pub(crate) async fn is_on_everywhere(&self) -> Result<bool, CallError> {
-        self.0.member.newest().await?;
+        self.0.member.ensure_linearizable().await?;
         Ok(self.is_on())
     }
 
-    /// Whether `--follow` is set although the cluster has data that no migration has brought.
+    /// Whether `--follow` is set although the cluster has data that did not come from a migration.
     pub(crate) fn conflicts_with_own_data(&self) -> bool {
         self.0.source.is_some() && self.0.member.has_own_data()
     }

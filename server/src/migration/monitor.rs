@@ -1,4 +1,5 @@
-//! What each member observes of the source: its identity, its authentication, and the lag.
+//! Probes the source cluster from each member: its cluster id, whether authentication is on, and
+//! the replication lag.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -15,10 +16,10 @@ use super::{Error, Migration, forwarded_metadata};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After a rejected login. Each attempt costs the source a password hash.
+/// The delay after a rejected login. Each attempt makes the source hash a password.
 const LOGIN_BACKOFF: Duration = Duration::from_secs(5);
 
-/// An observation of this age is no longer relied on.
+/// Observations older than this are ignored.
 const OBSERVATION_LIFETIME: Duration = Duration::from_secs(10);
 
 /// How often a member warns that the source still runs after cutover.
@@ -122,14 +123,14 @@ impl Migration {
         let Some(source) = &self.0.source else { return };
         let mut warned_at = None;
         loop {
-            let (begun, is_on) = (Instant::now(), self.is_on());
+            let (started, is_on) = (Instant::now(), self.is_on());
             let probed = self.probe(source, is_on).await;
             self.0.monitor.lock().error = probed.as_ref().err().map(Error::to_string);
             if !is_on {
                 self.warn_of_running_source(probed.as_ref().ok(), &mut warned_at);
             }
             if probed.as_ref().is_err_and(demands_user) {
-                self.0.monitor.lock().auth = Some((begun, true));
+                self.0.monitor.lock().auth = Some((started, true));
                 source.disconnect().await;
                 tokio::time::sleep(LOGIN_BACKOFF).await;
             } else {
@@ -139,14 +140,14 @@ impl Migration {
     }
 
     async fn probe(&self, source: &Source, with_auth: bool) -> Result<ResponseHeader, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let header = source.header().await?;
-        self.0.monitor.lock().observe(begun, header);
+        self.0.monitor.lock().observe(started, header);
         // Drops the samples that the member has reached.
         self.lag();
         if with_auth {
             let is_on = source.is_auth_on().await?;
-            self.0.monitor.lock().auth = Some((begun, is_on));
+            self.0.monitor.lock().auth = Some((started, is_on));
         }
         Ok(header)
     }
@@ -181,7 +182,7 @@ impl Migration {
         Lag { revision, source_revision, seconds }
     }
 
-    /// Empty on a member that has nothing to do with a migration.
+    /// The migration metrics; empty on a member that is not involved in a live migration.
     pub(crate) fn metrics(&self) -> Vec<Metric> {
         let gauge = |name, help, value| Metric { name, help, value: Value::Gauge(value) };
         let mut all = Vec::new();
@@ -198,7 +199,7 @@ impl Migration {
                 help,
                 (source_revision - revision).max(0),
             ));
-            let help = "Time since the source cluster had a revision that this member has.";
+            let help = "Seconds since this member was last known to be caught up with the source.";
             all.push(gauge("revd_migration_lag_seconds", help, seconds));
             let help = "Whether the copy was verified against the source cluster.";
             all.push(gauge("revd_migration_verified", help, self.check_copy().is_ok().into()));

@@ -1,4 +1,5 @@
-//! The checks before cutover. Each one says what it found, and what to do if it failed.
+//! Preflight checks before the cutover of a live migration. Each reports its finding and, on
+//! failure, the remedy.
 
 use std::time::Duration;
 
@@ -13,29 +14,29 @@ use super::cutover::{CutoverOptions, Outcome};
 use super::reports::{FLAGS, Report, Reports, name};
 use super::session::Session;
 use super::source::{Source, TIMEOUT, empty_range, within};
-use crate::rpc::GRPC_OVERHEAD_BYTES;
+use crate::limits::GRPC_OVERHEAD_BYTES;
 
-/// The data may take this share of the quota, so that the first writes do not raise an alarm.
+/// The data may use this much of the quota, so that the first writes do not raise an alarm.
 const QUOTA_PERCENT_MAX: u64 = 90;
 
-/// Each disk must have this much free space, besides the data's size for a snapshot of the source.
+/// Each disk needs this much free space, plus the size of the data for a snapshot of the source.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
 /// The source's limits are measured up to these values.
 const REQUEST_BYTES_MAX: u64 = 64 << 20;
 const TXN_OPS_MAX: u64 = 1 << 16;
 
-/// The source takes a moment to count a call that has ended.
+/// Clients are counted several times, because the source's metrics lag after a call completes.
 const CLIENT_COUNTS: u32 = 3;
 const CLIENT_COUNT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Most failed checks in an error, which must fit into a gRPC trailer.
+/// The maximum number of failed checks in an error, which must fit into a gRPC trailer.
 const FAILURES_MAX: usize = 8;
 
-/// What a check has found: a description if it passed, the reason and the remedy if it failed.
+/// The result of a check: a description if it passed, the reason and the remedy if it failed.
 type Check = Result<String, String>;
 
-/// What is wrong with a member, compared with the leader.
+/// Checks that a member reaches the source, has the leader's limits, and has enough disk space.
 fn check_member(report: &Report, leader: &Report, source_id: u64) -> Result<(), String> {
     if !report.has_follow {
         return Err("has no --follow: restart it with the other members' --follow flags".to_owned());
@@ -54,9 +55,9 @@ fn check_member(report: &Report, leader: &Report, source_id: u64) -> Result<(), 
     }
     let needed = FREE_BYTES_MIN + report.used_bytes;
     match report.free_bytes {
-        Some(free) if free < needed => {
-            Err(format!("has {free} bytes of free disk space, and needs {needed}: make space"))
-        }
+        Some(free) if free < needed => Err(format!(
+            "has {free} bytes of free disk space, and needs {needed}: free up disk space"
+        )),
         _ => Ok(()),
     }
 }
@@ -83,7 +84,7 @@ fn check_quota(leader: &Report) -> Check {
     }
 }
 
-/// A limit of the source that its API does not tell. It is measured with reads.
+/// A limit of the source that its API does not expose. It is measured with read requests.
 #[derive(Clone, Copy)]
 enum Limit {
     RequestBytes,
@@ -125,10 +126,10 @@ impl Limit {
             Self::RequestBytes => (FLAGS[1], REQUEST_BYTES_MAX, 1_024),
             Self::TxnOps => (FLAGS[2], TXN_OPS_MAX, 1),
         };
-        // In steps: the source allows `allowed`, and does not allow `rejected`.
+        // Binary search in units of `step`: the source accepts `allowed` and rejects `rejected`.
         let mut allowed = own / step + 1;
         if own >= max || !self.allows(source, allowed * step).await? {
-            return Ok(Ok(format!("{flag}={own} is not below the source's")));
+            return Ok(Ok(format!("{flag}={own} is at least as high as the source's limit")));
         }
         let mut rejected = max / step + 1;
         while allowed + 1 < rejected {
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_may_take_nine_tenths_of_the_quota() {
+    fn the_data_may_use_90_percent_of_the_quota() {
         assert!(check_quota(&leader()).is_ok());
         let full = Report { used_bytes: 900_000_001, ..leader() };
         assert!(check_quota(&full).unwrap_err().contains("--quota-backend-bytes"));

@@ -1,9 +1,10 @@
-//! Each member's report to the others: how it is configured, and what it sees of the source.
+//! Status reports that members exchange during a live migration: each member's limits, free disk
+//! space, and which source cluster it can reach.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use revd_member::questions::migration as peer;
+use revd_member::peer_rpc::migration as peer;
 use revd_replica::Member;
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use crate::limits::truncate;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const ERROR_BYTES_MAX: usize = 1_024;
 
-/// The flags that all members must have alike.
+/// The flags that must have the same value on all members.
 pub(super) const FLAGS: [&str; 3] =
     ["--quota-backend-bytes", "--max-request-bytes", "--max-txn-ops"];
 
@@ -26,7 +27,7 @@ pub(super) struct Report {
     /// The values of [`FLAGS`]. The quota is 0 if there is none.
     pub(super) flags: [u64; 3],
     pub(super) used_bytes: u64,
-    /// `None` if the file system does not tell.
+    /// `None` if the file system does not report it.
     pub(super) free_bytes: Option<u64>,
     pub(super) calls: Calls,
     /// Why the member's last attempt to begin or replicate failed.
@@ -69,7 +70,7 @@ impl Report {
     }
 }
 
-/// A member in a message.
+/// Formats a member for an error message.
 pub(super) fn name(member: &Member) -> String {
     match member.name.as_str() {
         "" => format!("member {:x}", member.id),

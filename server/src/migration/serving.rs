@@ -1,10 +1,10 @@
-//! What a member may do for its clients during a live migration.
+//! The conditions under which a member forwards or serves calls during a live migration.
 //!
-//! | the member | needs |
+//! | for a member to | this must hold |
 //! | --- | --- |
-//! | forwards calls | its `--follow` leads to the cluster that the replicated state names |
-//! | is ready | also a first copy, no mismatch, and a recent response of the source |
-//! | serves reads and backups itself | also a verified copy |
+//! | forward calls | its `--follow` endpoints belong to the source cluster recorded in the replicated state |
+//! | report that it is ready | in addition, the initial copy of the source's data is complete, no difference from the source was found, and the source has responded recently |
+//! | serve reads and backups itself | in addition, the copy has been verified against the source |
 
 use std::time::{Duration, Instant};
 
@@ -15,13 +15,13 @@ use super::{Error, Migration, POLL_INTERVAL};
 /// How long a call waits for a condition that normally holds within a second.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Repeats a check while it fails for a reason that passes by itself.
+/// Retries a check while it fails with a transient error, for at most [`WAIT_TIMEOUT`].
 async fn wait_for(check: impl Fn() -> Result<(), Error>) -> Result<(), Error> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match check() {
             Err(Error::NotBegun | Error::NotCopied | Error::Probe(_))
-                if begun.elapsed() < WAIT_TIMEOUT => {}
+                if started.elapsed() < WAIT_TIMEOUT => {}
             result => return result,
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -62,13 +62,13 @@ impl Migration {
         }
     }
 
-    /// Checks that the data here is a state that the source has had.
+    /// Checks that the local data is verified to equal a past state of the source.
     pub(super) fn check_copy(&self) -> Result<(), Error> {
         self.check_mismatch()?;
         (self.phase() == Some(MigrationPhase::Verified)).then_some(()).ok_or(Error::NotCopied)
     }
 
-    /// Checks that clients should be sent to this member.
+    /// The readiness check: whether clients should be sent to this member.
     pub(crate) fn check_ready(&self) -> Result<(), Error> {
         if !self.is_on() {
             return Ok(());
@@ -80,7 +80,7 @@ impl Migration {
         self.has_copy().then_some(()).ok_or(Error::NotCopied)
     }
 
-    /// Whether any caller may read the copy: it is right, and both clusters are known to have
+    /// Whether any caller may read the copy: it is verified, and both clusters are known to have
     /// authentication off.
     pub(crate) fn is_open_to_all(&self) -> bool {
         let auth = self.0.monitor.lock().recent_auth();
@@ -95,8 +95,8 @@ impl Migration {
         wait_for(|| self.check_source()).await
     }
 
-    /// Waits briefly until a backup of this member has everything that the source has acknowledged.
-    /// If the source is down, the copy is the best backup that there is.
+    /// Waits briefly until a backup of this member would contain everything that the source has
+    /// acknowledged. If the source is down, the copy is the best backup available.
     pub(crate) async fn prepare_backup(&self) -> Result<(), Error> {
         wait_for(|| self.check_copy()).await?;
         if !self.source()?.responds().await {
@@ -108,7 +108,7 @@ impl Migration {
         wait_for(|| has_all().then_some(()).ok_or(Error::NotCopied)).await
     }
 
-    /// The phase for `revd follow-status`, and what is wrong.
+    /// The phase and the current problem, if any, for `revd follow-status`.
     pub(crate) async fn describe(&self) -> (&'static str, Option<String>) {
         if !self.is_on() {
             let phase = if self.has_begun() { "completed" } else { "none" };

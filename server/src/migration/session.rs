@@ -1,4 +1,5 @@
-//! One replication session: the leader copies the source and repeats its changes, until an error.
+//! A live migration's replication session: the leader copies a snapshot of the source and then
+//! replays its changes, until an error or cutover.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use prost::Message;
 use revd_api::etcdserverpb::WatchResponse;
-use revd_etcd::follow::{Follower, Next, account_steps};
+use revd_etcd::follow::{Next, Replicator, account_steps};
 use revd_replica::MigrationPhase;
 use revd_replica::auth::Accounts;
 use tokio::sync::mpsc;
@@ -50,9 +51,10 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The auth revision of the source, and whether authentication is on, which does not change it.
 pub(super) type UsersVersion = (u64, bool);
 
-type Work = Box<dyn FnOnce(&mut Follower) -> Result<(), revd_etcd::Error> + Send>;
+type Work = Box<dyn FnOnce(&mut Replicator) -> Result<(), revd_etcd::Error> + Send>;
 
-/// What outlasts a session on this member, so that retries do not add to the source's load.
+/// State that survives across sessions on this member, so that retries do not add to the source's
+/// load.
 #[derive(Default)]
 pub(super) struct History {
     /// The number of the last attempt to cut over.
@@ -67,7 +69,7 @@ pub(super) struct History {
     pub(super) other_clients: [Option<(Instant, OtherClients)>; 2],
     /// The version of the users that were copied last.
     pub(super) users: Option<UsersVersion>,
-    /// Whether a watch cannot bring the missing changes.
+    /// Whether a snapshot is needed, because a watch cannot deliver the missing changes.
     needs_copy: bool,
 }
 
@@ -77,8 +79,9 @@ pub(super) struct Session<'a> {
     /// The term in which this member leads.
     pub(super) term: u64,
     pub(super) history: &'a mut History,
-    /// `None` while a thread has it. A session that is cancelled then must not be used again.
-    follower: Option<Follower>,
+    /// `None` while a blocking task owns it. A session that is cancelled then must not be used
+    /// again.
+    replicator: Option<Replicator>,
     watch: Watch,
     _watch_call: ForwardedCall,
 }
@@ -94,10 +97,13 @@ impl<'a> Session<'a> {
         let view = migration.0.member.view().clone();
         let (here, there) = (view.revision().0, source.header().await?.revision);
         if there < here {
-            let why = format!("its revision went back from {here} to {there}, as after a restore");
+            let why = format!(
+                "its revision went back from {here} to {there}; the source may have been restored \
+                 from a backup"
+            );
             return Err(migration.diverge(term, why).await);
         }
-        let follower = tokio::task::spawn_blocking(move || Follower::new(&view)).await?;
+        let replicator = tokio::task::spawn_blocking(move || Replicator::new(&view)).await?;
         let phase = migration.phase().unwrap_or_default();
         let needs_copy = history.needs_copy
             || matches!(phase, MigrationPhase::Copying | MigrationPhase::Recopying)
@@ -109,10 +115,10 @@ impl<'a> Session<'a> {
         };
         migration.record(term, |state| state.phase = phase).await?;
         // During a copy, the watch buffers the changes that come after the snapshot.
-        let start = if needs_copy { there + 1 } else { follower.watch_from() };
+        let start = if needs_copy { there + 1 } else { replicator.watch_from() };
         let _watch_call = migration.count_call("etcdserverpb.Watch", "Watch");
-        let (watch, follower) = (Watch::open(source, start).await?, Some(follower));
-        let mut session = Self { migration, source, term, history, follower, watch, _watch_call };
+        let (watch, replicator) = (Watch::open(source, start).await?, Some(replicator));
+        let mut session = Self { migration, source, term, history, replicator, watch, _watch_call };
         if needs_copy {
             session.copy(there).await?;
         }
@@ -121,11 +127,12 @@ impl<'a> Session<'a> {
 
     /// Replicates until an error, or until an attempt to cut over has blocked the source's writes.
     pub(super) async fn run(mut self, requests: &mut mpsc::Receiver<Request>) -> Result<(), Error> {
-        let (begun, mut tick) = (Instant::now(), tokio::time::interval(TICK));
+        let (started, mut tick) = (Instant::now(), tokio::time::interval(TICK));
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.do_periodic_work().await?;
         *self.migration.0.last_error.lock() = None;
-        while self.migration.0.member.migration().is_some() || begun.elapsed() < UPGRADE_INTERVAL {
+        while self.migration.0.member.migration().is_some() || started.elapsed() < UPGRADE_INTERVAL
+        {
             tokio::select! {
                 response = self.watch.next() => self.replicate(response).await?,
                 _ = tick.tick() => self.do_periodic_work().await?,
@@ -157,7 +164,7 @@ impl<'a> Session<'a> {
             self.sync_leases(false).await?;
         }
         if self.history.user_sync.is_due(SYNC_RATE, now) {
-            let (begun, version) = (Instant::now(), self.users_version().await?);
+            let (started, version) = (Instant::now(), self.users_version().await?);
             let auth = self.migration.0.monitor.lock().recent_auth();
             let has_changed = match version {
                 Some(_) => version != self.history.users,
@@ -166,20 +173,20 @@ impl<'a> Session<'a> {
             if has_changed {
                 self.copy_users(version).await?;
             }
-            self.history.user_sync = Throttle::after(begun.elapsed());
+            self.history.user_sync = Throttle::after(started.elapsed());
         }
         if self.history.client_count.is_due(CLIENTS_RATE, now) {
             // The source may apply the alarm of a failed attempt after this session has begun.
             self.migration.unblock_source(self.source, self.term).await?;
-            let (begun, counted) = (Instant::now(), self.count_other_clients().await?);
+            let (started, counted) = (Instant::now(), self.count_other_clients().await?);
             let [_, last] = self.history.other_clients;
-            self.history.other_clients = [last, counted.ok().map(|counted| (begun, counted))];
-            self.history.client_count = Throttle::after(begun.elapsed());
+            self.history.other_clients = [last, counted.ok().map(|counted| (started, counted))];
+            self.history.client_count = Throttle::after(started.elapsed());
         }
         Ok(())
     }
 
-    /// Replicates while slow work runs in a task of its own.
+    /// Runs slow work in a separate task, and keeps replicating meanwhile.
     pub(super) async fn during<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(Source) -> BoxFuture<'static, T>,
@@ -194,17 +201,18 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Runs work on a thread, because its cost grows with the data.
+    /// Runs work on a blocking thread, because its cost grows with the data.
     async fn on_thread(&mut self, work: Work) -> Result<(), Error> {
-        let mut follower = self.follower.take().expect("a cancelled session is not used");
-        let done = tokio::task::spawn_blocking(move || (work(&mut follower), follower));
-        let (result, follower) = done.await?;
-        self.follower = Some(follower);
+        let mut replicator =
+            self.replicator.take().expect("a session is never used after it was cancelled");
+        let done = tokio::task::spawn_blocking(move || (work(&mut replicator), replicator));
+        let (result, replicator) = done.await?;
+        self.replicator = Some(replicator);
         Ok(result?)
     }
 
-    fn follower(&mut self) -> &mut Follower {
-        self.follower.as_mut().expect("a cancelled session is not used")
+    fn replicator(&mut self) -> &mut Replicator {
+        self.replicator.as_mut().expect("a session is never used after it was cancelled")
     }
 
     /// Copies a snapshot. The watch has everything after the revision `watched_after`.
@@ -212,22 +220,22 @@ impl<'a> Session<'a> {
         let users = self.source.users_version().await?;
         let snapshot = self.source.snapshot(&self.migration.0.dir).await?;
         let (migration, runtime) = (self.migration.clone(), tokio::runtime::Handle::current());
-        self.on_thread(Box::new(move |follower| {
+        self.on_thread(Box::new(move |replicator| {
             let member = &migration.0.member;
             let mut propose = |step| {
                 let proposed = runtime.block_on(migration.propose(step));
                 proposed.map_err(|error| revd_etcd::Error::Ended(error.to_string()))
             };
-            follower.load(&snapshot, (member.view(), &member.rights().auth()), &mut propose)
+            replicator.load(&snapshot, (member.view(), &member.rights().auth()), &mut propose)
         }))
         .await?;
         (self.history.users, self.history.needs_copy) = (users, false);
-        let revision = self.follower().revision();
+        let revision = self.replicator().revision();
         if revision < watched_after {
             // The snapshot came from a member that lags.
             self.watch = Watch::open(self.source, revision).await?;
         }
-        let bumped = self.follower().bumped_revision().unwrap_or(0).unsigned_abs();
+        let bumped = self.replicator().bumped_revision().unwrap_or(0).unsigned_abs();
         let copied = self.migration.record(self.term, |state| {
             state.bumped_revision = bumped;
             if state.phase == MigrationPhase::Recopying {
@@ -255,19 +263,21 @@ impl<'a> Session<'a> {
         while let Some(response) = next {
             bytes += response.encoded_len();
             if bytes > COMBINED_BYTES_MAX {
-                return self.on_thread(Box::new(move |follower| follower.watched(&response))).await;
+                return self
+                    .on_thread(Box::new(move |replicator| replicator.watched(&response)))
+                    .await;
             }
-            self.follower().watched(&response)?;
+            self.replicator().watched(&response)?;
             next = self.watch.try_next()?;
         }
         Ok(())
     }
 
-    /// Proposes the follower's steps, and gets it the leases that they need.
+    /// Proposes the replicator's steps, fetching the lease TTLs that they need from the source.
     async fn propose_steps(&mut self) -> Result<(), Error> {
         loop {
             let mut ids = Vec::new();
-            while let Some(next) = self.follower().next_step() {
+            while let Some(next) = self.replicator().next_step() {
                 match next {
                     Next::Propose(step) => self.migration.propose(step).await?,
                     Next::Ask(id) => ids.push(id),
@@ -278,7 +288,7 @@ impl<'a> Session<'a> {
             }
             let leases = self.source.leases(ids.clone()).await?;
             let granted = leases.into_iter().map(|lease| lease.map(|lease| lease.granted));
-            self.follower().leases(&ids.into_iter().zip(granted).collect::<Vec<_>>());
+            self.replicator().leases(&ids.into_iter().zip(granted).collect::<Vec<_>>());
         }
     }
 
@@ -294,31 +304,31 @@ impl<'a> Session<'a> {
 
     /// Compacts as soon as the cluster has the revision.
     pub(super) async fn compact(&mut self, revision: i64) -> Result<(), Error> {
-        self.follower().compacted(revision);
+        self.replicator().compacted(revision);
         self.propose_steps().await
     }
 
-    /// Grants and drops leases as the source has, and returns the source's ids. A lease may have
-    /// been granted again with another TTL; only `rereads_ttls` finds that.
+    /// Grants and revokes leases to match the source, and returns the source's lease ids. A lease
+    /// may have been granted again with another TTL; only `rereads_ttls` detects that.
     pub(super) async fn sync_leases(&mut self, rereads_ttls: bool) -> Result<Vec<i64>, Error> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let ids = self.during(|source| Box::pin(async move { source.lease_ids().await })).await??;
-        let (listing, listed) = (begun.elapsed(), ids.clone());
+        let (listing, listed) = (started.elapsed(), ids.clone());
         let mut ttls = Vec::new();
         if rereads_ttls {
             let ids = ids.clone();
             ttls =
                 self.during(|source| Box::pin(async move { source.leases(ids).await })).await??;
         }
-        let (begun, view) = (Instant::now(), self.migration.0.member.view().clone());
-        self.on_thread(Box::new(move |follower| {
+        let (started, view) = (Instant::now(), self.migration.0.member.view().clone());
+        self.on_thread(Box::new(move |replicator| {
             let ttls = ttls.into_iter().map(|lease| lease.map(|lease| lease.granted));
             let ttls = ttls.chain(std::iter::repeat(None));
-            follower.listed(&listed.into_iter().zip(ttls).collect::<BTreeMap<_, _>>(), &view);
+            replicator.listed(&listed.into_iter().zip(ttls).collect::<BTreeMap<_, _>>(), &view);
             Ok(())
         }))
         .await?;
-        self.history.lease_sync = Throttle::after(listing + begun.elapsed());
+        self.history.lease_sync = Throttle::after(listing + started.elapsed());
         self.propose_steps().await?;
         Ok(ids)
     }
@@ -332,7 +342,7 @@ impl<'a> Session<'a> {
         &mut self,
         version: Option<UsersVersion>,
     ) -> Result<Accounts, Error> {
-        let (begun, dir) = (Instant::now(), self.migration.0.dir.clone());
+        let (started, dir) = (Instant::now(), self.migration.0.dir.clone());
         let snapshot = self.during(|source| Box::pin(async move { source.snapshot(&dir).await }));
         let snapshot = snapshot.await??;
         let accounts = tokio::task::spawn_blocking(move || snapshot.accounts()).await??;
@@ -340,7 +350,7 @@ impl<'a> Session<'a> {
         for step in steps {
             self.migration.propose(step).await?;
         }
-        (self.history.users, self.history.user_copy) = (version, begun.elapsed());
+        (self.history.users, self.history.user_copy) = (version, started.elapsed());
         Ok(accounts)
     }
 
@@ -353,12 +363,12 @@ impl<'a> Session<'a> {
 }
 
 impl Source {
-    /// `None` if the source does not tell: etcd 3.4 does so only in its metrics.
+    /// `None` if the source does not report it. etcd 3.4 has it only in its metrics.
     pub(super) async fn users_version(&self) -> Result<Option<UsersVersion>, Error> {
         if let Some(status) = self.auth_status().await? {
             return Ok(Some((status.auth_revision, status.enabled)));
         }
-        // Also a snapshot after this has everything that was acknowledged before.
+        // After this linearizable read, a snapshot also contains all earlier acknowledged writes.
         self.header().await?;
         let members = self.metrics().await.unwrap_or_default();
         let revision = members.iter().filter_map(|metrics| metrics.auth_revision).max();

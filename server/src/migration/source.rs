@@ -1,4 +1,4 @@
-//! Requests to the source cluster, each with a timeout.
+//! The client for the source cluster of a live migration. Every request has a timeout.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,43 +15,42 @@ use revd_api::etcdserverpb::{self as pb, AlarmType, RangeRequest, ResponseHeader
 use revd_client::{Connection, Options};
 use revd_disk::{Access, Disk, Open, Real};
 use revd_etcd::follow::Snapshot;
-use revd_member::tls::Side;
+use revd_net::tls::TlsContext;
 use tokio::sync::{Mutex, OnceCell};
 use tonic::{Code, Status};
 
 use super::Error;
-use crate::{config, other_cluster};
+use crate::bootstrap::SOURCE_SNAPSHOT;
+use crate::config;
+use crate::transport::dial;
 
-/// The file for a snapshot of the source, in the member's directory.
-pub(crate) const SNAPSHOT: &str = "source.snapshot";
-
-/// For requests whose cost is constant.
+/// The timeout of requests whose cost is constant.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// For requests that read all history or all leases.
+/// The timeout of requests that read all history or all leases.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// How long an endpoint may take to tell its cluster id. A slower one counts as down.
+/// How long an endpoint may take to report its cluster id. A slower one counts as down.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many requests about leases are in flight.
+/// The maximum number of lease requests in flight.
 const LEASE_REQUESTS_MAX: usize = 32;
 
-/// The largest list of leases, about 20 million.
+/// The size limit of the lease list, enough for about 20 million leases.
 const LEASE_LIST_BYTES_MAX: usize = 256 << 20;
 
-/// The source, as this member's flags name it. Cheap to clone.
+/// A client for the source cluster that this member's flags name. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Source(Arc<Shared>);
 
 struct Shared {
     flags: config::Source,
-    side: Side,
+    tls: TlsContext,
     connection: Mutex<Option<Connection>>,
     callers_connection: OnceCell<Connection>,
 }
 
-/// A lease at the source, in seconds.
+/// The TTLs of a lease at the source, in seconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SourceLease {
     pub(super) granted: i64,
@@ -88,7 +87,7 @@ pub(super) fn is_connection_error(status: &Status) -> bool {
 pub(super) async fn first_listening(endpoints: &str) -> Option<&str> {
     for url in endpoints.split(',') {
         let plain = url.replacen("https://", "http://", 1);
-        let dial = revd_member::connection::Connection::dial(&plain);
+        let dial = revd_net::connection::Connection::dial(&plain);
         if matches!(tokio::time::timeout(IDENTIFY_TIMEOUT, dial).await, Ok(Ok(_))) {
             return Some(url);
         }
@@ -108,9 +107,9 @@ async fn read(connection: Connection, range: RangeRequest) -> Result<ResponseHea
 }
 
 impl Source {
-    pub(super) fn new(flags: config::Source, side: Side) -> Self {
+    pub(super) fn new(flags: config::Source, tls: TlsContext) -> Self {
         let (connection, callers_connection) = (Mutex::default(), OnceCell::new());
-        Self(Arc::new(Shared { flags, side, connection, callers_connection }))
+        Self(Arc::new(Shared { flags, tls, connection, callers_connection }))
     }
 
     pub(super) fn urls(&self) -> &[String] {
@@ -121,13 +120,13 @@ impl Source {
         self.urls().join(",")
     }
 
-    pub(super) fn side(&self) -> &Side {
-        &self.0.side
+    pub(super) fn tls(&self) -> &TlsContext {
+        &self.0.tls
     }
 
-    /// The connection for the calls of clients. It never logs in.
+    /// The connection for forwarded calls. It never logs in.
     pub(super) async fn callers_connection(&self) -> Result<Connection, Error> {
-        let open = || other_cluster::connect(self.side(), Options::new(self.urls()));
+        let open = || dial::connect(self.tls(), Options::new(self.urls()));
         Ok(self.0.callers_connection.get_or_try_init(open).await?.clone())
     }
 
@@ -142,7 +141,7 @@ impl Source {
         Ok(open.insert(connection).clone())
     }
 
-    /// Makes the next request connect again, with the password that the file has by then.
+    /// Makes the next request reconnect and read the password file again.
     pub(super) async fn disconnect(&self) {
         self.0.connection.lock().await.take();
     }
@@ -155,7 +154,7 @@ impl Source {
             let password = password.trim_start_matches('\u{feff}').trim_end();
             options.user = Some((name.clone(), password.to_owned()));
         }
-        let connect = async { Ok(other_cluster::connect(self.side(), options).await) };
+        let connect = async { Ok(dial::connect(self.tls(), options).await) };
         Ok(within(TIMEOUT, "Authenticate", connect).await??)
     }
 
@@ -191,8 +190,8 @@ impl Source {
 
     /// The source's compaction revision, if it is above `known`.
     ///
-    /// This is a binary search with reads. A watch would be told in one response, but only after
-    /// etcd has decoded all history since its start revision, under the lock of its writes.
+    /// This is a binary search with reads. A watch would return it in one response, but only after
+    /// etcd has decoded all history since the start revision while holding its write lock.
     pub(super) async fn compaction_above(&self, known: i64) -> Result<Option<i64>, Error> {
         let connection = self.connection().await?;
         let is_compacted = async |revision| match read(
@@ -278,16 +277,17 @@ impl Source {
         Ok(alarms.iter().filter(|it| it.alarm == alarm).map(|it| it.member_id).collect())
     }
 
-    /// Downloads a snapshot into `dir`. The file has no name afterwards, also after an error.
+    /// Downloads a snapshot into `dir` and opens it. The file is unlinked on return, also after an
+    /// error.
     pub(super) async fn snapshot(&self, dir: &Path) -> Result<Snapshot, Error> {
         struct Remove<'a>(&'a Path);
         impl Drop for Remove<'_> {
             fn drop(&mut self) {
-                // The next download truncates a file that has stayed.
+                // If this fails, the next download truncates the file.
                 let _ = Real::new().remove(self.0);
             }
         }
-        let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(Real::new()), dir.join(SNAPSHOT));
+        let (disk, path): (Arc<dyn Disk>, _) = (Arc::new(Real::new()), dir.join(SOURCE_SNAPSHOT));
         let file = disk.open(&path, Open::either(Access::Buffered))?;
         let _remove = Remove(&path);
         file.truncate(0)?;

@@ -1,18 +1,19 @@
-//! Limits the share of the source's time that a periodic request takes.
+//! Rate limiting for periodic requests to the source cluster of a live migration: the longer a
+//! request took, the longer the pause before the next one.
 
 use std::time::{Duration, Instant};
 
-/// How rarely work is repeated.
+/// The minimum pause between two runs of a periodic task.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rate {
     /// The shortest pause.
     pub(super) interval: Duration,
-    /// The pause is at least this many times as long as the work. So the load on the source does
-    /// not grow with its data.
+    /// The pause is at least this multiple of the last run's duration, so the load on the source
+    /// does not grow with its data.
     pub(super) factor: u32,
 }
 
-/// When some work last ended, and how long it took.
+/// When a periodic task last finished, and how long it took.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Throttle {
     ended: Option<Instant>,
@@ -20,7 +21,7 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    /// For work that ends now.
+    /// Records a run that finishes now.
     pub(super) fn after(took: Duration) -> Self {
         Self { ended: Some(Instant::now()), took }
     }

@@ -1,7 +1,8 @@
-//! The watch on all keys of the source, with a buffer.
+//! A buffered watch on all keys of the source cluster.
 //!
-//! etcd serves a watcher that reads promptly from memory. For one that lags, it decodes the history
-//! again and again while its writes wait. So a task reads ahead while this cluster is busy.
+//! If a watcher keeps up, etcd sends it events from memory. If the watcher lags, etcd repeatedly
+//! decodes its stored history, which delays etcd's own writes. To avoid that, a task keeps reading
+//! events into a buffer while this cluster is busy applying earlier ones.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use super::source::{Source, TIMEOUT, within};
 /// Backpressure threshold: the task stops reading while this many bytes are buffered.
 const BUFFER_BYTES_MAX: usize = 128 << 20;
 
-/// What a buffered response takes besides its encoded size.
+/// The memory of a buffered response in addition to its encoded size.
 const RESPONSE_OVERHEAD_BYTES: usize = 256;
 
 /// The largest response. Larger changes are copied with a snapshot. Fragments are no alternative:
@@ -31,7 +32,7 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 type Buffered = (Result<WatchResponse, Error>, OwnedSemaphorePermit);
 
-/// Dropping it ends the watch.
+/// The watch stream. Dropping it cancels the watch.
 pub(super) struct Watch {
     /// Bounded by the permits.
     buffer: mpsc::UnboundedReceiver<Buffered>,
@@ -83,7 +84,7 @@ async fn read_ahead(mut responses: Streaming<WatchResponse>, to: mpsc::Unbounded
         let permit =
             Arc::clone(&space).acquire_many_owned(bytes.min(BUFFER_BYTES_MAX) as u32).await;
         let is_last = response.is_err();
-        if to.send((response, permit.expect("the semaphore stays open"))).is_err() || is_last {
+        if to.send((response, permit.expect("the semaphore is never closed"))).is_err() || is_last {
             return;
         }
     }

@@ -1,4 +1,5 @@
-//! Blocking work on the data directory that must not outlive the directory's lock.
+//! Runs blocking file operations on the data directory. A cancelled caller waits for the operation
+//! to finish, so the directory is never unlocked while an operation is still running.
 
 use std::convert::Infallible;
 use std::sync::mpsc;
@@ -21,11 +22,11 @@ pub(super) async fn run_to_completion<T: Send + 'static>(
     let task = (work, sender, running);
     tokio::task::spawn_blocking(move || {
         let (work, sender, _running) = { task };
-        // If the caller has gone, this drops the result.
+        // If the caller was cancelled, this drops the result.
         drop(sender.send(work()));
     })
     .await?;
-    Ok(result.try_recv().expect("the task has sent its result"))
+    Ok(result.try_recv().expect("the blocking task sent its result before it finished"))
 }
 
 /// Waits until the sender has been dropped.

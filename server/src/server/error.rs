@@ -1,34 +1,34 @@
-//! Why a server could not start.
+//! [`StartError`]: the reasons why a server fails to start.
 
 use std::error::Error;
 use std::path::PathBuf;
 
 use revd_member::driver::DriverError;
-use revd_member::tls::TlsError;
+use revd_net::tls::TlsError;
 use revd_replica::OpenError;
 
 use crate::bootstrap::{DirectoryError, DiscoveryError, JoinError};
 use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Invalid};
-use crate::http::listen::ListenError;
+use crate::transport::listen::ListenError;
 
-/// Why a server could not start. Each text is one line for the operator, and names settings by
-/// the fields of [`Config`](crate::Config). The errors inside the variants name them by flags.
+/// Why a server could not start. Each message is one line for the operator, and refers to settings
+/// by their [`Config`](crate::Config) fields. The wrapped errors refer to them by flags.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The settings contradict each other, or ask for something that is not built.
+    /// The configuration is invalid, or needs a cargo feature that is disabled.
     Invalid(Invalid),
     /// The data directory cannot be used.
     Directory(DirectoryError),
-    /// The files of an etcd member cannot be taken over.
+    /// An etcd member's data cannot be imported.
     Etcd {
         /// The data directory.
         path: PathBuf,
-        /// Why not.
+        /// The cause.
         error: revd_etcd::Error,
     },
-    /// etcd has run on its files again after this member took them over.
+    /// etcd has written to its files after this member imported them.
     EtcdWentOn {
         /// The data directory.
         path: PathBuf,
@@ -38,45 +38,45 @@ pub enum StartError {
         /// The member's directory.
         path: PathBuf,
     },
-    /// The settings describe no cluster that can start.
+    /// The initial cluster is invalid.
     Cluster(ClusterError),
-    /// The cluster has no place for this member.
+    /// This member cannot join or bootstrap the cluster.
     Join(JoinError),
     /// Discovery did not find the other members.
     Discovery(DiscoveryError),
-    /// A certificate, a key or another file for TLS cannot be used.
+    /// A certificate, key or other TLS file cannot be used.
     Tls(TlsError),
     /// A port is in use, or an address does not belong to this machine.
     Listen(ListenError),
     /// The member's files cannot be opened, or its threads not started.
     Driver(DriverError),
-    /// The process may open too few files.
+    /// The file descriptor limit is too low.
     Descriptors {
-        /// How many files the process may open.
+        /// The limit of the process.
         limit: u64,
-        /// How many of them are kept for the member's own files and for other members.
+        /// The descriptors reserved for the member's files and peer connections.
         reserved: u64,
     },
     /// The member stopped before it could serve.
     Stopped(String),
     /// The cluster has removed the member.
     Removed,
-    /// The member has lost data, and has to start again to be refilled.
+    /// The member has lost data, and must restart to recover from its peers.
     Lost,
-    /// The member has lost data again and again, so that somebody has to look at its machine.
+    /// The member has lost data repeatedly, so an operator must check its machine.
     LostTooOften,
-    /// The tree is damaged, and the other members cannot replace it.
+    /// The database is corrupt, and the member cannot recover from its peers.
     Damaged {
-        /// What is damaged.
+        /// The corruption that was found.
         damage: OpenError,
-        /// Why the other members cannot help.
+        /// Why the peers cannot help.
         why: JoinError,
     },
-    /// The member could not be announced to its cluster.
+    /// The member could not publish its name and client URLs to the cluster.
     Publish(String),
-    /// The system refused to start a thread.
+    /// A thread could not be started.
     Threads(std::io::Error),
-    /// The thread that opened the files has panicked.
+    /// The task that opens the member's files panicked.
     Opening(tokio::task::JoinError),
 }
 
@@ -91,14 +91,14 @@ impl FlagError for StartError {
             Self::Tls(error) => error.to_string(),
             Self::Listen(error) => error.to_string(),
             Self::Driver(error) => error.to_string(),
-            Self::Etcd { path, error } => format!(
-                "cannot take over the data of the etcd member in {}: {error}",
-                path.display()
-            ),
+            Self::Etcd { path, error } => {
+                format!("cannot import the data of the etcd member in {}: {error}", path.display())
+            }
             Self::EtcdWentOn { path } => format!(
-                "etcd has written to {path}/member after this revd member took it over, so the two \
-                 differ. To go on with etcd's data, remove vote, tree, wal and {mark} in {path}, \
-                 and start again; to go on with revd's, move {path}/member away and remove {mark}",
+                "etcd has written to {path}/member after this revd member imported it, so the two \
+                 differ. To continue with etcd's data, remove vote, tree, wal and {mark} in \
+                 {path}, and start again; to continue with revd's, move {path}/member away and \
+                 remove {mark}",
                 mark = revd_etcd::MARK,
                 path = path.display()
             ),
@@ -114,13 +114,15 @@ impl FlagError for StartError {
             Self::Stopped(why) => format!("the member has stopped: {why}"),
             Self::Removed => "the member has been permanently removed from the cluster".into(),
             Self::Lost => "the member has lost data and has to be started again".into(),
-            Self::LostTooOften => "it has lost what it had too often".into(),
+            Self::LostTooOften => "the member has lost data repeatedly; check its disk".into(),
             Self::Damaged { damage, why } => format!(
-                "{damage}; nothing was changed. Others cannot refill this member: {why}. Name \
-                 members that run in --initial-cluster, or restore the data directory from a \
-                 backup, or remove the member from its cluster and add it again with an empty one"
+                "{damage}; nothing was changed. This member cannot recover from its peers: {why}. \
+                 List running members in --initial-cluster, restore the data directory from a \
+                 backup, or remove the member and add it again with an empty data directory"
             ),
-            Self::Publish(why) => format!("cannot publish the member: {why}"),
+            Self::Publish(why) => {
+                format!("cannot publish the member's attributes to the cluster: {why}")
+            }
             Self::Threads(why) => format!("cannot start the threads that serve connections: {why}"),
             Self::Opening(why) => format!("opening the member failed: {why}"),
         }

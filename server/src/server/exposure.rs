@@ -1,19 +1,19 @@
-//! Warnings about peer ports that accept clients as members. A peer can read and change all data,
-//! whatever the users and roles say.
+//! Security warnings about peer ports that would accept a client as a member. A peer bypasses RBAC,
+//! and can read and change all data.
 
 use std::time::Duration;
 
 use revd_member::Handle;
-use revd_member::fields::list;
+use revd_net::fields::list;
 
-use super::Security;
 use crate::config::{Config, Url};
+use crate::tls::ServerTls;
 
 /// How often a member with an exposed peer port checks whether authentication is enabled.
-const AUTH_POLL: Duration = Duration::from_secs(1);
+const AUTH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Warns if a client certificate is also valid at the peer port.
-pub(super) fn warn_of_shared_ca(config: &Config, security: &Security) {
+pub(super) fn warn_of_shared_ca(config: &Config, security: &ServerTls) {
     let peers = &config.peer_tls;
     if config.listen_peer_urls.iter().any(Url::is_secure)
         && peers.allowed_cn.is_empty()
@@ -52,7 +52,7 @@ pub(super) fn warn_of_open_peer_port(
                 );
             }
             was_enabled = is_enabled;
-            tokio::time::sleep(AUTH_POLL).await;
+            tokio::time::sleep(AUTH_POLL_INTERVAL).await;
         }
     }
 }

@@ -1,19 +1,18 @@
-//! A whole server as one value.
+//! The embeddable [`Server`]: startup, in-process clients and graceful shutdown.
 //!
-//! The work that belongs to no client runs on one thread of the server, its *home*: accepting
-//! connections, and the streams to other members. On this thread the server lives one *life* after
-//! another (`life.rs`): a member that has lost data ends, starts again by itself, and is refilled
-//! by the other members.
+//! Accepting connections and peer traffic run on one dedicated thread, `revd-net`. That thread also
+//! supervises the member: a member that detects that it has lost data is restarted within the same
+//! `Server` and recovers from its peers.
 
 mod blocking;
 mod error;
 mod exposure;
-mod inherited;
-mod life;
+mod import;
+mod instance;
 mod peer_check;
 mod ports;
 mod report;
-mod security;
+mod validate;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,56 +24,58 @@ use http::{Request, Response};
 use hyper::body::Body as HttpBody;
 use parking_lot::RwLock;
 use revd_disk::{Disk, Real};
-use revd_member::fields::causes;
 use revd_member::{Ended, Handle};
+use revd_net::fields::causes;
 use tokio::sync::oneshot;
 use tower_service::Service;
 
 use crate::config::Config;
 use crate::grpc::{Answer, Services};
-use crate::http::workers::Worker;
-use life::Life;
+use crate::transport::workers::Worker;
+use instance::ServerInstance;
 
 pub use error::StartError;
-pub(crate) use security::Security;
 
-/// After this many lives, a member that loses data again before it serves stays down: an operator
-/// has to look at it.
-const LIVES: u32 = 4;
+/// The maximum number of instances in the lifetime of a [`Server`]. A member that keeps losing data
+/// stays down, so that an operator investigates.
+const INSTANCES_MAX: u32 = 4;
 
-/// A running server. Dropping it is like killing a process: no call is finished, no checkpoint
-/// written. Only the data directory is released.
+/// A running server.
+///
+/// Call [`Server::stop`] for a graceful shutdown. Dropping the server is like killing a process:
+/// calls in flight are aborted and no checkpoint is written, but the data directory is unlocked.
 pub struct Server {
-    current: Arc<RwLock<Current>>,
+    current: Arc<RwLock<CurrentInstance>>,
     client_addresses: Vec<SocketAddr>,
     peer_addresses: Vec<SocketAddr>,
     stop: oneshot::Sender<()>,
     stopped: oneshot::Receiver<()>,
     ended: oneshot::Receiver<Result<Ended, String>>,
-    /// The server's own thread. Dropped last, it cuts off whatever still runs.
-    _home: Worker,
+    /// The `revd-net` thread. It is dropped last, which cancels all remaining tasks.
+    _net_thread: Worker,
 }
 
-/// What the embedding program reaches of the current life.
+/// The parts of the current instance that the application can access.
 #[derive(Clone)]
-struct Current {
+struct CurrentInstance {
     member: Handle,
     services: Services,
 }
 
-impl Current {
-    fn of(life: &Life) -> Self {
-        let services = life.ports().services().expect("the member of a life is behind its ports");
-        Self { member: life.member().clone(), services: services.clone() }
+impl CurrentInstance {
+    fn of(instance: &ServerInstance) -> Self {
+        let services =
+            instance.ports().services().expect("a started server instance has its gRPC services");
+        Self { member: instance.member().clone(), services: services.clone() }
     }
 }
 
 impl Server {
     /// Starts a server, and returns when it serves clients. Must be called in a tokio runtime.
     ///
-    /// Cancel safe: dropping the future ends the server's threads, closes its ports and unlocks the
-    /// data directory. The drop blocks until a file operation in progress has ended, which may be
-    /// the replay of the WAL or the import of etcd's data.
+    /// Cancel safe: dropping the future stops the server's threads, closes its ports and unlocks
+    /// the data directory. The drop blocks until a file operation in progress has finished, which
+    /// may be the replay of the WAL or the import of etcd's data.
     ///
     /// # Errors
     /// [`StartError`]. Nothing is left running.
@@ -89,8 +90,8 @@ impl Server {
         Self::start_on(Arc::new(disk), config).await
     }
 
-    /// Starts a server on a given disk, such as the simulated one of `revd_disk`. Whether that disk
-    /// syncs is its own affair. Cancel safe, like [`Server::start`].
+    /// Starts a server on the given disk, such as `revd_disk::Sim` for fault injection. The disk
+    /// decides whether writes are synced. Cancel safe, like [`Server::start`].
     ///
     /// # Errors
     /// [`StartError`]. Nothing is left running.
@@ -113,92 +114,99 @@ impl Server {
 
     async fn start_member(disk: Arc<dyn Disk>, config: Config) -> Result<Self, StartError> {
         config.validate()?;
-        let home = Worker::start("revd-net")?;
-        let mut lives = Lives { disk, config, begun: 0 };
-        let beginning = home.spawn(async move {
-            let life = lives.next().await;
-            (lives, life)
+        let net_thread = Worker::start("revd-net")?;
+        let mut supervisor = Supervisor { disk, config, started: 0 };
+        let starting = net_thread.spawn(async move {
+            let instance = supervisor.next().await;
+            (supervisor, instance)
         });
-        let (mut lives, life) = beginning.await?;
-        let life = life?;
-        let ports = life.ports();
+        let (mut supervisor, instance) = starting.await?;
+        let instance = instance?;
+        let ports = instance.ports();
         let (client_addresses, peer_addresses) = (ports.client_addresses(), ports.peer_addresses());
-        ports.keep_in(&mut lives.config);
-        let current = Arc::new(RwLock::new(Current::of(&life)));
+        ports.store_listen_urls(&mut supervisor.config);
+        let current = Arc::new(RwLock::new(CurrentInstance::of(&instance)));
         let (stop, stopping) = oneshot::channel();
         let (has_stopped, stopped) = oneshot::channel();
         let (end, ended) = oneshot::channel();
-        let seen = Arc::clone(&current);
-        home.spawn(async move {
-            lives.live(life, &seen, stopping, end).await;
-            // An error means that the server was dropped, so nobody waits.
+        let current_instance = Arc::clone(&current);
+        net_thread.spawn(async move {
+            supervisor.run(instance, &current_instance, stopping, end).await;
+            // Sending fails if the server was dropped.
             let _ = has_stopped.send(());
         });
-        Ok(Self { current, client_addresses, peer_addresses, stop, stopped, ended, _home: home })
+        Ok(Self {
+            current,
+            client_addresses,
+            peer_addresses,
+            stop,
+            stopped,
+            ended,
+            _net_thread: net_thread,
+        })
     }
 
-    /// The member behind the server, with typed calls instead of protobuf messages. Each new life
-    /// of the server has a new handle.
+    /// The server's member, for typed calls without protobuf. The handle is replaced when the
+    /// member restarts after data loss, so do not keep it for long.
     #[must_use]
     pub fn member(&self) -> Handle {
         self.current.read().member.clone()
     }
 
-    /// Connects the clients of `revd_api` to the services within the process, without a socket.
-    /// Calls run on the caller's runtime.
+    /// An in-process channel for the gRPC clients of `revd_api`. It needs no socket, and its calls
+    /// run on the caller's runtime.
     #[must_use]
     pub fn channel(&self) -> Channel {
         Channel(Arc::clone(&self.current))
     }
 
-    /// The TCP addresses for clients. A port 0 of the settings is replaced by the port that the
-    /// system chose.
+    /// The TCP addresses for clients. A configured port 0 is replaced by the port that the kernel
+    /// chose.
     #[must_use]
     pub fn client_addresses(&self) -> &[SocketAddr] {
         &self.client_addresses
     }
 
-    /// The TCP addresses for other members, with their ports as above.
+    /// The TCP addresses for peers, with port 0 replaced likewise.
     #[must_use]
     pub fn peer_addresses(&self) -> &[SocketAddr] {
         &self.peer_addresses
     }
 
-    /// Resolves when the server ends by itself: after the cluster has removed the member, or
-    /// because the member cannot go on. Cancel safe.
+    /// Resolves when the server stops on its own, because the member was removed from the cluster
+    /// or has failed. Cancel safe.
     ///
     /// # Errors
-    /// Why the member cannot go on, as text.
+    /// The reason for the failure.
     pub async fn ended(&mut self) -> Result<Ended, String> {
         (&mut self.ended).await.unwrap_or_else(|_| Err("the server has already ended".to_owned()))
     }
 
-    /// Stops the server: hands leadership over, waits for the calls in progress for at most the
-    /// request timeout, writes a last checkpoint, and releases the data directory.
+    /// Shuts down gracefully: transfers leadership, drains calls in flight for at most the request
+    /// timeout, writes a final checkpoint, and unlocks the data directory.
     pub async fn stop(self) {
-        // An error means that the server's thread has ended already.
+        // Sending fails if the server's thread has already exited.
         let _ = self.stop.send(());
         let _ = self.stopped.await;
     }
 }
 
-/// What the lives of one server have in common.
-struct Lives {
+/// Starts server instances, and replaces one whose member has lost data.
+struct Supervisor {
     disk: Arc<dyn Disk>,
     config: Config,
-    begun: u32,
+    started: u32,
 }
 
-impl Lives {
-    /// Begins the next life, and another one if the member finds out before it serves that it has
-    /// lost data.
+impl Supervisor {
+    /// Starts the next instance, and retries if the member detects data loss during startup.
     ///
     /// # Errors
-    /// [`StartError`]; [`StartError::LostTooOften`] after [`LIVES`] lives, however they ended.
-    async fn next(&mut self) -> Result<Life, StartError> {
-        while self.begun < LIVES {
-            self.begun += 1;
-            match Life::begin(Arc::clone(&self.disk), self.config.clone()).await {
+    /// [`StartError`]; [`StartError::LostTooOften`] after [`INSTANCES_MAX`] instances in total.
+    async fn next(&mut self) -> Result<ServerInstance, StartError> {
+        while self.started < INSTANCES_MAX {
+            self.started += 1;
+            match ServerInstance::start(Arc::clone(&self.disk), self.config.clone()).await {
                 Err(StartError::Lost) => {}
                 outcome => return outcome,
             }
@@ -206,51 +214,51 @@ impl Lives {
         Err(StartError::LostTooOften)
     }
 
-    /// Runs the server until it is told to stop or cannot go on.
-    async fn live(
+    /// Runs the server until it is stopped or fails.
+    async fn run(
         mut self,
-        mut life: Life,
-        seen: &RwLock<Current>,
+        mut instance: ServerInstance,
+        current_instance: &RwLock<CurrentInstance>,
         mut stopping: oneshot::Receiver<()>,
         end: oneshot::Sender<Result<Ended, String>>,
     ) {
         let outcome = loop {
             let ended = tokio::select! {
-                told = &mut stopping => return match told {
-                    Ok(()) => life.stop().await,
-                    // The server was dropped, and its directory is free when that is done.
-                    Err(_) => drop(life),
+                signal = &mut stopping => return match signal {
+                    Ok(()) => instance.stop().await,
+                    // The server was dropped. Dropping the instance unlocks the data directory.
+                    Err(_) => drop(instance),
                 },
-                ended = life.ended() => ended,
+                ended = instance.ended() => ended,
             };
             if !matches!(ended, Ok(Ended::Lost)) {
-                break (Some(life), ended);
+                break (Some(instance), ended);
             }
-            life.stop().await;
+            instance.stop().await;
             let next = tokio::select! {
                 _ = &mut stopping => return,
                 next = self.next() => next,
             };
             match next {
-                Ok(next) => life = next,
+                Ok(next) => instance = next,
                 Err(StartError::Removed) => break (None, Ok(Ended::Removed)),
                 Err(error) => break (None, Err(causes(&error))),
             }
-            *seen.write() = Current::of(&life);
+            *current_instance.write() = CurrentInstance::of(&instance);
         };
-        let (life, ended) = outcome;
+        let (instance, ended) = outcome;
         // The server may have been dropped; then `stopping` resolves at once.
         let _ = end.send(ended);
         let _ = stopping.await;
-        if let Some(life) = life {
-            life.stop().await;
+        if let Some(instance) = instance {
+            instance.stop().await;
         }
     }
 }
 
-/// The services of a server within its process, see [`Server::channel`]. Cheap to clone.
+/// An in-process gRPC channel to a server; see [`Server::channel`]. Cheap to clone.
 #[derive(Clone)]
-pub struct Channel(Arc<RwLock<Current>>);
+pub struct Channel(Arc<RwLock<CurrentInstance>>);
 
 impl<B> Service<Request<B>> for Channel
 where

@@ -1,11 +1,12 @@
-//! Explains why a running peer does not connect: it is etcd, or it started with different data.
+//! Diagnoses why a running peer does not connect to this member. It detects two causes: the peer
+//! runs etcd instead of revd, or the two members were initialized from different data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use revd_member::Handle;
 use revd_member::peer::Origin;
-use revd_member::questions::members::PeerServer;
+use revd_member::peer_rpc::members::PeerServer;
 use revd_replica::Member;
 
 use crate::bootstrap::{self, JoinError};
@@ -48,8 +49,10 @@ async fn check(member: &Handle, origin: Option<Origin>, peer: &Member) -> Option
     for url in &peer.peer_urls {
         match bootstrap::identify(&member.options().dialler, url, INTERVAL).await {
             Ok(PeerServer::Etcd) => return Some(JoinError::Etcd { url: url.clone() }),
-            Ok(PeerServer::Revd(roll, theirs)) if roll.cluster == member.status().cluster_id => {
-                return bootstrap::check_origin(url, origin, theirs).err();
+            Ok(PeerServer::Revd(list, peer_origin))
+                if list.cluster == member.status().cluster_id =>
+            {
+                return bootstrap::check_origin(url, origin, peer_origin).err();
             }
             _ => {}
         }

@@ -1,69 +1,69 @@
-//! The ports of a server, for other members, for clients and for monitoring, each with its bounds.
+//! A server's peer, client and metrics listeners, with their connection limits.
 //!
-//! They are open for the whole life of a server. Until the member's files are open, the HTTP
-//! endpoints tell what the start is doing, other members are told to come back, and gRPC clients
-//! wait ([`Gate`]).
+//! The ports are open from early in startup until shutdown. While the member is starting, the HTTP
+//! endpoints report the current step, peers get status 503, and gRPC clients wait at the [`Gate`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::transport::reply;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 use revd_member::Handle;
-use revd_member::connection::Connection;
-use revd_member::fields::list;
-use revd_member::port::Port;
-use revd_member::questions::change::NeedsConfirmation;
-use revd_member::questions::reply;
-use revd_member::tls::Side;
+use revd_member::Port;
+use revd_member::peer_rpc::change::NeedsConfirmation;
+use revd_net::connection::Connection;
+use revd_net::fields::list;
+use revd_net::tls::TlsContext;
 use tokio::sync::Semaphore;
 
-use super::Security;
 use super::error::StartError;
 use crate::config::{Config, Url, Urls};
 use crate::gateway::Gateway;
 use crate::grpc::{Services, Traffic};
-use crate::hosted::Hosted;
-use crate::http::clients::Clients;
-use crate::http::door::{Entrance, Offer};
-use crate::http::front::Front;
-use crate::http::gate::Gate;
-use crate::http::http2::Rules;
-use crate::http::listen::{ListenError, Listener, Sockets};
-use crate::http::serve::{Bounds, Keepalive, Place, Stopper, accept_all, serve};
-use crate::http::workers::Workers;
-use crate::http::{Access, Starting};
 use crate::limits::Budget;
 use crate::migration::Migration;
-use crate::rpc;
+use crate::observability::Starting;
+use crate::router::Access;
+use crate::router::backend::Backend;
+use crate::router::connection::ClientPort;
+use crate::router::gate::Gate;
+use crate::router::{Offer, Router};
+use crate::services::ServerContext;
+use crate::tls::ServerTls;
+use crate::transport::accept::{Bounds, Keepalive, Place, accept_all, serve};
+use crate::transport::http2::Http2Settings;
+use crate::transport::listen::{ListenError, Listener, Sockets};
+use crate::transport::shutdown::Stopper;
+use crate::transport::workers::Workers;
 
-/// Most connections from other members together. Each member needs a few.
-const PEER_CONNECTIONS: usize = 1024;
+/// The maximum number of peer connections in total. Each peer needs a few.
+const PEER_CONNECTIONS_MAX: usize = 1024;
 
-/// Most connections for monitoring.
-const METRICS_CONNECTIONS: usize = 64;
+/// The maximum number of connections to the metrics ports.
+const METRICS_CONNECTIONS_MAX: usize = 64;
 
-/// Most threads that serve clients.
+/// The maximum number of I/O threads for clients.
 const WORKERS_MAX: usize = 16;
 
 /// The open ports of a server.
 pub(super) struct Ports {
     config: Arc<Config>,
-    security: Security,
-    urls: Listened,
-    front: Arc<Front>,
+    tls: ServerTls,
+    urls: BoundUrls,
+    backend: Arc<Backend>,
     gate: Gate,
-    /// Stops serving clients and monitoring.
+    /// Shuts down the client and metrics ports.
     pub(super) stopper: Stopper,
-    /// Stops serving other members. They are needed until the last call has been answered.
+    /// Shuts down the peer ports, which are needed until the last client call has completed.
     pub(super) peer_stopper: Stopper,
     pub(super) workers: Option<Arc<Workers>>,
 }
 
-/// The URLs on which a server listens, with the ports that the system chose for port 0.
+/// The listen URLs, with port 0 replaced by the port that the kernel chose.
 #[derive(Clone)]
-struct Listened {
+struct BoundUrls {
     peers: Urls,
     clients: Urls,
     http: Urls,
@@ -71,33 +71,33 @@ struct Listened {
 }
 
 impl Ports {
-    /// Opens all ports. At most `connections` clients are served at a time.
+    /// Opens all ports. `connections` is the maximum number of client connections.
     ///
     /// # Errors
-    /// An address cannot be listened on, or a thread not be started. Then nothing is left open.
+    /// An address cannot be bound, or a thread cannot be started. No port stays open.
     pub(super) async fn open(
         config: &Arc<Config>,
-        security: Security,
+        tls: ServerTls,
         connections: usize,
     ) -> Result<Self, StartError> {
-        let [peers, clients, http, metrics] = listen(config, &security).await?;
+        let [peers, clients, http, metrics] = listen(config, &tls).await?;
         let has_clients = !(clients.is_empty() && http.is_empty());
         let workers = if has_clients { Some(Workers::start(worker_count())?) } else { None };
         let traffic = Traffic::new(config.extensive_metrics);
-        let start = Starting::new(traffic, "it looks for the other members");
+        let start = Starting::new(traffic, "looking for the other members");
         let urls = |listeners: &[Listener]| -> Urls {
             listeners.iter().flat_map(Listener::urls).cloned().collect::<Vec<_>>().into()
         };
         let ports = Self {
             config: Arc::clone(config),
-            security,
-            urls: Listened {
+            tls,
+            urls: BoundUrls {
                 peers: urls(&peers),
                 clients: urls(&clients),
                 http: urls(&http),
                 metrics: urls(&metrics),
             },
-            front: Arc::new(Front::new(start)),
+            backend: Arc::new(Backend::new(start)),
             gate: Gate::default(),
             stopper: Stopper::default(),
             peer_stopper: Stopper::default(),
@@ -115,46 +115,46 @@ impl Ports {
         Ok(ports)
     }
 
-    /// Notes what the start does next.
-    pub(super) fn start_goes_on(&self, does: &'static str) {
-        self.front.start().goes_on(does);
+    /// Sets the startup step that health checks report.
+    pub(super) fn set_startup_step(&self, step: &'static str) {
+        self.backend.start().goes_on(step);
     }
 
-    /// Puts the member behind the ports. gRPC clients still wait.
-    pub(super) fn lead_to(&self, member: &Handle, migration: Migration) {
-        let Starting { verdicts, traffic, .. } = self.front.start().clone();
+    /// Routes requests to the opened member. gRPC clients wait until [`Self::admit_clients`].
+    pub(super) fn attach(&self, member: &Handle, migration: Migration) {
+        let Starting { verdicts, traffic, .. } = self.backend.start().clone();
         let (member, config) = (member.clone(), Arc::clone(&self.config));
-        let (security, migration) = (Some(self.security.clone()), Some(migration));
-        let hosted =
-            Hosted { member, config, verdicts, traffic, tracer: None, security, migration };
-        let hosted = hosted.traced(&self.stopper);
-        let (services, port) = (rpc::routes(hosted.clone()), Port::new(hosted.member.clone()));
-        self.front.lead_to(hosted, services, port);
-        for address in places(&self.urls.peers) {
+        let (tls, migration) = (Some(self.tls.clone()), Some(migration));
+        let context =
+            ServerContext { member, config, verdicts, traffic, tracer: None, tls, migration };
+        let context = context.with_tracing(&self.stopper);
+        let port = Port::new(context.member.clone());
+        self.backend.attach(context, port);
+        for address in endpoints(&self.urls.peers) {
             tracing::info!(address, "serving peer traffic");
         }
     }
 
-    /// What dials the cluster that this one follows.
-    pub(super) fn source_side(&self) -> Option<Side> {
-        self.security.source.clone()
+    /// The TLS context for the source cluster of a live migration.
+    pub(super) fn source_tls(&self) -> Option<TlsContext> {
+        self.tls.source.clone()
     }
 
-    /// Lets gRPC clients in.
-    pub(super) fn let_clients_in(&self) {
+    /// Starts serving gRPC clients.
+    pub(super) fn admit_clients(&self) {
         self.gate.open();
     }
 
-    /// The services, once there is a member.
+    /// The gRPC services; `None` before [`Self::attach`].
     pub(super) fn services(&self) -> Option<&Services> {
-        self.front.services()
+        self.backend.services()
     }
 
-    /// Logs that clients are served.
+    /// Logs each client endpoint, with etcd's messages.
     pub(super) fn report_clients(&self) {
         let offer = if self.urls.http.is_empty() { Offer::Both } else { Offer::Grpc };
         for (urls, offer) in [(&self.urls.clients, offer), (&self.urls.http, Offer::Http)] {
-            for (url, address) in urls.iter().zip(places(urls)) {
+            for (url, address) in urls.iter().zip(endpoints(urls)) {
                 let message = if url.is_secure() {
                     "serving client traffic securely"
                 } else {
@@ -165,63 +165,61 @@ impl Ports {
         }
     }
 
-    /// The addresses for gRPC clients, without Unix sockets.
+    /// The TCP addresses for gRPC clients.
     pub(super) fn client_addresses(&self) -> Vec<SocketAddr> {
         self.urls.clients.iter().filter_map(Url::listen_address).collect()
     }
 
-    /// The addresses for other members, without Unix sockets.
+    /// The TCP addresses for peers.
     pub(super) fn peer_addresses(&self) -> Vec<SocketAddr> {
         self.urls.peers.iter().filter_map(Url::listen_address).collect()
     }
 
-    /// Where other members are served, for the log.
-    pub(super) fn peer_places(&self) -> Vec<String> {
-        places(&self.urls.peers).collect()
+    /// The peer addresses and socket paths, for log lines.
+    pub(super) fn peer_endpoints(&self) -> Vec<String> {
+        endpoints(&self.urls.peers).collect()
     }
 
-    /// Writes the ports that the system chose into the settings, so that the next life has the same
-    /// ones.
-    pub(super) fn keep_in(&self, config: &mut Config) {
-        let Listened { peers, clients, http, metrics } = self.urls.clone();
+    /// Writes the bound ports into the configuration, so that the next instance uses the same ones.
+    pub(super) fn store_listen_urls(&self, config: &mut Config) {
+        let BoundUrls { peers, clients, http, metrics } = self.urls.clone();
         config.listen_peer_urls = peers;
         config.listen_client_urls = clients;
         config.listen_client_http_urls = http;
         config.listen_metrics_urls = metrics;
     }
 
-    /// Closes the ports of a start that has failed.
+    /// Closes the ports after a failed start.
     pub(super) async fn close(self, flush: Duration) {
         for stopper in [self.peer_stopper, self.stopper] {
             stopper.stop_accepting(Duration::ZERO).await.ended(flush).await;
         }
     }
 
-    /// Serves other members.
     fn serve_peers(&self, listeners: Vec<Listener>) {
-        let limit = Arc::new(Semaphore::new(PEER_CONNECTIONS));
+        let limit = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
         for listener in listeners {
             let stopping = self.peer_stopper.share();
-            let (front, streams) = (Arc::clone(&self.front), stopping.clone());
-            let answer = move |mut request: Request<Incoming>| {
-                let (front, mut streams) = (Arc::clone(&front), streams.clone());
+            let (backend, streams) = (Arc::clone(&self.backend), stopping.clone());
+            let handler = move |mut request: Request<Incoming>| {
+                let (backend, mut streams) = (Arc::clone(&backend), streams.clone());
                 async move {
-                    let Some(port) = front.port() else {
+                    let Some(port) = backend.port() else {
                         let text = "the member is starting";
                         return reply::failure(StatusCode::SERVICE_UNAVAILABLE, text);
                     };
                     // The member itself learns of a live migration only once the source responds.
-                    if front.services().is_some_and(|it| it.all().follow.source().is_some()) {
+                    if backend.service_set().is_some_and(|it| it.migration.source().is_some()) {
                         request.extensions_mut().insert(NeedsConfirmation::default());
                     }
-                    port.answer(request, async move { streams.requested().await }).await
+                    port.handle_request(request, async move { streams.requested().await }).await
                 }
             };
-            tokio::spawn(serve(listener, Arc::clone(&limit), stopping, answer));
+            tokio::spawn(serve(listener, Arc::clone(&limit), stopping, handler));
         }
     }
 
-    /// Serves clients, on the threads for them.
+    /// Serves a client listener on the I/O threads.
     fn serve_clients(&self, listener: Listener, offer: Offer, bounds: Bounds) {
         let (access, gate) = (Access::of(&self.config), self.gate.clone());
         let place = self.workers.clone().map_or(Place::Here, Place::Workers);
@@ -236,11 +234,11 @@ impl Ports {
         bounds: Bounds,
         place: Place,
     ) {
-        let (access, front) = (Arc::new(access), Arc::clone(&self.front));
+        let (access, backend) = (Arc::new(access), Arc::clone(&self.backend));
         let gateway = self.config.json_gateway.then(|| Arc::new(Gateway::new()));
         let has_v2 = self.config.enable_v2;
-        let entrance = Entrance { offer, access, front, gate, gateway, has_v2 };
-        let plain = Clients { entrance, rules: Arc::new(self.rules()) };
+        let router = Router { offer, access, backend, gate, gateway, has_v2 };
+        let plain = ClientPort { router, settings: Arc::new(self.http2_settings()) };
         let secure = plain.with_tls();
         let serve = move |stream: Connection, account, stopping| {
             let clients = if stream.is_secure() { &secure } else { &plain };
@@ -249,22 +247,21 @@ impl Ports {
         tokio::spawn(accept_all(listener, bounds, self.stopper.share(), place, serve));
     }
 
-    /// What holds for connections of HTTP/2.
-    fn rules(&self) -> Rules {
+    fn http2_settings(&self) -> Http2Settings {
         let (interval, timeout) = (self.config.keepalive_interval, self.config.keepalive_timeout);
-        let is_kept = !interval.is_zero() && !timeout.is_zero();
+        let has_keepalive = !interval.is_zero() && !timeout.is_zero();
         let streams = self.config.max_concurrent_streams;
-        Rules {
-            // Some clients read numbers above `i32::MAX` as negative ones, so these are not
-            // announced as a limit.
+        Http2Settings {
+            // Some clients read values above `i32::MAX` as negative, so those are not advertised as
+            // a limit.
             streams: Some(streams).filter(|most| (1..=i32::MAX.unsigned_abs()).contains(most)),
-            keepalive: is_kept.then_some(Keepalive { interval, timeout }),
-            pings_apart: Some(self.config.keepalive_min_time),
-            names_users: self.config.client_tls.client_cert_auth,
+            keepalive: has_keepalive.then_some(Keepalive { interval, timeout }),
+            ping_interval_min: Some(self.config.keepalive_min_time),
+            has_cert_auth: self.config.client_tls.client_cert_auth,
         }
     }
 
-    /// The bounds for clients, of whom at most `connections` are connected.
+    /// The connection limit and the memory budget that all client listeners share.
     fn bounds(&self, connections: usize) -> Bounds {
         Bounds {
             connections: Arc::new(Semaphore::new(connections)),
@@ -272,12 +269,12 @@ impl Ports {
         }
     }
 
-    /// Serves metrics and health checks, on the runtime that accepts connections: monitoring never
-    /// waits for clients.
+    /// Serves metrics and health checks on the runtime that accepts connections, so that monitoring
+    /// never queues behind clients.
     fn serve_metrics(&self, listeners: Vec<Listener>) {
-        let connections = Arc::new(Semaphore::new(METRICS_CONNECTIONS));
+        let connections = Arc::new(Semaphore::new(METRICS_CONNECTIONS_MAX));
         let bounds = Bounds { connections, budget: Budget::unlimited() };
-        for address in places(&self.urls.metrics) {
+        for address in endpoints(&self.urls.metrics) {
             tracing::info!(address, "serving metrics");
         }
         for listener in listeners {
@@ -289,11 +286,11 @@ impl Ports {
     }
 }
 
-/// Listens on all URLs of the settings: for other members, for clients, for clients of HTTP alone,
-/// and for monitoring. Connections wait until they are accepted.
+/// Binds all listen URLs. Returns the peer, client, HTTP-only and metrics listeners, which accept
+/// no connections yet.
 async fn listen(
     config: &Config,
-    Security { clients: to_clients, members: to_members, .. }: &Security,
+    ServerTls { clients: client_tls, members: peer_tls, .. }: &ServerTls,
 ) -> Result<[Vec<Listener>; 4], ListenError> {
     let sockets = Sockets::of(config);
     let urls = list(&config.listen_peer_urls);
@@ -304,20 +301,20 @@ async fn listen(
     let clients = sockets.listen(&config.listen_client_urls).await?;
     let http = sockets.listen(&config.listen_client_http_urls).await?;
     let metrics = sockets.listen(&config.listen_metrics_urls).await?;
-    let secured = |listeners: Vec<Listener>, side| -> Vec<Listener> {
-        listeners.into_iter().map(|listener| listener.secured(side)).collect()
+    let secured = |listeners: Vec<Listener>, tls| -> Vec<Listener> {
+        listeners.into_iter().map(|listener| listener.secured(tls)).collect()
     };
-    let metrics = secured(metrics, to_clients).into_iter().map(Listener::checking_address);
+    let metrics = secured(metrics, client_tls).into_iter().map(Listener::checking_address);
     Ok([
-        secured(peers, to_members),
-        secured(clients, to_clients),
-        secured(http, to_clients),
+        secured(peers, peer_tls),
+        secured(clients, client_tls),
+        secured(http, client_tls),
         metrics.collect(),
     ])
 }
 
-/// The address or the socket's path of each URL, for the log.
-fn places(urls: &Urls) -> impl Iterator<Item = String> + '_ {
+/// The address or socket path of each URL, for log lines.
+fn endpoints(urls: &Urls) -> impl Iterator<Item = String> + '_ {
     urls.iter().map(|url| match (url.socket(), url.listen_address()) {
         (Some(path), _) => path.to_owned(),
         (None, Some(address)) => address.to_string(),
@@ -325,9 +322,10 @@ fn places(urls: &Urls) -> impl Iterator<Item = String> + '_ {
     })
 }
 
-/// One thread for each processor but one, at most [`WORKERS_MAX`]. The core thread has most to do
-/// when the clients' threads have, and two threads on one processor only interrupt each other.
+/// One I/O thread per CPU, less one for the core thread, and at most [`WORKERS_MAX`]. The core
+/// thread is busiest when the I/O threads are, and threads that share a CPU only preempt each
+/// other.
 fn worker_count() -> usize {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    processors.saturating_sub(1).clamp(1, WORKERS_MAX)
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    cpus.saturating_sub(1).clamp(1, WORKERS_MAX)
 }

@@ -1,10 +1,9 @@
-//! Log lines about the start and the stop of a server, in the words that operators and scripts
-//! match.
+//! Startup and shutdown log lines. Many use etcd's messages, which operators' scripts match.
 
 use std::time::Duration;
 
-use revd_member::fields::{list, took};
 use revd_member::{Handle, names};
+use revd_net::fields::{list, took};
 
 use crate::ETCD_VERSION;
 use crate::bootstrap::DataDir;
@@ -40,7 +39,7 @@ pub(super) fn directory(directory: &DataDir) {
     }
 }
 
-/// Logs the settings under etcd's names, as far as revd has them.
+/// Logs the settings that revd shares with etcd, under etcd's names.
 pub(super) fn config(config: &Config, directory: &DataDir) {
     let milliseconds = |value: u32| took(Duration::from_millis(u64::from(value)));
     tracing::info!(
@@ -71,14 +70,14 @@ pub(super) fn config(config: &Config, directory: &DataDir) {
     );
 }
 
-/// Logs a failed attempt to publish the member, which has taken `elapsed`. It is a warning only if
-/// nothing explains it: the member itself warns of a missing quorum, and a snapshot takes its time
-/// and then fails the proposals that have waited for it.
+/// Logs a failed attempt to publish the member, which took `elapsed`. It is a warning only if there
+/// is no known cause: the member warns of a missing quorum itself, and installing a snapshot is
+/// slow and fails pending proposals.
 pub(super) fn not_published(member: &Handle, error: &str, elapsed: Duration) {
     const MESSAGE: &str = "failed to publish local member to cluster through raft";
     let timeout = member.request_timeout();
     let gets_snapshot =
-        member.reception().is_receiving() || member.meters().installations.get() > 0;
+        member.snapshot_receiver().is_receiving() || member.meters().installations.get() > 0;
     if elapsed >= timeout && member.status().leader != 0 && !gets_snapshot {
         tracing::warn!(error, "publish-timeout" = took(timeout), "{MESSAGE}");
     } else {
@@ -86,28 +85,30 @@ pub(super) fn not_published(member: &Handle, error: &str, elapsed: Duration) {
     }
 }
 
-/// Logs that the member has started without the others. The member warns if that lasts.
-pub(super) fn alone(member: &Handle) {
+/// Logs that clients are served without a leader. The member warns if that persists.
+pub(super) fn no_leader(member: &Handle) {
     let (status, members) = (member.status(), member.members());
-    let is_there = |id: &u64| member.is_connected(*id);
-    let missing: Vec<_> = members.iter().map(|peer| peer.id).filter(|id| !is_there(id)).collect();
+    let is_connected = |id: &u64| member.is_connected(*id);
+    let missing: Vec<_> =
+        members.iter().map(|peer| peer.id).filter(|id| !is_connected(id)).collect();
     tracing::info!(
         "local-member-id" = %format_args!("{:x}", status.member_id),
         "missing-member-ids" = list(missing.iter().map(|id| format!("{id:x}"))).as_slice(),
         "missing-member-names" = names::list(&missing).as_slice(),
-        "there is no leader, because too few members are running; clients get what needs none"
+        "there is no leader, because too few members are running; serving requests that need no \
+         leader"
     );
 }
 
-/// Warns of a server that never syncs.
+/// Warns that disk syncs are disabled.
 pub(super) fn without_sync() {
     tracing::warn!(
-        "nothing is synced to the disk: if the machine fails, acknowledged writes are lost, and \
-         perhaps all data"
+        "disk syncs are disabled: a machine failure loses acknowledged writes, and possibly all \
+         data"
     );
 }
 
-/// Logs that the ports lead to the member.
+/// Logs that the ports now route requests to the member.
 pub(super) fn serving(config: &Config, member: &Handle) {
     tracing::info!(
         "local-member-id" = %format_args!("{:x}", member.status().member_id),
@@ -119,8 +120,8 @@ pub(super) fn serving(config: &Config, member: &Handle) {
     );
 }
 
-/// Logs the first or the last line of a stop.
-pub(super) fn ends(config: &Config, message: &'static str) {
+/// Logs the first or the last line of a shutdown.
+pub(super) fn shutdown(config: &Config, message: &'static str) {
     tracing::info!(
         name = config.name,
         "data-dir" = %config.data_dir.display(),
@@ -130,7 +131,8 @@ pub(super) fn ends(config: &Config, message: &'static str) {
     );
 }
 
-/// Warns if the client memory budget cannot hold the largest request (see docs/limits.md).
+/// Warns if the client memory budget cannot hold the largest request (see
+/// docs/reference/limits.md).
 pub(super) fn small_budget(config: &Config) {
     let needed = 8 * u64::from(config.max_request_bytes);
     if let Some(budget) = config.client_bytes().filter(|budget| *budget < needed) {
@@ -143,7 +145,8 @@ pub(super) fn small_budget(config: &Config) {
     }
 }
 
-/// The line that raised an alarm may be in the log of an earlier run, or of another member.
+/// Warns of each active alarm. It may have been raised before this start, or by another member, so
+/// this log output may not mention it otherwise.
 pub(super) fn alarms(member: &Handle) {
     for alarm in member.alarms().iter() {
         let message = match alarm.alarm {

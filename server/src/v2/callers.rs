@@ -1,68 +1,71 @@
-//! Who may use the v2 API. While authentication is off, everybody may. While it is on, only the
-//! users with the role `root`, who name themselves by HTTP's basic authentication with each
-//! request. There are no users of the v2 API alone.
+//! Authentication and authorization for the v2 API.
+//!
+//! While authentication is disabled, every client may use the API. While it is enabled, each
+//! request must use HTTP Basic authentication for a v3 user with the `root` role. The v2 API has no
+//! users of its own.
 
+use crate::transport::reply;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method, StatusCode};
-use revd_member::questions::reply;
 use revd_replica::{Auth, Caller};
 
-use super::{Answer, message, not_allowed, not_found};
-use crate::http::body::AnswerBody;
-use crate::http::door::PageRequest;
+use super::{HttpResponse, message, not_allowed, not_found};
+use crate::auth::audit;
+use crate::errors::{self, EtcdError};
 use crate::limits::Account;
-use crate::rpc::audit;
-use crate::rpc::checks::Door;
-use crate::rpc::errors::{self, Refusal};
+use crate::services::checks::ServiceContext;
+use crate::transport::body::ResponseBody;
+use crate::transport::request::HttpRequest;
 
 /// The `method` of audit lines for denied requests. All v2 routes need the same permission.
 const AUDIT_METHOD: &str = "V2";
 
-/// The request comes from nobody who may make it.
+/// The caller is not authenticated, or lacks the `root` role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unknown;
+pub(super) struct Unauthorized;
 
-/// etcd's word for that.
-pub(super) const INSUFFICIENT: &str = "Insufficient credentials";
+/// etcd's message for [`Unauthorized`].
+pub(super) const INSUFFICIENT_CREDENTIALS: &str = "Insufficient credentials";
 
-/// Finds out who calls, and judges the caller with these users and roles.
-pub(super) async fn judge(
-    door: &Door,
+/// Authenticates the caller, and checks that it has the `root` role in `auth`.
+pub(super) async fn authorize(
+    context: &ServiceContext,
     account: &Account,
     headers: &HeaderMap,
     auth: &Auth,
-) -> Result<Caller, Unknown> {
+) -> Result<Caller, Unauthorized> {
     if !auth.is_enabled() {
         return Ok(Caller::Anonymous);
     }
     let deny = |caller: &Caller, why| {
-        audit::refused(caller, AUDIT_METHOD, why);
-        Unknown
+        audit::denied(caller, AUDIT_METHOD, why);
+        Unauthorized
     };
     let credentials = headers.get(AUTHORIZATION).and_then(credentials);
     let (name, password) =
-        credentials.ok_or_else(|| deny(&Caller::Anonymous, Refusal::UserEmpty))?;
-    let caller = door.logins.by_password(account, &name, &password).await;
+        credentials.ok_or_else(|| deny(&Caller::Anonymous, EtcdError::UserEmpty))?;
+    let caller = context.authenticator.by_password(account, &name, &password).await;
     let caller = caller.inspect_err(|status| audit::login_failed(&name, AUDIT_METHOD, status));
-    let caller = caller.map_err(|_| Unknown)?;
+    let caller = caller.map_err(|_| Unauthorized)?;
     auth.check_admin(&caller).map_err(|why| deny(&caller, errors::refused(why)))?;
     Ok(caller)
 }
 
-/// The same for what is not about keys.
+/// Like [`authorize`], for routes other than `/v2/keys`. Uses the current users and roles, and
+/// fails with a 401 response.
 pub(super) async fn admit(
-    door: &Door,
+    context: &ServiceContext,
     account: &Account,
     headers: &HeaderMap,
-) -> Result<Caller, Answer> {
-    let auth = door.member.rights().auth();
-    let judged = judge(door, account, headers, &auth).await;
-    judged.map_err(|Unknown| message(StatusCode::UNAUTHORIZED, INSUFFICIENT))
+) -> Result<Caller, HttpResponse> {
+    let auth = context.member.rights().auth();
+    let authorized = authorize(context, account, headers, &auth).await;
+    authorized.map_err(|Unauthorized| message(StatusCode::UNAUTHORIZED, INSUFFICIENT_CREDENTIALS))
 }
 
-/// Name and password of a header of the basic scheme.
+/// Parses the user name and password of a Basic `Authorization` header.
 pub(super) fn credentials(header: &http::HeaderValue) -> Option<(String, String)> {
     let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
     let is_basic = scheme.eq_ignore_ascii_case("basic");
@@ -72,13 +75,13 @@ pub(super) fn credentials(header: &http::HeaderValue) -> Option<(String, String)
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// `/v2/auth`: of users and roles, clients are told only whether they count.
-pub(super) fn answer(door: &Door, request: &PageRequest, name: &[u8]) -> Answer {
+/// Handles `/v2/auth`. Only `GET /v2/auth/enable` is supported.
+pub(super) fn handle(context: &ServiceContext, request: &HttpRequest, name: &[u8]) -> HttpResponse {
     let method = &request.head.method;
     match name {
         b"/enable" if method == Method::GET => {
-            let is_enabled = door.member.rights().is_enabled();
-            reply::json(format!("{{\"enabled\":{is_enabled}}}\n")).map(AnswerBody::from)
+            let is_enabled = context.member.rights().is_enabled();
+            reply::json(format!("{{\"enabled\":{is_enabled}}}\n")).map(ResponseBody::from)
         }
         b"/enable" if !matches!(*method, Method::PUT | Method::DELETE) => {
             not_allowed("GET,PUT,DELETE")
@@ -89,11 +92,11 @@ pub(super) fn answer(door: &Door, request: &PageRequest, name: &[u8]) -> Answer 
     }
 }
 
-fn unsupported() -> Answer {
+fn unsupported() -> HttpResponse {
     message(
         StatusCode::NOT_IMPLEMENTED,
-        "revd: the v2 API has no users of its own. Use those of v3, with ETCDCTL_API=3 etcdctl \
-         user and role: while authentication is on, users with the role root may use the v2 API",
+        "revd: the v2 API has no users of its own; manage v3 users with ETCDCTL_API=3 etcdctl user \
+         and role. While authentication is enabled, the v2 API requires the root role",
     )
 }
 
@@ -102,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_are_known_by_the_basic_scheme_alone() {
+    fn only_basic_authentication_is_accepted() {
         let read = |header: &'static str| credentials(&http::HeaderValue::from_static(header));
         let root = Some(("root".to_owned(), "a:b".to_owned()));
         assert_eq!(read("Basic cm9vdDphOmI="), root);

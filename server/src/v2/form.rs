@@ -1,12 +1,14 @@
-//! The parameters of a request: what stands in its query, and in the body of a form before that.
-//! They are checked in etcd's order, so that a request with several mistakes gets the same answer.
+//! Parses the parameters of a `/v2/keys` request from its form body and query string.
+//!
+//! The body takes precedence. Parameters are validated in etcd's order, so that a request with
+//! several errors gets the same response as from etcd.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use http::Method;
 
-/// Why a request is refused before anything is looked up.
+/// The v2 error code and cause for invalid parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Malformed {
     pub(super) code: u16,
@@ -17,14 +19,14 @@ fn malformed(code: u16, cause: impl Into<String>) -> Malformed {
     Malformed { code, cause: cause.into() }
 }
 
-/// All parameters, checked.
+/// The validated parameters of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Asked {
+pub(super) struct Parameters {
     pub(super) value: Bytes,
     pub(super) prev_value: Bytes,
     pub(super) prev_index: u64,
     pub(super) prev_exist: Option<bool>,
-    /// Seconds to live.
+    /// The TTL in seconds.
     pub(super) ttl: Option<u64>,
     pub(super) is_refresh: bool,
     pub(super) is_dir: bool,
@@ -38,7 +40,7 @@ pub(super) struct Asked {
 
 type Text<'a> = Cow<'a, [u8]>;
 
-/// The parameters that mean something.
+/// The known parameters. All others are ignored.
 const NAMES: [&str; 14] = [
     "value",
     "prevValue",
@@ -56,60 +58,62 @@ const NAMES: [&str; 14] = [
     "noValueOnSuccess",
 ];
 
-/// The first value of each known parameter. A form is read before its caller is authorized, and
-/// may have millions of others.
+/// The first value of each known parameter. Others are not stored, because a form is parsed before
+/// its caller is authorized and may contain millions of them.
 struct Form<'a>(Vec<(Text<'a>, Text<'a>)>);
 
-impl Asked {
-    /// Reads the query, and the body if there is a form in it.
+impl Parameters {
+    /// Parses the query string and the form body, which may be empty.
     pub(super) fn read(method: &Method, query: &[u8], body: &[u8]) -> Result<Self, Malformed> {
         let mut form = Form(Vec::new());
         let read = [body, query].map(|text| form.add(text));
         read.into_iter().collect::<Result<(), String>>().map_err(|why| malformed(210, why))?;
-        let mut asked = Self {
+        let mut parameters = Self {
             prev_index: form.number("prevIndex", 203)?,
             wait_index: form.number("waitIndex", 203)?,
-            is_recursive: form.switch("recursive")?,
+            is_recursive: form.boolean("recursive")?,
             ..Self::default()
         };
-        // Answers are always sorted.
-        form.switch("sorted")?;
-        asked.is_wait = form.switch("wait")?;
-        asked.is_dir = form.switch("dir")?;
-        asked.is_quorum = form.switch("quorum")?;
-        asked.is_stream = form.switch("stream")?;
-        if asked.is_wait && method != Method::GET {
+        // Only validated: listings are always sorted.
+        form.boolean("sorted")?;
+        parameters.is_wait = form.boolean("wait")?;
+        parameters.is_dir = form.boolean("dir")?;
+        parameters.is_quorum = form.boolean("quorum")?;
+        parameters.is_stream = form.boolean("stream")?;
+        if parameters.is_wait && method != Method::GET {
             return Err(malformed(209, "\"wait\" can only be used with GET requests"));
         }
         if form.get("prevValue").is_some_and(<[u8]>::is_empty) {
             return Err(malformed(201, "\"prevValue\" cannot be empty"));
         }
-        asked.no_value_on_success = form.switch("noValueOnSuccess")?;
+        parameters.no_value_on_success = form.boolean("noValueOnSuccess")?;
         if form.get("ttl").is_some_and(|ttl| !ttl.is_empty()) {
-            asked.ttl = Some(form.number("ttl", 202)?);
+            parameters.ttl = Some(form.number("ttl", 202)?);
         }
-        let odd = |name: &str| malformed(209, format!("invalid value for {name}"));
+        let invalid = |name: &str| malformed(209, format!("invalid value for {name}"));
         let is_given = |name: &str| form.get(name).is_some();
         if is_given("prevExist") {
-            asked.prev_exist = Some(form.switch("prevExist").map_err(|_| odd("prevExist"))?);
+            parameters.prev_exist =
+                Some(form.boolean("prevExist").map_err(|_| invalid("prevExist"))?);
         }
         let value = form.get("value").unwrap_or_default();
-        asked.is_refresh = form.switch("refresh").map_err(|_| odd("refresh"))?;
-        if asked.is_refresh && !value.is_empty() {
+        parameters.is_refresh = form.boolean("refresh").map_err(|_| invalid("refresh"))?;
+        if parameters.is_refresh && !value.is_empty() {
             return Err(malformed(211, "A value was provided on a refresh"));
         }
-        if asked.is_refresh && asked.ttl.is_none() {
+        if parameters.is_refresh && parameters.ttl.is_none() {
             return Err(malformed(212, "No TTL value set"));
         }
-        asked.value = Bytes::copy_from_slice(value);
+        parameters.value = Bytes::copy_from_slice(value);
         let prev_value = form.get("prevValue").unwrap_or_default();
-        asked.prev_value = Bytes::copy_from_slice(prev_value);
-        Ok(asked)
+        parameters.prev_value = Bytes::copy_from_slice(prev_value);
+        Ok(parameters)
     }
 }
 
 impl<'a> Form<'a> {
-    /// Adds what a text has. An error does not keep the rest out.
+    /// Adds URL-encoded parameters. Parsing continues after an error, and the first error is
+    /// returned.
     fn add(&mut self, text: &'a [u8]) -> Result<(), String> {
         let mut outcome = Ok(());
         for part in text.split(|byte| *byte == b'&').filter(|part| !part.is_empty()) {
@@ -132,9 +136,9 @@ impl<'a> Form<'a> {
         outcome
     }
 
-    /// The first value with a name.
+    /// The first value of a parameter.
     fn get(&self, name: &str) -> Option<&[u8]> {
-        debug_assert!(NAMES.contains(&name), "{name} is not kept");
+        debug_assert!(NAMES.contains(&name), "the parser discards {name}: it is not in NAMES");
         let found = self.0.iter().find(|(known, _)| **known == *name.as_bytes());
         found.map(|(_, value)| &**value)
     }
@@ -146,7 +150,7 @@ impl<'a> Form<'a> {
         number.ok_or_else(|| malformed(code, format!("invalid value for \"{name}\"")))
     }
 
-    fn switch(&self, name: &str) -> Result<bool, Malformed> {
+    fn boolean(&self, name: &str) -> Result<bool, Malformed> {
         match self.get(name) {
             None | Some(b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False") => Ok(false),
             Some(b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True") => Ok(true),
@@ -155,7 +159,7 @@ impl<'a> Form<'a> {
     }
 }
 
-/// Reads what stands behind percent signs, and in a form a plus as a space.
+/// Percent-decodes `text`. In a form, `+` also decodes to a space.
 pub(super) fn unescape(text: &[u8], is_form: bool) -> Result<Text<'_>, String> {
     if !text.iter().any(|byte| *byte == b'%' || (is_form && *byte == b'+')) {
         return Ok(Cow::Borrowed(text));
@@ -169,9 +173,9 @@ pub(super) fn unescape(text: &[u8], is_form: bool) -> Result<Text<'_>, String> {
             b'%' => {
                 let digit = |at: usize| char::from(*text.get(at)?).to_digit(16);
                 let Some((high, low)) = digit(at).zip(digit(at + 1)) else {
-                    let shown = &text[at - 1..text.len().min(at + 2)];
-                    let shown = String::from_utf8_lossy(shown);
-                    return Err(format!("invalid URL escape {shown:?}"));
+                    let sequence = &text[at - 1..text.len().min(at + 2)];
+                    let sequence = String::from_utf8_lossy(sequence);
+                    return Err(format!("invalid URL escape {sequence:?}"));
                 };
                 plain.push((high << 4 | low) as u8);
                 at += 2;
@@ -182,7 +186,7 @@ pub(super) fn unescape(text: &[u8], is_form: bool) -> Result<Text<'_>, String> {
     Ok(Cow::Owned(plain))
 }
 
-/// Whether a query has the parameter that turns a read into a watch.
+/// Whether a query string has the `wait` parameter, which turns a read into a watch.
 pub(crate) fn has_wait(query: &str) -> bool {
     url::form_urlencoded::parse(query.as_bytes()).any(|(name, _)| name == "wait")
 }
@@ -191,21 +195,22 @@ pub(crate) fn has_wait(query: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn read(query: &str, body: &str) -> Result<Asked, (u16, String)> {
-        let asked = Asked::read(&Method::PUT, query.as_bytes(), body.as_bytes());
-        asked.map_err(|Malformed { code, cause }| (code, cause))
+    fn read(query: &str, body: &str) -> Result<Parameters, (u16, String)> {
+        let parameters = Parameters::read(&Method::PUT, query.as_bytes(), body.as_bytes());
+        parameters.map_err(|Malformed { code, cause }| (code, cause))
     }
 
     #[test]
-    fn the_body_counts_before_the_query_and_the_first_value_before_others() {
-        let asked = read("value=a&ttl=5&prevExist=t", "value=b+%2b%C3%A9&value=c&ttl=").unwrap();
-        assert_eq!((&asked.value[..], asked.ttl), ("b +é".as_bytes(), None));
-        assert_eq!(asked.prev_exist, Some(true));
-        assert_eq!(read("", "").unwrap(), Asked::default());
+    fn the_body_overrides_the_query_and_the_first_value_wins() {
+        let parameters =
+            read("value=a&ttl=5&prevExist=t", "value=b+%2b%C3%A9&value=c&ttl=").unwrap();
+        assert_eq!((&parameters.value[..], parameters.ttl), ("b +é".as_bytes(), None));
+        assert_eq!(parameters.prev_exist, Some(true));
+        assert_eq!(read("", "").unwrap(), Parameters::default());
     }
 
     #[test]
-    fn mistakes_are_told_in_etcds_words_and_order() {
+    fn errors_match_etcds_messages_and_order() {
         for (query, code, cause) in [
             ("value=%zz&prevIndex=x", 210, "invalid URL escape \"%zz\""),
             ("value=%a", 210, "invalid URL escape \"%a\""),

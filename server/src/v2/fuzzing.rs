@@ -3,19 +3,20 @@
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 
-use super::form::{self, Asked};
+use super::form::{self, Parameters};
 use super::{callers, cleaned, json, split};
 
 /// The parameters `value` and `prevValue`, if all parameters are valid.
 #[must_use]
 pub fn v2_form(method: &Method, query: &[u8], body: &[u8]) -> Option<[Bytes; 2]> {
-    Asked::read(method, query, body).ok().map(|form| [form.value, form.prev_value])
+    Parameters::read(method, query, body).ok().map(|form| [form.value, form.prev_value])
 }
 
 /// Parses a request path. Returns whether its escapes are valid.
 ///
 /// # Panics
-/// The path is redirected to one that is redirected again.
+///
+/// If the path redirects to one that redirects again.
 #[must_use]
 pub fn v2_path(path: &[u8]) -> bool {
     let Ok(path) = form::unescape(path, false) else { return false };
@@ -32,7 +33,7 @@ pub fn v2_credentials(header: &HeaderValue) -> Option<(String, String)> {
     callers::credentials(header)
 }
 
-/// A client's bytes as a JSON string in a response.
+/// Encodes client-supplied bytes as a JSON string, as in a response.
 #[must_use]
 pub fn v2_json_string(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();

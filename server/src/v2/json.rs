@@ -1,5 +1,5 @@
-//! Answers as JSON, byte for byte as etcd writes them: the order of the fields, what is left out,
-//! and which characters are escaped.
+//! Writes v2 API responses as JSON. Field order, omitted fields and escaping match etcd byte for
+//! byte.
 
 use std::collections::VecDeque;
 use std::io::Write;
@@ -9,26 +9,25 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use revd_replica::v2::{Event, Listing, Moment, Node};
 
-/// A long answer is made in pieces of about this many bytes, when the client has taken the last
-/// one.
-const PIECE_BYTES: usize = 64 << 10;
+/// A large response is generated on demand, in chunks of about this size.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A longer value is escaped in slices of this many bytes. Escaping can make it six times as long.
 const SLICE_BYTES: usize = 16 << 10;
 
-/// JSON with gaps for long values, which are escaped only when the client is ready for them. An
-/// iterator over its pieces.
+/// JSON with gaps for long values, which are escaped only when the client is ready for them.
+/// Iterating over it yields the output in chunks.
 #[derive(Default)]
-pub(super) struct Draft {
+pub(super) struct LazyJson {
     out: Vec<u8>,
     /// The values, each with its position in `out`.
     gaps: VecDeque<(usize, Bytes)>,
-    /// How many bytes of `out` were returned.
+    /// The number of bytes of `out` that have been yielded.
     taken: usize,
 }
 
-impl Draft {
-    /// Whether all pieces were returned.
+impl LazyJson {
+    /// Whether all chunks have been yielded.
     pub(super) fn is_done(&self) -> bool {
         self.taken == self.out.len()
     }
@@ -42,7 +41,7 @@ impl Draft {
     }
 }
 
-impl Iterator for Draft {
+impl Iterator for LazyJson {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
@@ -51,22 +50,22 @@ impl Iterator for Draft {
             rest.drain(..std::mem::take(&mut self.taken));
             return (!rest.is_empty()).then_some(rest);
         };
-        let mut piece = self.out[self.taken..*at].to_vec();
+        let mut chunk = self.out[self.taken..*at].to_vec();
         self.taken = *at;
-        // A character has at most three continuation bytes, and must not be cut.
-        let most = value.len().min(SLICE_BYTES);
+        // Do not split a UTF-8 character, which has at most three continuation bytes.
+        let limit = value.len().min(SLICE_BYTES);
         let is_boundary = |at: &usize| value.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
-        let end = (most.saturating_sub(3).max(1)..=most).rfind(is_boundary).unwrap_or(most);
-        escape(&mut piece, &value.split_to(end));
+        let end = (limit.saturating_sub(3).max(1)..=limit).rfind(is_boundary).unwrap_or(limit);
+        escape(&mut chunk, &value.split_to(end));
         if value.is_empty() {
             self.gaps.pop_front();
         }
-        Some(piece)
+        Some(chunk)
     }
 }
 
-/// Writes a text. Characters that mean something in HTML are escaped; each byte that belongs to no
-/// character becomes U+FFFD.
+/// Writes a JSON string as Go does: HTML-significant characters are escaped, and each invalid UTF-8
+/// byte becomes U+FFFD.
 pub(super) fn text(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
     escape(out, text);
@@ -93,10 +92,10 @@ fn escape(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 fn put(out: &mut Vec<u8>, what: std::fmt::Arguments<'_>) {
-    out.write_fmt(what).expect("a vector grows as needed");
+    out.write_fmt(what).expect("writing to a Vec cannot fail");
 }
 
-/// Begins a field of the object that was begun last.
+/// Writes a field name in the innermost open object.
 fn field(out: &mut Vec<u8>, name: &str) {
     if out.last() != Some(&b'{') {
         out.push(b',');
@@ -111,9 +110,9 @@ fn number(out: &mut Vec<u8>, name: &str, number: u64) {
     }
 }
 
-/// Begins a node, up to where its children stand.
-fn begin(draft: &mut Draft, node: &Node, now: Moment) {
-    let out = &mut draft.out;
+/// Opens a node's object, and writes the fields that precede its children.
+fn begin(json: &mut LazyJson, node: &Node, now: Moment) {
+    let out = &mut json.out;
     out.push(b'{');
     if !node.path.is_root() {
         field(out, "key");
@@ -121,9 +120,9 @@ fn begin(draft: &mut Draft, node: &Node, now: Moment) {
     }
     if let Some(value) = &node.value {
         field(out, "value");
-        draft.value(value);
+        json.value(value);
     }
-    let out = &mut draft.out;
+    let out = &mut json.out;
     if node.is_dir {
         field(out, "dir");
         out.extend(b"true");
@@ -142,27 +141,27 @@ fn end(out: &mut Vec<u8>, node: &Node) {
     out.push(b'}');
 }
 
-fn node(draft: &mut Draft, name: &str, node: &Node, now: Moment) {
-    field(&mut draft.out, name);
-    begin(draft, node, now);
-    end(&mut draft.out, node);
+fn node(json: &mut LazyJson, name: &str, node: &Node, now: Moment) {
+    field(&mut json.out, name);
+    begin(json, node, now);
+    end(&mut json.out, node);
 }
 
-/// An event as a line. Without its nodes, it tells the action alone.
-pub(super) fn event(event: &Event, has_nodes: bool) -> Draft {
+/// Writes an event as one line. If `has_nodes` is false, the line contains only the action.
+pub(super) fn event(event: &Event, has_nodes: bool) -> LazyJson {
     let out = format!("{{\"action\":\"{}\"", event.action.name()).into_bytes();
-    let mut draft = Draft { out, ..Draft::default() };
+    let mut json = LazyJson { out, ..LazyJson::default() };
     if has_nodes {
-        node(&mut draft, "node", &event.node, event.at);
+        node(&mut json, "node", &event.node, event.at);
         if let Some(previous) = &event.previous {
-            node(&mut draft, "prevNode", previous, event.at);
+            node(&mut json, "prevNode", previous, event.at);
         }
     }
-    draft.out.extend(b"}\n");
-    draft
+    json.out.extend(b"}\n");
+    json
 }
 
-/// An error as a line.
+/// Writes an error as one line.
 pub(super) fn error(code: u16, message: &str, cause: &[u8], index: u64) -> Vec<u8> {
     let mut out = format!("{{\"errorCode\":{code},\"message\":\"{message}\"").into_bytes();
     if !cause.is_empty() {
@@ -173,23 +172,23 @@ pub(super) fn error(code: u16, message: &str, cause: &[u8], index: u64) -> Vec<u
     out
 }
 
-/// The answer to a read, in pieces.
-pub(super) struct Found {
+/// The response to a `GET`, generated in chunks.
+pub(super) struct ListingJson {
     listing: Listing,
     now: Moment,
-    /// The nodes whose end is not written yet, each in the one before it; with whether it has
-    /// children so far.
+    /// The nodes whose objects are still open, outermost first, each with whether a child has been
+    /// written.
     open: Vec<(Arc<Node>, bool)>,
-    has_begun: bool,
+    is_started: bool,
 }
 
-impl Found {
-    /// A node with what is listed in it.
+impl ListingJson {
+    /// Starts the response for `node`, whose descendants come from `listing`.
     pub(super) fn new(node: Arc<Node>, listing: Listing, now: Moment) -> Self {
-        Self { listing, now, open: vec![(node, false)], has_begun: false }
+        Self { listing, now, open: vec![(node, false)], is_started: false }
     }
 
-    /// Ends the node that was begun last.
+    /// Closes the innermost open node.
     fn close(&mut self, out: &mut Vec<u8>) {
         let Some((node, has_children)) = self.open.pop() else { return };
         if has_children {
@@ -199,18 +198,18 @@ impl Found {
     }
 }
 
-impl Iterator for Found {
-    type Item = Draft;
+impl Iterator for ListingJson {
+    type Item = LazyJson;
 
-    fn next(&mut self) -> Option<Draft> {
-        let mut draft = Draft::default();
-        if !self.has_begun {
-            self.has_begun = true;
-            draft.out.extend(b"{\"action\":\"get\",\"node\":");
-            begin(&mut draft, &self.open[0].0, self.now);
+    fn next(&mut self) -> Option<LazyJson> {
+        let mut json = LazyJson::default();
+        if !self.is_started {
+            self.is_started = true;
+            json.out.extend(b"{\"action\":\"get\",\"node\":");
+            begin(&mut json, &self.open[0].0, self.now);
         }
-        while draft.out.len() < PIECE_BYTES && !self.open.is_empty() {
-            let out = &mut draft.out;
+        while json.out.len() < CHUNK_BYTES && !self.open.is_empty() {
+            let out = &mut json.out;
             let Some(child) = self.listing.next() else {
                 while !self.open.is_empty() {
                     self.close(out);
@@ -221,17 +220,20 @@ impl Iterator for Found {
             while self.open.last().is_some_and(|(node, _)| !child.path.is_below(&node.path)) {
                 self.close(out);
             }
-            let (_, has_children) = self.open.last_mut().expect("the first has all others in it");
+            let (_, has_children) = self
+                .open
+                .last_mut()
+                .expect("every node in a listing is below the listed directory");
             if std::mem::replace(has_children, true) {
                 out.push(b',');
             } else {
-                // A piece may end right before this.
+                // `field` cannot be used here, because this may be the start of a chunk.
                 out.extend(b",\"nodes\":[");
             }
-            begin(&mut draft, &child, self.now);
+            begin(&mut json, &child, self.now);
             self.open.push((child, false));
         }
-        (!draft.is_done()).then_some(draft)
+        (!json.is_done()).then_some(json)
     }
 }
 
@@ -240,24 +242,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_value_comes_in_bounded_pieces_that_cut_no_character() {
+    fn a_long_value_is_split_into_bounded_chunks_at_character_boundaries() {
         for unit in ["😀".as_bytes(), "é€".as_bytes(), b"\x80", b"<", b"\xf0\x9f\x98"] {
             for offset in 0..5 {
                 let value = [&b"aaaa"[..offset], &unit.repeat(2 * SLICE_BYTES)].concat();
-                let (mut draft, mut expected) = (Draft::default(), Vec::new());
+                let (mut json, mut expected) = (LazyJson::default(), Vec::new());
                 for _ in 0..2 {
-                    draft.value(&value.clone().into());
+                    json.value(&value.clone().into());
                     text(&mut expected, &value);
                 }
-                let pieces: Vec<_> = draft.collect();
-                assert!(pieces.iter().all(|piece| piece.len() <= 6 * SLICE_BYTES + 2));
-                assert!(pieces.concat() == expected, "{unit:?} after {offset} bytes");
+                let chunks: Vec<_> = json.collect();
+                assert!(chunks.iter().all(|chunk| chunk.len() <= 6 * SLICE_BYTES + 2));
+                assert!(chunks.concat() == expected, "{unit:?} after {offset} bytes");
             }
         }
     }
 
     #[test]
-    fn texts_are_escaped_as_by_go() {
+    fn strings_are_escaped_as_in_go() {
         for (bytes, expected) in [
             (&b"a/b \x7f"[..], "a/b \x7f"),
             (b"<a> & \"b\" \\", r#"\u003ca\u003e \u0026 \"b\" \\"#),

@@ -1,4 +1,4 @@
-//! `/v2/keys`: reads, writes and watches.
+//! The `/v2/keys` endpoint: reads, writes and watches.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -9,7 +9,7 @@ use http::{Method, StatusCode};
 use revd_member::CallError;
 use revd_member::driver::v2::moment;
 use revd_member::memory::MemoryGuard;
-use revd_member::questions::{entries, reply};
+use revd_member::peer_rpc::{entries, reply};
 use revd_replica::entry::Kind;
 use revd_replica::v2::{
     ANCESTOR_BYTES_MAX, Action, Change, Delete, Done, Expected, Operation, Path, Refused, Rule,
@@ -18,91 +18,96 @@ use revd_replica::v2::{
 use revd_replica::{Answer as Applied, Caller, Command, Rejected};
 use tokio_stream::Stream;
 
-use super::callers::{self, INSUFFICIENT};
-use super::form::{Asked, Malformed};
-use super::{Answer, BODY_BYTES_MAX, json, not_allowed};
-use crate::http::body::{AnswerBody, BreaksOff, RequestBody};
-use crate::http::door::PageRequest;
+use super::callers::{self, INSUFFICIENT_CREDENTIALS};
+use super::form::{Malformed, Parameters};
+use super::{BODY_BYTES_MAX, HttpResponse, json, not_allowed};
+use crate::errors;
 use crate::limits::{Account, Charge};
-use crate::rpc::checks::Door;
-use crate::rpc::errors;
+use crate::services::checks::ServiceContext;
+use crate::transport::body::{BodyAborted, RequestBody, ResponseBody};
+use crate::transport::request::HttpRequest;
 
-/// The index of the store.
+/// The header that carries the v2 store's index.
 pub(super) const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
-/// Codes of errors that do not come from the store.
+/// The v2 error codes that do not come from the store.
 const UNAUTHORIZED: u16 = 110;
 const INVALID_FIELD: u16 = 209;
 const INTERNAL: u16 = 300;
 
-/// Answers a request about the key that a path names.
-pub(super) async fn answer(door: &Door, request: PageRequest, key: &[u8]) -> Answer {
+/// Handles a request for `key`.
+pub(super) async fn handle(
+    context: &ServiceContext,
+    request: HttpRequest,
+    key: &[u8],
+) -> HttpResponse {
     let method = request.head.method.clone();
     let is_read = matches!(method, Method::GET | Method::HEAD);
     if !is_read && !matches!(method, Method::PUT | Method::POST | Method::DELETE) {
         return not_allowed("HEAD,GET,PUT,POST,DELETE");
     }
-    let PageRequest { head, mut body, account, held, .. } = request;
+    let HttpRequest { head, mut body, account, held, .. } = request;
     let has_form =
         matches!(method, Method::PUT | Method::POST) && is_form(head.headers.get(CONTENT_TYPE));
     let form = match has_form {
-        true => body.whole(BODY_BYTES_MAX, &account).await,
+        true => body.read_to_end(BODY_BYTES_MAX, &account).await,
         false => Ok(Bytes::new()),
     };
-    let asked =
+    let parameters =
         form.map_err(|why| Malformed { code: 210, cause: why.to_string() }).and_then(|form| {
-            Asked::read(&method, head.uri.query().unwrap_or_default().as_bytes(), &form)
+            Parameters::read(&method, head.uri.query().unwrap_or_default().as_bytes(), &form)
         });
-    let asked = match asked {
-        Ok(asked) => asked,
+    let parameters = match parameters {
+        Ok(parameters) => parameters,
         Err(Malformed { code, cause }) => return failed(code, cause.as_bytes(), 0),
     };
-    if asked.is_quorum
+    if parameters.is_quorum
         && is_read
-        && !asked.is_wait
-        && let Err(error) = door.member.newest().await
+        && !parameters.is_wait
+        && let Err(error) = context.member.ensure_linearizable().await
     {
-        return undone(error);
+        return call_failed(error);
     }
-    // Callers are judged with the users and roles that belong to the keys that are read.
-    let shown = door.member.v2().read();
-    let Ok(caller) = callers::judge(door, &account, &head.headers, &shown.auth).await else {
+    // Authorize against the users and roles from the same snapshot as the keys.
+    let snapshot = context.member.v2().read();
+    let Ok(caller) = callers::authorize(context, &account, &head.headers, &snapshot.auth).await
+    else {
         return unauthorized();
     };
     let path = Path::read(key);
-    if asked.is_wait {
+    if parameters.is_wait {
         drop(held);
-        return watch(door, &asked, path, &shown, body);
+        return watch(context, &parameters, path, &snapshot, body);
     }
     if is_read {
-        return get(door, &asked, &path, &shown);
+        return get(context, &parameters, &path, &snapshot);
     }
-    let operation = operation(&method, path, &asked);
-    let charge = match admit_directories(&operation, &shown, &account) {
+    let operation = operation(&method, path, &parameters);
+    let charge = match admit_directories(&operation, &snapshot, &account) {
         Ok(charge) => charge,
         Err((code, cause)) => return failed(code, cause.as_bytes(), 0),
     };
-    let written = write(door, &caller, &shown, operation, !asked.no_value_on_success);
+    let written = write(context, &caller, &snapshot, operation, !parameters.no_value_on_success);
     MemoryGuard::with_current(charge).scope(written).await
 }
 
-/// Limits the directories that a write may create, and charges the memory that they take until they
-/// are written. Each is stored with its whole path, so they grow with the square of the depth. An
-/// error is the code and the cause of the response.
+/// Limits the parent directories that a write may create, and charges their memory until they are
+/// written. Each is stored with its full path, so their total size is quadratic in the depth. An
+/// error holds the v2 error code and cause.
 fn admit_directories(
     operation: &Operation,
-    shown: &Shown,
+    snapshot: &Shown,
     account: &Account,
 ) -> Result<Option<Charge>, (u16, String)> {
     let Some(path) = operation.created_path() else { return Ok(None) };
     let bytes = path.ancestor_bytes();
-    // Directories that are deeper and exist already stay writable.
-    if bytes > ANCESTOR_BYTES_MAX && !shown.state.has_parent(&path) {
+    // An existing directory stays writable even if it exceeds the limit.
+    if bytes > ANCESTOR_BYTES_MAX && !snapshot.state.has_parent(&path) {
         let cause = format!(
-            "the key is too deep: the paths of its directories have {bytes} bytes in total, and \
-             may have {ANCESTOR_BYTES_MAX}; use fewer levels or shorter names"
+            "the key is too deep: the paths of its parent directories total {bytes} bytes, and \
+             the limit is {ANCESTOR_BYTES_MAX}; use fewer levels or shorter names"
         );
         return Err((INVALID_FIELD, cause));
     }
@@ -110,127 +115,146 @@ fn admit_directories(
     charge.map(Some).map_err(|status| (INTERNAL, status.message().to_owned()))
 }
 
-/// Whether the body is a form. Any other body is not looked at.
+/// Whether the body is a URL-encoded form. Any other body is ignored.
 fn is_form(content_type: Option<&HeaderValue>) -> bool {
     let text = content_type.and_then(|value| value.to_str().ok()).unwrap_or_default();
     let kind = text.split(';').next().unwrap_or_default().trim();
     kind.eq_ignore_ascii_case("application/x-www-form-urlencoded")
 }
 
-/// What a request asks the store to do.
-fn operation(method: &Method, path: Path, asked: &Asked) -> Operation {
-    let Asked { prev_value, prev_index, is_dir, is_recursive, is_refresh, .. } = asked.clone();
+/// Converts a write request to a store operation.
+fn operation(method: &Method, path: Path, parameters: &Parameters) -> Operation {
+    let Parameters { prev_value, prev_index, is_dir, is_recursive, is_refresh, .. } =
+        parameters.clone();
     let expected = (prev_index > 0 || !prev_value.is_empty())
         .then_some(Expected { value: prev_value, index: prev_index });
     if method == Method::DELETE {
         return Operation::Delete(Delete { path, is_dir, is_recursive, expected });
     }
-    let rule = match (asked.prev_exist, expected) {
+    let rule = match (parameters.prev_exist, expected) {
         _ if method == Method::POST => Rule::InOrder,
         (Some(false), _) => Rule::Absent,
         (_, Some(expected)) => Rule::Same(expected),
         (Some(true), None) => Rule::Present,
         (None, None) => Rule::Any,
     };
-    let expires = asked.ttl.and_then(|ttl| moment().after(ttl));
-    let value = asked.value.clone();
+    let expires = parameters.ttl.and_then(|ttl| moment().after(ttl));
+    let value = parameters.value.clone();
     Operation::Write(Write { path, value, is_dir, expires, is_refresh, rule })
 }
 
 async fn write(
-    door: &Door,
+    context: &ServiceContext,
     caller: &Caller,
-    shown: &Shown,
+    snapshot: &Shown,
     operation: Operation,
     has_nodes: bool,
-) -> Answer {
-    match propose(door, caller, shown, operation).await {
+) -> HttpResponse {
+    match propose(context, caller, snapshot, operation).await {
         Ok(Ok(Done { event: Some(event), index })) => {
             let is_new = event.action == Action::Create
                 || (event.action == Action::Set && event.previous.is_none());
             let is_removal = matches!(event.action, Action::Delete | Action::CompareAndDelete);
-            let mut answer = line(door, index, body(json::event(&event, has_nodes || is_removal)));
+            let mut response =
+                success(context, index, body(json::event(&event, has_nodes || is_removal)));
             if is_new {
-                *answer.status_mut() = StatusCode::CREATED;
+                *response.status_mut() = StatusCode::CREATED;
             }
-            answer
+            response
         }
-        Ok(Ok(Done { event: None, index })) => failed(INTERNAL, b"there was no event", index),
-        Ok(Err(refused)) => self::refused(&refused),
-        Err(answer) => answer,
+        Ok(Ok(Done { event: None, index })) => {
+            failed(INTERNAL, b"the write produced no event", index)
+        }
+        Ok(Err(error)) => store_error(&error),
+        Err(response) => response,
     }
 }
 
-/// Has the cluster make a change.
+/// Proposes a change to the v2 store, and waits until it is applied.
 pub(super) async fn propose(
-    door: &Door,
+    context: &ServiceContext,
     caller: &Caller,
-    shown: &Shown,
+    snapshot: &Shown,
     operation: Operation,
-) -> Result<Result<Done, Refused>, Answer> {
-    if shown.state.is_untouched() {
-        let ready = entries::check(&door.member, Kind::V2).await;
+) -> Result<Result<Done, Refused>, HttpResponse> {
+    if snapshot.state.is_untouched() {
+        let ready = entries::check(&context.member, Kind::V2).await;
         ready.map_err(|unready| failed(INTERNAL, unready.to_string().as_bytes(), 0))?;
     }
     let command = Command::V2(Box::new(Change { at: moment(), operation }));
-    let applied = door.member.propose_for(caller, command).await.map_err(undone)?;
+    let applied = context.member.propose_for(caller, command).await.map_err(call_failed)?;
     match applied.answer {
         Applied::V2(done) => Ok(done),
         _ => Err(failed(INTERNAL, errors::misanswered().message().as_bytes(), 0)),
     }
 }
 
-fn get(door: &Door, asked: &Asked, path: &Path, shown: &Shown) -> Answer {
-    let found = shown.state.find(path);
-    door.member.v2().counts().got(found.is_ok());
+fn get(
+    context: &ServiceContext,
+    parameters: &Parameters,
+    path: &Path,
+    snapshot: &Shown,
+) -> HttpResponse {
+    let found = snapshot.state.find(path);
+    context.member.v2().counts().got(found.is_ok());
     let node = match found {
         Ok(node) => node.clone(),
-        Err(refused) => return self::refused(&refused),
+        Err(error) => return store_error(&error),
     };
-    let listing = shown.state.list(path, asked.is_recursive);
-    line(door, shown.state.index(), body(json::Found::new(node, listing, moment()).flatten()))
+    let listing = snapshot.state.list(path, parameters.is_recursive);
+    success(
+        context,
+        snapshot.state.index(),
+        body(json::ListingJson::new(node, listing, moment()).flatten()),
+    )
 }
 
 /// A body that is streamed if it has more than one piece.
-fn body(pieces: impl Iterator<Item = Vec<u8>> + Send + 'static) -> AnswerBody {
-    let mut pieces = pieces.peekable();
-    let first = pieces.next().unwrap_or_default();
-    if pieces.peek().is_none() {
-        return AnswerBody::from(http_body_util::Full::from(first));
+fn body(chunks: impl Iterator<Item = Vec<u8>> + Send + 'static) -> ResponseBody {
+    let mut chunks = chunks.peekable();
+    let first = chunks.next().unwrap_or_default();
+    if chunks.peek().is_none() {
+        return ResponseBody::from(http_body_util::Full::from(first));
     }
-    let pieces = std::iter::once(first).chain(pieces).map(|piece| Ok(piece.into()));
-    AnswerBody::stream(tokio_stream::iter(pieces))
+    let chunks = std::iter::once(first).chain(chunks).map(|chunk| Ok(chunk.into()));
+    ResponseBody::stream(tokio_stream::iter(chunks))
 }
 
-fn watch(door: &Door, asked: &Asked, path: Path, shown: &Shown, body: RequestBody) -> Answer {
-    let Asked { is_recursive, is_stream, wait_index: from, .. } = *asked;
+fn watch(
+    context: &ServiceContext,
+    parameters: &Parameters,
+    path: Path,
+    snapshot: &Shown,
+    body: RequestBody,
+) -> HttpResponse {
+    let Parameters { is_recursive, is_stream, wait_index: from, .. } = *parameters;
     let options = WatchOptions { path, is_recursive, from, is_stream };
-    match door.member.v2().watch(options, shown) {
+    match context.member.v2().watch(options, snapshot) {
         Ok(watch) => {
             let index = watch.index();
-            line(
-                door,
+            success(
+                context,
                 index,
-                AnswerBody::stream(Events { watch, body, line: json::Draft::default() }),
+                ResponseBody::stream(Events { watch, body, line: json::LazyJson::default() }),
             )
         }
-        Err(refused) => self::refused(&refused),
+        Err(error) => store_error(&error),
     }
 }
 
-/// The answer to a watch: a line for each event.
+/// The response body of a watch: one line per event.
 struct Events {
     watch: Watch,
     body: RequestBody,
     /// The rest of the event that is being sent.
-    line: json::Draft,
+    line: json::LazyJson,
 }
 
 impl Stream for Events {
-    type Item = Result<Bytes, BreaksOff>;
+    type Item = Result<Bytes, BodyAborted>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        // Whether the client has gone is known only while somebody reads from it.
+        // A client disconnect is detected only by reading the request body.
         while !self.body.is_over() {
             match self.body.poll_next(cx) {
                 Poll::Ready(Some(Ok(_))) => {}
@@ -242,24 +266,24 @@ impl Stream for Events {
             let Some(event) = ready!(self.watch.poll_next(cx)) else { return Poll::Ready(None) };
             self.line = json::event(&event, true);
         }
-        Poll::Ready(self.line.next().map(|piece| Ok(piece.into())))
+        Poll::Ready(self.line.next().map(|chunk| Ok(chunk.into())))
     }
 }
 
-/// A success.
-fn line(door: &Door, index: u64, body: AnswerBody) -> Answer {
-    let status = door.member.status();
-    let mut answer = Answer::new(body);
-    let headers = answer.headers_mut();
+/// A 200 response with etcd's index and term headers.
+fn success(context: &ServiceContext, index: u64, body: ResponseBody) -> HttpResponse {
+    let status = context.member.status();
+    let mut response = HttpResponse::new(body);
+    let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     headers.insert(INDEX, index.into());
     headers.insert(RAFT_INDEX, status.commit.into());
     headers.insert(RAFT_TERM, status.raft_term.into());
-    answer
+    response
 }
 
-/// The status and the message of an error.
-const fn words(code: u16) -> (StatusCode, &'static str) {
+/// The HTTP status and etcd's message for a v2 error code.
+const fn status_and_message(code: u16) -> (StatusCode, &'static str) {
     match code {
         100 => (StatusCode::NOT_FOUND, "Key not found"),
         101 => (StatusCode::PRECONDITION_FAILED, "Compare failed"),
@@ -281,24 +305,24 @@ const fn words(code: u16) -> (StatusCode, &'static str) {
     }
 }
 
-pub(super) fn refused(refused: &Refused) -> Answer {
-    failed(refused.reason as u16, &refused.cause, refused.index)
+pub(super) fn store_error(error: &Refused) -> HttpResponse {
+    failed(error.reason as u16, &error.cause, error.index)
 }
 
-fn failed(code: u16, cause: &[u8], index: u64) -> Answer {
-    let (status, message) = words(code);
-    let mut answer = reply::json(json::error(code, message, cause, index));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(INDEX, index.into());
-    answer.map(AnswerBody::from)
+fn failed(code: u16, cause: &[u8], index: u64) -> HttpResponse {
+    let (status, message) = status_and_message(code);
+    let mut response = reply::json(json::error(code, message, cause, index));
+    *response.status_mut() = status;
+    response.headers_mut().insert(INDEX, index.into());
+    response.map(ResponseBody::from)
 }
 
-fn unauthorized() -> Answer {
-    failed(UNAUTHORIZED, INSUFFICIENT.as_bytes(), 0)
+fn unauthorized() -> HttpResponse {
+    failed(UNAUTHORIZED, INSUFFICIENT_CREDENTIALS.as_bytes(), 0)
 }
 
-/// The cluster has not done what was asked for, or it is unknown whether it has.
-fn undone(error: CallError) -> Answer {
+/// The response to a failed proposal or read barrier. A failed proposal may still be applied.
+fn call_failed(error: CallError) -> HttpResponse {
     if matches!(error, CallError::Rejected(Rejected::Auth(_))) {
         return unauthorized();
     }
@@ -311,7 +335,7 @@ mod tests {
     use revd_replica::v2::Reason;
 
     #[test]
-    fn every_refusal_of_the_store_has_words() {
+    fn every_store_error_is_a_client_error() {
         let reasons = [
             Reason::NotFound,
             Reason::CompareFailed,
@@ -323,7 +347,7 @@ mod tests {
             Reason::Cleared,
         ];
         for reason in reasons {
-            assert!(words(reason as u16).0.is_client_error(), "{reason:?}");
+            assert!(status_and_message(reason as u16).0.is_client_error(), "{reason:?}");
         }
     }
 

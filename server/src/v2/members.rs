@@ -1,64 +1,65 @@
-//! `/v2/members` and `/v2/machines`: the members of the cluster. Changes go through the service of
-//! the v3 API, which has the checks for them.
+//! The `/v2/members` and `/v2/machines` endpoints: cluster membership.
+//!
+//! Changes are delegated to the v3 Cluster service, which validates them.
 
 use std::sync::Arc;
 
+use crate::transport::reply;
 use http::header::CONTENT_TYPE;
 use http::{Method, StatusCode};
 use revd_api::etcdserverpb as pb;
-use revd_member::questions::reply;
 use revd_replica::{Caller, Member};
 use serde_json::Value;
 
-use super::{Answer, callers, json, message, not_allowed};
-use crate::auth::{Called, Level};
-use crate::call::Call;
-use crate::http::body::AnswerBody;
-use crate::http::door::PageRequest;
-use crate::rpc::All;
-use crate::rpc::checks::Door;
-use crate::rpc::errors::Refusal;
+use super::{HttpResponse, callers, json, message, not_allowed};
+use crate::auth::{AccessLevel, MethodInfo};
+use crate::errors::EtcdError;
+use crate::grpc::call::Call;
+use crate::services::ServiceSet;
+use crate::services::checks::ServiceContext;
 use crate::status::Status;
+use crate::transport::body::ResponseBody;
+use crate::transport::request::HttpRequest;
 
-static ADD: Called = Called { name: "MemberAdd", level: Level::Admin };
-static UPDATE: Called = Called { name: "MemberUpdate", level: Level::Admin };
-static REMOVE: Called = Called { name: "MemberRemove", level: Level::Admin };
+static ADD: MethodInfo = MethodInfo { name: "MemberAdd", level: AccessLevel::Admin };
+static UPDATE: MethodInfo = MethodInfo { name: "MemberUpdate", level: AccessLevel::Admin };
+static REMOVE: MethodInfo = MethodInfo { name: "MemberRemove", level: AccessLevel::Admin };
 
 const JSON: &str = "application/json";
 
-/// The client URLs of all members.
-pub(super) async fn machines(door: &Door, request: &PageRequest) -> Answer {
+/// Handles `/v2/machines`, which lists the client URLs of all members.
+pub(super) async fn machines(context: &ServiceContext, request: &HttpRequest) -> HttpResponse {
     if !matches!(request.head.method, Method::GET | Method::HEAD) {
         return not_allowed("GET,HEAD");
     }
-    if let Err(refused) = callers::admit(door, &request.account, &request.head.headers).await {
-        return refused;
+    if let Err(response) = callers::admit(context, &request.account, &request.head.headers).await {
+        return response;
     }
-    let members = door.member.members();
+    let members = context.member.members();
     let mut urls: Vec<&str> =
         members.iter().flat_map(|member| &member.client_urls).map(|url| &**url).collect();
     urls.sort_unstable();
-    reply::text(urls.join(", ")).map(AnswerBody::from)
+    reply::text(urls.join(", ")).map(ResponseBody::from)
 }
 
-pub(super) async fn answer(all: &All, request: PageRequest, id: &[u8]) -> Answer {
-    let (door, method) = (&all.door, request.head.method.clone());
-    let caller = match callers::admit(door, &request.account, &request.head.headers).await {
+pub(super) async fn handle(services: &ServiceSet, request: HttpRequest, id: &[u8]) -> HttpResponse {
+    let (context, method) = (&services.context, request.head.method.clone());
+    let caller = match callers::admit(context, &request.account, &request.head.headers).await {
         Ok(caller) => caller,
-        Err(refused) => return refused,
+        Err(response) => return response,
     };
     let id = String::from_utf8_lossy(id.strip_prefix(b"/").unwrap_or(id)).into_owned();
     match (method, &*id) {
-        (Method::GET, "") => list(door),
-        (Method::GET, "leader") => leader(door),
+        (Method::GET, "") => list(context),
+        (Method::GET, "leader") => leader(context),
         (Method::GET, _) => message(StatusCode::NOT_FOUND, "Not found"),
-        (Method::POST, _) => add(all, request, caller).await,
+        (Method::POST, _) => add(services, request, caller).await,
         (Method::PUT | Method::DELETE, "") => {
             reply::failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed")
-                .map(AnswerBody::from)
+                .map(ResponseBody::from)
         }
-        (Method::PUT, id) => update(all, request, caller, id).await,
-        (Method::DELETE, id) => remove(all, request, caller, id).await,
+        (Method::PUT, id) => update(services, request, caller, id).await,
+        (Method::DELETE, id) => remove(services, request, caller, id).await,
         _ => not_allowed("GET,POST,DELETE,PUT"),
     }
 }
@@ -77,52 +78,57 @@ fn write(out: &mut Vec<u8>, member: &Member) {
     out.push(b'}');
 }
 
-fn list(door: &Door) -> Answer {
+fn list(context: &ServiceContext) -> HttpResponse {
     let mut out = b"{\"members\":[".to_vec();
-    for (at, member) in door.member.members().iter().enumerate() {
+    for (at, member) in context.member.members().iter().enumerate() {
         out.extend((at > 0).then_some(b','));
         write(&mut out, member);
     }
     out.extend(b"]}\n");
-    reply::json(out).map(AnswerBody::from)
+    reply::json(out).map(ResponseBody::from)
 }
 
-fn one(member: &Member, status: StatusCode) -> Answer {
+fn member_response(member: &Member, status: StatusCode) -> HttpResponse {
     let mut out = Vec::new();
     write(&mut out, member);
     out.push(b'\n');
-    let mut answer = reply::json(out);
-    *answer.status_mut() = status;
-    answer.map(AnswerBody::from)
+    let mut response = reply::json(out);
+    *response.status_mut() = status;
+    response.map(ResponseBody::from)
 }
 
-fn leader(door: &Door) -> Answer {
-    let leader = door.member.status().leader;
-    match door.member.members().iter().find(|member| member.id == leader) {
-        Some(member) => one(member, StatusCode::OK),
+fn leader(context: &ServiceContext) -> HttpResponse {
+    let leader = context.member.status().leader;
+    match context.member.members().iter().find(|member| member.id == leader) {
+        Some(member) => member_response(member, StatusCode::OK),
         None => message(StatusCode::SERVICE_UNAVAILABLE, "During election"),
     }
 }
 
-/// A call of a service within the process.
-fn call<T>(request: T, caller: Caller, method: &'static Called, of: &PageRequest) -> Call<T> {
+/// Builds an in-process call to a v3 service.
+fn call<T>(
+    request: T,
+    caller: Caller,
+    method: &'static MethodInfo,
+    origin: &HttpRequest,
+) -> Call<T> {
     Call {
         message: request,
         identity: Ok(caller).into(),
         method,
-        voucher: None,
+        identity_source: None,
         deadline: None,
         metadata: Arc::default(),
-        account: of.account.clone(),
-        note: None,
+        account: origin.account.clone(),
+        observer: None,
     }
 }
 
-/// The longest JSON body with peer URLs. Its parsed form can be 40 times as large.
+/// The maximum size of a JSON body with peer URLs. Its parsed form can be 40 times as large.
 const MEMBER_BODY_BYTES_MAX: usize = 64 << 10;
 
-/// The peer URLs in the body of a request.
-async fn peer_urls(request: &mut PageRequest) -> Result<Vec<String>, Answer> {
+/// Parses and validates the peer URLs in a request body.
+async fn peer_urls(request: &mut HttpRequest) -> Result<Vec<String>, HttpResponse> {
     let bad = |text: &str| message(StatusCode::BAD_REQUEST, text);
     let kind = request.head.headers.get(CONTENT_TYPE);
     let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
@@ -130,21 +136,21 @@ async fn peer_urls(request: &mut PageRequest) -> Result<Vec<String>, Answer> {
         let text = format!("Bad Content-Type {kind}, accept {JSON}");
         return Err(message(StatusCode::UNSUPPORTED_MEDIA_TYPE, &text));
     }
-    let body = request.body.whole(MEMBER_BODY_BYTES_MAX, &request.account).await;
+    let body = request.body.read_to_end(MEMBER_BODY_BYTES_MAX, &request.account).await;
     let body = body.map_err(|error| bad(&error.to_string()))?;
     let body: Value = serde_json::from_slice(&body).map_err(|error| bad(&error.to_string()))?;
     let urls = body["peerURLs"].as_array().map(Vec::as_slice).unwrap_or_default();
     let urls: Option<Vec<String>> =
         urls.iter().map(|url| url.as_str().map(str::to_owned)).collect();
-    let urls = urls.ok_or_else(|| bad("peerURLs must be a list of texts"))?;
-    match problem(&urls) {
+    let urls = urls.ok_or_else(|| bad("peerURLs must be a list of strings"))?;
+    match url_error(&urls) {
         None => Ok(urls),
-        Some(problem) => Err(bad(&problem)),
+        Some(url_error) => Err(bad(&url_error)),
     }
 }
 
-/// What is wrong with peer URLs, in etcd's words.
-fn problem(urls: &[String]) -> Option<String> {
+/// etcd's error message for these peer URLs, if they are invalid.
+fn url_error(urls: &[String]) -> Option<String> {
     if urls.is_empty() {
         return Some("no valid URLs given".to_owned());
     }
@@ -156,68 +162,78 @@ fn problem(urls: &[String]) -> Option<String> {
     Some(format!("URL scheme must be http, https, unix, or unixs: {bad}"))
 }
 
-async fn add(all: &All, mut request: PageRequest, caller: Caller) -> Answer {
+async fn add(services: &ServiceSet, mut request: HttpRequest, caller: Caller) -> HttpResponse {
     let peer_urls = match peer_urls(&mut request).await {
         Ok(urls) => urls,
-        Err(refused) => return refused,
+        Err(response) => return response,
     };
     let message = pb::MemberAddRequest { peer_urls, is_learner: false };
-    let added = all.cluster.member_add(call(message, caller, &ADD, &request)).await;
+    let added = services.cluster.member_add(call(message, caller, &ADD, &request)).await;
     match added.map(|added| added.member.unwrap_or_default()) {
-        Ok(member) => one(&member.into(), StatusCode::CREATED),
-        Err(status) => refused(&all.door, &status, ""),
+        Ok(member) => member_response(&member.into(), StatusCode::CREATED),
+        Err(status) => error_response(&services.context, &status, ""),
     }
 }
 
-async fn update(all: &All, mut request: PageRequest, caller: Caller, id: &str) -> Answer {
-    let Ok(number) = u64::from_str_radix(id, 16) else { return unknown(id) };
+async fn update(
+    services: &ServiceSet,
+    mut request: HttpRequest,
+    caller: Caller,
+    id: &str,
+) -> HttpResponse {
+    let Ok(number) = u64::from_str_radix(id, 16) else { return no_such_member(id) };
     let peer_urls = match peer_urls(&mut request).await {
         Ok(urls) => urls,
-        Err(refused) => return refused,
+        Err(response) => return response,
     };
     let message = pb::MemberUpdateRequest { id: number, peer_urls };
-    match all.cluster.member_update(call(message, caller, &UPDATE, &request)).await {
-        Ok(_) => nothing(),
-        Err(status) => refused(&all.door, &status, id),
+    match services.cluster.member_update(call(message, caller, &UPDATE, &request)).await {
+        Ok(_) => no_content(),
+        Err(status) => error_response(&services.context, &status, id),
     }
 }
 
-async fn remove(all: &All, request: PageRequest, caller: Caller, id: &str) -> Answer {
-    let Ok(number) = u64::from_str_radix(id, 16) else { return unknown(id) };
+async fn remove(
+    services: &ServiceSet,
+    request: HttpRequest,
+    caller: Caller,
+    id: &str,
+) -> HttpResponse {
+    let Ok(number) = u64::from_str_radix(id, 16) else { return no_such_member(id) };
     let message = pb::MemberRemoveRequest { id: number };
-    match all.cluster.member_remove(call(message, caller, &REMOVE, &request)).await {
-        Ok(_) => nothing(),
-        Err(status) => refused(&all.door, &status, id),
+    match services.cluster.member_remove(call(message, caller, &REMOVE, &request)).await {
+        Ok(_) => no_content(),
+        Err(status) => error_response(&services.context, &status, id),
     }
 }
 
-fn nothing() -> Answer {
-    let mut answer = Answer::new(AnswerBody::from(http_body_util::Full::default()));
-    *answer.status_mut() = StatusCode::NO_CONTENT;
-    answer
+fn no_content() -> HttpResponse {
+    let mut response = HttpResponse::new(ResponseBody::from(http_body_util::Full::default()));
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    response
 }
 
-fn unknown(id: &str) -> Answer {
+fn no_such_member(id: &str) -> HttpResponse {
     message(StatusCode::NOT_FOUND, &format!("No such member: {id}"))
 }
 
-/// What the service has refused, in the words of the v2 API.
-fn refused(door: &Door, status: &Status, id: &str) -> Answer {
-    let is = |refusal: Refusal| status.message() == refusal.text();
+/// Converts an error of the Cluster service to a v2 response.
+fn error_response(context: &ServiceContext, status: &Status, id: &str) -> HttpResponse {
+    let is = |error: EtcdError| status.message() == error.text();
     let was_removed = || {
         let id = u64::from_str_radix(id, 16).unwrap_or_default();
-        door.member.removed().binary_search(&id).is_ok()
+        context.member.removed().binary_search(&id).is_ok()
     };
-    if is(Refusal::MemberNotFound) && was_removed() {
+    if is(EtcdError::MemberNotFound) && was_removed() {
         return message(StatusCode::GONE, &format!("Member permanently removed: {id}"));
     }
     match () {
-        () if is(Refusal::MemberNotFound) => unknown(id),
-        () if is(Refusal::PeerUrlExists) => {
+        () if is(EtcdError::MemberNotFound) => no_such_member(id),
+        () if is(EtcdError::PeerUrlExists) => {
             message(StatusCode::CONFLICT, "membership: peerURL exists")
         }
-        () if is(Refusal::MemberExists) => message(StatusCode::CONFLICT, "membership: ID exists"),
-        () if is(Refusal::MemberBadUrls) => message(StatusCode::BAD_REQUEST, status.message()),
+        () if is(EtcdError::MemberExists) => message(StatusCode::CONFLICT, "membership: ID exists"),
+        () if is(EtcdError::MemberBadUrls) => message(StatusCode::BAD_REQUEST, status.message()),
         () => message(StatusCode::INTERNAL_SERVER_ERROR, status.message()),
     }
 }
@@ -227,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_have_etcds_form() {
+    fn members_are_written_in_etcds_format() {
         let member = Member {
             id: 0x84af,
             peer_urls: vec!["http://a:1".to_owned(), "http://b:1".to_owned()],
@@ -241,9 +257,10 @@ mod tests {
     }
 
     #[test]
-    fn peer_urls_are_judged_in_etcds_words() {
-        let urls =
-            |urls: &[&str]| problem(&urls.iter().map(|url| (*url).to_owned()).collect::<Vec<_>>());
+    fn invalid_peer_urls_get_etcds_messages() {
+        let urls = |urls: &[&str]| {
+            url_error(&urls.iter().map(|url| (*url).to_owned()).collect::<Vec<_>>())
+        };
         assert_eq!(urls(&[]).unwrap(), "no valid URLs given");
         let text = "URL scheme must be http, https, unix, or unixs: bad";
         assert_eq!(urls(&["http://a:1", "bad"]).unwrap(), text);

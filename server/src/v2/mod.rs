@@ -1,16 +1,16 @@
-//! etcd's v2 API over HTTP, behind `--enable-v2`: keys, members and statistics, and the registry in
-//! which the members of a new cluster find each other.
+//! etcd's v2 HTTP API, enabled with `--enable-v2`: keys, members, statistics and the discovery
+//! registry.
 //!
-//! | path | what | file |
+//! | path | purpose | module |
 //! | --- | --- | --- |
-//! | `/v2/keys/…` | files and directories, and what happens to them | `keys` |
-//! | `/v2/members`, `/v2/machines` | the members of the cluster | `members` |
-//! | `/v2/stats/…` | numbers of this member | `stats` |
-//! | `/v2/auth/enable` | whether callers are judged | `callers` |
-//! | `/new` | a new directory for `--discovery` | `registry` |
+//! | `/v2/keys/…` | reads, writes and watches of keys and directories | `keys` |
+//! | `/v2/members`, `/v2/machines` | cluster membership | `members` |
+//! | `/v2/stats/…` | this member's statistics | `stats` |
+//! | `/v2/auth/enable` | whether authentication is enabled | `callers` |
+//! | `/new` | creates a discovery URL for `--discovery` | `registry` |
 //!
-//! The store itself is replicated: see `revd_replica::v2`. Parameters are read by `form`, and
-//! answers written by `json`.
+//! The store itself is replicated: see `revd_replica::v2`. `form` parses request parameters, and
+//! `json` writes responses.
 
 mod callers;
 mod form;
@@ -24,36 +24,36 @@ mod stats;
 
 use std::sync::Arc;
 
+use crate::transport::reply;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode};
 use parking_lot::Mutex;
 use revd_member::memory::MemoryGuard;
-use revd_member::questions::reply;
 
 pub(crate) use self::form::has_wait;
 use crate::grpc::COPIES;
-use crate::http::body::{AnswerBody, RequestBody};
-use crate::http::door::PageRequest;
 use crate::limits::{ERROR_TEXT_BYTES_MAX, Reservation, truncate};
-use crate::rpc::All;
+use crate::services::ServiceSet;
+use crate::transport::body::{RequestBody, ResponseBody};
+use crate::transport::request::HttpRequest;
 
-pub(super) type Answer = Response<AnswerBody>;
+pub(super) type HttpResponse = Response<ResponseBody>;
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-/// The longest body of a request that is read, in bytes. Go's servers read as much of a form.
+/// The maximum size of a request body. Go's HTTP server has the same limit for forms.
 const BODY_BYTES_MAX: usize = 10 << 20;
 
 /// Whether a path belongs to this API.
-pub(crate) fn has(path: &str) -> bool {
+pub(crate) fn matches_path(path: &str) -> bool {
     path.starts_with("/v2/") || path == registry::PATH
 }
 
-/// Answers a request for such a path.
+/// Handles a request for a path of this API.
 ///
 /// The parameters stay charged to the client until the response is ready and the member has
-/// released the change that they ask for.
-pub(crate) async fn answer(all: &All, mut request: PageRequest) -> Answer {
+/// released the proposed change.
+pub(crate) async fn handle(services: &ServiceSet, mut request: HttpRequest) -> HttpResponse {
     let mut reservation = Reservation::new(&request.account);
     let target = request.head.uri.path_and_query().map_or(0, |target| target.as_str().len());
     if let Err(exhausted) = reservation.resize(COPIES * target) {
@@ -61,44 +61,48 @@ pub(crate) async fn answer(all: &All, mut request: PageRequest) -> Answer {
     }
     let reservation = Arc::new(Mutex::new(reservation));
     request.body = RequestBody::Reserving(Box::new(request.body), Arc::clone(&reservation));
-    MemoryGuard::new(reservation).scope(route(all, request)).await
+    MemoryGuard::new(reservation).scope(route(services, request)).await
 }
 
-async fn route(all: &All, request: PageRequest) -> Answer {
-    let door = &all.door;
+async fn route(services: &ServiceSet, request: HttpRequest) -> HttpResponse {
+    let context = &services.context;
     let Ok(path) = form::unescape(request.head.uri.path().as_bytes(), false) else {
-        return reply::failure(StatusCode::BAD_REQUEST, "400 Bad Request").map(AnswerBody::from);
+        return reply::failure(StatusCode::BAD_REQUEST, "400 Bad Request").map(ResponseBody::from);
     };
     let path = path.into_owned();
     if let Some(clean) = cleaned(&path) {
-        return moved(&request, &clean);
+        return redirect(&request, &clean);
     }
-    let mut answer = match &path[..] {
-        b"/new" => registry::answer(door, request).await,
-        b"/v2/machines" => members::machines(door, &request).await,
+    let mut response = match &path[..] {
+        b"/new" => registry::handle(context, request).await,
+        b"/v2/machines" => members::machines(context, &request).await,
         path => match split(path) {
-            (b"keys", key) => keys::answer(door, request, key).await,
-            (b"members", id) => members::answer(all, request, id).await,
-            (b"stats", name) => stats::answer(door, &request, name).await,
-            (b"auth", name) => callers::answer(door, &request, name),
+            (b"keys", key) => keys::handle(context, request, key).await,
+            (b"members", id) => members::handle(services, request, id).await,
+            (b"stats", name) => stats::handle(context, &request, name).await,
+            (b"auth", name) => callers::handle(context, &request, name),
             _ => not_found(),
         },
     };
-    let is_named = matches!(split(&path).0, b"keys" | b"members" | b"auth");
-    if is_named && !answer.headers().contains_key(ALLOW) {
-        let id = format!("{:x}", door.member.status().cluster_id);
-        answer.headers_mut().insert(CLUSTER_ID, HeaderValue::from_str(&id).expect("digits"));
+    let has_cluster_id = matches!(split(&path).0, b"keys" | b"members" | b"auth");
+    if has_cluster_id && !response.headers().contains_key(ALLOW) {
+        let id = format!("{:x}", context.member.status().cluster_id);
+        response.headers_mut().insert(
+            CLUSTER_ID,
+            HeaderValue::from_str(&id).expect("hex digits are a valid header value"),
+        );
     }
-    answer
+    response
 }
 
-/// The name behind `/v2/`, and what follows it, with its slash.
+/// Splits a path into the segment after `/v2/` and the rest, which keeps its leading slash.
 fn split(path: &[u8]) -> (&[u8], &[u8]) {
     let rest = path.strip_prefix(b"/v2/").unwrap_or_default();
     rest.split_at(rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len()))
 }
 
-/// The path without empty names and dots; `None` if it has none. A slash at the end may stay.
+/// Removes empty, `.` and `..` segments, but keeps a trailing slash. Returns `None` if the path is
+/// already clean.
 fn cleaned(path: &[u8]) -> Option<Vec<u8>> {
     let mut clean = revd_replica::v2::Path::read(path).shown().to_vec();
     if path.ends_with(b"/") && clean != b"/" {
@@ -107,8 +111,8 @@ fn cleaned(path: &[u8]) -> Option<Vec<u8>> {
     (clean != path).then_some(clean)
 }
 
-/// Sends a client to the clean path.
-fn moved(request: &PageRequest, clean: &[u8]) -> Answer {
+/// Redirects the client to the cleaned path.
+fn redirect(request: &HttpRequest, clean: &[u8]) -> HttpResponse {
     let mut location = String::new();
     for byte in clean {
         match byte {
@@ -124,36 +128,36 @@ fn moved(request: &PageRequest, clean: &[u8]) -> Answer {
     let is_page = matches!(request.head.method, Method::GET | Method::HEAD);
     let text = format!("<a href=\"{}\">Moved Permanently</a>.\n\n", location.replace('&', "&amp;"));
     let html = HeaderValue::from_static("text/html; charset=utf-8");
-    let mut answer = reply::with_type(html, if is_page { text } else { String::new() });
+    let mut response = reply::with_type(html, if is_page { text } else { String::new() });
     if !is_page {
-        answer.headers_mut().remove(CONTENT_TYPE);
+        response.headers_mut().remove(CONTENT_TYPE);
     }
-    *answer.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    // What was read as a URI has no character that a header could not have.
+    *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
+    // The fallback is never used: every character of a URI is valid in a header.
     let location = HeaderValue::try_from(location).unwrap_or(HeaderValue::from_static("/"));
-    answer.headers_mut().insert(LOCATION, location);
-    answer.map(AnswerBody::from)
+    response.headers_mut().insert(LOCATION, location);
+    response.map(ResponseBody::from)
 }
 
-fn not_found() -> Answer {
-    reply::not_found().map(AnswerBody::from)
+fn not_found() -> HttpResponse {
+    reply::not_found().map(ResponseBody::from)
 }
 
-/// Refuses a method. `allowed` are those that the path has.
-fn not_allowed(allowed: &'static str) -> Answer {
-    let mut answer = reply::failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
-    answer.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
-    answer.map(AnswerBody::from)
+/// A 405 response. `allowed` lists the methods that the path supports.
+fn not_allowed(allowed: &'static str) -> HttpResponse {
+    let mut response = reply::failure(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+    response.map(ResponseBody::from)
 }
 
-/// Says why something outside of the keys cannot be done.
-fn message(status: StatusCode, text: &str) -> Answer {
+/// A `{"message":…}` error response, the format of routes other than `/v2/keys`.
+fn message(status: StatusCode, text: &str) -> HttpResponse {
     let mut body = b"{\"message\":".to_vec();
     json::text(&mut body, truncate(text, ERROR_TEXT_BYTES_MAX).as_bytes());
     body.push(b'}');
-    let mut answer = reply::json(body);
-    *answer.status_mut() = status;
-    answer.map(AnswerBody::from)
+    let mut response = reply::json(body);
+    *response.status_mut() = status;
+    response.map(ResponseBody::from)
 }
 
 #[cfg(test)]
@@ -171,6 +175,12 @@ mod tests {
         }
         assert_eq!(split(b"/v2/keys/a/b"), (&b"keys"[..], &b"/a/b"[..]));
         assert_eq!(split(b"/v2/keys"), (&b"keys"[..], &b""[..]));
-        assert!(has("/v2/keys") && has("/new") && !has("/v2") && !has("/new/") && !has("/v3/x"));
+        assert!(
+            matches_path("/v2/keys")
+                && matches_path("/new")
+                && !matches_path("/v2")
+                && !matches_path("/new/")
+                && !matches_path("/v3/x")
+        );
     }
 }

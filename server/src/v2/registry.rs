@@ -1,48 +1,52 @@
-//! `/new?size=3`: makes a directory in which the members of a new cluster find each other, and
-//! answers with its URL. That URL is for `--discovery`, of revd and of etcd up to 3.6; the rest of
-//! what they ask is the v2 API itself.
+//! The `/new?size=3` endpoint of the v2 discovery service.
+//!
+//! It creates a directory in which the initial members of a new cluster register, and returns the
+//! directory's URL. That URL is the value of `--discovery` for revd, and for etcd up to 3.6. The
+//! rest of the discovery protocol uses `/v2/keys`.
 
 use std::time::Duration;
 
+use crate::transport::reply;
 use http::StatusCode;
 use http::header::HOST;
 use revd_member::driver::v2::moment;
-use revd_member::questions::reply;
 use revd_replica::v2::{Operation, Path, Rule, Write};
 
-use super::{Answer, callers, keys};
-use crate::http::body::AnswerBody;
-use crate::http::door::PageRequest;
-use crate::rpc::checks::Door;
+use super::{HttpResponse, callers, keys};
+use crate::services::checks::ServiceContext;
+use crate::transport::body::ResponseBody;
+use crate::transport::request::HttpRequest;
 
 pub(super) const PATH: &str = "/new";
 
-/// Where all the directories are.
+/// The parent of all discovery directories.
 const REGISTRY: &str = "/_etcd/registry";
 
-/// How long a directory stays, as at the public service.
-const KEPT: Duration = Duration::from_secs(168 * 60 * 60);
+/// The TTL of a discovery directory, as at etcd's public discovery service.
+const DIRECTORY_TTL: Duration = Duration::from_secs(168 * 60 * 60);
 
-/// The size if none is asked for, as at the public service.
-const SIZE: &str = "3";
+/// The default cluster size, as at etcd's public discovery service.
+const DEFAULT_CLUSTER_SIZE: &str = "3";
 
-/// Most members that a cluster is founded with.
-const SIZE_MAX: u32 = 1_000;
+/// The maximum number of initial members.
+const CLUSTER_SIZE_MAX: u32 = 1_000;
 
-pub(super) async fn answer(door: &Door, request: PageRequest) -> Answer {
+pub(super) async fn handle(context: &ServiceContext, request: HttpRequest) -> HttpResponse {
     let query = request.head.uri.query().unwrap_or_default();
-    let mut asked = url::form_urlencoded::parse(query.as_bytes());
-    let size = asked.find(|(name, _)| name == "size").map_or(SIZE.into(), |(_, size)| size);
-    if !size.parse().is_ok_and(|size: u32| (1..=SIZE_MAX).contains(&size)) {
-        let text = format!("size={size}: a new cluster has 1 to {SIZE_MAX} members");
-        return reply::failure(StatusCode::BAD_REQUEST, &text).map(AnswerBody::from);
+    let mut parameters = url::form_urlencoded::parse(query.as_bytes());
+    let size = parameters
+        .find(|(name, _)| name == "size")
+        .map_or(DEFAULT_CLUSTER_SIZE.into(), |(_, size)| size);
+    if !size.parse().is_ok_and(|size: u32| (1..=CLUSTER_SIZE_MAX).contains(&size)) {
+        let text = format!("size={size}: a new cluster must have 1 to {CLUSTER_SIZE_MAX} members");
+        return reply::failure(StatusCode::BAD_REQUEST, &text).map(ResponseBody::from);
     }
-    let shown = door.member.v2().read();
-    let caller = match callers::admit(door, &request.account, &request.head.headers).await {
+    let snapshot = context.member.v2().read();
+    let caller = match callers::admit(context, &request.account, &request.head.headers).await {
         Ok(caller) => caller,
-        Err(refused) => return refused,
+        Err(response) => return response,
     };
-    let token = format!("{:032x}", u128::from_le_bytes(crate::auth::chance()));
+    let token = format!("{:032x}", u128::from_le_bytes(crate::auth::random_bytes()));
     let directory = format!("{REGISTRY}/{token}");
     let write = |path: &str, value: &str| Write {
         path: Path::read(path.as_bytes()),
@@ -50,27 +54,29 @@ pub(super) async fn answer(door: &Door, request: PageRequest) -> Answer {
         rule: Rule::Absent,
         ..Write::default()
     };
-    let expires = moment().after(KEPT.as_secs());
+    let expires = moment().after(DIRECTORY_TTL.as_secs());
     let steps = [
         Write { is_dir: true, expires, ..write(&directory, "") },
         write(&format!("{directory}/_config/size"), &size),
     ];
     for step in steps {
-        match keys::propose(door, &caller, &shown, Operation::Write(step)).await {
+        match keys::propose(context, &caller, &snapshot, Operation::Write(step)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(refused)) => return keys::refused(&refused),
-            Err(answer) => return answer,
+            Ok(Err(error)) => return keys::store_error(&error),
+            Err(response) => return response,
         }
     }
-    reply::text(format!("{}/v2/keys{directory}", address(door, &request))).map(AnswerBody::from)
+    reply::text(format!("{}/v2/keys{directory}", address(context, &request)))
+        .map(ResponseBody::from)
 }
 
-/// Where the client has reached this server.
-fn address(door: &Door, request: &PageRequest) -> String {
+/// The base URL at which the client reached this server.
+fn address(context: &ServiceContext, request: &HttpRequest) -> String {
     let host = request.head.headers.get(HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| request.head.uri.authority().map(|authority| authority.as_str()));
-    let has_tls = door.config.listen_client_urls.iter().any(|url| url.is_secure());
+    let has_tls = context.config.listen_client_urls.iter().any(|url| url.is_secure());
     let scheme = if has_tls { "https" } else { "http" };
-    let advertised = || door.config.advertised_client_urls().into_iter().next().unwrap_or_default();
+    let advertised =
+        || context.config.advertised_client_urls().into_iter().next().unwrap_or_default();
     host.map_or_else(advertised, |host| format!("{scheme}://{host}"))
 }

@@ -1,19 +1,19 @@
-//! `/v2/stats`: numbers of this member.
+//! The `/v2/stats` endpoints: statistics about this member, its followers and the v2 store.
 
+use crate::transport::reply;
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use revd_member::driver::v2::moment;
 use revd_member::peer::Latency;
-use revd_member::questions::reply;
 use revd_replica::v2::{Action, Moment};
 use serde_json::{Map, Value, json};
 
-use super::{Answer, callers, message, not_allowed, not_found};
-use crate::http::body::AnswerBody;
-use crate::http::door::PageRequest;
-use crate::rpc::checks::Door;
+use super::{HttpResponse, callers, message, not_allowed, not_found};
+use crate::services::checks::ServiceContext;
+use crate::transport::body::ResponseBody;
+use crate::transport::request::HttpRequest;
 
-/// etcd's names for the kinds of changes.
+/// etcd's counter name for each kind of change.
 const CHANGES: [(Action, &str); 6] = [
     (Action::Set, "sets"),
     (Action::Delete, "delete"),
@@ -23,42 +23,46 @@ const CHANGES: [(Action, &str); 6] = [
     (Action::CompareAndDelete, "compareAndDelete"),
 ];
 
-pub(super) async fn answer(door: &Door, request: &PageRequest, name: &[u8]) -> Answer {
+pub(super) async fn handle(
+    context: &ServiceContext,
+    request: &HttpRequest,
+    name: &[u8],
+) -> HttpResponse {
     if !matches!(name, b"/self" | b"/leader" | b"/store") {
         return not_found();
     }
     if request.head.method != Method::GET {
         return not_allowed("GET");
     }
-    if let Err(refused) = callers::admit(door, &request.account, &request.head.headers).await {
-        return refused;
+    if let Err(response) = callers::admit(context, &request.account, &request.head.headers).await {
+        return response;
     }
-    let status = door.member.status();
-    let numbers = match name {
-        b"/self" => own(door),
-        b"/store" => store(door),
+    let status = context.member.status();
+    let stats = match name {
+        b"/self" => own(context),
+        b"/store" => store(context),
         _ if status.leader != status.member_id => {
             return message(StatusCode::FORBIDDEN, "not current leader");
         }
-        _ => followers(door),
+        _ => followers(context),
     };
-    reply::json(numbers.to_string()).map(AnswerBody::from)
+    reply::json(stats.to_string()).map(ResponseBody::from)
 }
 
 fn time(at: Moment) -> String {
     Timestamp::from_nanosecond(at.0.into()).unwrap_or(Timestamp::MAX).to_string()
 }
 
-fn own(door: &Door) -> Value {
-    let (status, statistics) = (door.member.status(), door.member.statistics());
+fn own(context: &ServiceContext) -> Value {
+    let (status, statistics) = (context.member.status(), context.member.statistics());
     let is_leader = status.leader == status.member_id;
     let since = statistics.leader_since();
     let uptime = moment().0.saturating_sub(since.0) as f64 / 1e9;
     json!({
-        "name": door.member.options().name,
+        "name": context.member.options().name,
         "id": format!("{:x}", status.member_id),
         "state": if is_leader { "StateLeader" } else { "StateFollower" },
-        "startTime": time(door.member.opened_at()),
+        "startTime": time(context.member.opened_at()),
         "leaderInfo": {
             "leader": format!("{:x}", status.leader),
             "uptime": format!("{uptime}s"),
@@ -69,15 +73,15 @@ fn own(door: &Door) -> Value {
     })
 }
 
-/// How quickly each other member answers this one.
-fn followers(door: &Door) -> Value {
-    let own = door.member.status().member_id;
-    let members = door.member.members();
+/// The latency and message counts of each follower, as seen by this leader.
+fn followers(context: &ServiceContext) -> Value {
+    let own = context.member.status().member_id;
+    let members = context.member.members();
     let others = members.iter().map(|member| member.id).filter(|id| *id != own);
-    let traffic = door.member.peer_traffic();
-    let numbers = |id: u64| {
+    let traffic = context.member.peer_traffic();
+    let stats = |id: u64| {
         let latency: Latency = traffic.latency(id);
-        let numbers = json!({
+        let stats = json!({
             "latency": {
                 "current": latency.current,
                 "average": latency.average(),
@@ -87,14 +91,14 @@ fn followers(door: &Door) -> Value {
             },
             "counts": { "fail": traffic.counts(id).send_failures, "success": latency.count },
         });
-        (format!("{id:x}"), numbers)
+        (format!("{id:x}"), stats)
     };
-    json!({ "leader": format!("{own:x}"), "followers": others.map(numbers).collect::<Map<_, _>>() })
+    json!({ "leader": format!("{own:x}"), "followers": others.map(stats).collect::<Map<_, _>>() })
 }
 
-fn store(door: &Door) -> Value {
-    let (view, mut numbers) = (door.member.v2(), Map::new());
-    let mut put = |name: String, number: u64| numbers.insert(name, number.into());
+fn store(context: &ServiceContext) -> Value {
+    let (view, mut stats) = (context.member.v2(), Map::new());
+    let mut put = |name: String, number: u64| stats.insert(name, number.into());
     put("getsSuccess".to_owned(), view.counts().gets(true));
     put("getsFail".to_owned(), view.counts().gets(false));
     for (action, name) in CHANGES {
@@ -103,5 +107,5 @@ fn store(door: &Door) -> Value {
     }
     put("expireCount".to_owned(), view.counts().changes(Action::Expire, true));
     put("watchers".to_owned(), view.watchers() as u64);
-    numbers.into()
+    stats.into()
 }

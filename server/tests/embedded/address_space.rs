@@ -1,4 +1,4 @@
-//! A server in a process with an address-space limit.
+//! Tests a server in a process with an address-space limit (`RLIMIT_AS`).
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ const IS_CHILD: &str = "REVD_TEST_ADDRESS_SPACE";
 
 const LIMIT_BYTES: u64 = 3 << 30;
 
-/// Values of 1 MiB. The first mapping has 64 MiB, and the second 128 MiB.
+/// The number of 1 MiB values: enough to outgrow memory mappings of 64 MiB and 128 MiB.
 const VALUES: u8 = 160;
 
 fn value(n: u8) -> Vec<u8> {

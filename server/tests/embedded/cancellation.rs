@@ -1,4 +1,4 @@
-//! `Server::start` is cancel safe.
+//! Tests that `Server::start` is cancel safe.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use revd_server::config::Urls;
 use revd_server::{Config, Server};
 use tokio::sync::Notify;
 
-/// The real disk. One call is slow, and tells the test to cancel the start meanwhile.
+/// Wraps the real disk and stalls one call, during which the test cancels the startup.
 #[derive(Debug, Default)]
 struct Stalling {
     stall_at: usize,
@@ -65,8 +65,8 @@ fn config(dir: &Path) -> Config {
     config
 }
 
-/// Cancels a start during one call to the disk, and starts again at once. Returns false if the
-/// start needs fewer calls.
+/// Cancels a startup during disk call number `stall_at`, and starts again at once. Returns false if
+/// the startup finished before that call.
 async fn cancel_and_start(config: &Config, stall_at: usize) -> bool {
     let disk = Arc::new(Stalling { stall_at, ..Stalling::default() });
     let is_cancelled = tokio::select! {
@@ -80,7 +80,7 @@ async fn cancel_and_start(config: &Config, stall_at: usize) -> bool {
     let put = PutRequest { key: "k".into(), ..Default::default() };
     KvClient::new(server.channel()).put(put).await.unwrap();
     server.stop().await;
-    assert_eq!(disk.calls.load(SeqCst), calls, "the start went on after call {stall_at}");
+    assert_eq!(disk.calls.load(SeqCst), calls, "startup continued after call {stall_at}");
     is_cancelled
 }
 

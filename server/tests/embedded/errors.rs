@@ -1,4 +1,4 @@
-//! The errors of an embedded server name settings, not flags.
+//! Tests that the errors of an embedded server name `Config` fields instead of command-line flags.
 
 use revd_server::config::Urls;
 use revd_server::fields::causes;
@@ -45,5 +45,5 @@ async fn errors_of_a_restore_name_the_fields_of_the_config() {
     Server::start(config.clone()).await.unwrap().stop().await;
     let snapshot = Snapshot { file: "unused".into(), bump_revision: None, skip_hash_check: false };
     let text = restore(&config, snapshot).unwrap_err().to_string();
-    assert!(text.ends_with("name an empty one with Config::data_dir"), "{text}");
+    assert!(text.ends_with("set Config::data_dir to an empty directory"), "{text}");
 }

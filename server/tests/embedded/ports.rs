@@ -1,5 +1,6 @@
-//! What the ports of a server answer, from the first moment of its start to its end. They are Unix
-//! sockets here, for clients, monitoring and other members alike.
+//! Tests of how a server's listeners respond during startup, without a leader, and at shutdown.
+//!
+//! The client, metrics and peer listeners are all Unix sockets here.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -22,16 +23,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::Code;
 use tonic::body::Body;
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a test waits for an expected event before it fails.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Member `n` of a new cluster. Its sockets are files in `dir`.
+/// The configuration of member `n` of a new cluster, with its sockets in `dir`.
 fn member(dir: &Path, n: usize, size: usize) -> Config {
     let url = |name: &str, n: usize| format!("unix://{}/{name}{n}", dir.display());
     let urls = |name: &str| Urls::parse(&url(name, n)).expect("the URL of a socket");
-    let founders = (0..size).map(|n| format!("m{n}={}", url("peer", n)));
+    let members = (0..size).map(|n| format!("m{n}={}", url("peer", n)));
     let mut config = Config::new(format!("m{n}"), "data");
-    config.initial_cluster = founders.collect::<Vec<_>>().join(",");
+    config.initial_cluster = members.collect::<Vec<_>>().join(",");
     config.listen_peer_urls = urls("peer");
     config.initial_advertise_peer_urls = urls("peer");
     config.listen_client_urls = urls("client");
@@ -42,39 +43,42 @@ fn member(dir: &Path, n: usize, size: usize) -> Config {
     config
 }
 
-/// Starts a server on a disk of its own.
+/// Starts a server on its own simulated disk.
 fn start(config: Config) -> tokio::task::JoinHandle<Server> {
     let disk = Arc::new(Sim::new(1));
     tokio::spawn(async move { Server::start_on(disk, config).await.expect("the server starts") })
 }
 
-/// The status and the body of the answer to a request for `path`; `None` if nobody listens.
+/// Sends a GET request. Returns the status and the body, or `None` if the connection fails.
 async fn get(urls: &Urls, host: &str, path: &str) -> Option<(u16, String)> {
-    ask(urls, host, &format!("GET {path}")).await
+    request(urls, host, &format!("GET {path}")).await
 }
 
-async fn ask(urls: &Urls, host: &str, what: &str) -> Option<(u16, String)> {
+async fn request(urls: &Urls, host: &str, what: &str) -> Option<(u16, String)> {
     let url = urls.iter().next().expect("there is a URL");
     let mut stream = Connection::dial(url.as_str()).await.ok()?;
     let request = format!("{what} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
-/// Asks until the body has these words. Returns the status of that answer.
-async fn until(urls: &Urls, path: &str, words: &str) -> u16 {
+/// Polls `path` until the body contains `expected`. Returns the status of that response.
+async fn wait_for_body(urls: &Urls, path: &str, expected: &str) -> u16 {
     let start = Instant::now();
     loop {
-        let answer = get(urls, "a", path).await;
-        if let Some((status, body)) = &answer
-            && body.contains(words)
+        let response = get(urls, "a", path).await;
+        if let Some((status, body)) = &response
+            && body.contains(expected)
         {
             return *status;
         }
-        assert!(start.elapsed() < PATIENCE, "{words:?} is not in the answer to {path}: {answer:?}");
+        assert!(
+            start.elapsed() < TIMEOUT,
+            "{expected:?} is not in the response to {path}: {response:?}"
+        );
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
@@ -93,16 +97,16 @@ impl tower_service::Service<http::Request<Body>> for Grpc {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let answer = self.0.send_request(request);
-        Box::pin(async move { Ok(answer.await?.map(Body::new)) })
+        let response = self.0.send_request(request);
+        Box::pin(async move { Ok(response.await?.map(Body::new)) })
     }
 }
 
 async fn connect(urls: &Urls) -> KvClient<Grpc> {
     let url = urls.iter().next().expect("there is a URL");
-    let stream = Connection::dial(url.as_str()).await.expect("somebody listens");
-    let shaken = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-    let (sender, connection) = shaken.expect("the connection is new");
+    let stream = Connection::dial(url.as_str()).await.expect("the server is listening");
+    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+    let (sender, connection) = handshake.expect("the connection is new");
     tokio::spawn(connection);
     KvClient::with_origin(Grpc(sender), http::Uri::from_static("http://localhost"))
 }
@@ -112,37 +116,37 @@ fn put() -> PutRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_the_others_answers_what_needs_no_leader() {
+async fn a_member_without_a_quorum_serves_requests_that_need_no_leader() {
     let dir = tempfile::tempdir().expect("a directory");
     let configs = [0, 1, 2].map(|n| member(dir.path(), n, 3));
     let first = start(configs[0].clone());
     for urls in [&configs[0].listen_metrics_urls, &configs[0].listen_client_urls] {
-        assert_eq!(until(urls, "/health", "RAFT NO LEADER").await, 503);
+        assert_eq!(wait_for_body(urls, "/health", "RAFT NO LEADER").await, 503);
         assert_eq!(get(urls, "a", "/livez").await, Some((200, "ok\n".to_owned())));
         let line = "[-]linearizable_read failed: range error: etcdserver: no leader\n";
-        assert_eq!(until(urls, "/readyz", line).await, 503);
-        assert_eq!(until(urls, "/metrics", "\netcd_server_has_leader 0\n").await, 200);
+        assert_eq!(wait_for_body(urls, "/readyz", line).await, 503);
+        assert_eq!(wait_for_body(urls, "/metrics", "\netcd_server_has_leader 0\n").await, 200);
     }
     let mut kv = connect(&configs[0].listen_client_urls).await;
     let key = || "k".into();
     let serializable = RangeRequest { key: key(), serializable: true, ..Default::default() };
     assert_eq!(kv.range(serializable).await.expect("it needs no leader").into_inner().count, 0);
-    // The first call waits for a leader. After that, waiting has proved to be in vain.
+    // The first call waits for a leader and times out. Later calls then fail immediately.
     kv.put(put()).await.expect_err("there is no leader");
-    let refused = kv.put(put()).await.expect_err("there is no leader");
-    assert_eq!((refused.code(), refused.message()), (Code::Unavailable, "etcdserver: no leader"));
+    let error = kv.put(put()).await.expect_err("there is no leader");
+    assert_eq!((error.code(), error.message()), (Code::Unavailable, "etcdserver: no leader"));
     let linearizable = RangeRequest { key: key(), ..Default::default() };
     assert_eq!(kv.range(linearizable).await.expect_err("as above").code(), Code::Unavailable);
 
     let others = [start(configs[1].clone()), start(configs[2].clone())];
-    let first = first.await.expect("it starts as soon as the others are there");
+    let first = first.await.expect("it starts once its peers are up");
     kv.put(put()).await.expect("there is a leader");
     let [second, third] = others;
     let (second, third) = (second.await.expect("it starts"), third.await.expect("it starts"));
-    assert_eq!(until(&configs[2].listen_client_urls, "/health", "true").await, 200);
+    assert_eq!(wait_for_body(&configs[2].listen_client_urls, "/health", "true").await, 200);
 
-    // Told to stop together, none of them waits for a successor that is leaving as well. If one
-    // did, it would give up only after the time that a call may take.
+    // Members that stop together must not wait to transfer leadership to each other. Such a
+    // transfer would take the whole request timeout to fail.
     let limit = configs[0].request_timeout();
     let stops = async { tokio::join!(first.stop(), second.stop(), third.stop()) };
     assert!(tokio::time::timeout(limit / 2, stops).await.is_ok(), "a member waits for the others");
@@ -151,24 +155,27 @@ async fn a_member_without_the_others_answers_what_needs_no_leader() {
 }
 
 #[tokio::test]
-async fn a_start_that_waits_for_others_says_so() {
+async fn health_checks_report_that_discovery_is_in_progress() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = member(dir.path(), 0, 1);
-    // A listener that never answers.
+    // A discovery service that never responds.
     let registry = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     config.discovery = Some(Discovery::Registry(Registry {
         tls: Default::default(),
         endpoints: vec![registry.local_addr().expect("an address").to_string()],
         token: "t".to_owned(),
-        dial_timeout: PATIENCE,
-        request_timeout: PATIENCE,
+        dial_timeout: TIMEOUT,
+        request_timeout: TIMEOUT,
     }));
     let urls = config.listen_client_urls.clone();
     let starting = start(config);
-    assert_eq!(until(&urls, "/health", "STARTING: it looks for the other members").await, 503);
-    assert_eq!(until(&urls, "/readyz", "the member is starting").await, 503);
-    let refused = "{\"code\":14,\"message\":\"the member is starting\"}".to_owned();
-    assert_eq!(ask(&urls, "a", "POST /v3/kv/range").await, Some((503, refused)));
+    assert_eq!(
+        wait_for_body(&urls, "/health", "STARTING: looking for the other members").await,
+        503
+    );
+    assert_eq!(wait_for_body(&urls, "/readyz", "the member is starting").await, 503);
+    let error = "{\"code\":14,\"message\":\"the member is starting\"}".to_owned();
+    assert_eq!(request(&urls, "a", "POST /v3/kv/range").await, Some((503, error)));
     assert_eq!(get(&urls, "a", "/livez").await, Some((200, "ok\n".to_owned())));
     starting.abort();
 }
@@ -187,14 +194,15 @@ async fn http_and_grpc_may_have_ports_of_their_own() {
     assert_eq!(status(&http, "here:1").await, Some(200));
     assert_eq!(status(&http, "there").await, Some(421));
     assert_eq!(status(&metrics, "there").await, Some(200), "monitoring is not restricted");
-    let (refused, why) = get(&clients, "here", "/health").await.expect("an answer");
-    assert!(refused == 404 && why.contains("serves gRPC alone"), "{why}");
+    let (code, why) = get(&clients, "here", "/health").await.expect("a response");
+    assert!(code == 404 && why.contains("serves only gRPC"), "{why}");
     connect(&clients).await.put(put()).await.expect("it is gRPC");
     connect(&http).await.put(put()).await.expect_err("gRPC is not served there");
 
     config.listen_client_http_urls = clients;
-    let refused = Server::start_on(Arc::new(Sim::new(1)), config).await.err().expect("it refuses");
-    assert!(refused.to_string().starts_with("cannot bind both Config::listen_client_urls and"));
+    let error =
+        Server::start_on(Arc::new(Sim::new(1)), config).await.err().expect("the start fails");
+    assert!(error.to_string().starts_with("cannot bind both Config::listen_client_urls and"));
     server.stop().await;
 }
 
@@ -219,13 +227,14 @@ async fn a_cancelled_proposal_keeps_its_reservation_while_it_is_in_the_log() {
     let guard = MemoryGuard::new(Arc::clone(&reservation));
     guard.sync_scope(|| drop(leader.propose_for(&Caller::Internal, command())));
     leader.lease_ids().await.expect("the core has taken the proposal by now");
-    // On a very busy machine it has stepped down first, and then drops the proposal at once.
+    // On a very busy machine the leader may already have stepped down, and then drops the proposal
+    // at once.
     let is_in_log = leads(&servers[0]);
     leader.propose(command()).await.expect_err("there is no quorum");
     assert!(!is_in_log || Arc::strong_count(&reservation) == 2, "it was released too early");
 
     servers.push(start(follower).await);
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while Arc::strong_count(&reservation) > 1 {
         assert!(Instant::now() < end, "it is never released");
         let _ = leader.propose(command()).await;

@@ -1,7 +1,7 @@
-//! Clients that send much and read little. They allocate next to nothing while they run, because
-//! they share the allocator with the server.
+//! Minimal HTTP/2, HTTP/1.1 and websocket clients that send a lot and read little.
 //!
-//! The server may close a connection at any time, so failed writes are no failures of the test.
+//! They allocate almost nothing while they run, because they share the allocator with the server.
+//! The server may close a connection at any time, so a failed write does not fail the test.
 
 use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::Shutdown;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-/// Whatever has not happened by then will not happen.
+/// How long the test waits for an expected event before it fails.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A write that blocks for this long has met backpressure, and the client stops sending.
@@ -37,11 +37,11 @@ pub struct Request {
     pub body: Vec<u8>,
     /// How often the body is sent on one stream.
     pub bodies: usize,
-    /// How many further header fields of 3 KB it has over HTTP/2, at one byte each.
+    /// The number of extra 3 KB header fields over HTTP/2. HPACK encodes each in one byte.
     pub repeated_headers: usize,
 }
 
-/// What a client of HTTP/2 does about responses.
+/// How an HTTP/2 client treats responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
     /// Grants each stream this many bytes, and never more.
@@ -162,7 +162,7 @@ fn read_frames(socket: UnixStream, events: &Sender<Event>) -> Option<()> {
     }
 }
 
-/// The fields in HPACK (RFC 7541).
+/// Encodes the request headers with HPACK (RFC 7541).
 fn header_block(request: &Request) -> Vec<u8> {
     let string = |text: &str| {
         let mut length = vec![text.len().min(127) as u8];
@@ -177,14 +177,14 @@ fn header_block(request: &Request) -> Vec<u8> {
         block.extend([vec![0], string(name), string(value)].concat());
     }
     if request.repeated_headers > 0 {
-        // This field enters the table, where it has number 62.
+        // This field is added to the dynamic table, at index 62.
         block.extend([vec![0x40], string("grpc-metadata-a"), string(&"v".repeat(3_000))].concat());
         block.extend(vec![0x80 | 62; request.repeated_headers]);
     }
     block
 }
 
-/// A connection of HTTP/1.1 with one request.
+/// An HTTP/1.1 connection with one request.
 pub struct Http1(UnixStream);
 
 impl Http1 {

@@ -25,7 +25,8 @@ pub struct Cluster {
     dir: TempDir,
 }
 
-/// Member `name` of a cluster. Its data are on a real disk, because a simulated one is on the heap.
+/// The configuration of member `name`. It uses a real disk, because a simulated one would count
+/// towards the heap.
 fn config(dir: &Path, name: &str, members: &[&str]) -> Config {
     let url = |name: &str, port: &str| format!("unix://{}/{name}.{port}", dir.display());
     let urls = |port| Urls::parse(&url(name, port)).unwrap();

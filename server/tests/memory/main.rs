@@ -1,12 +1,14 @@
-//! No client makes a server hold more than the memory budget and a constant.
+//! A randomized test that no client can push a server's heap above the client memory budget plus a
+//! constant.
 //!
-//! A seed generates requests within the documented limits for every method: long, wide, deep,
-//! compressed, repeated, cancelled, and with responses that stay unread; over gRPC, JSON and the v2
-//! API. An allocator counts the heap of all threads, so this binary has only one test.
+//! From a seed, it generates requests within the documented limits for every method, over gRPC,
+//! JSON and the v2 API. The requests have long values or many elements, or are deeply nested,
+//! compressed, repeated or cancelled, or their responses are never read. A counting allocator
+//! measures the heap of all threads, so this binary has only one test.
 //!
 //! `SEED=n` repeats a run, and `REVD_SOAK_SECONDS=n` tries new seeds for that long.
 
-#![allow(clippy::unwrap_used, unreachable_pub, reason = "a test program of several files")]
+#![allow(clippy::unwrap_used, unreachable_pub, reason = "a test binary of several files")]
 
 mod client;
 mod cluster;
@@ -37,22 +39,22 @@ const BUDGET: usize = 8 * MIB;
 /// `--max-request-bytes`.
 const REQUEST_BYTES: usize = 256 << 10;
 
-/// How many bytes the requests or responses of one case have together, uncompressed.
+/// The total uncompressed size of the requests or responses of one case.
 const VOLUME: usize = 40 * MIB;
 
 /// How much a case may store before it waits for a checkpoint. Until then the tree holds stored
-/// data in memory, which is the member's and not a client's.
+/// data in memory, which is not charged to the client budget.
 const STORED_BYTES: usize = 2 * MIB;
 
 /// Below this size, a few calls are enough: they could not exceed any budget.
 const SMALL_BYTES: usize = 2_000;
 
-/// About what a value of a request takes once it is decoded.
+/// The approximate size of one decoded value in a request.
 const VALUE_BYTES: usize = 256;
 
-/// The constant: what the heap may grow by beyond the budget. It is for the buffers of the log and
-/// the tree, for the one message that each I/O thread is working on, and for the two long reads of
-/// up to 1 MiB and a value that each CPU may have in progress.
+/// How far the heap may exceed the budget. This covers the buffers of the WAL and the tree, the
+/// message that each I/O thread is processing, and two long reads per CPU, each of up to 1 MiB plus
+/// one value.
 fn overhead() -> usize {
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     8 * MIB + cpus * 3 * MIB
@@ -79,13 +81,14 @@ fn run(seed: u64) {
     for service in pool.services() {
         service.methods().for_each(|method| run.method(&method));
     }
-    run.pages();
+    run.http_requests();
     run.slow_watchers();
     run.websocket_pings();
     let Run { cluster, mut cases, .. } = run;
     cluster.stop();
 
-    // The lowest level, because what earlier requests leave behind is freed at varying times.
+    // Use the minimum as the baseline, because the memory of earlier requests is freed at varying
+    // times.
     let idle = cases.iter().map(|case| case.before).min().unwrap();
     cases.sort_by_key(|case| case.peak);
     let shown = |case: &Case| {
@@ -114,7 +117,7 @@ struct Run {
     cases: Vec<Case>,
 }
 
-/// How often a request is sent, and where.
+/// How many times a request is sent, and to which server.
 #[derive(Clone, Copy, Debug)]
 struct Load {
     calls: usize,
@@ -138,7 +141,7 @@ impl Run {
         self.cluster.await_checkpoint();
     }
 
-    /// Each request of a method in each of its shapes over gRPC, and in one of them over JSON.
+    /// Sends each request of a method in every shape over gRPC, and in two shapes over JSON.
     fn method(&mut self, method: &MethodDescriptor) {
         let requests = methods::requests(method.parent_service().name(), method.name());
         assert!(!requests.is_empty(), "methods.rs has no request for {}", method.full_name());
@@ -160,7 +163,7 @@ impl Run {
         }
     }
 
-    /// Small requests go to the server that responds, because their responses may be large.
+    /// Small requests go to the healthy server, because their responses may be large.
     fn load(&mut self, method: &str, what: &str, request_bytes: usize, values: usize) -> Load {
         let has_quorum = request_bytes < SMALL_BYTES || self.rng.permille(300);
         let response_bytes = if has_quorum { methods::response_bytes(method, what) } else { 0 };
@@ -218,10 +221,10 @@ impl Run {
         }
     }
 
-    fn pages(&mut self) {
+    fn http_requests(&mut self) {
         let bytes = self.rng.size(REQUEST_BYTES / 2, REQUEST_BYTES - 1_000);
-        for at in 0..methods::pages(0).len() {
-            let (method, path, content_type, body) = methods::pages(bytes).swap_remove(at);
+        for at in 0..methods::http_requests(0).len() {
+            let (method, path, content_type, body) = methods::http_requests(bytes).swap_remove(at);
             let (headers, body) = (vec![("content-type", content_type)], body.into_bytes());
             let what = format!("{} bytes", body.len());
             let values = body.iter().filter(|byte| b"&,".contains(byte)).count();
@@ -264,7 +267,7 @@ impl Run {
         });
     }
 
-    /// Streams that are opened one after the other, so each queues other events.
+    /// Opens unread watch streams one after another, so that each queues different events.
     fn slow_watchers(&mut self) {
         let request = Request {
             method: "POST",

@@ -1,4 +1,5 @@
-//! Requests as trees that can be encoded as protobuf or as JSON, and stretched into costly shapes.
+//! A dynamically typed request message. The test enlarges it so that it costs the server a lot of
+//! memory, and encodes it as protobuf or JSON.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +17,7 @@ const UNKNOWN_FIELD: u32 = 1_000;
 /// How a request is made costly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// As it is. Its response may be large.
+    /// Unchanged. Its response may be large.
     Plain,
     /// One of its strings is long.
     Long,
@@ -24,9 +25,9 @@ pub enum Shape {
     Padded,
     /// One of its lists has very many empty elements.
     Wide,
-    /// It contains itself, in chains of the greatest depth.
+    /// It is nested to the maximum depth.
     Deep,
-    /// It contains itself, several times on each level.
+    /// It is nested, with several children on each level.
     Bushy,
 }
 
@@ -57,7 +58,8 @@ enum Value {
 }
 
 impl Message {
-    /// Reads JSON in which bytes are plain text, and a list is its only element.
+    /// Parses JSON in which bytes fields are plain text, and a repeated field is written as a
+    /// single element.
     pub fn parse(descriptor: &MessageDescriptor, json: &Json) -> Self {
         let field = |(name, json): (&String, &Json)| {
             let descriptor = descriptor.get_field_by_name(name).expect(name);
@@ -197,7 +199,7 @@ impl Message {
     }
 }
 
-/// The paths of one or two fields that end at a wanted field.
+/// The field paths of length 1 or 2 that end at a wanted field.
 fn paths(
     descriptor: &MessageDescriptor,
     is_wanted: &dyn Fn(&FieldDescriptor) -> bool,

@@ -1,7 +1,9 @@
-//! The requests that the generator starts from, for every method.
+//! Template requests for every gRPC method and HTTP endpoint, from which the test derives requests
+//! that need a lot of memory.
 //!
-//! They refer to the data that `Cluster::start` stores: large values below `big/`, many small keys
-//! below `many/` on lease 7. None of them changes the membership or enables authentication.
+//! The templates refer to the data that `Cluster::start` stores: large values under `big/`, and
+//! many small keys under `many/` on lease 7. None of them changes the membership or enables
+//! authentication.
 
 use serde_json::{Value, json};
 
@@ -21,7 +23,7 @@ pub fn requests(service: &str, method: &str) -> Vec<Value> {
     }
 }
 
-/// Whether a call may go without a response for as long as its client likes.
+/// Whether a call may wait indefinitely for a response.
 pub fn waits(method: &str) -> bool {
     ["Lock", "Campaign", "Observe", "Watch", "LeaseKeepAlive"].contains(&method)
 }
@@ -31,7 +33,7 @@ pub fn stores(method: &str, request: &str) -> bool {
     ["Put", "Lock", "Campaign"].contains(&method) || request.contains("request_put")
 }
 
-/// About how much of the response to a request a server could keep in memory.
+/// Estimates how many bytes of the response a server could keep in memory.
 pub fn response_bytes(method: &str, request: &str) -> usize {
     match request {
         _ if method == "Snapshot" || request.contains("big0") => 4 * REQUEST_BYTES,
@@ -120,8 +122,9 @@ fn others(service: &str, method: &str) -> Option<Value> {
 }
 
 /// Requests to the v2 API and the other HTTP endpoints, with bodies of about `bytes`: method, path,
-/// content type and body. The writes go through the log and fail there, so they store nothing.
-pub fn pages(bytes: usize) -> Vec<(&'static str, String, &'static str, String)> {
+/// content type and body. The writes go through the Raft log and fail when applied, so they store
+/// nothing.
+pub fn http_requests(bytes: usize) -> Vec<(&'static str, String, &'static str, String)> {
     const FORM: &str = "application/x-www-form-urlencoded";
     let missing = || "/v2/keys/missing?prevExist=true".to_owned();
     let get = |path: &str| ("GET", path.to_owned(), FORM, String::new());

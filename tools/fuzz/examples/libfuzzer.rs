@@ -1,7 +1,7 @@
-//! Runs one target under libFuzzer. `cargo xtask fuzz` builds and starts this binary.
+//! Runs one fuzz target under libFuzzer. `cargo xtask fuzz` builds and starts this binary.
 //!
-//! `REVD_FUZZ_TARGET` names the target. Its seeds are written to the directory `REVD_FUZZ_CORPUS`,
-//! if that is set.
+//! `REVD_FUZZ_TARGET` names the target. If `REVD_FUZZ_CORPUS` is set, the target's seed inputs are
+//! written to that directory.
 
 #![no_main]
 

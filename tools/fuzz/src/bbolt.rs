@@ -1,13 +1,16 @@
-//! Backups: bbolt files with etcd's buckets, and snapshot streams in revd's own format, which peers
-//! also send to each other. Each is restored, and the restored member is opened and backed up.
+//! The fuzz target for backups: bbolt files with etcd's buckets, and snapshot streams in revd's own
+//! format, which peers also send to each other. Each input is restored, and the restored member is
+//! opened and backed up.
 //!
-//! The first byte selects what the parts are:
+//! The input is a list of parts (byte strings with a separator between them). Its first byte
+//! selects how the parts are read. The target computes the rest of the file, so that it is
+//! well-formed:
 //!
-//! | byte | parts | computed here |
+//! | byte | the parts are | the target computes |
 //! | --- | --- | --- |
 //! | `p` | pages without their trailing zeros | the checksums of the meta pages |
 //! | `r` | `b` and a bucket name, `k` and a key, `v` and its value | the whole bbolt file |
-//! | `s` | the opening of a snapshot stream, then its cells | chunk headers, hashes, checksums |
+//! | `s` | the payloads of a snapshot stream's chunks | chunk headers, hashes, checksums |
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +21,7 @@ use revd_bolt::{Database, Error};
 use revd_disk::File;
 use revd_etcd::NewCluster;
 use revd_mvcc::SNAPSHOT_HEADER_BYTES;
-use revd_replica::backup::LeaseRow;
+use revd_replica::maintenance::backup::LeaseRow;
 use revd_replica::{Identity, Member, Opened};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

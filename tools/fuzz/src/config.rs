@@ -1,6 +1,6 @@
-//! The configuration. The first byte selects its source: `y` a YAML file, `a` arguments, `v`
-//! variables as `NAME=value`. Arguments and variables are one to a line; after a separator,
-//! variables may follow the arguments.
+//! The fuzz target for configuration parsing. The first byte of the input selects what the rest is:
+//! `y` a YAML file, `a` arguments, `v` environment variables as `NAME=value`. Arguments and
+//! variables are one per line; after a separator, variables may follow the arguments.
 
 use revd::config::{Stop, fuzzing, visible};
 use revd_server::config::InitialCluster;

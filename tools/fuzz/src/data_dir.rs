@@ -1,4 +1,4 @@
-//! Data directories on a simulated disk.
+//! Data directories on a simulated disk, for the fuzz targets that restore or import a member.
 
 use std::path::Path;
 use std::sync::Arc;

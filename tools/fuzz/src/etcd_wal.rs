@@ -1,7 +1,9 @@
-//! The data directory of an etcd member: its WAL and v2 snapshots. The directory is imported, and
-//! every translated entry must be readable by the member that is opened from it.
+//! The fuzz target for importing an etcd data directory: its WAL and v2 snapshots. A revd member is
+//! then opened on the imported data, and must be able to read every entry that the import converted
+//! from etcd's WAL.
 //!
-//! The first byte of each part says what it is. Frames and checksums are computed here.
+//! The input is a list of parts (byte strings with a separator between them). The first byte of
+//! each part gives its type. The target adds the WAL's framing and checksums itself.
 //!
 //! | byte | part |
 //! | --- | --- |
@@ -47,8 +49,8 @@ pub(crate) fn import(input: &[u8]) -> Option<Vec<Entry>> {
     write_directory(&disk, input);
     let dir = Path::new(DIR);
     let from = Directory::new(dir, None);
-    let taken = revd_etcd::take_over(&disk, &from, dir, &mut |_| ()).ok()?;
-    revd_etcd::has_gone_on(&disk, &from, dir).ok()?;
+    let taken = revd_etcd::import(&disk, &from, dir, &mut |_| ()).ok()?;
+    revd_etcd::has_changed_since_import(&disk, &from, dir).ok()?;
     let member = data_dir::open(&disk, taken.identity)?;
     let wal = member.consensus.log().wal();
     let (first, last) = wal.bounds();

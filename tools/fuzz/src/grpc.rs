@@ -1,11 +1,12 @@
-//! gRPC and the HTTP/2 state machine under it. The first byte selects the layer:
+//! The fuzz target for gRPC and the HTTP/2 state machine under it. The first byte of the input
+//! selects the layer to test. *Parts* are byte strings with a separator between them.
 //!
-//! | byte | rest |
+//! | first byte | rest of the input |
 //! | --- | --- |
 //! | `b` | header lines, then the parts of a body: a message (`m`), one to compress (`z`), raw (`x`) |
 //! | `d` | a byte that selects a method, then its request |
 //! | `f` | HTTP/2 frames as parts: type, flags, stream ID (one byte each) and payload |
-//! | `c` | the choices of the generated client in the tests of `revd-http2` |
+//! | `c` | bytes that choose the actions of the random client from the tests of `revd-http2` |
 
 #[path = "../../../http2/tests/scenarios/hostile/frames.rs"]
 mod frames;
@@ -17,7 +18,7 @@ use flate2::write::GzEncoder;
 use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_server::fuzzing::{grpc_message_trailer, grpc_messages, http2_requests, request_cost};
-use revd_server::grpc::Opening;
+use revd_server::grpc::RequestHead;
 
 use crate::input::{bytes_field, headers, join, parts, split_step, tagged, tagged_parts};
 
@@ -65,7 +66,7 @@ fn framed(flag: u8, message: &[u8]) -> Vec<u8> {
 
 fn body(input: &[u8]) -> bool {
     let lines = parts(input).next().unwrap_or_default();
-    let opening = Opening::new("/etcdserverpb.KV/Put", headers(lines));
+    let opening = RequestHead::new("/etcdserverpb.KV/Put", headers(lines));
     let sent: Vec<(u8, &[u8])> = tagged_parts(&input[lines.len()..]).collect();
     let body = sent.iter().flat_map(|(tag, bytes)| match tag {
         b'z' => framed(1, &gzip(bytes)),

@@ -1,5 +1,6 @@
-//! The input format that the targets share: parts with a separator between them. Unlike a length
-//! prefix, a separator stays valid when the fuzzer inserts or removes bytes.
+//! The input format that the fuzz targets share: a list of byte strings, called *parts*, with a
+//! separator between them. Unlike a length prefix, a separator stays valid when the fuzzer inserts
+//! or removes bytes.
 
 const SEPARATOR: &[u8; 4] = b"\xfe||\xfe";
 

@@ -1,6 +1,7 @@
-//! The JSON mapping of the gateway. The first byte selects the direction, the second the message
-//! type: `j` is followed by JSON, and `p` by protobuf, as a migration's source cluster may send it.
-//! `prost-reflect` is the reference for what the protobuf bytes mean.
+//! The fuzz target for the gateway's conversion between JSON and protobuf. The first byte of the
+//! input selects the direction, and the second selects the message type. If the first byte is `j`,
+//! the rest is JSON. If it is `p`, the rest is protobuf, such as the source cluster of a live
+//! migration may send. `prost-reflect` is the reference decoder for the protobuf bytes.
 
 use std::sync::LazyLock;
 

@@ -1,8 +1,9 @@
-//! Fuzz targets for the parsers that read from the network or from foreign files.
+//! Fuzz targets for the parsers that read from the network or from files that other software wrote.
 //!
-//! A target is a plain function, so every build of the workspace type-checks it. It computes the
-//! checksums and signatures that its parser verifies, because mutation alone cannot get past them.
-//! No target opens a socket, resolves a host name, or uses a path that its input names.
+//! A target is a plain function, so every build of the workspace type-checks it. It adds valid
+//! checksums and signatures to its input, because the parser would otherwise reject almost every
+//! mutated input at that check. No target opens a socket, resolves a host name, or uses a path that
+//! its input names.
 //!
 //! `cargo xtask fuzz` runs the targets under libFuzzer; see CONTRIBUTING.md.
 

@@ -1,8 +1,9 @@
-//! What arrives at the peer port, and what peers respond. The first byte selects the parser:
+//! The fuzz target for the peer protocol: incoming requests, and responses from peers. The first
+//! byte of the input selects the parser. *Parts* are byte strings with a separator between them.
 //!
-//! | byte | rest |
+//! | first byte | rest of the input |
 //! | --- | --- |
-//! | `f` | parts: `m` and a Raft message, which is framed here; `x` and raw bytes |
+//! | `f` | parts, each `m` plus a Raft message (the target frames it) or `x` plus raw bytes |
 //! | `e` | the data of a log entry |
 //! | `h` | the header lines of a handshake |
 //! | `q` | three parts: path, header lines and body of an RPC request |
@@ -13,12 +14,12 @@
 
 use bytes::Bytes;
 use http::Response;
-use revd_member::{peer, questions};
+use revd_member::{peer, peer_rpc};
 use revd_raft::{
     Body, Change, ChangeStep, Configuration, Entry, Index, Message, NodeId, Position, Proposal,
     ReadId, ReadReady, Term,
 };
-use revd_replica::follow::Batch;
+use revd_replica::migration::step::Batch;
 use revd_replica::{Author, Command, Follow, Member, Membership, RequestId, auth, entry, v2};
 
 use crate::etcd_wal;
@@ -31,13 +32,13 @@ pub(crate) fn run(input: &[u8]) -> bool {
         Some((b'h', rest)) => peer::fuzzing::handshake(&headers(rest)),
         Some((b'q', rest)) => {
             let [path, lines, body] = first_parts(rest);
-            questions::fuzzing::request(&String::from_utf8_lossy(path), &headers(lines), body)
+            peer_rpc::fuzzing::request(&String::from_utf8_lossy(path), &headers(lines), body)
         }
         Some((b'r', rest)) => {
             let [lines, body] = first_parts(rest);
             let mut response = Response::new(Bytes::copy_from_slice(body));
             *response.headers_mut() = headers(lines);
-            questions::fuzzing::response(&response)
+            peer_rpc::fuzzing::response(&response)
         }
         _ => false,
     }
@@ -89,7 +90,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     }
     let caller = "x-revd-user:\"root\"\nx-revd-auth-revision:1";
     let cluster = "x-etcd-cluster-id:c\nx-revd-generation:0\nx-revd-refusal:1";
-    let algorithm = revd_replica::state_hash::ALGORITHM;
+    let algorithm = revd_replica::state::hash::ALGORITHM;
     seeds.extend([
         tagged(b'h', HANDSHAKE),
         tagged(b'q', join(["/members/add", caller, NEW_MEMBER])),

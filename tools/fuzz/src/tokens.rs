@@ -1,10 +1,11 @@
-//! Tokens, and the settings for JWTs. The first byte selects the parser:
+//! The fuzz target for auth tokens and JWT settings. The first byte of the input selects the
+//! parser. *Parts* are byte strings with a separator between them.
 //!
-//! | byte | rest |
+//! | first byte | rest of the input |
 //! | --- | --- |
-//! | `j` | two parts: header and payload of a JWT, which is signed here |
-//! | `h`, `k` | the claims of a simple token, signed here with the shared secret or with a key |
-//! | `x` | a token as a client sends it. Unless it is a seed, it must be rejected |
+//! | `j` | two parts: header and payload of a JWT, which the target signs |
+//! | `h`, `k` | the claims of a simple token, signed by the target (shared secret or key) |
+//! | `x` | a token as a client sends it. It must be rejected unless it is in the seed corpus |
 //! | `o` | the options after `jwt,` in `--auth-token` |
 //! | `p` | two parts: label and DER content of a PEM file |
 
@@ -51,7 +52,7 @@ static AUTH: LazyLock<Arc<Auth>> = LazyLock::new(|| {
     let public = KEY.public_key().as_ref().try_into().expect("Ed25519 keys have 32 bytes");
     let register = KeyChange::Register(TokenKey::new(public, 1, NOW_SECONDS * 1_000, 600_000));
     let commands = changes.into_iter().map(Command::Auth).chain([register.into()]);
-    data_dir::member_after(commands).machine.rights().auth()
+    data_dir::member_after(commands).machine.permissions().auth()
 });
 
 static VALID_TOKENS: LazyLock<[String; 3]> = LazyLock::new(|| {

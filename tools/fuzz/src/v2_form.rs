@@ -1,5 +1,6 @@
-//! Requests of the v2 API. The parts are the path, the query, the form in the body, and the
-//! `authorization` header. Accepted forms are compared with the `url` crate's reading of them.
+//! The fuzz target for v2 API requests. The input has four parts with a separator between them: the
+//! path, the query, the URL-encoded form in the body, and the `authorization` header. If revd
+//! accepts a form, its result is compared with that of the `url` crate's parser.
 
 use http::{HeaderValue, Method};
 use revd_server::fuzzing::{v2_credentials, v2_form, v2_json_string, v2_path};

@@ -1,9 +1,9 @@
 //! `#[requires(etcd, mounts)]` above a test names the tools and permissions that it needs.
 //!
 //! Rust's test harness cannot skip a test that has started: one that returns early counts as
-//! passed. So the build script looks for the tools, and the attribute marks a test that lacks one
-//! as ignored, with the remedy as the reason. With `CI=true`, or with `--include-ignored`, such a
-//! test fails instead.
+//! passed. So the build script looks for the tools, and if one is missing, the attribute marks the
+//! test as ignored, with a reason that says how to get the tool. With `CI=true`, or with
+//! `--include-ignored`, such a test fails instead.
 
 mod summary;
 #[allow(dead_code, reason = "the build script uses the probes")]

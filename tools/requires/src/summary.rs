@@ -1,4 +1,4 @@
-//! The list of skipped tests at the end of a test run.
+//! Builds the summary of skipped tests that is printed at the end of a test run.
 
 use std::collections::BTreeSet;
 use std::path::Path;

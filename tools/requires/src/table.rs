@@ -1,4 +1,4 @@
-//! What tests can require, how to detect it, and how to get it.
+//! The tools and permissions that tests can require, with how to detect and how to install each.
 
 /// A tool or a permission.
 pub(crate) struct Requirement {
@@ -13,7 +13,7 @@ pub(crate) struct Requirement {
 
 /// A check without side effects.
 pub(crate) enum Probe {
-    /// A program is on the `PATH`.
+    /// An executable is on the `PATH`.
     Program(&'static str),
     /// A file exists.
     File(&'static str),

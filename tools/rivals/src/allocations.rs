@@ -1,5 +1,5 @@
-//! Counts allocations. The allocator is the system's. While nothing is counted, each call costs one
-//! more look at a flag, for all engines alike.
+//! A global allocator that counts allocations and forwards them to the system allocator. While
+//! counting is off, each call costs one extra flag check, for all engines alike.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

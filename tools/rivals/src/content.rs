@@ -1,4 +1,4 @@
-//! The stored content: keys, and bytes that cannot be compressed.
+//! Generates the benchmark data: keys, and incompressible values.
 
 /// A key, by its first part; its other parts are zero. Keys rise from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(crate) struct Pool {
     bytes: Vec<u8>,
 }
 
-/// The size of a pool: small enough to stay in the processor's cache, for all engines alike.
+/// The size of a pool: small enough to stay in the CPU cache, for all engines alike.
 const POOL_BYTES: usize = 256 << 10;
 
 impl Pool {

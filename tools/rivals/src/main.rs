@@ -1,6 +1,5 @@
-//! Measures revd-wal, revd-btree and revd-raft beside other engines and beside the floor, which
-//! does the same with the least that the system can do. README.md says what is measured and how to
-//! read it.
+//! Benchmarks revd-wal, revd-btree and revd-raft against other engines, and against a minimal
+//! baseline (`floor`). README.md describes the workloads and how to read the results.
 
 mod allocations;
 mod content;
@@ -20,20 +19,20 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::session::Session;
 use crate::task::Task;
 
-/// Errors go to the user who started the program.
+/// Errors are only printed, so they need no type of their own.
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
-/// Measures revd-wal, revd-btree and revd-raft beside other engines and the floor.
+/// Benchmarks revd-wal, revd-btree and revd-raft against other engines and a baseline.
 #[derive(Debug, Parser)]
 #[command(version, args_conflicts_with_subcommands = true)]
 struct Arguments {
-    /// What to measure.
+    /// The workload to run.
     #[arg(value_enum, default_value_t = Workload::All)]
     workload: Workload,
-    /// Runs of each engine for each case. The engines take turns.
+    /// Runs of each engine for each case. The engines alternate.
     #[arg(long, default_value_t = 5)]
     runs: usize,
-    /// Directory for the engines' files, on a real disk [default: beside this program]
+    /// Directory for the engines' files, on a real disk [default: next to this binary]
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Fewer cases, less data and less time.
@@ -60,7 +59,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Internal {
-    /// One measurement, for the process that starts this one.
+    /// Runs one measurement; used internally for child processes.
     #[command(hide = true)]
     Task(Task),
 }
@@ -82,7 +81,7 @@ enum Workload {
     Gets,
     /// Scans from random records.
     Scans,
-    /// Removing nine of ten records while puts go on.
+    /// Deleting 90% of the records while puts continue.
     Compaction,
     /// Opening a store whose process was killed.
     Open,

@@ -1,4 +1,4 @@
-//! Reads what the system knows about this process and the disk.
+//! Operating system statistics for this process and the disk, and CPU pinning.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -10,14 +10,14 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use crate::Result;
 
-/// The processor time of all threads so far, user and system.
+/// The CPU time of all threads so far, user and system.
 #[must_use]
 pub(crate) fn processor_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// One of the processors on which this process may run.
+/// One of the CPUs on which this process may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Processor {
     /// For the thread that is measured.
@@ -26,11 +26,11 @@ pub(crate) enum Processor {
     Last,
 }
 
-/// Moves this thread, and all that it starts later, to one processor.
+/// Pins this thread, and all that it spawns later, to one CPU.
 ///
 /// # Errors
 ///
-/// The system refuses.
+/// The system call fails.
 pub(crate) fn run_on(processor: Processor) -> Result<()> {
     static ALLOWED: OnceLock<CpuSet> = OnceLock::new();
     let now = sched_getaffinity(None)?;

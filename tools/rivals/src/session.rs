@@ -1,4 +1,4 @@
-//! What all measurements of one run of the program share: the options, and the directory for files.
+//! The state that all measurements of one invocation share: the options, and the working directory.
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -25,17 +25,17 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Makes the directory for files.
+    /// Creates the working directory.
     ///
     /// # Errors
     ///
-    /// The directory would be in memory, where a sync costs nothing.
+    /// The directory is on an in-memory file system, where syncs are free.
     pub(crate) fn new(arguments: &Arguments) -> Result<Session> {
         let program = std::env::current_exe()?;
-        let beside = program.parent().ok_or("the program has a directory")?;
+        let beside = program.parent().ok_or("the binary has no parent directory")?;
         let dir = arguments.dir.as_deref().unwrap_or(beside);
         if is_in_memory(dir) {
-            return Err(format!("{} is in memory; name a real disk", dir.display()).into());
+            return Err(format!("{} is in memory; use --dir on a real disk", dir.display()).into());
         }
         Ok(Session {
             runs: arguments.runs.max(1),
@@ -60,7 +60,7 @@ impl Session {
         self.cases.is_empty() || self.cases.iter().any(|part| case.contains(part.as_str()))
     }
 
-    /// How long a measurement takes that ends by the clock.
+    /// The duration of a time-limited measurement.
     #[must_use]
     pub(crate) fn millis(&self) -> u64 {
         self.millis.unwrap_or(if self.quick { 150 } else { 400 })
@@ -82,7 +82,7 @@ impl Session {
         }
     }
 
-    /// Runs a task. A task that fails is reported and has no figures; the others go on.
+    /// Runs a task. A failed task is reported and has no results; the other tasks still run.
     #[must_use]
     pub(crate) fn run(&self, task: &Task) -> Option<Figures> {
         tell(&format!("{:?} {}, {} B x {}", task.step, task.engine, task.bytes, task.batch));
@@ -98,15 +98,14 @@ impl Session {
     }
 }
 
-/// On a terminal, shows what is being done, in place of the last message.
+/// On a terminal, replaces the progress line.
 pub(crate) fn tell(what: &str) {
     if std::io::stderr().is_terminal() {
         eprint!("\r\x1b[K{what}");
     }
 }
 
-/// Removes a directory of this program. What cannot be removed now is removed at the end of the
-/// program.
+/// Removes one of this tool's directories. Whatever cannot be removed now is removed at exit.
 pub(crate) fn discard(dir: &Path) {
     let _ = std::fs::remove_dir_all(dir);
 }

@@ -1,6 +1,6 @@
-//! Medians and percentiles, and which differences count.
+//! Medians, percentiles, and the threshold below which two results count as equal.
 
-/// Figures that differ by no more than this share count as level.
+/// Results whose relative difference is at most this count as equal.
 pub(crate) const LEVEL: f64 = 0.07;
 
 /// The middle value, or the mean of the two in the middle; `None` without values.
@@ -13,8 +13,7 @@ pub(crate) fn median(values: &[f64]) -> Option<f64> {
     Some(if sorted.len() % 2 == 1 { *upper } else { (sorted[middle - 1] + upper) / 2.0 })
 }
 
-/// The smallest value that this share of the values does not exceed. Sorts the values. `None`
-/// without any.
+/// The value at the quantile `share`, or `None` without values. Sorts the values.
 pub(crate) fn percentile(values: &mut [f64], share: f64) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let rank = (values.len() as f64 * share).ceil() as usize;

@@ -1,4 +1,4 @@
-//! The table: a row for each case, a column for each engine.
+//! Renders the results as a table, with a row for each case and a column for each engine.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(crate) struct Row {
     pub base: Option<&'static str>,
     /// The goal for the project's own engine: a ratio if there is a base, else a figure.
     pub wanted: Option<f64>,
-    /// Whether it is also a miss if a rival is ahead.
+    /// Whether the goal also counts as missed if another engine is faster.
     pub foremost: bool,
     /// The figures of each engine, one for each run; `None` where the run failed.
     pub figures: BTreeMap<String, Vec<Option<f64>>>,

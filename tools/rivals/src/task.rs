@@ -1,6 +1,6 @@
-//! One measurement, in a process of its own, so that no engine meets the threads, caches or memory
-//! of another. The parent starts the process with the arguments in [`Task`], and reads lines of
-//! `name value` from its output.
+//! Runs one measurement in a child process, so that no engine is affected by the threads, caches or
+//! memory of another. The parent passes a [`Task`] as arguments, and reads `name value` lines from
+//! the child's output.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -26,7 +26,7 @@ pub(crate) struct Task {
     /// Bytes of one record or value.
     #[arg(long, default_value_t = 256)]
     pub bytes: usize,
-    /// Records in one batch, or proposals that wait at the same time.
+    /// Records per batch, or proposals in flight.
     #[arg(long, default_value_t = 1)]
     pub batch: usize,
     /// Threads.
@@ -38,7 +38,7 @@ pub(crate) struct Task {
     /// How many records are put, got or scanned, or how many elections are held.
     #[arg(long, default_value_t = 0)]
     pub count: u64,
-    /// How many records the store has that is read.
+    /// The number of records in the store that is read.
     #[arg(long, default_value_t = 0)]
     pub population: u64,
     /// The number of the run. Each run uses other keys.
@@ -65,7 +65,7 @@ pub(crate) enum Step {
     GetsFresh,
     /// Scans.
     Scans,
-    /// Puts records while nine of ten are deleted.
+    /// Puts records while 90% of the existing ones are deleted.
     Purge,
     /// Puts records, and deletes none.
     Control,
@@ -157,11 +157,11 @@ impl Task {
         Ok(output.lines().filter_map(pair).collect())
     }
 
-    /// Starts the task's process, and returns when it says that it is ready.
+    /// Starts the task's process, and returns when it reports that it is ready.
     ///
     /// # Errors
     ///
-    /// The process ends before.
+    /// The process exits before that.
     pub(crate) fn start(&self) -> Result<Child> {
         let mut child = self.command()?.stdout(Stdio::piped()).spawn()?;
         let output = child.stdout.take().ok_or("the output is a pipe")?;

@@ -1,4 +1,4 @@
-//! Random numbers from a seed.
+//! A seeded, deterministic random number generator.
 
 /// A generator of the splitmix64 family. The same seed gives the same numbers on every machine.
 #[derive(Clone, Debug)]
@@ -45,13 +45,13 @@ impl Chance {
         choices[self.place(choices.len())]
     }
 
-    /// True with a probability of `thousandths` in a thousand.
+    /// True with a probability of `thousandths` / 1,000.
     pub fn permille(&mut self, thousandths: u64) -> bool {
         self.below(1_000) < thousandths
     }
 }
 
-/// When a test fails, prints its seed. It does so when it is dropped.
+/// A guard that prints the seed if it is dropped during a panic.
 #[derive(Debug)]
 pub struct Replay(pub u64);
 

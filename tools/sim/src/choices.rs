@@ -1,10 +1,11 @@
-//! The events in a run that somebody chooses: calls, faults, and the actions of an operator.
+//! *Choices*: the inputs of a simulation run, which are client calls, faults and operator actions.
 //!
-//! All other events follow from them. When a run breaks a rule, it is repeated with fewer and fewer
-//! choices, until only the necessary ones are left ([`crate::runs::run`]). The rest of the run must
-//! not change when a choice is left out. So the random numbers for a choice depend only on the
-//! actor and on how many choices it has had; those for other events depend only on the time.
-//! Neither depends on numbers that were drawn before.
+//! All other events of the run are consequences of the choices. When a run violates an invariant,
+//! it is shrunk: repeated with fewer and fewer choices, until only the necessary ones are left
+//! ([`crate::runs::run`]). The rest of the run must not change when a choice is omitted. So the
+//! random numbers for a choice depend only on the actor that makes the choice, such as a client,
+//! and on how many choices that actor has made. The random numbers for other events depend only on
+//! the virtual time. Neither depends on numbers that were drawn before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,13 +26,13 @@ pub struct Choice {
 #[derive(Clone, Debug, Default)]
 pub struct Choices {
     seed: u64,
-    /// The choices to carry out; none means all.
+    /// The choices to execute; `None` means all.
     only: Option<BTreeSet<Choice>>,
     /// How many choices each actor has had.
     counts: BTreeMap<u64, u64>,
-    /// The choices that were carried out.
+    /// The choices that were executed.
     made: Vec<Choice>,
-    /// The time of the last event, and how many events it had before at the same time.
+    /// The time of the last event, and the number of earlier events at that time.
     moment: (Time, u64),
 }
 
@@ -41,12 +42,12 @@ impl Choices {
         Choices { seed, ..Choices::default() }
     }
 
-    /// Carries out only these choices.
+    /// Executes only these choices.
     pub fn limit(&mut self, only: impl IntoIterator<Item = Choice>) {
         self.only = Some(only.into_iter().collect());
     }
 
-    /// Random numbers for the actor's next choice, or `None` if the choice is left out.
+    /// The RNG for the actor's next choice, or `None` if the choice is omitted.
     pub fn next(&mut self, actor: u64) -> Option<Chance> {
         let count = self.counts.entry(actor).or_default();
         let choice = Choice { actor, number: *count };
@@ -58,14 +59,14 @@ impl Choices {
         Some(self.chance(1 + choice.actor, choice.number))
     }
 
-    /// Random numbers for the next event that nobody chooses, at this time.
+    /// The RNG for the next event at this time that is not a choice.
     pub fn at(&mut self, time: Time) -> Chance {
         let (last, count) = self.moment;
         self.moment = (time, if last == time { count + 1 } else { 0 });
         self.chance(self.moment.1 << 32, time)
     }
 
-    /// The choices that were carried out, in order.
+    /// The choices that were executed, in order.
     pub fn made(&self) -> &[Choice] {
         &self.made
     }

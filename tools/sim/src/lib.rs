@@ -1,16 +1,20 @@
-//! The common parts of the simulations in several crates. Only tests use this crate.
+//! The framework for the deterministic simulation tests of several crates. Only tests use it.
 //!
-//! A simulated cluster runs in one thread and follows from one seed:
-//! - [`Chance`] draws all random numbers;
+//! A simulated cluster runs on one thread, and one seed determines everything that happens:
+//! - [`Chance`] is the random number generator;
 //! - [`Queue`] orders the events by virtual time;
-//! - [`Network`] loses, delays and repeats messages;
-//! - [`Choices`] are the events that can be left out without changing the others;
-//! - [`Violation`] is a broken rule;
-//! - [`runs`] runs many seeds on all processors; it reduces a failed run to the choices that it
-//!   needs to fail, and prints its last events ([`Trace`]) and how to repeat it;
-//! - [`totals!`] counts events, to show that the runs have tested enough.
+//! - [`Network`] drops, delays and duplicates messages;
+//! - [`Choices`] are the inputs of a run: client calls, faults and operator actions. Each can be
+//!   omitted without changing the others;
+//! - [`Violation`] is a violated invariant;
+//! - [`runs`] runs many seeds on all cores. When a run fails, it removes the inputs that are not
+//!   needed for the failure, and prints the run's last events ([`Trace`]) and how to reproduce the
+//!   failure;
+//! - [`totals!`] defines event counters, so that a test can assert that each kind of event occurred
+//!   a minimum number of times.
 //!
-//! Tests with seeds but without a cluster use [`runs::each`]. Large tests run a [`sample`].
+//! Randomized tests that simulate no cluster use [`runs::each`] to run many seeds. Large tests call
+//! [`sample`] to run only a fraction of their seeds, unless `REVD_LONG` is set.
 
 mod chance;
 mod choices;

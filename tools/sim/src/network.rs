@@ -1,36 +1,36 @@
-//! The links between members: which are cut, and when each message arrives.
+//! The simulated network: partitions, and message loss, delay, duplication and reordering.
 
 use crate::chance::Chance;
 use crate::queue::Time;
 
-/// The most members that a simulation may have, including stopped ones.
+/// The maximum number of members in a simulation, including stopped ones.
 const MEMBERS_MAX: usize = 32;
 
-/// The conditions for messages during the faults and after them.
+/// The network conditions during and after the fault phase.
 #[derive(Clone, Copy, Debug)]
 pub struct Conditions {
-    /// How many of a thousand messages are lost.
+    /// Lost messages per 1,000.
     pub loss: u64,
-    /// How many of a thousand messages arrive twice.
+    /// Duplicated messages per 1,000.
     pub repeats: u64,
     /// The shortest and the longest delay of a message.
     pub delay: (Time, Time),
-    /// How many of a thousand messages take longer, and by how much at most.
+    /// Messages per 1,000 that take longer, and their maximum extra delay.
     pub stragglers: (u64, Time),
     /// Links keep the order of messages.
     pub in_order: bool,
-    /// After the faults, each message takes the shortest delay, and at most this long more.
+    /// After the fault phase, the maximum delay that is added to the shortest one.
     pub healed: Time,
 }
 
-/// A way to cut members off from each other.
+/// A kind of network partition.
 #[derive(Clone, Copy, Debug)]
 pub enum Cut {
     /// Two groups that receive no messages from each other.
     Full,
     /// Two groups, of which only one receives messages from the other.
     OneWay,
-    /// Some links, both ways.
+    /// Some links, in both directions.
     Partial,
     /// One member that neither sends nor receives.
     Alone(usize),
@@ -68,7 +68,7 @@ impl Network {
         self.cut[from] & (1 << to) == 0
     }
 
-    /// When a message arrives that is sent now: never, once or twice.
+    /// The arrival times of a message that is sent now: none, one or two.
     pub fn arrivals(
         &mut self,
         chance: &mut Chance,
@@ -142,7 +142,7 @@ impl Network {
         self.cut = [0; MEMBERS_MAX];
     }
 
-    /// From now on every message arrives soon.
+    /// Ends the fault phase: from now on every message arrives promptly.
     pub fn heal(&mut self) {
         self.reconnect();
         self.healed = true;

@@ -1,4 +1,5 @@
-//! The future events, ordered by virtual time. Events of the same time keep their order.
+//! The event queue of a simulation, ordered by virtual time. Simultaneous events keep their
+//! insertion order.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -6,7 +7,7 @@ use std::collections::BinaryHeap;
 /// Virtual time, in the unit of the simulation.
 pub type Time = u64;
 
-/// One start of one member. Events from before a restart are void.
+/// One incarnation of a member. Events from before a restart are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Life {
     /// The member, counted from 0.
@@ -15,8 +16,7 @@ pub struct Life {
     pub incarnation: u32,
 }
 
-/// The queue of events. The events have a list of their own, so that the heap moves only small
-/// keys.
+/// The queue of events. The events are stored separately, so that the heap moves only small keys.
 #[derive(Debug)]
 pub struct Queue<E> {
     order: BinaryHeap<Reverse<(Time, u64, usize)>>,
@@ -51,7 +51,7 @@ impl<E> Queue<E> {
         self.events[slot].take().map(|event| (time, event))
     }
 
-    /// Moves the chosen events forward to this time, if they would come later.
+    /// Reschedules the selected events to this time, if they are due later.
     pub fn hasten(&mut self, to: Time, is_chosen: impl Fn(&E) -> bool) {
         let mut order = std::mem::take(&mut self.order).into_vec();
         for Reverse((time, _, slot)) in &mut order {

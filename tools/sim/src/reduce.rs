@@ -1,4 +1,4 @@
-//! Reduces a failed run to the fewest choices with which it still fails.
+//! Shrinks a failed simulation run to the fewest choices (inputs) with which it still fails.
 
 use std::cell::Cell;
 use std::panic;
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use crate::choices::Choice;
 use crate::runs::{Failed, What};
 
-/// The most time for the repetitions. After fifty of them most choices are gone.
+/// The time limit for shrinking. Most choices are gone after 50 attempts.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Leaves out parts of the choices, in smaller and smaller pieces, as long as the run still fails
-/// for the same reason. `attempt` repeats the run with the given choices.
+/// Omits smaller and smaller chunks of the choices, as long as the run still fails for the same
+/// reason. `attempt` repeats the run with the given choices.
 pub(crate) fn reduce(
     failed: Box<Failed>,
     mut attempt: impl FnMut(&[Choice]) -> Option<Box<Failed>>,
@@ -40,7 +40,7 @@ pub(crate) fn reduce(
     least
 }
 
-/// The reason of a failure, without numbers and without its end, since these differ between runs.
+/// The reason for a failure, without its numbers and its tail, since these differ between runs.
 fn reason(what: &What) -> String {
     let (What::Violation(crate::Violation(words)) | What::Panic(words)) = what;
     words.chars().filter(|letter| !letter.is_ascii_digit()).take(40).collect()

@@ -1,4 +1,4 @@
-//! Runs many seeds at a time, and reports a run that fails.
+//! Runs a simulation with many seeds in parallel, and shrinks and reports a run that fails.
 
 use std::fmt;
 use std::ops::AddAssign;
@@ -13,13 +13,13 @@ use crate::choices::{Choice, Choices};
 use crate::reduce::{quietly, reduce};
 use crate::{Checked, Trace, Violation};
 
-/// A simulated cluster with everything around it.
+/// A simulated cluster and its environment.
 pub trait World: Sized {
     /// A bug that can be planted into the cluster.
     type Bug: Copy;
     /// The counters of events.
     type Totals: AddAssign + Default + Send;
-    /// The length of a run without the healing, in a unit that the simulation chooses.
+    /// The length of the fault phase, in a unit that the simulation chooses.
     const LENGTH: u64;
     /// How many of the last events a failure shows.
     const TRACED: usize;
@@ -27,28 +27,28 @@ pub trait World: Sized {
     /// The cluster of a seed, with this length and with `bug` planted, if any.
     fn new(seed: u64, length: u64, bug: Option<Self::Bug>) -> Checked<Self>;
 
-    /// Runs everything: the faults, then the healing.
+    /// Runs the fault phase, and then the healing phase.
     fn run(&mut self) -> Checked;
 
     /// The record of the last events.
     fn trace(&mut self) -> &mut Trace;
 
-    /// The choices until the healing.
+    /// The choices of the fault phase.
     fn choices(&mut self) -> &mut Choices;
 
-    /// The progress of the run, in words.
+    /// A description of how far the run has progressed.
     fn age(&self) -> String;
 
     /// The counters of events.
     fn into_totals(self) -> Self::Totals;
 }
 
-/// A run that broke a rule.
+/// A run that violated an invariant or panicked.
 #[derive(Debug)]
 pub struct Failed {
     /// The seed of the run.
     pub seed: u64,
-    /// The progress until the failure, in words.
+    /// A description of how far the run had progressed.
     pub age: String,
     /// The reason of the failure.
     pub what: What,
@@ -62,7 +62,7 @@ pub struct Failed {
 /// The reason why a run failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
-    /// The oracle has found a broken rule.
+    /// The oracle found a violated invariant.
     Violation(Violation),
     /// A member or the simulation panicked.
     Panic(String),
@@ -91,14 +91,14 @@ impl fmt::Display for Failed {
 pub enum Seeds {
     /// One seed.
     One(u64),
-    /// The seeds from the first on, so many of them.
+    /// This number of consecutive seeds, starting with the first.
     First(u64),
     /// New seeds until this time.
     Until(Instant),
 }
 
 impl Seeds {
-    /// The seeds that the environment asks for. `SEED=n` is one seed, to repeat a run.
+    /// The seeds that the environment selects. `SEED=n` is one seed, to reproduce a run.
     /// `REVD_SOAK_SECONDS=n` means new seeds for that time. Otherwise the first `count` seeds.
     ///
     /// # Panics
@@ -136,12 +136,12 @@ pub struct All<T> {
     pub work: Duration,
 }
 
-/// Runs one seed. A failed run is reduced to the choices that it needs to fail, and repeated to
+/// Runs one seed. A failed run is shrunk to the choices that it needs to fail, and repeated to
 /// record its last events.
 ///
 /// # Errors
 ///
-/// If the run breaks a rule.
+/// If the run violates an invariant.
 pub fn run<W: World>(seed: u64) -> Result<W::Totals, Box<Failed>> {
     let only = std::env::var("ONLY").ok().map(|text| {
         // A run may fail without any choice.
@@ -158,11 +158,11 @@ pub fn run<W: World>(seed: u64) -> Result<W::Totals, Box<Failed>> {
     })
 }
 
-/// One run, with or without a planted bug, and with or without a record of events.
+/// One run, with or without a planted bug, and with or without a trace.
 ///
 /// # Errors
 ///
-/// If the run breaks a rule.
+/// If the run violates an invariant.
 pub fn attempt<W: World>(
     seed: u64,
     bug: Option<W::Bug>,
@@ -202,16 +202,16 @@ fn attempt_with<W: World>(
     Err(Box::new(Failed { seed, age, what, choices, is_reduced, trace }))
 }
 
-/// Runs seeds of a simulated cluster on all processors.
+/// Runs seeds of a simulated cluster on all cores.
 ///
 /// # Panics
 ///
-/// If a run fails; the message is that of the first one.
+/// If a run fails, with the message of the first failure.
 pub fn run_all<W: World>(seeds: Seeds) -> All<W::Totals> {
     each(seeds, |seed| run::<W>(seed).unwrap_or_else(|failed| panic!("{failed}")))
 }
 
-/// Calls `run` for each seed on all processors, and adds up the results.
+/// Calls `run` for each seed on all cores, and sums the results.
 ///
 /// # Panics
 ///
@@ -275,8 +275,8 @@ mod tests {
         steps: "steps",
     }
 
-    /// Breaks a rule with seed 3, and panics with seed 4, when actor 1 has acted three times and
-    /// actor 2 once.
+    /// Violates an invariant with seed 3, and panics with seed 4, when actor 1 has acted three
+    /// times and actor 2 once.
     struct Toy {
         seed: u64,
         totals: Totals,

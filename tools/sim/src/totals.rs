@@ -1,11 +1,12 @@
-//! Counters of events, to show that a test has met enough of each kind.
+//! Event counters for randomized tests. A test uses them to assert that each kind of event occurred
+//! a minimum number of times.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::AddAssign;
 
-/// Declares `Totals`, a struct of counters with the words to print them. So no counter is forgotten
-/// in a sum or a printout.
+/// Declares `Totals`, a struct of labelled counters. The macro generates the sum and the output, so
+/// no counter is forgotten in either.
 #[macro_export]
 macro_rules! totals {
     ($($name:ident: $words:literal,)+) => {

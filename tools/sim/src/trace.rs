@@ -1,8 +1,8 @@
-//! The last events of a run.
+//! A bounded log of the most recent events of a simulation run, printed when it fails.
 
 use std::collections::VecDeque;
 
-/// The last lines about what happened. Records nothing unless lines are wanted.
+/// The most recent trace lines. Records nothing if its capacity is zero.
 #[derive(Clone, Debug, Default)]
 pub struct Trace {
     lines: VecDeque<String>,

@@ -1,13 +1,14 @@
-//! The result of a check in a simulation.
+//! The error type for a violated invariant in a simulation, and the `ensure!` macro that returns
+//! it.
 
-/// A broken rule, in words.
+/// A description of a violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation(pub String);
 
-/// The result of a check: a value, or a broken rule.
+/// The result of a check: a value, or a violation.
 pub type Checked<T = ()> = Result<T, Violation>;
 
-/// Returns a [`Violation`] with these words, unless the condition holds.
+/// Returns a [`Violation`] with this message, unless the condition holds.
 #[macro_export]
 macro_rules! ensure {
     ($holds:expr, $($words:tt)+) => {

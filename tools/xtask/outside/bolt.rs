@@ -1,4 +1,5 @@
-//! Writes a file that etcd can read, and reads it again.
+//! An example application that `cargo xtask package` builds against the packaged revd-bolt. It
+//! writes a bbolt file that etcd can read, and reads the file back.
 
 use std::error::Error;
 use std::fs::File;
@@ -8,9 +9,9 @@ use std::path::Path;
 use revd_bolt::{Database, Layout};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = std::env::args_os().nth(1).ok_or("which folder?")?;
-    std::fs::create_dir_all(&folder)?;
-    let path = Path::new(&folder).join("fruit.db");
+    let dir = std::env::args_os().nth(1).ok_or("usage: DIRECTORY")?;
+    std::fs::create_dir_all(&dir)?;
+    let path = Path::new(&dir).join("fruit.db");
     let fruit: Vec<_> = (0..10_000).map(|n| (format!("{n:05}"), format!("pear {n}"))).collect();
 
     // The first pass needs the lengths, the second one writes.

@@ -1,4 +1,5 @@
-//! A notebook that keeps every version of its pages until they are swept.
+//! An example application that `cargo xtask package` builds against the packaged revd-btree: a
+//! notebook that keeps every version of its pages until it removes the old versions.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -9,8 +10,8 @@ use revd_btree::{Key, Table, Tree};
 const READERS: Table = Table(1);
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = std::env::args_os().nth(1).ok_or("which folder?")?;
-    let mut tree = Tree::open_dir(&folder)?;
+    let dir = std::env::args_os().nth(1).ok_or("usage: DIRECTORY")?;
+    let mut tree = Tree::open_dir(&dir)?;
 
     // The key of a version is its revision, and its head is the name of the page.
     for revision in 1..=30_000 {
@@ -21,7 +22,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tree.put(READERS, Key::new(1, 0, 0), b"17")?;
     tree.publish();
 
-    // Another thread reads a state that never changes, while the tree goes on.
+    // Another thread reads an immutable snapshot while the writer continues.
     let reader = tree.reader();
     let old = reader.pin();
     let counted = std::thread::scope(|scope| {
@@ -47,7 +48,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tree.save(b"swept")?;
     drop((reader, tree));
 
-    let tree = Tree::open_dir(&folder)?;
+    let tree = Tree::open_dir(&dir)?;
     assert_eq!(
         (tree.note(), tree.get(READERS, Key::new(1, 0, 0))?),
         (&b"swept"[..], Some(b"17".into()))

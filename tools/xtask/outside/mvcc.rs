@@ -1,4 +1,5 @@
-//! A shop: stock that is sold once, prices of the past, baskets that end, and somebody who watches.
+//! An example application that `cargo xtask package` builds against the packaged revd-mvcc: a shop
+//! that uses transactions, historical reads, leases and a watcher.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -6,8 +7,8 @@ use std::time::{Duration, Instant};
 use revd_mvcc::{Compare, DeleteRange, Interval, LeaseId, Put, Range, Store, Txn, Watch};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = std::env::args_os().nth(1).ok_or("which folder?")?;
-    let mut store = Store::open_dir(&folder)?;
+    let dir = std::env::args_os().nth(1).ok_or("usage: DIRECTORY")?;
+    let mut store = Store::open_dir(&dir)?;
     let (view, watch) = (store.view(), store.hub().watch(Watch::new(Interval::prefix("sold/"))));
 
     // Another thread counts what is sold.
@@ -48,7 +49,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     drop(store); // the watcher ends
     assert_eq!(watcher.join().expect("no panic"), 1);
 
-    let store = Store::open_dir(&folder)?;
+    let store = Store::open_dir(&dir)?;
     println!("{:?}: {} key", store.note().escape_ascii().to_string(), store.view().key_count());
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! A to-do list in a log: threads write it, and the next start reads it again.
+//! An example application that `cargo xtask package` builds against the packaged revd-wal: a to-do
+//! list that several threads append to, and that is replayed on restart.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -23,8 +24,8 @@ fn tasks(wal: &Wal) -> Result<BTreeSet<String>, Box<dyn Error>> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = std::env::args_os().nth(1).ok_or("which folder?")?;
-    let wal = Wal::open_dir(&folder)?;
+    let dir = std::env::args_os().nth(1).ok_or("usage: DIRECTORY")?;
+    let wal = Wal::open_dir(&dir)?;
     std::thread::scope(|scope| {
         let add = |day| wal.push(&[format!("+wash {day}"), format!("+cook {day}")]);
         let threads: Vec<_> = (1..=5).map(|day| scope.spawn(move || add(day))).collect();
@@ -32,10 +33,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     })?;
     let last = wal.push(&["-wash 1", "-cook 1", "-wash 2"])? + 2;
     wal.truncate_suffix(last)?; // day 2 is not washed after all
-    while wal.upkeep()? {} // prepares room, so that the next entries are quick
+    while wal.upkeep()? {} // preallocates space, so that the next appends are fast
     drop(wal);
 
-    let wal = Wal::open_dir(&folder)?;
+    let wal = Wal::open_dir(&dir)?;
     let left = tasks(&wal)?;
     assert_eq!((left.len(), left.contains("wash 2")), (8, true));
     wal.push(&left.iter().map(|task| format!("+{task}")).collect::<Vec<_>>())?;

@@ -1,5 +1,5 @@
-//! Runs three members on the loopback address, for people to try out. Prints their addresses, and
-//! takes commands to kill and start them.
+//! `cargo xtask cluster`: runs a local three-member cluster for experiments. Prints the members'
+//! addresses, and reads commands to kill and start them from standard input.
 
 use std::error::Error;
 use std::fs::{self, File};
@@ -20,76 +20,76 @@ use crate::Outcome;
 const MEMBERS: [(&str, u16, u16); 3] =
     [("a", 2379, 2380), ("b", 22379, 22380), ("c", 32379, 32380)];
 
-/// How often to look for members that have ended, and for signals.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often to check for exited members and for signals.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-const WORDS: &str = "kill <name>, start <name>, list, or Ctrl-C to end all of them";
+const HELP: &str = "commands: kill <name>, start <name>, list; Ctrl-C stops all members";
 
 struct Member {
     name: &'static str,
     client: String,
     peer: String,
-    folder: PathBuf,
+    dir: PathBuf,
     /// None while the member is down.
     process: Option<Child>,
 }
 
-/// Builds the server and runs three members. Ends them when a signal comes.
+/// Builds the server and runs three members. Stops them on SIGINT or SIGTERM.
 pub(crate) fn run(root: &Path) -> Outcome {
-    let program = build(root)?;
-    let folder = program.parent().ok_or("the server lies in no folder")?.join("cluster");
+    let binary = build(root)?;
+    let dir = binary.parent().ok_or("the binary has no parent directory")?.join("cluster");
     let is_over = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&is_over))?;
     }
-    let mut members: Vec<Member> = MEMBERS.iter().map(|member| at(&folder, *member)).collect();
+    let mut members: Vec<Member> = MEMBERS.iter().map(|member| new_member(&dir, *member)).collect();
     for n in 0..members.len() {
-        start(&mut members, n, &program)?;
+        start(&mut members, n, &binary)?;
     }
     list(&members);
-    let words = words();
+    let input = stdin_lines();
     while !is_over.load(Relaxed) {
-        match words.recv_timeout(LOOK) {
-            Ok(line) => obey(&mut members, &line, &program)?,
+        match input.recv_timeout(POLL_INTERVAL) {
+            Ok(line) => run_command(&mut members, &line, &binary)?,
             Err(RecvTimeoutError::Timeout) => {}
-            // Nobody can type commands, so only a signal ends this.
-            Err(RecvTimeoutError::Disconnected) => std::thread::sleep(LOOK),
+            // Standard input is closed, so only a signal stops the cluster.
+            Err(RecvTimeoutError::Disconnected) => std::thread::sleep(POLL_INTERVAL),
         }
         for member in &mut members {
-            report_end(member)?;
+            report_exit(member)?;
         }
     }
-    members.iter_mut().try_for_each(end)?;
-    println!("all have ended; their data stays in {}", folder.display());
+    members.iter_mut().try_for_each(stop)?;
+    println!("all members have stopped; their data is in {}", dir.display());
     Ok(true)
 }
 
-/// Builds the server for release, and returns the path of the program.
+/// Builds the server in release mode, and returns the path of the binary.
 fn build(root: &Path) -> Result<PathBuf, Box<dyn Error>> {
     let mut cargo = Command::new("cargo");
     cargo.args(["build", "--release", "--package", "revd"]).current_dir(root);
     if !cargo.status()?.success() {
-        return Err("the server cannot be built".into());
+        return Err("cannot build the server; see above".into());
     }
     let metadata = cargo_metadata::MetadataCommand::new().current_dir(root).no_deps().exec()?;
     Ok(metadata.target_directory.join("release").join("revd").into_std_path_buf())
 }
 
-fn at(folder: &Path, (name, client, peer): (&'static str, u16, u16)) -> Member {
+fn new_member(dir: &Path, (name, client, peer): (&'static str, u16, u16)) -> Member {
     let url = |port| format!("http://127.0.0.1:{port}");
-    Member { name, client: url(client), peer: url(peer), folder: folder.join(name), process: None }
+    Member { name, client: url(client), peer: url(peer), dir: dir.join(name), process: None }
 }
 
-/// Starts a member that is down. Its log file is beside its data.
-fn start(members: &mut [Member], n: usize, program: &Path) -> Result<(), Box<dyn Error>> {
+/// Starts a member that is down. Its log file is next to its data directory.
+fn start(members: &mut [Member], n: usize, binary: &Path) -> Result<(), Box<dyn Error>> {
     let all: Vec<String> = members.iter().map(|m| format!("{}={}", m.name, m.peer)).collect();
     let member = &mut members[n];
-    fs::create_dir_all(&member.folder)?;
-    let log = File::options().create(true).append(true).open(member.folder.join("log"))?;
-    let process = Command::new(program)
+    fs::create_dir_all(&member.dir)?;
+    let log = File::options().create(true).append(true).open(member.dir.join("log"))?;
+    let process = Command::new(binary)
         .args(["--name", member.name, "--initial-cluster", &all.join(",")])
         .arg("--data-dir")
-        .arg(member.folder.join("data"))
+        .arg(member.dir.join("data"))
         .args(["--listen-client-urls", &member.client, "--advertise-client-urls", &member.client])
         .args(["--listen-peer-urls", &member.peer])
         .args(["--initial-advertise-peer-urls", &member.peer])
@@ -102,18 +102,18 @@ fn start(members: &mut [Member], n: usize, program: &Path) -> Result<(), Box<dyn
 }
 
 fn list(members: &[Member]) {
-    println!("member  process  clients                  members                  log");
-    for Member { name, client, peer, folder, process } in members {
+    println!("member  pid      client URL               peer URL                 log");
+    for Member { name, client, peer, dir, process } in members {
         let id = process.as_ref().map_or("down".to_owned(), |process| process.id().to_string());
-        let log = folder.join("log");
+        let log = dir.join("log");
         println!("{name:6}  {id:7}  {client:23}  {peer:23}  {}", log.display());
     }
     let endpoints: Vec<&str> = members.iter().map(|member| member.client.as_str()).collect();
-    println!("\nexport ETCDCTL_API=3 ETCDCTL_ENDPOINTS={}\n{WORDS}", endpoints.join(","));
+    println!("\nexport ETCDCTL_API=3 ETCDCTL_ENDPOINTS={}\n{HELP}", endpoints.join(","));
 }
 
 /// The lines that the user types.
-fn words() -> Receiver<String> {
+fn stdin_lines() -> Receiver<String> {
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
@@ -125,7 +125,7 @@ fn words() -> Receiver<String> {
     receiver
 }
 
-fn obey(members: &mut [Member], line: &str, program: &Path) -> Result<(), Box<dyn Error>> {
+fn run_command(members: &mut [Member], line: &str, binary: &Path) -> Result<(), Box<dyn Error>> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let find = |name: &str| members.iter().position(|member| member.name == name);
     match words[..] {
@@ -133,22 +133,22 @@ fn obey(members: &mut [Member], line: &str, program: &Path) -> Result<(), Box<dy
         ["list"] => list(members),
         ["kill", name] => match find(name).map(|n| &mut members[n]) {
             Some(Member { process: Some(process), .. }) => process.kill()?,
-            _ => println!("no member {name} is up"),
+            _ => println!("{name} is not a running member"),
         },
         ["start", name] => match find(name).filter(|n| members[*n].process.is_none()) {
             Some(n) => {
-                start(members, n, program)?;
+                start(members, n, binary)?;
                 println!("{name} is up again");
             }
-            None => println!("no member {name} is down"),
+            None => println!("{name} is not a stopped member"),
         },
-        _ => println!("{WORDS}"),
+        _ => println!("{HELP}"),
     }
     Ok(())
 }
 
-/// Reports a member that has ended by itself.
-fn report_end(member: &mut Member) -> Result<(), Box<dyn Error>> {
+/// Reports a member that has exited.
+fn report_exit(member: &mut Member) -> Result<(), Box<dyn Error>> {
     let Some(process) = &mut member.process else { return Ok(()) };
     if let Some(status) = process.try_wait()? {
         member.process = None;
@@ -157,8 +157,8 @@ fn report_end(member: &mut Member) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Stops a member as an operator would, and waits for its end.
-fn end(member: &mut Member) -> Result<(), Box<dyn Error>> {
+/// Stops a member with SIGTERM, and waits for it to exit.
+fn stop(member: &mut Member) -> Result<(), Box<dyn Error>> {
     if let Some(mut process) = member.process.take() {
         // If Ctrl-C was pressed, the terminal has sent the signal already, and the member may be
         // gone.

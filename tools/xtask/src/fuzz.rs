@@ -1,4 +1,5 @@
-//! Builds the targets of `tools/fuzz` with coverage instrumentation, and runs them under libFuzzer.
+//! `cargo xtask fuzz`: builds the targets of `tools/fuzz` with coverage instrumentation, and runs
+//! them under libFuzzer.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

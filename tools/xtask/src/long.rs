@@ -1,4 +1,5 @@
-//! The long tier: checks that take too long for every change, in parts that run by name.
+//! `cargo xtask long`: the long test tier. It has the checks that take too long to run for every
+//! change, in parts that can be selected by name.
 
 use std::path::Path;
 use std::process::Command;
@@ -14,18 +15,23 @@ struct Part {
     cargo: &'static str,
 }
 
-const PARTS: [Part; 8] = [
+const PARTS: [Part; 9] = [
     Part {
         name: "simulations",
-        what: "all seeds and faults of which the standard tier runs a sample",
+        what: "every seed and fault; the standard tier runs only a sample",
         cargo: "test --workspace --no-fail-fast --lib --test simulation --test scenarios \
                 --test files",
     },
     Part {
         name: "system",
-        what: "all rounds of the system tests, with the tests of the standard tier",
+        what: "the system tests of the standard tier, with all their rounds",
         cargo: "test --workspace --test system -- --skip migration::differential:: \
                 --skip migration::backups::",
+    },
+    Part {
+        name: "revctl",
+        what: "all comparisons with etcdctl, `check`, `du` on a long history, etcd 3.5 and 3.6",
+        cargo: "test --workspace --test revctl -- --include-ignored",
     },
     Part {
         name: "migration",
@@ -97,7 +103,7 @@ fn select(names: &[&str]) -> Result<Vec<&'static Part>, String> {
     names.iter().map(find).collect()
 }
 
-/// The parts, one in each line.
+/// The parts, one per line.
 pub(crate) fn list() -> String {
     PARTS.map(|part| format!("  {:<17} {}", part.name, part.what)).join("\n")
 }
@@ -114,7 +120,8 @@ mod tests {
 
     #[test]
     fn the_manual_describes_every_part() {
-        let manual = std::fs::read_to_string(crate::root().join("docs/tests.md")).unwrap();
+        let manual =
+            std::fs::read_to_string(crate::root().join("docs/internals/testing.md")).unwrap();
         for part in select(&[]).unwrap() {
             assert!(manual.contains(&format!("| `{}` |", part.name)), "{}", part.name);
         }

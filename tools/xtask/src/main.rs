@@ -1,9 +1,9 @@
-//! The longer commands for contributors, one of which checks the house rules: `cargo xtask
-//! <command>`.
+//! Development tasks for contributors, run as `cargo xtask <command>`.
 
 mod api;
 mod check;
 mod cluster;
+mod failures;
 mod fuzz;
 mod long;
 mod package;
@@ -21,19 +21,19 @@ use std::{env, fs};
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
-  cluster           three members on loopback, until Ctrl-C
-  check             everything that must pass before a change is merged
-  long [<part>...]  the long tier of the tests, or these parts of it
-  tidy              the house rules that no other tool knows
-  package           packs all crates, and uses them from their packages outside of the checkout
-  api [<commit>]    compares the public API of all crates with the last release, or with <commit>
-  last-release      builds the last release, for the tests of mixed-version clusters
-  soak --hours <n>  all simulations with new seeds on all cores (or --minutes <n>)
-  fuzz [<target>]   one fuzz target, or all, for 10 minutes each (or --minutes <n>)
-  rules             which test holds which rule of etcd's behaviour, and the gaps
-  descriptor <out>  writes the descriptor set of the client interface to the file <out>";
+  cluster           run a local three-member cluster until Ctrl-C
+  check             run every check that must pass before a change is merged
+  long [<part>...]  run the long test tier, or only these parts of it
+  tidy              check the project conventions that rustfmt and clippy do not cover
+  package           package all crates, and build and run samples against the packages
+  api [<commit>]    compare the public API of all crates with the last release, or with <commit>
+  last-release      build the last release, for the mixed-version cluster tests
+  soak --hours <n>  run all simulations with new seeds on all cores (or --minutes <n>)
+  fuzz [<target>]   run one fuzz target, or all, for 10 minutes each (or --minutes <n>)
+  rules             list which tests cover which rules of etcd's behaviour, and the gaps
+  descriptor <out>  write the protobuf descriptor set of the client API to <out>";
 
-/// `Ok(false)` means that the command did its work and found a problem.
+/// `Ok(false)` means that the command ran and found a problem.
 type Outcome = Result<bool, Box<dyn Error>>;
 
 fn main() -> ExitCode {
@@ -91,10 +91,10 @@ fn duration(unit: &str, count: &str) -> Result<Duration, Box<dyn Error>> {
     }
 }
 
-/// The root folder of the workspace.
+/// The root directory of the workspace.
 fn root() -> &'static Path {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    folder.ancestors().nth(2).expect("xtask lies in tools/ of the workspace")
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    dir.ancestors().nth(2).expect("xtask is in tools/ of the workspace")
 }
 
 fn write_descriptor(out: &str) -> Outcome {

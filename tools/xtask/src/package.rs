@@ -1,8 +1,8 @@
-//! Packs all crates that can be published, and uses them as others would: from their packages,
-//! outside of the checkout, with the newest versions of all other crates.
+//! `cargo xtask package`: packages all publishable crates, and uses them as a dependent would: from
+//! their packages, outside the checkout, with the newest versions of all dependencies.
 //!
-//! cargo can build packages by itself when it makes them, but then it compiles each crate once more
-//! for every crate that needs it, and no program shows that the result is of use.
+//! `cargo package` can verify packages itself, but it compiles each crate again for every crate
+//! that depends on it, and runs no code against the result.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,8 @@ use cargo_metadata::{MetadataCommand, Package};
 
 use crate::Outcome;
 
-/// What is compiled: everything together, and then alone what others install or use alone and no
-/// program below does, so that it does not rely on features that another crate asks for.
+/// What is compiled: the whole workspace, and then separately each crate that is used on its own
+/// and has no sample below. This catches a crate that relies on features that another one enables.
 const CHECKED: [&[&str]; 4] = [
     &["--workspace"],
     &["--package", "revd"],
@@ -22,8 +22,8 @@ const CHECKED: [&[&str]; 4] = [
     &["--package", "revd-http2"],
 ];
 
-/// A program for each of these crates. It does the whole job of the crate, with that crate alone
-/// and what the documentation says.
+/// A sample application for each of these crates. It covers the crate's main use, with only that
+/// crate and its documented API.
 const PROGRAMS: [(&str, &str); 5] = [
     ("wal", "tools/xtask/outside/wal.rs"),
     ("btree", "tools/xtask/outside/btree.rs"),
@@ -32,7 +32,7 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("raft", "raft/examples/restart.rs"),
 ];
 
-/// A longer program would show that the crate asks too much of its users.
+/// A longer sample would indicate that the crate is too hard to use.
 const PROGRAM_LINES_MAX: usize = 60;
 
 pub(crate) fn run(root: &Path) -> Outcome {
@@ -69,18 +69,18 @@ pub(crate) fn run(root: &Path) -> Outcome {
         }
     }
     fs::remove_dir_all(&outside)?;
-    println!("package: {} packages, {} programs with them", packages.len(), PROGRAMS.len());
+    println!("package: {} packages and {} samples passed", packages.len(), PROGRAMS.len());
     Ok(true)
 }
 
-/// A folder of this checkout's own. Its name stays the same, so that cargo knows what it has
-/// compiled there before.
+/// A temporary directory specific to this checkout. Its name is stable, so that cargo can reuse
+/// what it compiled there before.
 fn outside(root: &Path) -> PathBuf {
     let names: Vec<_> = root.iter().skip(1).map(OsStr::to_string_lossy).collect();
     env::temp_dir().join(format!("revd-packages-{}", names.join("-")))
 }
 
-/// Unpacks the packages, and puts the programs beside them.
+/// Unpacks the packages, and puts the samples next to them.
 fn lay_out(root: &Path, outside: &Path, packages: &[&Package], packed: &Path) -> Outcome {
     if outside.exists() {
         fs::remove_dir_all(outside)?;
@@ -88,7 +88,7 @@ fn lay_out(root: &Path, outside: &Path, packages: &[&Package], packed: &Path) ->
     fs::create_dir_all(outside)?;
     let own = fs::read_to_string(root.join("Cargo.toml"))?;
     let profiles = own.find("[profile").ok_or("Cargo.toml has no profiles")?;
-    // With the same profiles, cargo takes the other crates that it has compiled for the tests.
+    // With the same profiles, cargo reuses the dependencies that it has compiled for the tests.
     let mut manifest = format!(
         "[workspace]\nresolver = \"3\"\nmembers = [\"*-*.*.*\", \"programs/*\"]\n\n{}\n\
          [patch.crates-io]\n",
@@ -97,12 +97,12 @@ fn lay_out(root: &Path, outside: &Path, packages: &[&Package], packed: &Path) ->
     for package in packages {
         let name = format!("{}-{}", package.name, package.version);
         let archive = packed.join(format!("{name}.crate"));
-        // The files of a package all have the same old time, by which cargo would take them for
-        // what it compiled last. With `m` they get today's.
+        // All files in a package have the same old modification time, so cargo would consider them
+        // unchanged. With `m` they get the current time.
         if !succeeds(Command::new("tar").arg("xzmf").arg(archive).arg("-C").arg(outside))? {
             return Err(format!("cannot unpack {name}").into());
         }
-        // No registry has the packages, so the others find them here.
+        // The packages are in no registry, so patch them in for their dependents.
         let is_needed =
             |other: &&Package| other.dependencies.iter().any(|d| d.name == *package.name);
         if packages.iter().any(is_needed) {
@@ -114,22 +114,22 @@ fn lay_out(root: &Path, outside: &Path, packages: &[&Package], packed: &Path) ->
         if text.lines().count() > PROGRAM_LINES_MAX {
             return Err(format!("{source} has more than {PROGRAM_LINES_MAX} lines").into());
         }
-        let folder = outside.join("programs").join(program);
-        fs::create_dir_all(folder.join("src"))?;
-        fs::write(folder.join("src/main.rs"), text)?;
+        let dir = outside.join("programs").join(program);
+        fs::create_dir_all(dir.join("src"))?;
+        fs::write(dir.join("src/main.rs"), text)?;
         let own = format!(
             "[package]\nname = \"{program}\"\nedition = \"2024\"\n\n[dependencies]\n\
              revd-{program} = \"*\"\n"
         );
-        fs::write(folder.join("Cargo.toml"), own)?;
+        fs::write(dir.join("Cargo.toml"), own)?;
     }
     fs::write(outside.join("Cargo.toml"), manifest)?;
     Ok(true)
 }
 
-fn cargo(folder: &Path, command: &str) -> Command {
+fn cargo(dir: &Path, command: &str) -> Command {
     let mut cargo = Command::new("cargo");
-    cargo.arg(command).current_dir(folder);
+    cargo.arg(command).current_dir(dir);
     cargo
 }
 

@@ -1,4 +1,5 @@
-//! Exports and builds earlier releases so that they share the working tree's compiled dependencies.
+//! Exports the source of an earlier release from Git and builds it. The build reuses the
+//! dependencies that were already compiled for the working tree.
 
 use std::error::Error;
 use std::fs;
@@ -9,8 +10,8 @@ use cargo_metadata::MetadataCommand;
 
 use crate::Outcome;
 
-/// The baseline of the API comparison and of mixed-version clusters. docs/releases.md says when it
-/// moves.
+/// The baseline of the API comparison and of mixed-version clusters. docs/operations/upgrading.md
+/// says when to update it.
 pub(crate) const LAST: &str = "fd2efc35702ec85e2ed9f7b42906b8c96540dac5";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -23,11 +24,11 @@ pub(crate) fn build_last(root: &Path) -> Outcome {
     let directory = target.join("last-release");
     let sources = directory.join("source");
     export(root, &commit, &sources)?;
-    // A test is built, too, because it turns on the features that today's tests use.
+    // Also build a test, because that enables the features that the current tests use.
     let arguments = ["build", "--quiet", "--workspace", "--bin", "revd", "--test", "values"];
     let variables = [("CARGO_INCREMENTAL", Path::new("0")), ("CARGO_TARGET_DIR", target)];
     output(Command::new("cargo").args(arguments).envs(variables).current_dir(sources))?;
-    // If it stayed there, the old binary would be taken for today's.
+    // If it stayed there, the old binary would be mistaken for the current one.
     fs::rename(target.join("debug/revd"), directory.join("revd"))?;
     Ok(true)
 }

@@ -1,14 +1,14 @@
-//! Shows which tests check which rules of etcd's behaviour.
+//! `cargo xtask rules`: shows which tests cover which of the numbered rules of etcd's behaviour.
 //!
-//! The rules are specified elsewhere; `rules.txt` has their numbers, and a few words for each. The
-//! name of a test says which rules it checks: `rule_2_9_more_is_set` checks rule 2.9,
-//! `rule_2_9_and_2_10_limits` and `rule_2_9_2_10_limits` check two. A script, whose answers are
-//! compared with etcd's, says so in a comment: `# rule 6.15 6.16`. A rule may wait for a part of
-//! the program that is not built yet. Then it counts as not tested, even if a test checks a part of
-//! it.
+//! `rules.txt` lists the rule numbers, with a short summary for some. A test's name says which
+//! rules it covers: `rule_2_9_more_is_set` covers 2.9, and both `rule_2_9_and_2_10_limits` and
+//! `rule_2_9_2_10_limits` cover two. An etcdctl script, whose output is compared with etcd's, lists
+//! the rules that it covers in a comment: `# rule 6.15 6.16`. A rule may be marked as waiting for
+//! an unimplemented feature. Then it counts as untested, even if a test covers part of it.
 //!
-//! The groups about the key space must be complete: each of their rules has a test, waits, or does
-//! not apply, for a reason in the list. Any other rule is a failure.
+//! The rules are numbered by group. Groups 1 to 7, which describe the key-value store, must be
+//! complete: each of their rules has a test, is waiting, or is listed with the reason why it does
+//! not apply. Otherwise the command fails.
 
 use std::collections::BTreeMap;
 use std::num::ParseIntError;
@@ -20,7 +20,7 @@ use crate::tidy::workspace::Workspace;
 
 const LIST: &str = include_str!("../rules.txt");
 
-/// The folder with the scripts that are also run against etcd.
+/// The directory of the scripts that are also run against etcd.
 const SCRIPTS: &str = "node/tests/system/etcdctl/scripts";
 
 /// The groups from the first to this one are about the key space, and must be complete.
@@ -88,7 +88,7 @@ fn print(list: &List, tests: &BTreeMap<Rule, Vec<String>>) -> bool {
         let all = *count as usize - free.len();
         println!("{group} {subject}: {tested} of {all} rules are tested");
         if *group <= COMPLETE_GROUPS && !open.is_empty() {
-            println!("  not tested, which is a failure: {}", open.join(" "));
+            println!("  FAILED, not tested: {}", open.join(" "));
             is_complete = false;
         }
         for (what, rules) in waiting {
@@ -157,7 +157,7 @@ impl List {
             let name = format!("{}.{}", rule.0, rule.1);
             let has_test = tests.contains_key(&rule);
             if let Some(what) = self.waiting.get(&rule) {
-                let name = if has_test { format!("{name} (in part tested)") } else { name };
+                let name = if has_test { format!("{name} (partly tested)") } else { name };
                 split.waiting.entry(what.clone()).or_default().push(name);
             } else if let Some(why) = self.free.get(&rule) {
                 split.free.push((name, why.clone()));
@@ -275,7 +275,7 @@ mod tests {
     fn rules_that_wait_count_as_neither_tested_nor_missing() {
         let list = List::parse("1 3 history\nwaits 1.1 two words\nwaits 1.3 two words\n").unwrap();
         let tests = BTreeMap::from([((1, 1), vec!["a part".to_owned()])]);
-        let rules = ["1.1 (in part tested)", "1.3"].map(str::to_owned).to_vec();
+        let rules = ["1.1 (partly tested)", "1.3"].map(str::to_owned).to_vec();
         let waiting = BTreeMap::from([("two words".to_owned(), rules)]);
         let open = vec!["1.2".to_owned()];
         let expected = Split { open, waiting, ..Split::default() };

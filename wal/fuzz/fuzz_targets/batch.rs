@@ -1,4 +1,4 @@
-//! See `targets::batch`.
+//! The libFuzzer entry point for the fuzz target `batch` in `tests/simulation/hostile/targets.rs`.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! See `targets::forged_log`.
+//! The libFuzzer entry point for the fuzz target `forged_log` in
+//! `tests/simulation/hostile/targets.rs`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! See `targets::frames`.
+//! The libFuzzer entry point for the fuzz target `frames` in `tests/simulation/hostile/targets.rs`.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! See `targets::names`.
+//! The libFuzzer entry point for the fuzz target `names` in `tests/simulation/hostile/targets.rs`.
 
 #![no_main]
 

@@ -1,4 +1,5 @@
-//! See `targets::raw_log`.
+//! The libFuzzer entry point for the fuzz target `raw_log` in
+//! `tests/simulation/hostile/targets.rs`.
 
 #![no_main]
 

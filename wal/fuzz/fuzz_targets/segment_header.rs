@@ -1,4 +1,5 @@
-//! See `targets::segment_header`.
+//! The libFuzzer entry point for the fuzz target `segment_header` in
+//! `tests/simulation/hostile/targets.rs`.
 
 #![no_main]
 

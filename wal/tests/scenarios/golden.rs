@@ -1,6 +1,6 @@
-//! Keeps the format from changing by accident. A known log must be written as the golden files, and
-//! the golden files must be read as that log. After an intended change, `UPDATE_GOLDEN=1` writes
-//! the files again.
+//! Golden-file tests that keep the format from changing by accident. Writing a known log must
+//! produce the golden files, and reading them must produce that log. After an intended change,
+//! `UPDATE_GOLDEN=1` regenerates the files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -102,7 +102,7 @@ fn an_unknown_version_is_a_clear_error() {
         let opened = Wal::open(Arc::new(disk.clone()), Path::new(DIR), options());
         let error = opened.expect_err("a log of version 7");
         assert!(matches!(&error, OpenError::Version { found: 7, .. }), "{error:?}");
-        let text = format!("/data/wal/{name} has the format 7, and only 1 is known");
+        let text = format!("/data/wal/{name} has format version 7; only version 1 is supported");
         assert_eq!(error.to_string(), text);
         // Opening may create the directory and sync it, but must not change the log.
         assert!(disk.operations() <= before + 2);
@@ -122,7 +122,7 @@ fn another_magic_is_a_clear_error() {
     let error = Wal::open(Arc::new(disk), Path::new(DIR), options()).unwrap_err();
     let text = error.to_string();
     assert!(
-        text.contains("0000000000000002.wal is damaged at offset 0: mark of a segment"),
+        text.contains("0000000000000002.wal is damaged at offset 0: segment magic number"),
         "{text}"
     );
 }

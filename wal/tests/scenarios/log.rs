@@ -1,4 +1,4 @@
-//! The calls of a log without faults, and with a few errors of the disk.
+//! Tests of the WAL's public methods, without faults and with a few injected disk errors.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -160,7 +160,7 @@ fn empty_and_huge_entries_are_read_back() {
 }
 
 #[test]
-fn appends_out_of_order_are_refused() {
+fn appends_out_of_order_are_rejected() {
     let (wal, _) = open(&Sim::new(1));
     append(&wal, 1..=3);
     for found in [0, 3, 5] {
@@ -391,17 +391,17 @@ fn upkeep_fills_ahead_until_nothing_is_due() {
 }
 
 #[test]
-fn upkeep_beside_appends_never_overwrites_them() {
+fn upkeep_during_appends_never_overwrites_them() {
     // On a real disk the threads really run at the same time.
-    append_beside_upkeep(Real::new());
+    append_during_upkeep(Real::new());
 }
 
 #[test]
-fn upkeep_beside_appends_never_overwrites_them_the_plain_way() {
-    append_beside_upkeep(Real::plain());
+fn upkeep_during_appends_never_overwrites_them_without_linux_calls() {
+    append_during_upkeep(Real::plain());
 }
 
-fn append_beside_upkeep(disk: Real) {
+fn append_during_upkeep(disk: Real) {
     let guard = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut options = options();
     options.segment_bytes = 1 << 20;
@@ -486,7 +486,7 @@ fn a_sealed_segment_is_indexed_when_it_is_first_read() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_recovers() {
+fn a_full_disk_rejects_and_recovers() {
     let disk = Sim::new(1);
     let (wal, _) = open(&disk);
     disk.set_capacity(disk.allocated() + 10_000);
@@ -564,7 +564,7 @@ fn a_failed_disposal_is_repeated() {
 }
 
 #[test]
-fn a_log_of_another_store_is_refused() {
+fn a_log_of_another_store_is_rejected() {
     let disk = Sim::new(1);
     drop(open(&disk));
     let mut other = options();

@@ -1,4 +1,4 @@
-//! Group commit: several threads append at the same time.
+//! Tests of group commit, in which several threads append concurrently.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -53,8 +53,8 @@ fn push_all(wal: &Wal, rounds: u8) -> Vec<(u8, Told)> {
     })
 }
 
-/// Checks that every acknowledged entry has the index that its thread was told, and that the rounds
-/// of a thread are in order. Returns the number of these entries.
+/// Checks that every acknowledged entry has the index that `push` returned, and that the rounds of
+/// a thread are in order. Returns the number of these entries.
 fn assert_acknowledged(wal: &Wal, told: &[(u8, Told)]) -> u64 {
     let mut acknowledged = 0;
     for (number, told) in told {
@@ -147,7 +147,7 @@ fn a_failed_write_fails_its_group_and_all_later_pushes() {
 }
 
 #[test]
-fn a_full_disk_refuses_pushes_until_there_is_space() {
+fn a_full_disk_rejects_pushes_until_there_is_space() {
     let disk = Sim::new(3);
     let wal = open(&disk);
     disk.set_capacity(disk.allocated() + 8192);

@@ -1,5 +1,5 @@
-//! Failing operations of the disk cause an error and no panic. Afterwards the log returns no wrong
-//! entry, and after it is opened again it has everything that was acknowledged.
+//! Fault injection tests: a failed disk operation causes an error, never a panic. Afterwards the
+//! log returns no wrong entry, and once reopened it has everything that was acknowledged.
 
 use revd_disk::{Effect, Fault, Kind, Operation, Sim};
 use revd_wal::{Error, Wal};
@@ -73,8 +73,8 @@ fn opens_and_stays(disk: &Sim, seed: u64, states: &[Model], context: &str) {
     }
 }
 
-/// Checks the log that was open during the error. It must still have the right entries, and refuse
-/// changes if a change of the log has failed.
+/// Checks the log that was open during the error. It must still have the right entries, and reject
+/// changes if an earlier change has failed.
 fn handle_is_sound(ended: &Ended, context: &str) {
     let Some(wal) = &ended.wal else {
         return;

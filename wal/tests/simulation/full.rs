@@ -1,5 +1,5 @@
-//! On a full disk a log loses nothing that was acknowledged, and continues when there is space
-//! again.
+//! Tests that a WAL on a full disk loses nothing that was acknowledged, and resumes when there is
+//! space again.
 
 use revd_disk::{Effect, Fault, Operation, Sim};
 use revd_wal::{Error, OpenError, Options, Wal};
@@ -90,7 +90,7 @@ fn run_in(capacity: u64, seed: u64, met: &mut Met) {
         if matches!(step, Step::Reopen) {
             drop(wal.take());
             wal = try_open(&disk, seed, &context);
-            assert!(wal.is_some(), "{context}: a log needs room to be opened");
+            assert!(wal.is_some(), "{context}: a log needs space to be opened");
             continue;
         }
         let before = log.bounds();
@@ -103,10 +103,10 @@ fn run_in(capacity: u64, seed: u64, met: &mut Met) {
             continue;
         }
         met.refused += 1;
-        assert!(!matches!(step, Step::Release(_)), "{context}: a release needs room");
+        assert!(!matches!(step, Step::Release(_)), "{context}: a release needs space");
         assert_eq!(log.bounds(), before, "{context}");
         if matches!(step, Step::Truncate(_)) {
-            assert!(marked, "{context}: a truncation needs room");
+            assert!(marked, "{context}: a truncation needs space");
             met.truncations_refused += 1;
         }
     }
@@ -120,7 +120,7 @@ fn run_in(capacity: u64, seed: u64, met: &mut Met) {
     goes_on(&disk, wal, seed, model, &context);
 }
 
-/// Removes suffixes on a full disk until the log refuses. Returns how many it removed.
+/// Removes suffixes on a full disk until that fails. Returns how many it removed.
 fn truncations_when_full(options: &Options) -> u64 {
     let disk = Sim::new(1);
     let (wal, _) = open(disk.clone(), options).unwrap();
@@ -161,7 +161,7 @@ fn a_suffix_can_be_removed_on_a_full_disk() {
 }
 
 #[test]
-fn a_call_refused_by_a_full_disk_has_no_effect_after_a_crash() {
+fn a_call_rejected_by_a_full_disk_has_no_effect_after_a_crash() {
     for seed in 0..2 {
         let disk = new_disk(seed);
         let (wal, _) = open(disk.clone(), &options(seed)).unwrap();
@@ -169,7 +169,7 @@ fn a_call_refused_by_a_full_disk_has_no_effect_after_a_crash() {
         let refuse = |effect| disk.inject(Fault::new(Operation::Write, effect).on(".wal"));
         refuse(Effect::Full);
         assert!(wal.append(4, &["four"]).unwrap_err().is_full());
-        // The log now writes a block of zeros behind each batch. The batch fits on the disk, the
+        // The log now writes a block of zeros after each batch. The batch fits on the disk, the
         // zeros do not.
         refuse(Effect::Short(BLOCK));
         assert!(wal.truncate_suffix(2).unwrap_err().is_full());
@@ -229,7 +229,7 @@ fn run_with(operation: Operation, skip: u64, seed: u64, met: &mut Met) -> bool {
         } else if !try_step(&wal, step, &mut model, &context) {
             full += 1;
             let again = try_step(&wal, step, &mut model, &context);
-            assert!(again, "{context}: refused again");
+            assert!(again, "{context}: rejected again");
         }
     }
     met.runs += 1;

@@ -1,4 +1,5 @@
-//! Simulations with many seeds or faults. The standard tier runs a sample of the large ones.
+//! WAL simulation tests that use many seeds or injected faults. An ordinary `cargo test` runs only
+//! a fraction of the cases of the large tests.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

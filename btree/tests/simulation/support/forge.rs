@@ -1,8 +1,9 @@
-//! Makes files with valid checksums and invalid contents. No medium does this, but a bug or an
-//! attacker may. Opening and using such a file must end in errors or answers.
+//! Forges files with valid checksums and invalid contents, as a bug or an attacker might. Opening
+//! and using such a file may succeed or return errors, but must never panic or hang.
 //!
-//! The fuzz targets and the tests share this module. It recognises nodes by their first bytes, and
-//! finds checksums by trial.
+//! The fuzz targets and the tests share this module. It recognises nodes by their first bytes. To
+//! find where the checksum of some bytes is stored, it computes that checksum and searches the file
+//! for the result.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -256,7 +257,7 @@ pub fn exercise(bytes: &[u8]) -> bool {
     true
 }
 
-/// Reads in all ways. Errors are allowed.
+/// Reads through every read method. Errors are allowed.
 fn read(reader: &Reader) {
     let pin = reader.pin();
     let mut keys = vec![Key::MIN, Key::new(3, 0, 0), Key::new(1 << 33, 2, 1), Key::MAX];

@@ -1,5 +1,5 @@
-//! The parts of the file's layout that tests use (see FORMAT.md): the fixed places, and a search
-//! for checksums and the bytes that they cover.
+//! Test helpers that know the file layout (see FORMAT.md). They provide the fixed offsets, and find
+//! each checksum in a file together with the byte range that it covers.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A model of the tree, and workloads that change the tree and the model.
+//! Shared test code: an in-memory reference model of the B+tree file, and workloads that apply the
+//! same changes to the file and to the model.
 
 #![allow(missing_docs, unreachable_pub, reason = "the modules of a test are nobody else's")]
 
@@ -61,7 +62,7 @@ pub struct Model {
 }
 
 impl Model {
-    /// Compares a pinned state with the model, with all ways of reading.
+    /// Compares a pinned state with the model, through every read method.
     pub fn check(&self, pin: &Pin<'_>, rng: &mut Rng) {
         let from = Key::new(rng.below(self.last_main() + 2), rng.below(3), 0);
         let mut cursor = pin.history(from);
@@ -94,7 +95,7 @@ impl Model {
         }
     }
 
-    /// Reads everything until the first error. Panics if an answer differs from the model.
+    /// Reads everything until the first error. Panics if a result differs from the model.
     pub fn read_all(&self, reader: &Reader) -> Result<(), Error> {
         let pin = reader.pin();
         let mut wanted = self.records.iter();
@@ -264,7 +265,7 @@ impl Run {
             return Ok(());
         }
         let len = self.rng.below(60) as usize;
-        // Each note is unique, so that it tells which checkpoint was found.
+        // Each note is unique, so that it identifies the checkpoint that was found.
         self.live.note = [&self.rng.next().to_le_bytes(), &*self.rng.bytes(len)].concat();
         // A checkpoint that has found the disk full is written before the next one.
         let unwritten = self.in_flight.clone();

@@ -1,5 +1,6 @@
-//! A disk that keeps a copy of itself before each change is complete. A test can let the power fail
-//! in such a copy in many ways.
+//! A wrapper around the simulated disk that saves a copy of the disk's state at each modifying
+//! operation. A test can then use each copy to try many outcomes of a power loss during that
+//! operation.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Deadlines, failover, the causes of errors, and the endpoint list.
+//! Tests of deadlines, failover, error classification and the endpoint list.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use crate::failure::NO_LEADER;
-use crate::testbed::{Cluster, Connector, SOON, certificates};
+use crate::testbed::{Cluster, Connector, TEST_TIMEOUT, certificates};
 use crate::{EndpointFailure, FailureKind as Kind};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A connector whose connections hang: those to `a` before, and the others after they are accepted.
+/// A connector that hangs: while dialling for endpoint `a`, and after connecting for the others.
 async fn hang(url: String) -> io::Result<DuplexStream> {
     if url.ends_with("//a") {
         pending::<()>().await;
@@ -63,7 +63,8 @@ async fn a_login_without_a_response_times_out() {
     let dial = scripted::connector(|_, _| Reply::Silence);
     let mut options = Options::new(["http://a"]);
     options.user = Some(("ada".to_owned(), "secret".to_owned()));
-    let error = timeout(SOON, Connection::open_with(options, dial)).await.unwrap().unwrap_err();
+    let error =
+        timeout(TEST_TIMEOUT, Connection::open_with(options, dial)).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), Some(Kind::Timeout), "{error}");
 }
 
@@ -72,7 +73,7 @@ fn only_b_responds(url: &str, _: &str) -> Reply {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_leaves_a_frozen_server_within_the_connect_timeout() {
+async fn a_read_fails_over_from_a_frozen_server_within_the_connect_timeout() {
     let (client, _) = two_servers(only_b_responds).await;
     let start = Instant::now();
     client.get("key").await.unwrap();
@@ -106,7 +107,7 @@ async fn a_slow_call_stays_at_a_healthy_server() {
 async fn a_write_is_retried_with_backoff_until_a_leader_is_elected() {
     let start = Instant::now();
     let (client, calls) = two_servers(move |_, _| match start.elapsed().as_secs() < 12 {
-        true => Reply::Refusal(Status::unavailable(NO_LEADER)),
+        true => Reply::Error(Status::unavailable(NO_LEADER)),
         false => Reply::message(&[]),
     })
     .await;
@@ -127,7 +128,7 @@ async fn a_token_that_is_rejected_in_trailers_is_renewed() {
         }
         _ if flag.load(Ordering::Relaxed) => {
             let expired = Status::unauthenticated("etcdserver: invalid auth token");
-            Reply::Answer(Vec::new(), Some(expired))
+            Reply::Stream(Vec::new(), Some(expired))
         }
         _ => Reply::message(&[]),
     });
@@ -142,7 +143,7 @@ async fn a_token_that_is_rejected_in_trailers_is_renewed() {
 }
 
 #[tokio::test]
-async fn tls_mistakes_are_told_apart_with_both_connectors() {
+async fn tls_misconfigurations_are_distinguished_with_both_connectors() {
     let (secure, plain) = (Cluster::start(1, true).await, Cluster::start(1, false).await);
     let (good, foreign) = (secure.tls.clone(), certificates(secure.dir.path(), "foreign"));
     let trusting = |ca: &TlsSettings, rest: &TlsSettings| TlsSettings {
@@ -161,7 +162,7 @@ async fn tls_mistakes_are_told_apart_with_both_connectors() {
     ];
     for connector in [Connector::BuiltIn, Connector::Custom] {
         let put = async |url: &String, files: &TlsSettings| {
-            let options = Options { connect_timeout: SOON, ..Options::new([url]) };
+            let options = Options { connect_timeout: TEST_TIMEOUT, ..Options::new([url]) };
             let connection = connector.open(options, files, |same| same).await.unwrap();
             Client::new(connection).put("key", "value").await
         };
@@ -183,7 +184,7 @@ fn a_connection_works_in_other_runtimes_whether_the_first_is_idle_or_gone() {
     let client =
         Client::new(first.block_on(Connection::open(Options::new([url(&socket)]))).unwrap());
     first.block_on(client.put("key", "first")).unwrap();
-    runtime().block_on(client.put("key", "beside an idle runtime")).unwrap();
+    runtime().block_on(client.put("key", "while the first is idle")).unwrap();
     drop(first);
     runtime().block_on(client.put("key", "after its end")).unwrap();
     runtime().block_on(server.stop());
@@ -199,7 +200,7 @@ async fn endpoints_follow_the_member_list_and_can_be_called_one_by_one() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(SOON, complete).await.unwrap();
+    timeout(TEST_TIMEOUT, complete).await.unwrap();
     for (url, server) in cluster.urls.iter().zip(&cluster.servers) {
         assert!(synced.endpoints().contains(url));
         let status = Client::new(synced.to_endpoint(url).unwrap()).status().await.unwrap();
@@ -226,11 +227,11 @@ async fn endpoint_sync_skips_learners_and_never_drops_tls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_that_cannot_start_for_a_certificate_ends() {
+async fn a_certificate_error_ends_a_watch_that_has_not_started() {
     let dial = |_| async { Err::<DuplexStream, _>(io::Error::other("x509: unknown authority")) };
     let connection = Connection::open_with(Options::new(["https://a"]), dial).await.unwrap();
     let mut watch = Client::new(connection).watch_from("key", 1);
-    let error = timeout(SOON, watch.next()).await.unwrap().unwrap_err();
+    let error = timeout(TEST_TIMEOUT, watch.next()).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), Some(Kind::UnknownAuthority));
 }
 

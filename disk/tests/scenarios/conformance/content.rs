@@ -1,4 +1,4 @@
-//! The content of files: reads, writes, growth, holes, lengths.
+//! Tests of file content: reads, writes, extending a file, holes and file lengths.
 
 use revd_disk::{Access, BLOCK, Buffer, Kind};
 
@@ -22,7 +22,7 @@ conformance!(
     beyond_plain:
     punch_hole_frees_disk_space,
     holes_do_not_change_the_length,
-    ranges_beyond_the_largest_offset_are_refused,
+    ranges_beyond_the_largest_offset_are_rejected,
 );
 
 fn written_bytes_are_read_back(place: &Place) {
@@ -54,7 +54,7 @@ fn gaps_read_as_zeros(place: &Place) {
 
 fn direct_writes_are_seen_by_reads(place: &Place) {
     let file = place.file("file", Access::Direct);
-    let hint = "does the target directory lie on a file system without O_DIRECT?";
+    let hint = "is the target directory on a file system without O_DIRECT?";
     assert_eq!(file.is_direct(), place.knows_direct, "{hint}");
     file.allocate(0, 64 * BLOCK as u64).unwrap();
     for round in 1..50_u8 {
@@ -189,7 +189,7 @@ fn empty_ranges_change_nothing(place: &Place) {
     }
 }
 
-fn ranges_beyond_the_largest_offset_are_refused(place: &Place) {
+fn ranges_beyond_the_largest_offset_are_rejected(place: &Place) {
     let file = place.file("file", Access::Buffered);
     let far = u64::MAX - 4095;
     assert_eq!(kind(file.read_at(&mut [0; 10], far)), Kind::Io);

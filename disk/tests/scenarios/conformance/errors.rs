@@ -1,4 +1,4 @@
-//! Errors name the operation, file and offset, and their kinds can be told apart.
+//! Tests that errors name the operation, the file and the offset, and have the right kind.
 
 use revd_disk::{Access, BLOCK, Kind, Open, Operation};
 
@@ -21,7 +21,7 @@ fn errors_name_operation_file_and_offset(place: &Place) {
     file.write_at(b"12345", 0).unwrap();
     let error = file.read_exact_at(&mut [0; 10], 2).unwrap_err();
     let path = place.dir.join("file");
-    let text = format!("cannot read {} at offset 5: the file ends before", path.display());
+    let text = format!("cannot read {} at offset 5: unexpected end of file", path.display());
     assert_eq!(error.to_string(), text);
     assert_eq!((error.path(), error.offset()), (path.as_path(), Some(5)));
 }

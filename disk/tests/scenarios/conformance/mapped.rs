@@ -1,4 +1,4 @@
-//! Mappings show the same bytes as positional reads, after every kind of change.
+//! Tests that mappings show the same bytes as positional reads, after every kind of change.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ conformance!(
     mappings_agree_with_reads_through_other_handles,
     a_mapping_outlives_handle_and_name,
     a_mapping_of_nothing_is_possible,
-    a_mapping_too_large_is_refused;
+    a_mapping_too_large_is_rejected;
     beyond_plain:
     mappings_agree_with_reads_after_every_change,
 );
@@ -25,7 +25,7 @@ fn agree(file: &Arc<dyn File>, mappings: &[Mapping], after: &str) {
     let content = content(file);
     for (number, mapping) in mappings.iter().enumerate() {
         let len = content.len().min(mapping.len() as usize);
-        // SAFETY: the file has these bytes, and nobody changes them while the slice lives.
+        // SAFETY: the file has these bytes, and they do not change while the slice lives.
         let mapped = unsafe { mapping.slice(0, len) };
         assert!(mapped == &content[..len], "mapping {number} after {after}");
     }
@@ -72,7 +72,7 @@ fn mappings_agree_with_reads_after_every_change(place: &Place) {
     buffered.write_at(&[3; 100], block + 50).unwrap();
     check("a write over a direct one");
     direct.write_unsynced_at(&aligned(4, 1), 5 * block).unwrap();
-    check("an unsynced direct write behind the end");
+    check("an unsynced direct write past the end");
     direct.allocate(4 * block, 20 * block).unwrap();
     check("an allocation");
     direct.write_at(&aligned(5, 3), 20 * block).unwrap();
@@ -88,7 +88,7 @@ fn mappings_agree_with_reads_after_every_change(place: &Place) {
     buffered.sync_data().unwrap();
     check("a sync");
     buffered.write_at(&[7; 3], 100 * block).unwrap();
-    check("a write far behind the end");
+    check("a write far past the end");
 }
 
 fn mappings_agree_with_reads_through_other_handles(place: &Place) {
@@ -119,7 +119,7 @@ fn a_mapping_of_nothing_is_possible(place: &Place) {
     assert_eq!(unsafe { mapping.slice(0, 0) }, []);
 }
 
-fn a_mapping_too_large_is_refused(place: &Place) {
+fn a_mapping_too_large_is_rejected(place: &Place) {
     let file = place.file("file", Access::Buffered);
     for len in [1 << 62, u64::MAX] {
         let error = file.map(len).unwrap_err();

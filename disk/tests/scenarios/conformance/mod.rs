@@ -1,5 +1,5 @@
-//! The promises of [`Disk`] and [`File`], tested on the real disk and on the simulated one, with
-//! direct writes and without, and the plain way, as on systems other than Linux.
+//! Conformance tests for [`Disk`] and [`File`]. They run on the real and the simulated disk, with
+//! and without direct writes, and on the portable fallback that non-Linux platforms use.
 
 #![cfg_attr(not(miri), expect(unsafe_code, reason = "looks at slices of mappings"))]
 
@@ -42,7 +42,7 @@ macro_rules! conformance {
 #[cfg(not(miri))]
 mod content;
 mod errors;
-mod held;
+mod locks;
 #[cfg(not(miri))]
 mod mapped;
 mod names;

@@ -1,4 +1,4 @@
-//! Directories, and opening, renaming, removing and listing files.
+//! Tests of directories, and of opening, renaming, removing and listing files.
 
 use revd_disk::{Access, Kind, Open};
 

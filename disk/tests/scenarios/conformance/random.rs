@@ -1,4 +1,4 @@
-//! Random operations on a real and a simulated disk side by side have equal results.
+//! Differential test: random operations have the same results on a real and a simulated disk.
 
 use std::fmt::Debug;
 use std::path::Path;
@@ -18,7 +18,7 @@ fn random_operations_have_equal_results_without_direct() {
     run(|| (super::real_without_direct(), super::simulated_without_direct()), 1_000_000);
 }
 
-/// Runs some seeds, beginning with `first`. `SEED=n` runs that seed alone, `ROUNDS=n` runs n seeds.
+/// Runs several seeds, starting at `first`. `SEED=n` runs only that seed, `ROUNDS=n` runs n seeds.
 fn run(places: impl Fn() -> (Place, Place), first: u64) {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seeds = match number("SEED") {
@@ -31,7 +31,7 @@ fn run(places: impl Fn() -> (Place, Place), first: u64) {
     }
 }
 
-/// A small random number generator (xorshift64*). Its seed alone repeats a failing run.
+/// A small, deterministic random number generator (xorshift64*).
 struct Random(u64);
 
 impl Random {
@@ -265,7 +265,7 @@ impl Pair {
                 let mut content = vec![0; file.len()? as usize];
                 file.read_exact_at(&mut content, 0)?;
                 let mapping = file.map(1 << 20)?;
-                // SAFETY: the file has these bytes, and nobody changes them meanwhile.
+                // SAFETY: the file has these bytes, and they do not change while the slice lives.
                 let mapped = unsafe { mapping.slice(0, content.len()) };
                 assert!(mapped == content, "{}", self.context("mapping and read differ"));
                 Ok(content)

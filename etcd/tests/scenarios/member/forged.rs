@@ -1,5 +1,5 @@
-//! Files with valid checksums and unusual contents. The fuzz targets `bbolt` and `etcd_wal` cover
-//! the same ground.
+//! Tests the import with hand-built etcd files that have valid checksums and unusual contents. The
+//! fuzz targets `bbolt` and `etcd_wal` also test such files.
 
 use prost::Message;
 use prost::encoding::{bytes, uint64};
@@ -129,7 +129,8 @@ pub(super) fn number_field(number: u32, value: u64) -> Vec<u8> {
     field
 }
 
-/// A WAL in which entry 1 adds the first member. These entries follow: index, term and data.
+/// Builds a WAL in which entry 1 adds the first member, followed by `entries`: index, term and
+/// data.
 fn wal(entries: &[(u64, u64, &[u8])]) -> Vec<u8> {
     let entry = |kind, index, term, data: &[u8]| {
         let numbers = [number_field(1, kind), number_field(2, term), number_field(3, index)];
@@ -149,17 +150,18 @@ fn wal(entries: &[(u64, u64, &[u8])]) -> Vec<u8> {
 }
 
 fn rejection(entries: &[(u64, u64, &[u8])]) -> String {
-    taken(&wal(entries)).map(|(_, taken)| taken).unwrap_err().to_string()
+    import_wal(&wal(entries)).map(|(_, report)| report).unwrap_err().to_string()
 }
 
 #[test]
 fn entries_that_raft_cannot_have_written_are_rejected() {
     let replaced = wal(&[(2, 1, b""), (3, 3, b""), (3, 2, b""), (4, 2, b"")]);
-    assert_eq!(taken(&replaced).unwrap().1.last, 4, "a later leader may send an older entry");
+    assert_eq!(import_wal(&replaced).unwrap().1.last, 4, "a later leader may send an older entry");
     let error = rejection(&[(2, 1, b""), (3, 2, b""), (4, 1, b""), (3, 1, b"")]);
     assert!(error.contains("entry 4") && error.contains("lower term"), "{error}");
     let error = rejection(&[(2, 1, b""), (3, 2, b""), (2, 2, b""), (3, 2, b"")]);
     assert!(error.contains("entry 3") && error.contains("was replaced"), "{error}");
+    assert!(error.contains("d/member/wal"), "{error}");
 }
 
 #[test]
@@ -169,10 +171,10 @@ fn numbers_that_would_overflow_are_rejected() {
         assert!(error.contains("out of range"), "{error}");
     }
     for key in ["consistent_index", "term"] {
-        let (disk, from) = member(LOG);
+        let (disk, from) = member(WAL);
         let database = database("meta", &[(key.into(), vec![0xff; 8])]);
         write(&disk, Path::new("d/member/snap/db"), &database);
-        let error = take_over(&disk, &from, Path::new("d"), &mut |_| ()).unwrap_err().to_string();
+        let error = import(&disk, &from, Path::new("d"), &mut |_| ()).unwrap_err().to_string();
         assert!(error.contains("out of range"), "{error}");
     }
 }
@@ -183,7 +185,15 @@ fn a_user_name_that_does_not_fit_into_an_entry_is_rejected() {
         let header = bytes_field(100, bytes_field(2, "u".repeat(length)));
         [header, bytes_field(4, bytes_field(1, "key"))].concat()
     };
-    assert!(taken(&wal(&[(2, 1, &put(65_535))])).is_ok());
+    assert!(import_wal(&wal(&[(2, 1, &put(65_535))])).is_ok());
     let error = rejection(&[(2, 1, &put(65_536))]);
     assert!(error.contains("user name has 65536 bytes"), "{error}");
+}
+
+#[test]
+fn a_corrupt_native_snapshot_is_named_in_the_error() {
+    for snapshot in [&b"revdsnap"[..], &[&b"revdsnap"[..], &[7; 200]].concat()] {
+        let error = restored(snapshot).map(drop).unwrap_err();
+        assert!(error.to_string().starts_with("cannot read snapshot d/snapshot: "), "{error}");
+    }
 }

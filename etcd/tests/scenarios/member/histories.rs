@@ -1,5 +1,5 @@
-//! WALs as etcd leaves them after rare events and badly timed crashes. The system tests in
-//! `migration` produce the common ones with real processes.
+//! Tests importing the unusual WALs that etcd leaves after rare events and badly timed crashes.
+//! Ordinary WALs are covered by the `migration` system tests, which run real etcd processes.
 
 use prost::Message;
 use revd_api::etcdserverpb as pb;
@@ -103,22 +103,22 @@ impl Files {
         self
     }
 
-    fn try_import(&self) -> Result<Taken, Error> {
+    fn try_import(&self) -> Result<ImportReport, Error> {
         write(&self.disk, &log_path(), &self.wal);
         let from = Directory::new(Path::new("d"), None).with_max_learners(self.max_learners);
-        let taken = take_over(&self.disk, &from, Path::new("d"), &mut |_| ())?;
-        assert!(!has_gone_on(&self.disk, &from, Path::new("d"))?);
-        Ok(taken)
+        let report = import(&self.disk, &from, Path::new("d"), &mut |_| ())?;
+        assert!(!has_changed_since_import(&self.disk, &from, Path::new("d"))?);
+        Ok(report)
     }
 
-    fn import(&self) -> Imported {
-        let taken = self.try_import().unwrap();
+    fn import(&self) -> ImportedMember {
+        let report = self.try_import().unwrap();
         let member = open(Arc::clone(&self.disk));
         let applied = member.machine.applied();
-        assert_eq!((applied.index.0, member.report.last.0), (taken.applied, taken.last));
+        assert_eq!((applied.index.0, member.report.last.0), (report.applied, report.last));
         let records = member.consensus.log().wal().replay(applied.index.0 + 1).unwrap();
-        let decode = |record: &[u8]| entry::decode(&record[DATA..].to_vec().into()).unwrap();
-        Imported {
+        let decode = |record: &[u8]| entry::decode(&record[DATA_OFFSET..].to_vec().into()).unwrap();
+        ImportedMember {
             applied: (applied.index.0, applied.term.0),
             members: member.machine.members().iter().cloned().collect(),
             revision: member.machine.view().revision().0,
@@ -128,7 +128,7 @@ impl Files {
 }
 
 /// A member before its first election.
-struct Imported {
+struct ImportedMember {
     /// Index and term.
     applied: (u64, u64),
     members: Vec<revd_replica::Member>,
@@ -137,7 +137,7 @@ struct Imported {
     commands: Vec<Command>,
 }
 
-impl Imported {
+impl ImportedMember {
     fn ids(&self) -> Vec<u64> {
         self.members.iter().map(|member| member.id).collect()
     }

@@ -1,5 +1,6 @@
-//! The log of a real member of etcd 3.4.23, beside a database that has nothing of it yet. The
-//! member has founded its cluster, granted a lease, and put a key.
+//! Tests importing a real etcd 3.4.23 WAL together with a database to which no entry has been
+//! applied. The WAL comes from a member that bootstrapped its cluster, granted a lease, and put a
+//! key.
 
 mod forged;
 mod histories;
@@ -9,16 +10,16 @@ use std::sync::Arc;
 
 use revd_bolt::Layout;
 use revd_disk::{Access, Disk, Open, Sim};
-use revd_etcd::{Directory, Error, Taken, has_gone_on, take_over};
+use revd_etcd::{Directory, Error, ImportReport, has_changed_since_import, import};
 use revd_raft::{HardState, NodeId, Term};
-use revd_replica::vote::VoteFile;
+use revd_replica::raft_log::vote::VoteFile;
 use revd_replica::{Command, entry};
 
-const LOG: &[u8] = include_bytes!("../../data/etcd-3.4.23.wal");
+const WAL: &[u8] = include_bytes!("../../data/etcd-3.4.23.wal");
 const MEMBER: u64 = 0x3da2_ec0b_052d_e773;
 
-/// Where an entry's data begins in a record of revd's log.
-const DATA: usize = 9;
+/// The offset of an entry's data in a record of revd's WAL.
+const DATA_OFFSET: usize = 9;
 
 fn empty_database() -> Vec<u8> {
     let mut layout = Layout::new();
@@ -47,33 +48,31 @@ fn member(log: &[u8]) -> (Arc<dyn Disk>, Directory) {
     (disk, Directory::new(Path::new("d"), None))
 }
 
-fn taken(log: &[u8]) -> Result<(Arc<dyn Disk>, Taken), Error> {
+fn import_wal(log: &[u8]) -> Result<(Arc<dyn Disk>, ImportReport), Error> {
     let (disk, from) = member(log);
-    let taken = take_over(&disk, &from, Path::new("d"), &mut |_| ())?;
-    Ok((disk, taken))
+    let report = import(&disk, &from, Path::new("d"), &mut |_| ())?;
+    Ok((disk, report))
 }
 
 #[test]
-fn entries_behind_the_database_become_entries_of_ours() {
-    let (disk, taken) = taken(LOG).unwrap();
-    assert_eq!((taken.identity.member, taken.applied, taken.last), (MEMBER, 1, 6));
+fn wal_entries_after_the_database_are_translated() {
+    let (disk, report) = import_wal(WAL).unwrap();
+    assert_eq!((report.identity.member, report.applied, report.last), (MEMBER, 1, 6));
     let vote = VoteFile::open(&*disk, Path::new("d")).unwrap();
     assert_eq!(vote.state(), HardState { term: Term(2), vote: Some(NodeId(MEMBER)) });
 
     let mut options = revd_wal::Options::default();
-    options.owner = taken.identity.owner();
+    options.owner = report.identity.owner();
     let (log, _) = revd_wal::Wal::open(disk, Path::new("d/wal"), options).unwrap();
-    assert_eq!(log.bounds(), (2, 6), "the first entry has brought the member, who is in the tree");
+    assert_eq!(log.bounds(), (2, 6), "entry 1 adds the member, and is already in the tree");
     let commands = log.read(2, 6, usize::MAX).unwrap().into_iter().map(|record| {
         assert_eq!(record[..8], 2_u64.to_le_bytes(), "the term");
-        entry::decode(&record[DATA..].to_vec().into()).unwrap().command
+        entry::decode(&record[DATA_OFFSET..].to_vec().into()).unwrap().command
     });
     let commands: Vec<Command> = commands.collect();
     let [begun, attributes, version, grant, put] = &commands[..] else { panic!("{commands:?}") };
-    for nothing in [begun, version] {
-        assert!(
-            matches!(nothing, Command::LeaseCheckpoint { remaining, .. } if remaining.is_empty())
-        );
+    for noop in [begun, version] {
+        assert!(matches!(noop, Command::LeaseCheckpoint { remaining, .. } if remaining.is_empty()));
     }
     assert!(
         matches!(attributes, Command::Attributes { member: MEMBER, name, .. } if name == "m1"),
@@ -85,12 +84,12 @@ fn entries_behind_the_database_become_entries_of_ours() {
 }
 
 #[test]
-fn a_log_that_a_crash_has_cut_goes_as_far_as_it_can() {
+fn a_truncated_wal_is_imported_up_to_its_last_complete_entry() {
     let mut lasts = Vec::new();
-    for len in (0..LOG.len()).rev().step_by(revd_sim::sample(7) as usize).rev() {
-        match taken(&LOG[..len]) {
-            Ok((_, taken)) => lasts.push(taken.last),
-            // Nobody knows yet who the member is, or there is no member.
+    for len in (0..WAL.len()).rev().step_by(revd_sim::sample(7) as usize).rev() {
+        match import_wal(&WAL[..len]) {
+            Ok((_, report)) => lasts.push(report.last),
+            // The WAL ends before its metadata, or before the entry that adds the member.
             Err(error) => assert!(lasts.is_empty(), "{len}: {error}"),
         }
     }
@@ -100,25 +99,25 @@ fn a_log_that_a_crash_has_cut_goes_as_far_as_it_can() {
 }
 
 #[test]
-fn damage_is_an_error_or_harmless() {
+fn corruption_is_an_error_or_harmless() {
     let mut random = 1_u64;
     let mut errors = 0;
     for _ in 0..500 {
         random =
             random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let mut log = LOG.to_vec();
-        log[(random >> 33) as usize % LOG.len()] ^= 1 << (random >> 60 & 7);
-        errors += u32::from(taken(&log).is_err());
+        let mut log = WAL.to_vec();
+        log[(random >> 33) as usize % WAL.len()] ^= 1 << (random >> 60 & 7);
+        errors += u32::from(import_wal(&log).is_err());
     }
-    assert!(errors > 250, "most damage is found: {errors}");
+    assert!(errors > 250, "most corruption is detected: {errors}");
 }
 
 #[test]
-fn etcd_is_heard_when_it_writes_again() {
-    let (disk, from) = member(LOG);
-    take_over(&disk, &from, Path::new("d"), &mut |_| ()).unwrap();
-    assert!(!has_gone_on(&disk, &from, Path::new("d")).unwrap());
-    // The log without its last entry stands for one that differs.
-    write(&disk, &log_path(), &LOG[..0x288]);
-    assert!(has_gone_on(&disk, &from, Path::new("d")).unwrap());
+fn a_write_by_etcd_after_the_import_is_detected() {
+    let (disk, from) = member(WAL);
+    import(&disk, &from, Path::new("d"), &mut |_| ()).unwrap();
+    assert!(!has_changed_since_import(&disk, &from, Path::new("d")).unwrap());
+    // Dropping the last entry simulates a WAL that has changed.
+    write(&disk, &log_path(), &WAL[..0x288]);
+    assert!(has_changed_since_import(&disk, &from, Path::new("d")).unwrap());
 }

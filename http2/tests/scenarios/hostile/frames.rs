@@ -1,11 +1,12 @@
-//! Makes a client of arbitrary bytes, and lets a server answer it. The client's frames are mostly
-//! well formed, because noise alone would end the connection at its first frame.
+//! Turns arbitrary bytes into a sequence of HTTP/2 client frames, and feeds them to a server
+//! connection. Most frames are well formed, because random bytes would close the connection at the
+//! first frame.
 
 use allocation_counter::measure;
 use bytes::Bytes;
 use revd_http2::{Code, Connection, Event, Fatal, Field, Fields, Head, Limits, PREFACE};
 
-/// Small bounds, so that few frames reach them.
+/// Small limits, so that a few frames reach them.
 pub(crate) const LIMITS: Limits = Limits {
     calls: Some(20),
     header_bytes: 64 << 10,
@@ -17,36 +18,36 @@ pub(crate) const LIMITS: Limits = Limits {
     owed_frames: 20,
 };
 
-/// Most bytes that a client sends.
-const LONGEST: usize = 300_000;
+/// Generation stops once a client has this many bytes.
+const INPUT_BYTES_MAX: usize = 300_000;
 
-/// Most bytes of a client that arrive at a time.
-const PIECE: usize = 8 << 10;
+/// The maximum size of one read.
+const READ_BYTES_MAX: usize = 8 << 10;
 
-/// What a connection keeps beside what it says to hold.
-const IDLE: usize = 64 << 10;
+/// The memory that a connection may use beyond what `Connection::held` reports.
+const IDLE_BYTES_MAX: usize = 64 << 10;
 
-/// The memory for each byte that it holds. A buffer doubles when it is full, and shrinks when half
-/// of its bytes are gone.
-const SLACK: usize = 4;
+/// The memory allowed for each held byte. A buffer doubles when it is full, and shrinks when half
+/// of its bytes are consumed.
+const SLACK_FACTOR: usize = 4;
 
-/// What it may take for a while beside that: header fields as they came, and as they are read.
-const WORK: usize = IDLE + 4 * LIMITS.header_bytes as usize;
+/// Additional temporary memory, for header blocks in encoded and decoded form.
+const TRANSIENT_BYTES_MAX: usize = IDLE_BYTES_MAX + 4 * LIMITS.header_bytes as usize;
 
-/// The method, the scheme and the path of a request.
-const LINE: &[u8] = b"\x83\x86\x84";
+/// The encoded `:method`, `:scheme` and `:path`.
+const PSEUDO_HEADERS: &[u8] = b"\x83\x86\x84";
 
-/// All header fields of a call, as a server would keep them.
+/// A head that retains all fields, as a real server might.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Kept(Vec<u8>);
+pub(crate) struct AllFields(Vec<u8>);
 
-impl Head for Kept {
+impl Head for AllFields {
     fn read(fields: &Fields) -> Self {
         Self(fields.iter().flat_map(|(name, value)| [name, value]).flatten().copied().collect())
     }
 }
 
-/// Reads choices from bytes. When they are used up, all choices are 0.
+/// Derives choices from bytes. Once they are exhausted, every choice is 0.
 struct Choices<'a>(&'a [u8]);
 
 impl Choices<'_> {
@@ -76,7 +77,7 @@ fn frame(kind: u8, flags: u8, call: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &call.to_be_bytes(), payload].concat()
 }
 
-/// A string of HPACK as it is, behind a length of up to three bytes.
+/// An HPACK string literal without Huffman coding.
 fn string(length: usize) -> Vec<u8> {
     let mut text = match length.checked_sub(127) {
         None => vec![length as u8],
@@ -86,13 +87,13 @@ fn string(length: usize) -> Vec<u8> {
     text
 }
 
-/// A block of header fields.
+/// Generates a header block.
 fn block(choices: &mut Choices<'_>) -> Vec<u8> {
     const SIZES: [&[u8]; 6] = [b"", b"", b"", b"\x3f\x00", b"\x3f\x45", b"\x20\x3f\xe1\x1f"];
-    let mut block = [choices.pick(&SIZES), LINE].concat();
+    let mut block = [choices.pick(&SIZES), PSEUDO_HEADERS].concat();
     for _ in 0..choices.pick(&[0, 0, 1, 2, 4]) {
         match choices.below(32) {
-            // A new field, long or short: one that enters the table, and one that does not.
+            // A literal field, long or short. This one is indexed, and the one below is not.
             0..8 => {
                 block.extend(b"\x40\x01a");
                 block.extend(string(choices.pick(&[0, 9, 3_900])));
@@ -101,7 +102,7 @@ fn block(choices: &mut Choices<'_>) -> Vec<u8> {
                 block.extend(b"\x00\x01a");
                 block.extend(string(choices.pick(&[9, 15_000])));
             }
-            // A field that both sides know, once or very often.
+            // An indexed field, once or many times.
             12..24 => {
                 let (known, count) =
                     choices.pick(&[(0x90, 1), (0xbe, 1), (0x90, 100), (0xbe, 15), (0x90, 1_100)]);
@@ -118,21 +119,21 @@ fn block(choices: &mut Choices<'_>) -> Vec<u8> {
     block
 }
 
-/// The bytes of a client.
+/// Generates everything that a client sends.
 pub(crate) fn client(data: &[u8]) -> Vec<u8> {
     let mut choices = Choices(data);
-    let first = frame(1, 4, 1, &[LINE, b"\x40\x01a\x01b"].concat());
+    let first = frame(1, 4, 1, &[PSEUDO_HEADERS, b"\x40\x01a\x01b"].concat());
     let mut bytes = [PREFACE, &frame(4, 0, 0, &[]), &first].concat();
     let (mut next, mut before) = (3_u32, bytes.len() - first.len());
-    while !choices.0.is_empty() && bytes.len() < LONGEST {
+    while !choices.0.is_empty() && bytes.len() < INPUT_BYTES_MAX {
         let start = bytes.len();
         match choices.below(64) {
-            // The last frame once more, or very often.
+            // Repeat the last frame, once or many times.
             0..4 => {
                 let last = bytes[before..].to_vec();
                 bytes.extend(last.repeat(choices.pick(&[1, 3, 60])));
             }
-            // The last frame damaged, or cut off.
+            // Corrupt the last frame or, below, truncate it.
             4 => {
                 let at = before + choices.below(bytes.len() - before);
                 bytes[at] = choices.byte();
@@ -152,7 +153,7 @@ pub(crate) fn client(data: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The header fields of a call, in one frame or in many.
+/// Generates request headers, in one frame or several.
 fn begin(call: u32, choices: &mut Choices<'_>) -> Vec<u8> {
     let (block, ends) = (block(choices), choices.pick(&[0, 1]));
     let mut parts = block.chunks(choices.pick(&[16_384, 16_384, 5_000, 700])).peekable();
@@ -165,7 +166,7 @@ fn begin(call: u32, choices: &mut Choices<'_>) -> Vec<u8> {
     frames
 }
 
-/// A frame for a call that has begun, or for the connection.
+/// Generates a frame for an existing stream or for the connection.
 fn any(kind: usize, call: u32, choices: &mut Choices<'_>) -> Vec<u8> {
     match kind {
         24..34 => {
@@ -200,30 +201,30 @@ fn any(kind: usize, call: u32, choices: &mut Choices<'_>) -> Vec<u8> {
     }
 }
 
-/// What a server does with an event. How it answers depends on the number of the call.
-fn serve(http: &mut Connection<Kept>, event: &Event<Kept>) {
+/// Handles an event. The kind of response depends on the stream ID.
+fn serve(http: &mut Connection<AllFields>, event: &Event<AllFields>) {
     const LONG: &[u8] = &[7; 70_000];
     match event {
         Event::Call { call, ends, .. } => match call / 2 % 4 {
             0 => {
-                http.answer(*call, 200, &[Field::new("a", "b")], true);
+                http.send_response(*call, 200, &[Field::new("a", "b")], true);
             }
             1 | 2 => {
-                http.answer(*call, 200, &[Field::usual("a", "b")], false);
+                http.send_response(*call, 200, &[Field::indexed("a", "b")], false);
                 http.send(*call, Bytes::from_static(LONG));
                 if call / 2 % 4 == 1 {
-                    http.end(*call, &[Field::usual("grpc-status", "0")]);
+                    http.end(*call, &[Field::indexed("grpc-status", "0")]);
                 }
             }
             _ if *ends => {
-                http.answer(*call, 204, &[], true);
+                http.send_response(*call, 204, &[], true);
             }
             _ => {}
         },
         Event::Data { call, data, ends } => {
             http.release(*call, data.len());
             if *ends && call / 2 % 4 == 3 {
-                http.answer(*call, 204, &[], true);
+                http.send_response(*call, 204, &[], true);
             }
         }
         Event::Room { call } => {
@@ -233,15 +234,15 @@ fn serve(http: &mut Connection<Kept>, event: &Event<Kept>) {
     }
 }
 
-/// All that came of a client.
+/// Everything that a client's input has produced.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Outcome {
-    pub(crate) events: Vec<Event<Kept>>,
+    pub(crate) events: Vec<Event<AllFields>>,
     pub(crate) fatal: Option<Fatal>,
     output: Vec<u8>,
 }
 
-/// Lets the bytes of a client arrive in pieces of this size.
+/// Serves a client's bytes in chunks of size `step`.
 pub(crate) fn outcome(bytes: &[u8], step: usize) -> Outcome {
     let mut http = Connection::new(LIMITS);
     let (mut events, mut fatal, mut output) = (Vec::new(), None, Vec::new());
@@ -265,13 +266,13 @@ pub(crate) fn outcome(bytes: &[u8], step: usize) -> Outcome {
     Outcome { events, fatal, output }
 }
 
-/// Counts the memory of a connection whose client reads at most so many bytes at a time. It follows
-/// what the connection says to hold, and goes when all calls have ended.
+/// Measures the memory of a connection whose client reads at most `reads` bytes at a time. It must
+/// stay proportional to `Connection::held`, and be freed when all streams are closed.
 pub(crate) fn weigh(bytes: &[u8], reads: usize) {
     let mut made = None;
     let mut kept = measure(|| made = Some(Connection::new(LIMITS))).bytes_current;
     let mut http = made.expect("it was made");
-    let mut turn = |http: &mut Connection<Kept>, piece: &[u8], reads: usize| {
+    let mut iterate = |http: &mut Connection<AllFields>, piece: &[u8], reads: usize| {
         let mut fullest = 0;
         let found = measure(|| {
             http.receive(piece);
@@ -282,18 +283,22 @@ pub(crate) fn weigh(bytes: &[u8], reads: usize) {
             http.sent(reads.min(http.unsent()));
         });
         kept += found.bytes_current;
-        let most = IDLE + SLACK * http.held();
-        assert!(kept <= most as i64, "{kept} bytes are kept, and not {most}");
-        let most = (WORK + SLACK * fullest) as u64;
-        assert!(found.bytes_max <= most, "{} bytes for a while, and not {most}", found.bytes_max);
+        let max = IDLE_BYTES_MAX + SLACK_FACTOR * http.held();
+        assert!(kept <= max as i64, "{kept} bytes are retained; the limit is {max}");
+        let max = (TRANSIENT_BYTES_MAX + SLACK_FACTOR * fullest) as u64;
+        assert!(
+            found.bytes_max <= max,
+            "{} bytes at the peak; the limit is {max}",
+            found.bytes_max
+        );
     };
-    for piece in bytes.chunks(PIECE) {
+    for piece in bytes.chunks(READ_BYTES_MAX) {
         if http.wants_input() {
-            turn(&mut http, piece, reads);
+            iterate(&mut http, piece, reads);
         }
     }
     while http.unsent() > 0 {
-        turn(&mut http, &[], usize::MAX);
+        iterate(&mut http, &[], usize::MAX);
     }
     let ended = measure(|| {
         for call in (1..bytes.len() as u32 / 9).step_by(2) {
@@ -302,18 +307,18 @@ pub(crate) fn weigh(bytes: &[u8], reads: usize) {
         http.sent(http.unsent());
     });
     kept += ended.bytes_current;
-    // The output is all sent. Only input is left, whose buffer has doubled at most.
-    let most = IDLE + 2 * http.held();
-    assert!(kept <= most as i64, "{kept} bytes are kept without a call, and not {most}");
+    // All output is sent. Only input remains, in a buffer of at most twice its size.
+    let max = IDLE_BYTES_MAX + 2 * http.held();
+    assert!(kept <= max as i64, "{kept} bytes are retained when idle; the limit is {max}");
 }
 
-/// Everything that the fuzzer looks for. Returns how the client's connection has ended.
+/// Runs all checks of the fuzz target. Returns the outcome of the generated client.
 pub(crate) fn attack(data: &[u8]) -> Outcome {
     let bytes = client(data);
     let whole = outcome(&bytes, usize::MAX);
     let mut choices = Choices(data);
     let step = 1 + 20 * choices.below(256);
-    assert!(whole == outcome(&bytes, step), "pieces of {step} bytes mean something else");
+    assert!(whole == outcome(&bytes, step), "chunks of {step} bytes change the outcome");
     weigh(&bytes, choices.pick(&[0, 1_000, usize::MAX]));
     whole
 }

@@ -1,10 +1,10 @@
-//! A client that writes frames by hand.
+//! A minimal test client that builds and parses raw frames.
 
-#![allow(unreachable_pub, reason = "the modules of a test are nobody else's")]
+#![allow(unreachable_pub, reason = "test modules are never exported")]
 
 use revd_http2::{Connection, Event, Fatal, Fields, Head, Limits, PREFACE};
 
-/// The path of a call.
+/// The path of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Path(pub String);
 
@@ -22,7 +22,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// `POST /`, without anything else.
+/// The header block for `POST /`, with no other fields.
 pub const POST: &[u8] = b"\x83\x86\x84";
 
 pub fn call(stream: u32, ends: bool) -> Vec<u8> {
@@ -39,12 +39,12 @@ pub fn open(limits: Limits) -> Connection<Path> {
     connection
 }
 
-/// Everything that the client has done.
+/// Collects all pending events.
 pub fn events(connection: &mut Connection<Path>) -> Result<Vec<Event<Path>>, Fatal> {
     std::iter::from_fn(|| connection.next_event().transpose()).collect()
 }
 
-/// The frames that are to be sent: kind, flags, stream, payload.
+/// Takes the output as frames: type, flags, stream ID and payload.
 pub fn drain(connection: &mut Connection<Path>) -> Vec<(u8, u8, u32, Vec<u8>)> {
     let bytes: Vec<u8> = connection.output().flatten().copied().collect();
     assert_eq!(bytes.len(), connection.unsent());

@@ -1,4 +1,5 @@
-//! Rules 5.36 to 5.38, and the limits: what a slow stream costs, and who bears it.
+//! Tests of watch backpressure and limits: a slow stream uses bounded memory and does not delay
+//! other streams.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,22 +10,22 @@ use super::*;
 
 /// Counts how often it is woken.
 #[derive(Default)]
-struct Bell(AtomicUsize);
+struct CountingWaker(AtomicUsize);
 
-impl Wake for Bell {
+impl Wake for CountingWaker {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-impl Bell {
-    fn rung(&self) -> usize {
+impl CountingWaker {
+    fn wakeups(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 #[test]
-fn rule_5_36_a_watcher_whose_queue_is_full_is_behind() {
+fn rule_5_36_a_full_queue_makes_its_watcher_unsynced() {
     let world = World::new();
     let stream = world.stream();
     created(&stream, key("a"));
@@ -107,7 +108,7 @@ fn rule_5_38_a_blocked_watcher_continues_where_it_stopped() {
 }
 
 #[test]
-fn rule_5_39_a_stream_without_a_reader_stays_small_and_delays_nobody() {
+fn rule_5_39_an_unread_stream_stays_small_and_delays_no_other() {
     let world = World::new();
     let options = WatchOptions { queue_bytes: 10_000, ..WatchOptions::default() };
     let (stopped, reading) = (world.hub.stream(options), world.stream());
@@ -125,7 +126,7 @@ fn rule_5_39_a_stream_without_a_reader_stays_small_and_delays_nobody() {
 }
 
 #[test]
-fn a_revision_above_the_byte_limit_is_queued_alone() {
+fn a_revision_above_the_byte_limit_is_accepted_by_an_empty_queue() {
     let world = World::new();
     let options = WatchOptions { queue_bytes: 100, ..WatchOptions::default() };
     let stream = world.hub.stream(options);
@@ -168,20 +169,20 @@ fn a_revision_is_queued_for_all_watchers_of_a_stream_or_for_none() {
 }
 
 #[test]
-fn further_requests_wait_until_answers_are_read() {
+fn further_requests_wait_until_replies_are_read() {
     let world = World::new();
     let options = WatchOptions { pending_requests: 2, ..WatchOptions::default() };
     let stream = world.hub.stream(options);
-    let bell = Arc::new(Bell::default());
-    let waker = Waker::from(bell.clone());
+    let counter = Arc::new(CountingWaker::default());
+    let waker = Waker::from(counter.clone());
     for _ in 0..2 {
         assert_eq!(stream.poll_ready(&waker), Poll::Ready(()));
         stream.create(key("a"));
     }
     assert_eq!(stream.poll_ready(&waker), Poll::Pending);
-    assert_eq!(bell.rung(), 0);
+    assert_eq!(counter.wakeups(), 0);
     next(&stream);
-    assert_eq!(bell.rung(), 1);
+    assert_eq!(counter.wakeups(), 1);
     assert_eq!(stream.poll_ready(&waker), Poll::Ready(()));
 }
 
@@ -203,26 +204,26 @@ fn the_reader_is_woken_once_and_only_for_its_own_events() {
     let world = World::new();
     let stream = world.stream();
     created(&stream, key("a"));
-    let bell = Arc::new(Bell::default());
-    let waker = Waker::from(bell.clone());
+    let counter = Arc::new(CountingWaker::default());
+    let waker = Waker::from(counter.clone());
     assert!(stream.poll_next(&waker).is_pending());
     world.put("b", "1");
-    assert_eq!(bell.rung(), 0, "another key has changed");
+    assert_eq!(counter.wakeups(), 0, "another key has changed");
     world.batch(&[&[Op::Put("a", "1")], &[Op::Put("a", "2")]]);
     world.put("a", "3");
-    assert_eq!(bell.rung(), 1, "not woken again before the next poll");
+    assert_eq!(counter.wakeups(), 1, "not woken again before the next poll");
     assert_eq!(drain(&stream).len(), 3);
     assert!(stream.poll_next(&waker).is_pending());
     stream.create(key("a"));
-    assert_eq!(bell.rung(), 2);
+    assert_eq!(counter.wakeups(), 2);
     next(&stream);
     assert!(stream.poll_next(&waker).is_pending());
     stream.request_progress();
-    assert_eq!(bell.rung(), 3);
+    assert_eq!(counter.wakeups(), 3);
 }
 
 #[test]
-fn a_long_read_of_history_pauses_and_wakes_its_task() {
+fn a_long_history_read_yields_and_wakes_its_task() {
     let world = World::new();
     for value in 0..100 {
         world.put("other", &value.to_string());
@@ -231,14 +232,14 @@ fn a_long_read_of_history_pauses_and_wakes_its_task() {
     let options = WatchOptions { chunk_records: 10, ..WatchOptions::default() };
     let stream = world.hub.stream(options);
     created(&stream, from(1, key("a")));
-    let bell = Arc::new(Bell::default());
-    let waker = Waker::from(bell.clone());
+    let counter = Arc::new(CountingWaker::default());
+    let waker = Waker::from(counter.clone());
     let mut polls = 0;
     let response = loop {
         polls += 1;
         match stream.poll_next(&waker) {
             Poll::Ready(response) => break response.unwrap(),
-            Poll::Pending => assert_eq!(bell.rung(), polls),
+            Poll::Pending => assert_eq!(counter.wakeups(), polls),
         }
     };
     assert_eq!(brief(&response), ["+a@102"]);
@@ -255,7 +256,7 @@ fn rule_5_37_streams_that_are_behind_progress_at_the_same_speed() {
     let streams: Vec<WatchStream> = (0..10)
         .map(|n| {
             let stream = world.hub.stream(options.clone());
-            // The first stream has many more watchers that are behind.
+            // The first stream has many more unsynced watchers.
             let watchers = if n == 0 { 100 } else { 1 };
             for _ in 0..watchers {
                 created(&stream, from(1, key("a")));
@@ -293,7 +294,7 @@ fn every_read_after_a_storage_failure_returns_an_error() {
 }
 
 #[test]
-fn options_with_a_limit_of_zero_are_refused() {
+fn options_with_a_limit_of_zero_are_rejected() {
     assert!(WatchOptions::default().validate().is_ok());
     let options = WatchOptions { chunk_bytes: 0, ..WatchOptions::default() };
     assert_eq!(options.validate().unwrap_err().option, "chunk_bytes");

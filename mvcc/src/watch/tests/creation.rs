@@ -1,4 +1,4 @@
-//! Rules 5.1 to 5.19: creating, refusing and cancelling watchers.
+//! Tests of creating, rejecting and cancelling watchers.
 
 use super::memory::Op;
 use super::*;
@@ -8,7 +8,7 @@ const EMPTY: &str = "mvcc: watcher range is empty";
 const DUPLICATE: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
 #[test]
-fn rule_5_1_one_created_answer_comes_before_any_event() {
+fn rule_5_1_one_created_response_precedes_all_events() {
     let world = World::new();
     world.put("a", "1");
     let stream = world.stream();
@@ -25,7 +25,7 @@ fn rule_5_1_one_created_answer_comes_before_any_event() {
 }
 
 #[test]
-fn rule_5_2_answers_in_request_order_with_the_current_revision() {
+fn rule_5_2_replies_are_in_request_order_with_the_current_revision() {
     let world = World::new();
     let stream = world.stream();
     stream.create(key("a"));
@@ -34,7 +34,7 @@ fn rule_5_2_answers_in_request_order_with_the_current_revision() {
     stream.create(range("z", "a"));
     stream.cancel(0);
     stream.create(from(1, key("a")));
-    let answers: Vec<_> = drain(&stream)
+    let replies: Vec<_> = drain(&stream)
         .into_iter()
         .filter(|r| r.created || r.canceled)
         .map(|r| (r.watch_id, r.revision, r.created, r.canceled))
@@ -46,7 +46,7 @@ fn rule_5_2_answers_in_request_order_with_the_current_revision() {
         (0, 2, false, true),
         (2, 2, true, false),
     ];
-    assert_eq!(answers, expected);
+    assert_eq!(replies, expected);
 }
 
 #[test]
@@ -132,11 +132,11 @@ fn rule_5_7_a_tombstone_at_the_floor_is_replayed() {
 }
 
 #[test]
-fn rule_5_8_a_negative_start_is_refused_first_of_all() {
+fn rule_5_8_a_negative_start_is_rejected_first() {
     let world = World::new();
     let stream = world.stream();
-    assert_refused(&stream, from(-1, key("a")), COMPACTED);
-    assert_refused(&stream, from(-1, range("b", "a")), COMPACTED);
+    assert_rejected(&stream, from(-1, key("a")), COMPACTED);
+    assert_rejected(&stream, from(-1, range("b", "a")), COMPACTED);
     created(&stream, key("a"));
     world.put("a", "1");
     assert_eq!(brief(&next(&stream)), ["+a@2"]);
@@ -188,23 +188,23 @@ fn rule_5_11_ids_count_up_and_skip_those_in_use() {
 }
 
 #[test]
-fn rule_5_12_an_empty_range_is_refused() {
+fn rule_5_12_an_empty_range_is_rejected() {
     let world = World::new();
     let stream = world.stream();
-    assert_refused(&stream, range("b", "a"), EMPTY);
-    assert_refused(&stream, range("a", "a"), EMPTY);
-    assert_refused(&stream, range("\0\0", "\0\0"), EMPTY);
+    assert_rejected(&stream, range("b", "a"), EMPTY);
+    assert_rejected(&stream, range("a", "a"), EMPTY);
+    assert_rejected(&stream, range("\0\0", "\0\0"), EMPTY);
     assert_eq!(world.hub.stats().watchers, 0);
 }
 
 #[test]
-fn rule_5_13_chosen_ids_are_used_and_duplicates_refused() {
+fn rule_5_13_client_ids_are_used_and_duplicates_rejected() {
     let world = World::new();
     let stream = world.stream();
     for watch_id in [7, -1, i64::MIN, i64::MAX] {
         assert_eq!(created(&stream, Watch { watch_id, ..key("a") }), watch_id);
     }
-    assert_refused(&stream, Watch { watch_id: 7, ..key("b") }, DUPLICATE);
+    assert_rejected(&stream, Watch { watch_id: 7, ..key("b") }, DUPLICATE);
     world.put("a", "1");
     world.put("b", "2");
     let ids: Vec<i64> = drain(&stream).iter().map(|r| r.watch_id).collect();
@@ -221,7 +221,7 @@ fn rule_5_14_an_id_ended_by_compaction_is_in_use_until_cancelled() {
     let watch = || Watch { watch_id: 5, ..key("a") };
     created(&stream, from(2, watch()));
     assert_eq!(next(&stream).compact_revision, 3);
-    assert_refused(&stream, watch(), DUPLICATE);
+    assert_rejected(&stream, watch(), DUPLICATE);
     stream.cancel(5);
     let freed = next(&stream);
     assert_eq!((freed.watch_id, freed.canceled, freed.compact_revision), (5, true, 0));
@@ -257,7 +257,7 @@ fn rule_5_15_filters_leave_out_puts_or_deletions() {
 }
 
 #[test]
-fn rule_5_17_cancel_answers_once_and_no_event_follows() {
+fn rule_5_17_cancel_responds_once_and_no_event_follows() {
     let world = World::new();
     world.put("a", "1");
     let stream = world.stream();
@@ -270,7 +270,7 @@ fn rule_5_17_cancel_answers_once_and_no_event_follows() {
     let responses = drain(&stream);
     for id in [live, 1] {
         let last = responses.iter().rev().find(|r| r.watch_id == id).unwrap();
-        let expected = WatchResponse { canceled: true, ..WatchResponse::about(id, 3) };
+        let expected = WatchResponse { canceled: true, ..WatchResponse::empty(id, 3) };
         assert_eq!(*last, expected);
     }
     assert_eq!(responses.iter().filter(|r| r.canceled).count(), 2);
@@ -306,7 +306,7 @@ fn rule_5_19_watchers_deliver_without_requests_and_end_with_the_stream() {
 }
 
 #[test]
-fn rule_5_45_a_refusal_by_the_caller_keeps_its_turn() {
+fn rule_5_45_a_rejection_by_the_caller_stays_in_request_order() {
     let denied = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     let world = World::new();
     let stream = world.stream();
@@ -314,6 +314,6 @@ fn rule_5_45_a_refusal_by_the_caller_keeps_its_turn() {
     stream.refuse(denied);
     stream.create(key("b"));
     assert_eq!(next(&stream).watch_id, 0);
-    assert_eq!(next(&stream), WatchResponse::refused(denied.into(), 1));
+    assert_eq!(next(&stream), WatchResponse::rejected(denied.into(), 1));
     assert_eq!(next(&stream).watch_id, 1);
 }

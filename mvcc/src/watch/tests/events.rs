@@ -1,11 +1,11 @@
-//! Rules 5.20 to 5.28 and 5.39 to 5.41: the content of events, how they are grouped, and how
-//! watchers end.
+//! Tests of watch events: their content, their grouping into responses, and cancellation by
+//! compaction.
 
 use super::memory::Op;
 use super::*;
 
 #[test]
-fn rule_5_20_puts_are_whole_and_deletions_bare() {
+fn rule_5_20_puts_have_all_fields_and_deletions_only_key_and_revision() {
     let world = World::new();
     let stream = world.stream();
     created(&stream, key("a"));
@@ -63,7 +63,7 @@ fn rule_5_23_live_headers_carry_their_own_revision() {
 }
 
 #[test]
-fn rule_5_23_history_comes_in_thousands_under_the_current_revision() {
+fn rule_5_23_history_comes_in_batches_of_1000_with_the_current_revision() {
     let world = World::new();
     for number in 0..14 {
         world.put("other", &number.to_string());
@@ -93,7 +93,7 @@ fn rule_5_24_only_bare_responses_mark_progress() {
     assert_eq!(brief(&next(&stream)), ["+a@3"]);
     assert_silent(&stream);
     stream.request_progress();
-    assert_eq!(next(&stream), WatchResponse::about(NO_WATCHER, 3));
+    assert_eq!(next(&stream), WatchResponse::empty(NO_WATCHER, 3));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn big_revision(world: &World) {
 }
 
 #[test]
-fn rule_5_27_large_responses_are_split_if_asked_for() {
+fn rule_5_27_large_responses_are_fragmented_on_request() {
     let world = World::new();
     let options = WatchOptions { fragment_bytes: 3500, ..WatchOptions::default() };
     for start in [0, 2] {
@@ -190,7 +190,7 @@ fn rule_5_27_large_responses_are_split_if_asked_for() {
 }
 
 #[test]
-fn rule_5_28_an_event_above_the_limit_goes_out_alone() {
+fn rule_5_28_an_event_above_the_limit_gets_its_own_fragment() {
     let world = World::new();
     let options = WatchOptions { fragment_bytes: 500, ..WatchOptions::default() };
     let stream = world.hub.stream(options);
@@ -216,14 +216,14 @@ fn rule_5_39_a_slow_watcher_that_compaction_overtakes_is_cancelled() {
     let responses = drain(&stream);
     assert_eq!(responses.iter().flat_map(brief).collect::<Vec<_>>(), ["+a@2", "+a@3"]);
     let expected =
-        WatchResponse { canceled: true, compact_revision: 6, ..WatchResponse::about(0, 0) };
+        WatchResponse { canceled: true, compact_revision: 6, ..WatchResponse::empty(0, 0) };
     assert_eq!(responses.last(), Some(&expected));
     stream.create(key("a"));
     assert!(next(&stream).created);
 }
 
 #[test]
-fn rule_5_40_a_replaced_key_space_leaves_every_watcher_behind() {
+fn rule_5_40_replacing_the_store_makes_every_watcher_unsynced() {
     let world = World::new();
     let stream = world.stream();
     created(&stream, key("a"));
@@ -252,7 +252,7 @@ fn rule_5_40_a_replaced_key_space_leaves_every_watcher_behind() {
 }
 
 #[test]
-fn rule_5_41_compaction_leaves_watchers_beyond_it_alone() {
+fn rule_5_41_compaction_does_not_affect_watchers_past_it() {
     let world = World::new();
     let options = WatchOptions { queue_responses: 1, ..WatchOptions::default() };
     let (live, slow) = (world.hub.stream(options.clone()), world.hub.stream(options));
@@ -280,15 +280,15 @@ fn events_are_encoded_once_for_all_watchers() {
     let all: Vec<WatchResponse> = streams.iter().flat_map(drain).collect();
     for (id, revision) in [(0, 2), (0, 3), (1, 2), (1, 3)] {
         let same = all.iter().filter(|r| (r.watch_id, r.revision) == (id, revision));
-        let places: Vec<*const u8> = same.map(|r| r.events[0].as_ptr()).collect();
-        assert_eq!(places.len(), 3);
-        assert!(places.iter().all(|place| *place == places[0]), "watcher {id} at {revision}");
+        let slots: Vec<*const u8> = same.map(|r| r.events[0].as_ptr()).collect();
+        assert_eq!(slots.len(), 3);
+        assert!(slots.iter().all(|slot| *slot == slots[0]), "watcher {id} at {revision}");
     }
     assert_eq!(world.past.state.lock().lookups, 1, "a creation has no previous version");
 }
 
 #[test]
-fn watchers_that_get_the_same_may_get_it_at_once() {
+fn identical_responses_are_coalesced() {
     let world = World::new();
     let stream = world.stream();
     let alike = [(); 4].map(|()| created(&stream, key("a")));
@@ -306,7 +306,7 @@ fn watchers_that_get_the_same_may_get_it_at_once() {
         }
     };
     assert_eq!(next(0), ("+a@2".to_owned(), alike[0], vec![]));
-    // There is always one, and as many others as the bytes allow.
+    // At least one watcher is served, plus as many others as the byte limit allows.
     assert_eq!(next(1), ("+a@2".to_owned(), alike[1], vec![]));
     assert_eq!(next(9000), ("+a@2".to_owned(), alike[2], vec![alike[3]]));
     assert_eq!(next(9000), ("+a@2".to_owned(), apart, vec![]));

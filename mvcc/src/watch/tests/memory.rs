@@ -1,5 +1,5 @@
-//! A list of all versions ever written. It is the history behind the hub, and the model for the
-//! tests.
+//! An in-memory list of all versions ever written, which replaces the store in watch tests.
+//! Watchers read past events from it, and the tests derive the expected events from it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -135,20 +135,20 @@ impl Versions {
         }
     }
 
-    /// Removes the changes that rule 7.5 does not keep.
+    /// Removes the changes that a compaction at `revision` does not keep.
     pub(super) fn compact(&mut self, revision: i64) {
         self.compacted = revision;
         let mut newest = BTreeMap::new();
-        for (place, change) in self.changes.iter().enumerate() {
+        for (slot, change) in self.changes.iter().enumerate() {
             if change.kv.mod_revision <= revision {
-                newest.insert(change.kv.key.clone(), place);
+                newest.insert(change.kv.key.clone(), slot);
             }
         }
-        let mut place = 0;
+        let mut slot = 0;
         Arc::make_mut(&mut self.changes).retain(|change| {
             let main = change.kv.mod_revision;
-            let is_newest = newest.get(&change.kv.key) == Some(&place);
-            place += 1;
+            let is_newest = newest.get(&change.kv.key) == Some(&slot);
+            slot += 1;
             main > revision || (is_newest && (change.is_put || main == revision))
         });
     }

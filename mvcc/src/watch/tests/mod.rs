@@ -1,4 +1,5 @@
-//! Tests of the hub with a history in memory: one for each rule, the limits, and a stress test.
+//! Tests of watch event delivery, with an in-memory history in place of a store. They cover etcd's
+//! watch semantics, limits, and a stress test.
 
 mod bounds;
 mod creation;
@@ -35,7 +36,7 @@ fn next(stream: &WatchStream) -> WatchResponse {
     try_next(stream).expect("a response is due")
 }
 
-/// The next response, if there is one. Polls again if the stream only pauses.
+/// The next response, if there is one. Polls again if the stream merely yields.
 fn try_next(stream: &WatchStream) -> Option<WatchResponse> {
     for _ in 0..100 {
         if let Poll::Ready(response) = stream.poll_next(Waker::noop()) {
@@ -65,23 +66,23 @@ fn brief(response: &WatchResponse) -> Vec<String> {
         .collect()
 }
 
-/// Creates a watcher, reads the answer, and returns the id. Fails the test if the request is
-/// refused.
+/// Creates a watcher, reads the reply, and returns the id. Fails the test if the request is
+/// rejected.
 fn created(stream: &WatchStream, watch: Watch) -> i64 {
     stream.create(watch);
-    let answer = next(stream);
-    assert!(answer.created && !answer.canceled, "{answer:?}");
-    answer.watch_id
+    let response = next(stream);
+    assert!(response.created && !response.canceled, "{response:?}");
+    response.watch_id
 }
 
-/// Checks that a request for `watch` is refused with `reason`.
-fn assert_refused(stream: &WatchStream, watch: Watch, reason: &str) {
+/// Checks that a request for `watch` is rejected with `reason`.
+fn assert_rejected(stream: &WatchStream, watch: Watch, reason: &str) {
     stream.create(watch);
-    let answer = next(stream);
-    assert!(answer.created && answer.canceled, "{answer:?}");
-    assert_eq!((answer.watch_id, answer.compact_revision), (NO_WATCHER, 0));
-    assert_eq!(answer.cancel_reason, reason);
-    assert!(answer.events.is_empty());
+    let response = next(stream);
+    assert!(response.created && response.canceled, "{response:?}");
+    assert_eq!((response.watch_id, response.compact_revision), (NO_WATCHER, 0));
+    assert_eq!(response.cancel_reason, reason);
+    assert!(response.events.is_empty());
 }
 
 /// Checks that there is no response.

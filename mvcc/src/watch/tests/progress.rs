@@ -1,4 +1,4 @@
-//! Rules 5.29 to 5.35: periodic and requested progress.
+//! Tests of periodic and requested progress notifications.
 
 use super::*;
 
@@ -7,14 +7,14 @@ fn notified(watch: Watch) -> Watch {
 }
 
 #[test]
-fn rule_5_29_a_watcher_without_events_gets_the_revision_if_it_asked_for_it() {
+fn rule_5_29_an_idle_watcher_gets_progress_if_it_requested_it() {
     let world = World::new();
     let stream = world.stream();
     let id = created(&stream, notified(key("a")));
     created(&stream, key("a"));
     world.put("b", "1");
     stream.notify_progress();
-    assert_eq!(drain(&stream), [WatchResponse::about(id, 2)]);
+    assert_eq!(drain(&stream), [WatchResponse::empty(id, 2)]);
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn rule_5_30_after_events_the_next_periodic_progress_is_skipped() {
     stream.notify_progress();
     assert_silent(&stream);
     stream.notify_progress();
-    assert_eq!(drain(&stream), [WatchResponse::about(0, 2), WatchResponse::about(1, 2)]);
+    assert_eq!(drain(&stream), [WatchResponse::empty(0, 2), WatchResponse::empty(1, 2)]);
     stream.notify_progress();
     assert_eq!(drain(&stream).len(), 2, "progress does not count as an event");
 }
@@ -79,10 +79,10 @@ fn rule_5_32_no_progress_for_watchers_that_are_behind_or_start_later() {
     world.put("b", "2");
     stream.notify_progress();
     stream.notify_progress();
-    assert_eq!(drain(&stream), [WatchResponse::about(0, 3)]);
+    assert_eq!(drain(&stream), [WatchResponse::empty(0, 3)]);
     world.put("b", "3");
     stream.notify_progress();
-    assert_eq!(drain(&stream), [WatchResponse::about(0, 4), WatchResponse::about(1, 4)]);
+    assert_eq!(drain(&stream), [WatchResponse::empty(0, 4), WatchResponse::empty(1, 4)]);
 }
 
 #[test]
@@ -92,10 +92,10 @@ fn rule_5_33_requested_progress_comes_only_if_it_covers_all_watchers() {
     let stream = world.stream();
     created(&stream, key("a"));
     stream.request_progress();
-    assert_eq!(drain(&stream), [WatchResponse::about(NO_WATCHER, 2)]);
+    assert_eq!(drain(&stream), [WatchResponse::empty(NO_WATCHER, 2)]);
     stream.create(from(1, key("a")));
     stream.request_progress();
-    assert_eq!(drain(&stream).len(), 2, "answer and history; progress does not come later");
+    assert_eq!(drain(&stream).len(), 2, "reply and history; progress does not come later");
     let future = created(&stream, from(4, key("a")));
     world.put("b", "2");
     stream.request_progress();
@@ -103,7 +103,7 @@ fn rule_5_33_requested_progress_comes_only_if_it_covers_all_watchers() {
     stream.cancel(future);
     next(&stream);
     stream.request_progress();
-    assert_eq!(drain(&stream), [WatchResponse::about(NO_WATCHER, 3)]);
+    assert_eq!(drain(&stream), [WatchResponse::empty(NO_WATCHER, 3)]);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn rule_5_34_requested_progress_needs_a_watcher() {
 }
 
 #[test]
-fn rule_5_35_progress_waits_its_turn_in_the_queue() {
+fn rule_5_35_progress_stays_in_queue_order() {
     let world = World::new();
     let stream = world.stream();
     created(&stream, key("a"));
@@ -130,7 +130,7 @@ fn rule_5_35_progress_waits_its_turn_in_the_queue() {
     stream.request_progress();
     let responses = drain(&stream);
     assert_eq!(responses.len(), 51);
-    assert_eq!(responses[50], WatchResponse::about(NO_WATCHER, 51));
+    assert_eq!(responses[50], WatchResponse::empty(NO_WATCHER, 51));
 }
 
 #[test]
@@ -149,5 +149,5 @@ fn a_watcher_that_read_further_than_the_hub_gets_no_outdated_progress() {
     world.hub.publish(&unpublished);
     assert_silent(&stream);
     stream.request_progress();
-    assert_eq!(next(&stream), WatchResponse::about(NO_WATCHER, 3));
+    assert_eq!(next(&stream), WatchResponse::empty(NO_WATCHER, 3));
 }

@@ -1,8 +1,9 @@
-//! Random writes, watchers, slow readers and compactions, compared with the list of all changes.
+//! A randomized watch test with writes, slow readers and compactions, checked against the list of
+//! all changes.
 //!
-//! Each client records what it receives, and checks the promises of each response at once. In the
-//! end every watcher must have received exactly the expected events, once and in order, unless
-//! compaction or its client has ended it on the way.
+//! Each client records what it receives, and checks the guarantees on each response. At the end
+//! every watcher must have received exactly the expected events, once and in order, unless
+//! compaction or its client cancelled it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,9 +16,9 @@ use crate::key_value::KeyValue;
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 /// A small random generator (xorshift with a multiplier), which is enough to vary the steps.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -57,31 +58,31 @@ struct Tracked {
 struct Client {
     stream: WatchStream,
     options: WatchOptions,
-    chance: Chance,
+    rng: Rng,
     open: BTreeMap<i64, Tracked>,
     ended: Vec<Tracked>,
     next_id: i64,
-    /// How many responses of each kind came, to show that the test has tested enough.
+    /// Response counts by kind, to check the test's coverage.
     counts: BTreeMap<&'static str, usize>,
 }
 
 impl Client {
     fn new(world: &World, seed: u64) -> Client {
-        let mut chance = Chance(seed * 2 + 1);
+        let mut rng = Rng(seed * 2 + 1);
         let options = WatchOptions {
-            queue_responses: 1 + chance.below(6) as usize,
-            queue_bytes: 600 + chance.below(2000) as usize,
-            chunk_revisions: 1 + chance.below(20) as usize,
-            chunk_bytes: 1 + chance.below(300) as usize,
-            chunk_records: 1 + chance.below(40) as usize,
-            fragment_bytes: 150 + chance.below(100) as usize,
+            queue_responses: 1 + rng.below(6) as usize,
+            queue_bytes: 600 + rng.below(2000) as usize,
+            chunk_revisions: 1 + rng.below(20) as usize,
+            chunk_bytes: 1 + rng.below(300) as usize,
+            chunk_records: 1 + rng.below(40) as usize,
+            fragment_bytes: 150 + rng.below(100) as usize,
             ..WatchOptions::default()
         };
         let stream = world.hub.stream(options.clone());
         Client {
             stream,
             options,
-            chance,
+            rng,
             open: BTreeMap::new(),
             ended: Vec::new(),
             next_id: 1,
@@ -91,12 +92,12 @@ impl Client {
 
     /// Makes a random request.
     fn request(&mut self, world: &World) {
-        match self.chance.below(10) {
+        match self.rng.below(10) {
             0..=3 if self.open.len() < 12 => self.create(world),
             4 => {
                 let ids: Vec<i64> = self.open.keys().copied().collect();
                 if !ids.is_empty() {
-                    self.stream.cancel(ids[self.chance.below(ids.len() as u64) as usize]);
+                    self.stream.cancel(ids[self.rng.below(ids.len() as u64) as usize]);
                 }
             }
             5..=6 => self.stream.request_progress(),
@@ -106,26 +107,26 @@ impl Client {
     }
 
     fn create(&mut self, world: &World) {
-        let chance = &mut self.chance;
+        let rng = &mut self.rng;
         let now = world.past.state.lock().revision as u64;
-        let start = match chance.below(3) {
+        let start = match rng.below(3) {
             0 => 0,
-            1 => now.saturating_sub(chance.below(60)).max(1),
-            _ => now + chance.below(6),
+            1 => now.saturating_sub(rng.below(60)).max(1),
+            _ => now + rng.below(6),
         };
-        let keys = match chance.below(4) {
-            0 => key(chance.key()),
+        let keys = match rng.below(4) {
+            0 => key(rng.key()),
             1 => range("a", "\0"),
-            _ => range(chance.key(), "z"),
+            _ => range(rng.key(), "z"),
         };
         let watch = Watch {
             start_revision: start as i64,
             watch_id: self.next_id,
-            prev_kv: chance.is(3),
-            fragment: chance.is(3),
-            progress_notify: chance.is(2),
-            no_put: chance.is(8),
-            no_delete: chance.is(8),
+            prev_kv: rng.is(3),
+            fragment: rng.is(3),
+            progress_notify: rng.is(2),
+            no_put: rng.is(8),
+            no_delete: rng.is(8),
             ..keys
         };
         self.next_id += 1;
@@ -141,7 +142,7 @@ impl Client {
         assert!(live < self.options.queue_responses + 12 + 1, "{live} responses queued");
         assert!(bytes <= self.options.queue_bytes.max(4 * 300), "{bytes} bytes queued");
         for _ in 0..count {
-            let (bytes, mut others) = (self.chance.below(3) as usize * 500, Vec::new());
+            let (bytes, mut others) = (self.rng.below(3) as usize * 500, Vec::new());
             let polled = self.stream.poll_alike(Waker::noop(), bytes, &mut others);
             let Poll::Ready(response) = polled else { return };
             let response = response.unwrap();
@@ -178,8 +179,8 @@ impl Client {
     fn receive_end(&mut self, world: &World, response: &WatchResponse) -> &'static str {
         let id = response.watch_id;
         let Some(mut tracked) = self.open.remove(&id) else {
-            // The client has cancelled the watcher while compaction ended it. The cancellation has
-            // an answer, too (5.14).
+            // The client's cancellation raced with a cancellation by compaction, and gets its own
+            // reply.
             let ended = self.ended.iter().find(|tracked| tracked.watch.watch_id == id);
             assert!(ended.is_some_and(|tracked| matches!(tracked.end, End::Compacted)));
             assert_eq!(response.compact_revision, 0);
@@ -207,11 +208,11 @@ impl Client {
 }
 
 impl Tracked {
-    fn start(&mut self, answer: &WatchResponse) {
-        assert!(!answer.canceled, "{answer:?}");
+    fn start(&mut self, response: &WatchResponse) {
+        assert!(!response.canceled, "{response:?}");
         assert_eq!(self.first, None);
         let asked = self.watch.start_revision;
-        self.first = Some(if asked == 0 { answer.revision + 1 } else { asked });
+        self.first = Some(if asked == 0 { response.revision + 1 } else { asked });
     }
 
     fn wants(&self, change: &Change) -> bool {
@@ -295,14 +296,14 @@ fn model_at(world: &World, key: &[u8], revision: i64) -> Option<KeyValue> {
 }
 
 /// Writes one to four revisions with one to four keys each. No key occurs twice in a revision.
-fn write(world: &World, chance: &mut Chance) -> crate::events::Batch {
-    let value = "v".repeat(chance.below(60) as usize);
+fn write(world: &World, rng: &mut Rng) -> crate::events::Batch {
+    let value = "v".repeat(rng.below(60) as usize);
     let mut batch = crate::events::Batch::default();
-    for _ in 0..=chance.below(4) {
+    for _ in 0..=rng.below(4) {
         let mut ops = BTreeMap::new();
-        for _ in 0..=chance.below(4) {
-            let key = chance.key();
-            let is_delete = world.past.is_live(key) && chance.is(3);
+        for _ in 0..=rng.below(4) {
+            let key = rng.key();
+            let is_delete = world.past.is_live(key) && rng.is(3);
             ops.insert(key, if is_delete { Op::Delete(key) } else { Op::Put(key, &value) });
         }
         let ops: Vec<Op<'_>> = ops.into_values().collect();
@@ -313,9 +314,9 @@ fn write(world: &World, chance: &mut Chance) -> crate::events::Batch {
     batch
 }
 
-fn compact(world: &World, chance: &mut Chance) {
+fn compact(world: &World, rng: &mut Rng) {
     let mut state = world.past.state.lock();
-    let floor = state.revision - chance.below(30) as i64;
+    let floor = state.revision - rng.below(30) as i64;
     if floor > state.compacted.max(1) {
         state.compact(floor);
     }
@@ -350,10 +351,10 @@ fn watchers_get_their_exact_history_in_any_order_of_steps() {
     }
 }
 
-/// Shows that these steps would find a promise that comes too early.
+/// Shows that the random steps detect a premature progress notification.
 #[test]
 #[should_panic(expected = "came too early")]
-fn progress_that_does_not_wait_for_watchers_is_found() {
+fn planted_early_progress_is_detected() {
     let steps = || (1..50).for_each(|seed| take_steps(seed, &mut BTreeMap::new()));
     crate::planted::with_bug(crate::planted::Bug::ProgressWhileBehind, steps);
 }
@@ -362,21 +363,21 @@ fn progress_that_does_not_wait_for_watchers_is_found() {
 fn take_steps(seed: u64, total: &mut BTreeMap<&'static str, usize>) {
     println!("SEED={seed}");
     let world = World::new();
-    let mut chance = Chance(seed);
+    let mut rng = Rng(seed);
     let mut clients: Vec<Client> = (0..4).map(|n| Client::new(&world, seed * 10 + n)).collect();
     let mut unpublished = None;
     for _ in 0..600 {
-        let client = chance.below(clients.len() as u64) as usize;
+        let client = rng.below(clients.len() as u64) as usize;
         let client = &mut clients[client];
-        match chance.below(12) {
+        match rng.below(12) {
             // Reads of the history may see revisions that the hub has not distributed yet.
             0..=3 => match unpublished.take() {
-                None => unpublished = Some(write(&world, &mut chance)),
+                None => unpublished = Some(write(&world, &mut rng)),
                 Some(batch) => world.hub.publish(&batch),
             },
             4..=6 => client.request(&world),
-            7 => compact(&world, &mut chance),
-            _ => client.read(&world, chance.below(6)),
+            7 => compact(&world, &mut rng),
+            _ => client.read(&world, rng.below(6)),
         }
     }
     if let Some(batch) = unpublished {
@@ -402,21 +403,21 @@ fn watchers_get_their_exact_history_with_several_threads() {
                         if client.next_id < 300 {
                             client.request(world);
                         }
-                        let count = client.chance.below(10);
+                        let count = client.rng.below(10);
                         client.read(world, count);
                     }
                     client.finish(world)
                 }
             };
             let readers: Vec<_> = (0..3).map(|n| scope.spawn(reading(n))).collect();
-            let mut chance = Chance(seed);
+            let mut rng = Rng(seed);
             for _ in 0..400 {
-                let batch = write(&world, &mut chance);
+                let batch = write(&world, &mut rng);
                 world.hub.publish(&batch);
-                if chance.is(8) {
-                    compact(&world, &mut chance);
+                if rng.is(8) {
+                    compact(&world, &mut rng);
                 }
-                if chance.is(4) {
+                if rng.is(4) {
                     std::thread::yield_now();
                 }
             }

@@ -1,4 +1,4 @@
-//! Group 7: compaction and HashKV.
+//! etcd's semantics for compaction and HashKV.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -23,7 +23,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
     !crc
 }
 
-/// The expected HashKV of these records (rules 1.10 and 7.15). All numbers must be below 128.
+/// The expected HashKV of these records, computed as etcd does. All numbers must be below 128.
 pub(crate) fn hash_of(stored: &[Stored<'_>]) -> u32 {
     let mut covered = b"key".to_vec();
     for (main, sub, key, put) in stored {
@@ -55,7 +55,7 @@ fn rule_1_10_a_hash_covers_records_in_etcds_form() {
 }
 
 #[test]
-fn rule_7_1_compaction_to_an_old_or_future_revision_is_refused() {
+fn rule_7_1_compaction_to_an_old_or_future_revision_is_rejected() {
     let mut space = KeySpace::new();
     for _ in 0..4 {
         space.put("a", "");
@@ -68,7 +68,7 @@ fn rule_7_1_compaction_to_an_old_or_future_revision_is_refused() {
 }
 
 #[test]
-fn rule_7_9_a_compaction_answers_with_the_newest_revision() {
+fn rule_7_9_a_compaction_returns_the_newest_revision() {
     let mut space = KeySpace::new();
     for _ in 0..4 {
         space.put("a", "");
@@ -96,7 +96,7 @@ fn rule_7_3_the_floor_is_durable() {
     space.compact(3).unwrap();
     let mut space = space.reopen();
     assert_eq!(space.view.compacted(), 3);
-    assert_eq!(space.refused(&Range { revision: 2, ..all() }), Rejected::Compacted);
+    assert_eq!(space.rejection(&Range { revision: 2, ..all() }), Rejected::Compacted);
     space.sweep_all();
     let space = space.reopen();
     assert_eq!((space.store.finished(), space.store.is_compacting()), (3, false));
@@ -111,7 +111,7 @@ fn rule_7_4_reads_below_the_floor_fail_at_once() {
     space.store.compact(3).unwrap().unwrap();
     assert!(space.get_at("a", 2).is_some(), "not published yet");
     space.store.publish();
-    assert_eq!(space.refused(&Range { revision: 2, ..all() }), Rejected::Compacted);
+    assert_eq!(space.rejection(&Range { revision: 2, ..all() }), Rejected::Compacted);
     assert_eq!(&space.get_at("a", 3).unwrap().value[..], b"2");
 }
 
@@ -181,7 +181,7 @@ fn rule_7_7_sweeps_remove_records_and_free_space() {
 
 #[test]
 fn a_step_of_compaction_handles_no_more_revisions_than_it_may() {
-    /// A leaf has room for fewer records of this size than one step may handle.
+    /// A leaf holds fewer records of this size than one step may process.
     const VALUE_BYTES: usize = 2_000;
     const REVISIONS: u64 = 50;
     let mut options = options();
@@ -195,7 +195,7 @@ fn a_step_of_compaction_handles_no_more_revisions_than_it_may() {
     let (mut steps, mut removed) = (0, 0);
     while let Some(job) = space.store.sweep() {
         let done = job.run().unwrap();
-        // The last leaf of a step may go on beyond its last revision.
+        // The last leaf of a step may extend past the step's last revision.
         assert!(done.removed() < 2 * REVISIONS, "{} in step {steps}", done.removed());
         removed += done.removed();
         steps += 1;
@@ -235,7 +235,7 @@ fn rule_7_15_7_16_the_filter_is_by_the_hashed_revision() {
     space.put("b", "");
     space.compact(4).unwrap();
     space.put("a", "");
-    // A reopened store remembers no hash (7.19).
+    // A reopened store has no cached hashes.
     for _ in 0..3 {
         let stored = [(4, 0, "b", Some((3, 2))), (5, 0, "a", Some((2, 2)))];
         assert_eq!(space.view.hash_kv(5).unwrap().hash, hash_of(&stored));
@@ -414,7 +414,7 @@ fn rule_7_20_equal_data_give_equal_hashes_however_far_sweeps_are() {
 }
 
 #[test]
-fn a_read_during_a_sweep_is_answered_or_refused_as_compacted() {
+fn a_read_during_a_sweep_succeeds_or_fails_as_compacted() {
     let mut space = KeySpace::new();
     for number in 0..500 {
         space.put(&format!("k{}", number % 5), &"v".repeat(300));

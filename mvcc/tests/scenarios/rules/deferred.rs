@@ -1,4 +1,5 @@
-//! Reads that the writer leaves to others: for responses, and for watchers of large revisions.
+//! Tests of the reads that run on other threads so that they do not delay the writer: reading the
+//! data for a response, and reading the events of a large revision for watchers.
 
 use std::cell::Cell;
 use std::task::{Poll, Waker};
@@ -130,7 +131,7 @@ fn overlapping_deletions_need_disk_space_for_each_key_once() {
     assert_eq!(keys.store.stats().keys, 0);
 }
 
-/// The numbers of events in the responses that a stream has now, by watcher.
+/// The watcher id and event count of each response that is ready.
 fn event_counts(stream: &WatchStream) -> Vec<(i64, usize)> {
     let polls = std::iter::repeat_with(|| stream.poll_next(Waker::noop())).take(2_000);
     let responses = polls.filter_map(|poll| match poll {

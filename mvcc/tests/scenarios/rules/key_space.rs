@@ -1,4 +1,4 @@
-//! A store on a simulated disk, with short methods for the tests.
+//! The test fixture: a store on a simulated disk, with shorthand methods.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ impl KeySpace {
         self.view.range(range).unwrap()
     }
 
-    pub(crate) fn refused(&self, range: &Range) -> Rejected {
+    pub(crate) fn rejection(&self, range: &Range) -> Rejected {
         rejected(self.view.range(range))
     }
 
@@ -103,7 +103,7 @@ impl KeySpace {
         wire::records(&self.range(&range)).into_iter().next()
     }
 
-    /// The keys in the answer.
+    /// The keys that a range returns.
     pub(crate) fn keys(&self, range: &Range) -> Vec<String> {
         keys(&self.range(range))
     }

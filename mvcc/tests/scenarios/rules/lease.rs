@@ -1,4 +1,4 @@
-//! Group 6: the rules of leases that concern the key space.
+//! etcd's semantics for leases and their keys.
 
 use revd_mvcc::{LEASE_TTL_MAX, LeaseId, Put, Rejected, Revision};
 
@@ -17,7 +17,7 @@ fn rule_6_1_a_lease_can_have_any_id_except_zero() {
 }
 
 #[test]
-fn rule_6_2_an_id_in_use_is_refused() {
+fn rule_6_2_an_id_in_use_is_rejected() {
     let mut space = KeySpace::new();
     space.grant(7);
     assert_eq!(space.store.grant(LeaseId(7), 10).unwrap(), Err(Rejected::LeaseExists));
@@ -97,7 +97,7 @@ fn rule_6_8_a_key_that_has_changed_its_lease_survives() {
     space.store.revoke(LeaseId(1)).unwrap().unwrap();
     space.store.publish();
     assert_eq!(space.keys(&all()), ["freed", "moved"]);
-    // Lease 3 gets the short number of the removed lease. The remaining keys must not belong to it.
+    // Lease 3 reuses the revoked lease's internal number. It must not inherit the remaining keys.
     space.grant(3);
     space.store.revoke(LeaseId(3)).unwrap().unwrap();
     space.store.publish();

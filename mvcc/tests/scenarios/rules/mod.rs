@@ -1,4 +1,5 @@
-//! One test for each rule of the key space that this crate implements, named after the rule.
+//! Conformance tests for etcd's key-value semantics. The `rule_N_M_` prefix of a test name refers
+//! to the list in `tools/xtask/rules.txt`; `cargo xtask rules` reports the coverage.
 
 mod compaction;
 mod deferred;

@@ -1,4 +1,4 @@
-//! Group 3: put and delete.
+//! etcd's semantics for Put and DeleteRange.
 
 use revd_mvcc::{DeleteRange, Invalid, LeaseId, Put, Range, Rejected, Revision};
 
@@ -113,16 +113,16 @@ fn rule_3_10_a_lease_counts_until_it_is_revoked() {
 #[test]
 fn rule_3_11_a_put_returns_the_previous_version_on_request() {
     let mut space = KeySpace::new();
-    let asking = Put { prev_kv: true, ..put("k", "1") };
-    assert_eq!(space.write(&asking).unwrap().prev_kv, None);
-    let prev = space.write(&asking).unwrap().prev_kv.unwrap();
+    let with_prev = Put { prev_kv: true, ..put("k", "1") };
+    assert_eq!(space.write(&with_prev).unwrap().prev_kv, None);
+    let prev = space.write(&with_prev).unwrap().prev_kv.unwrap();
     assert_eq!((&prev.value[..], prev.mod_revision, prev.version), (&b"1"[..], 2, 1));
     space.delete("k", "");
-    assert_eq!(space.write(&asking).unwrap().prev_kv, None);
+    assert_eq!(space.write(&with_prev).unwrap().prev_kv, None);
     assert_eq!(space.write(&put("k", "2")).unwrap().prev_kv, None, "not requested");
     // This also works for unpublished versions in the same batch.
     space.store.put(&put("k", "3")).unwrap().unwrap();
-    let prev = space.store.put(&asking).unwrap().unwrap().prev_kv.unwrap();
+    let prev = space.store.put(&with_prev).unwrap().unwrap().prev_kv.unwrap();
     assert_eq!((&prev.value[..], prev.version), (&b"3"[..], 3));
 }
 

@@ -1,4 +1,4 @@
-//! Group 2: ranges.
+//! etcd's semantics for Range.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,18 +63,18 @@ fn rule_2_6_without_a_revision_the_newest_is_read() {
 }
 
 #[test]
-fn rule_2_7_a_future_revision_is_refused_first() {
+fn rule_2_7_a_future_revision_is_rejected_first() {
     let mut space = five();
     space.compact(6).unwrap();
-    assert_eq!(space.refused(&Range { revision: 7, ..all() }), Rejected::FutureRevision);
+    assert_eq!(space.rejection(&Range { revision: 7, ..all() }), Rejected::FutureRevision);
 }
 
 #[test]
-fn rule_2_8_a_revision_below_the_floor_is_refused() {
+fn rule_2_8_a_revision_below_the_floor_is_rejected() {
     let mut space = five();
     space.compact(4).unwrap();
     for _ in 0..2 {
-        assert_eq!(space.refused(&Range { revision: 3, ..all() }), Rejected::Compacted);
+        assert_eq!(space.rejection(&Range { revision: 3, ..all() }), Rejected::Compacted);
         assert_eq!(space.keys(&Range { revision: 4, ..all() }), ["a", "b", "c"]);
         space.sweep_all();
     }
@@ -215,7 +215,7 @@ fn rule_2_18_a_value_sort_of_keys_only_uses_the_values() {
 }
 
 #[test]
-fn rule_2_19_unknown_sort_options_are_refused() {
+fn rule_2_19_unknown_sort_options_are_rejected() {
     let order = Range { sort_order: SortOrder::from(3), ..all() };
     let target = Range { sort_target: SortTarget::from(-1), ..all() };
     assert_eq!(order.check(), Err(Invalid::SortOption));
@@ -239,7 +239,7 @@ fn rule_2_5_a_prefix_is_an_ordinary_range() {
 }
 
 #[test]
-fn rule_2_26_an_abandoned_read_has_no_answer() {
+fn rule_2_26_a_cancelled_read_has_no_result() {
     let space = five();
     let abandoned = Arc::new(AtomicBool::new(false));
     let view = space.view.until(Arc::clone(&abandoned));

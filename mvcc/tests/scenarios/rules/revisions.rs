@@ -1,4 +1,4 @@
-//! Group 1: revisions.
+//! etcd's semantics for revisions and key versions.
 
 use revd_mvcc::{LeaseId, Op, Put, Range, Revision};
 
@@ -120,7 +120,8 @@ fn rule_1_8_a_key_is_visible_from_its_creation_until_its_tombstone() {
 fn rule_1_9_the_higher_sub_wins() {
     let mut space = KeySpace::new();
     space.put("t1", "old");
-    // The gap of rule 4.18 allows this: a delete with an open end, then a put.
+    // etcd's duplicate key check misses open-ended deletes, so a put of the same key may follow
+    // one.
     let ops = vec![Op::DeleteRange(delete("t1", "\0")), Op::Put(put("t1", "new"))];
     let done = space.txn(&success(ops)).unwrap();
     let kv = space.get("t1").unwrap();
@@ -189,7 +190,7 @@ fn rule_1_18_the_header_of_a_write_has_its_own_revision() {
 }
 
 #[test]
-fn rule_1_20_a_nested_answer_has_no_revision() {
+fn rule_1_20_a_nested_response_has_no_revision() {
     let mut space = KeySpace::new();
     let nested = success(vec![Op::Put(put("b", ""))]);
     let done = space.txn(&success(vec![Op::Txn(nested)])).unwrap();

@@ -1,4 +1,4 @@
-//! Group 4: transactions, as they run.
+//! etcd's semantics for executing transactions.
 
 use std::task::{Poll, Waker};
 
@@ -52,7 +52,7 @@ fn rule_4_1_all_compares_must_hold() {
 }
 
 #[test]
-fn rule_4_2_one_answer_for_each_operation_of_the_branch() {
+fn rule_4_2_one_response_for_each_operation_of_the_branch() {
     let mut space = KeySpace::new();
     let txn = Txn {
         compare: vec![compare(VERSION, GREATER, "a", Operand::Version(0))],
@@ -172,7 +172,7 @@ fn rule_4_7_nested_conditions_see_the_state_before_the_transaction() {
 }
 
 #[test]
-fn rule_4_8_checks_see_the_state_before_and_a_refusal_changes_nothing() {
+fn rule_4_8_checks_see_the_state_before_and_a_rejection_changes_nothing() {
     let mut space = KeySpace::new();
     let ignoring = Put { ignore_value: true, ..put("new2x", "") };
     let nested = success(vec![Op::Put(ignoring.clone())]);
@@ -326,7 +326,7 @@ fn rule_4_22_only_ranges_make_a_transaction_read_only() {
     let done = space.view.txn(&reading).unwrap();
     assert_eq!((done.revision, done.succeeded), (Revision(2), true));
     assert_eq!(keys(ranged(&done, 0)), ["a"]);
-    assert_eq!(space.txn(&reading).unwrap(), done, "the writer gives the same answer");
+    assert_eq!(space.txn(&reading).unwrap(), done, "the writer gives the same response");
 }
 
 #[test]
@@ -376,7 +376,7 @@ fn rule_4_27_members_without_a_client_also_check_the_ranges() {
     ] {
         let read = Op::Range(Range { revision, ..all() });
         let txn = success(vec![Op::Put(put("a", "1")), read]);
-        // Every member applies the transaction, but only one has a client that gets the answer.
+        // Every member applies the transaction, but only one has a client waiting for the response.
         let members = [true, false].map(|has_client| {
             let mut space = KeySpace::new();
             space.put("b", "");

@@ -1,4 +1,4 @@
-//! Group 4: the checks of a transaction that need no store.
+//! etcd's semantics for validating transactions, which needs no store.
 
 use bytes::Bytes;
 use revd_mvcc::{Invalid, Op, Operand, Put, Range, Txn};
@@ -106,7 +106,7 @@ fn rule_4_17_overlapping_deletes_clash_with_a_put_in_any_of_them() {
         ops.push(p(key));
         assert_eq!(check(ops), if clashes { DUPLICATE } else { Ok(()) }, "{key}");
     }
-    // The end of one interval is a single key, and the next interval begins there.
+    // One interval ends at a key that another operation deletes on its own.
     assert_eq!(check(vec![d("a", "m"), d("m", ""), p("m")]), DUPLICATE);
     assert_eq!(check(vec![d("m", ""), d("a", "m"), p("m\0")]), Ok(()));
     assert_eq!(check(vec![d("k", ""), d("a", "k"), p("k")]), DUPLICATE);
@@ -183,6 +183,6 @@ fn a_hostile_transaction_is_checked_quickly() {
     };
     let level = |from: u32| t((0..60).map(|n| nested(from + 200 * n)).collect(), vec![]);
     let txn = success((0..60).map(|n| level(1 + 20_000 * n)).collect());
-    // 432,000 operations that do not clash. To compare each pair would take seconds.
+    // 432,000 operations without a conflict. Comparing every pair would take seconds.
     assert_eq!(txn.check(1_000), Ok(()));
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use revd_mvcc::{KeyValue, Ranged};
 
-/// The records in an answer.
+/// Decodes the records of a range response.
 pub(crate) fn records(ranged: &Ranged) -> Vec<KeyValue> {
     let mut rest = &ranged.kvs[..];
     let mut found = Vec::new();

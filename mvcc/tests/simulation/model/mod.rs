@@ -1,35 +1,36 @@
-//! Compares the store with a list of all versions ever written, during random requests, watches,
-//! compactions, checkpoints, scrubs, snapshots and power cuts.
+//! Deterministic simulation against a reference model, a list of all versions ever written. The
+//! simulation mixes random requests, watches, compactions, checkpoints, checksum scans, snapshots
+//! and power losses.
 //!
-//! A run takes over a million steps, from a fixed set of seeds. `SEED=n cargo test -p revd-mvcc
-//! --test simulation model::` repeats one of them.
+//! A full run executes over a million steps from a fixed set of seeds. `SEED=n cargo test -p
+//! revd-mvcc --test simulation model::` reproduces one seed.
 
-mod copying;
-mod watching;
+mod snapshot_copy;
+mod watch_client;
 mod world;
 
 use revd_sim::Counts;
 use revd_sim::runs::{self, All, Seeds};
 use world::World;
 
-/// The steps of one seed. They are enough for a store with some thousand revisions.
+/// Steps per seed, enough for a few thousand revisions.
 const STEPS: u64 = 4_000;
 const SEEDS: u64 = 260;
 
-/// How often a whole run must take each kind of step, at least. The numbers are about two thirds of
-/// the actual ones, so a change of the probabilities cannot silently remove a kind of step.
+/// The minimum count of each kind of step in a full run. The values are about 67% of the observed
+/// counts, so that changing the probabilities cannot silently drop a kind of step.
 const MINIMA: [(&str, u64); 40] = [
     ("step", 1_000_000),
     ("put", 120_000),
-    ("put refused", 40_000),
+    ("put rejected", 40_000),
     ("delete", 20_000),
     ("txn", 50_000),
     ("txn that nests", 6_000),
-    ("txn refused", 30_000),
+    ("txn rejected", 30_000),
     ("txn that reads", 12_000),
     ("range", 60_000),
     ("range of the past", 25_000),
-    ("range refused", 25_000),
+    ("range rejected", 25_000),
     ("hash", 1_200),
     ("hash remembered", 120),
     ("grant", 3_000),
@@ -38,7 +39,7 @@ const MINIMA: [(&str, u64); 40] = [
     ("row", 8_000),
     ("row deleted", 4_000),
     ("compact", 5_000),
-    ("compact refused", 5_000),
+    ("compact rejected", 5_000),
     ("sweep", 10_000),
     ("swept", 8_500),
     ("scrubbed", 380),
@@ -74,7 +75,7 @@ fn run(seed: u64) -> Counts {
 }
 
 #[test]
-fn the_store_answers_like_a_list_of_all_versions() {
+fn the_store_matches_the_reference_model() {
     let one_in = revd_sim::sample(2);
     let seeds = Seeds::wanted(SEEDS / one_in);
     let All { totals: counts, .. } = runs::each(seeds, run);

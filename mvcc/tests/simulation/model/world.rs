@@ -1,4 +1,4 @@
-//! A store with its disk, its watchers and its model, which takes one random step after the other.
+//! The simulated system: a store, its disk, its watchers and the model, advanced in random steps.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,15 +10,15 @@ use revd_mvcc::{
     SweepJob, TxnDone, View,
 };
 
-use crate::model::copying::Copying;
-use crate::model::watching::{Counts, Watching};
-use crate::support::model::{Did, Found, Granted, Mark, Model};
+use crate::model::snapshot_copy::SnapshotCopy;
+use crate::model::watch_client::{Counts, WatchClient};
+use crate::support::model::{Found, Granted, Mark, Model, OpResult};
 use crate::support::random::{ROWS, Random, TABLES, row};
 use crate::support::verify;
 use crate::support::wire;
 
 const TREE: &str = "tree";
-/// The most open streams.
+/// The maximum number of open watch streams.
 const STREAMS: usize = 5;
 
 pub(crate) fn options() -> Options {
@@ -49,16 +49,16 @@ pub(crate) struct World {
     durable: (u64, Mark),
     in_flight: Option<InFlight>,
     notes: u64,
-    /// For each compaction of this process, the floor before it.
+    /// For each compaction since the store was opened, the previous floor.
     floors: BTreeMap<i64, i64>,
-    /// A sweep job whose result was not handed back yet.
+    /// A sweep job whose result has not been passed to the store yet.
     sweep: Option<SweepJob>,
     /// A scrub job that was not run yet.
     scrub: Option<ScrubJob>,
     scrub_at: ScrubAt,
     /// A snapshot that is being copied into another store.
-    copying: Option<Copying>,
-    streams: Vec<Watching>,
+    snapshot_copy: Option<SnapshotCopy>,
+    streams: Vec<WatchClient>,
     /// The number of steps and of responses of each kind.
     pub(crate) counts: Counts,
 }
@@ -83,7 +83,7 @@ impl World {
             sweep: None,
             scrub: None,
             scrub_at: ScrubAt::default(),
-            copying: None,
+            snapshot_copy: None,
             streams: Vec::new(),
             counts: BTreeMap::new(),
         }
@@ -123,9 +123,9 @@ impl World {
             .store()
             .put(&put)
             .unwrap()
-            .map(|done| Did::Put { revision: done.revision.0, prev: done.prev_kv });
+            .map(|done| OpResult::Put { revision: done.revision.0, prev: done.prev_kv });
         assert_eq!(done, self.model.put(&put), "{put:?}");
-        if done.is_ok() { "put" } else { "put refused" }
+        if done.is_ok() { "put" } else { "put rejected" }
     }
 
     fn delete(&mut self) -> &'static str {
@@ -149,12 +149,12 @@ impl World {
             (Ok(done), Ok((revision, succeeded, did))) => {
                 assert_eq!((done.revision.0, done.succeeded), (revision, succeeded), "{txn:?}");
                 assert_eq!(responses(&done), did, "{txn:?}");
-                let is_nested = did.iter().any(|did| matches!(did, Did::Txn { .. }));
+                let is_nested = did.iter().any(|did| matches!(did, OpResult::Txn { .. }));
                 if is_nested { "txn that nests" } else { "txn" }
             }
             (done, expected) => {
                 assert_eq!(done.err(), expected.err(), "{txn:?}");
-                "txn refused"
+                "txn rejected"
             }
         }
     }
@@ -166,12 +166,12 @@ impl World {
             return self.read_txn(&view);
         }
         let range = self.random.range(self.published.revision);
-        let done = view.range(&range).map(|ranged| found(&ranged)).map_err(refusal);
+        let done = view.range(&range).map(|ranged| found(&ranged)).map_err(rejection);
         assert_eq!(done, self.model.range(&self.published, &range), "{range:?}");
         match done {
             Ok(_) if range.revision > 0 => "range of the past",
             Ok(_) => "range",
-            Err(_) => "range refused",
+            Err(_) => "range rejected",
         }
     }
 
@@ -181,7 +181,7 @@ impl World {
             ops.retain(|op| matches!(op, revd_mvcc::Op::Range(_)));
         }
         txn.check(128).unwrap();
-        let done = view.txn(&txn).map_err(refusal);
+        let done = view.txn(&txn).map_err(rejection);
         match (done, self.model.read_txn(&self.published, &txn)) {
             (Ok(done), Ok((succeeded, did))) => {
                 assert_eq!(done.succeeded, succeeded, "{txn:?}");
@@ -200,14 +200,14 @@ impl World {
             0 => {
                 let done = self.store().revoke(LeaseId(id)).unwrap().map(|revision| revision.0);
                 assert_eq!(done, self.model.revoke(id), "revoke {id}");
-                if done.is_ok() { "revoke" } else { "revoke refused" }
+                if done.is_ok() { "revoke" } else { "revoke rejected" }
             }
             1 => {
                 let done = self.store().set_remaining(LeaseId(id), seconds).unwrap();
                 assert_eq!(done.is_ok(), is_there, "remaining {id}");
                 let granted = self.model.now.leases.get_mut(&id);
                 granted.into_iter().for_each(|granted| granted.remaining = seconds);
-                if is_there { "remaining time" } else { "remaining time refused" }
+                if is_there { "remaining time" } else { "remaining time rejected" }
             }
             _ => {
                 let expected = match id {
@@ -217,7 +217,7 @@ impl World {
                 };
                 assert_eq!(self.store().grant(LeaseId(id), seconds).unwrap(), expected, "{id}");
                 if expected.is_err() {
-                    return "grant refused";
+                    return "grant rejected";
                 }
                 self.model.now.leases.insert(id, Granted { ttl: seconds, remaining: 0 });
                 "grant"
@@ -225,7 +225,8 @@ impl World {
         }
     }
 
-    /// Writes or deletes a row of the owner, which is durable with the same checkpoints.
+    /// Writes or deletes a row in an application table. It becomes durable with the next
+    /// checkpoint.
     fn record(&mut self) -> &'static str {
         let table = TABLES[self.random.below(2) as usize];
         let number = self.random.below(ROWS);
@@ -262,7 +263,7 @@ impl World {
         };
         let done = self.store().compact(revision).unwrap().map(|revision| revision.0);
         assert_eq!(done, expected, "compact {revision}");
-        if done.is_ok() { "compact" } else { "compact refused" }
+        if done.is_ok() { "compact" } else { "compact rejected" }
     }
 
     fn sweep(&mut self) -> &'static str {
@@ -274,7 +275,7 @@ impl World {
         if self.sweep.is_some() { "sweep" } else { "nothing to sweep" }
     }
 
-    /// Plans a step of a scrub, or runs the planned one. The disk has no damage.
+    /// Plans a scrub step, or runs the planned one. The disk is never corrupt here.
     fn scrub(&mut self) -> &'static str {
         let Some(job) = self.scrub.take() else {
             let max_bytes = self.random.below(100_000);
@@ -288,34 +289,39 @@ impl World {
 
     /// Starts a snapshot, or copies some chunks of the current one.
     fn snapshot(&mut self) -> &'static str {
-        let Some(mut copying) = self.copying.take() else {
+        let Some(mut snapshot_copy) = self.snapshot_copy.take() else {
             if !self.random.one_in(6) {
                 return "no snapshot";
             }
             self.publish();
             let (disk, mark) = (self.disk.clone(), self.model.now.clone());
-            self.copying = Some(Copying::begin(self.store.as_mut().unwrap(), disk, mark));
+            self.snapshot_copy =
+                Some(SnapshotCopy::begin(self.store.as_mut().unwrap(), disk, mark));
             return "snapshot";
         };
         if self.random.one_in(8) {
-            self.copying = copying.break_off();
-            return if self.copying.is_some() { "snapshot resumed" } else { "snapshot given up" };
+            self.snapshot_copy = snapshot_copy.interrupt();
+            return if self.snapshot_copy.is_some() {
+                "snapshot resumed"
+            } else {
+                "snapshot abandoned"
+            };
         }
         let chunks = 1 + self.random.below(3);
-        if (0..chunks).all(|_| copying.take(self.random.below(20_000) as usize)) {
-            self.copying = Some(copying);
+        if (0..chunks).all(|_| snapshot_copy.take(self.random.below(20_000) as usize)) {
+            self.snapshot_copy = Some(snapshot_copy);
             return "snapshot chunks";
         }
         let newest = self.published.revision;
         let some: Vec<i64> = (0..5).map(|_| self.random.revision(newest)).collect();
-        copying.compare(&self.model, some);
+        snapshot_copy.compare(&self.model, some);
         "snapshot installed"
     }
 
     fn watch(&mut self) -> &'static str {
         if self.streams.len() < STREAMS {
             let hub = self.store().hub();
-            self.streams.push(Watching::begin(&mut self.random, &hub));
+            self.streams.push(WatchClient::begin(&mut self.random, &hub));
         }
         let at = self.random.below(self.streams.len() as u64) as usize;
         match self.random.below(30) {
@@ -323,8 +329,8 @@ impl World {
                 self.streams.swap_remove(at);
                 "stream dropped"
             }
-            1..=7 => self.streams[at].ask(&mut self.random, &self.published),
-            // The first streams are slow. The last ones are always read to their end.
+            1..=7 => self.streams[at].request(&mut self.random, &self.published),
+            // The first streams are slow consumers. The last ones are always drained.
             some => {
                 let at_most = if at > 2 { usize::MAX } else { 1 + some as usize % 4 };
                 let stream = &mut self.streams[at];
@@ -350,7 +356,7 @@ impl World {
         "hash"
     }
 
-    /// Checks the hash of a compaction, if the store remembers it.
+    /// Checks the hash of a compaction, if the store has cached it.
     fn remembered_hash(&mut self) -> &'static str {
         let back = self.random.below(12) as usize;
         let Some((&revision, &floor)) = self.floors.iter().rev().nth(back) else {
@@ -377,7 +383,7 @@ impl World {
                 let is_ahead = revision > self.published.revision;
                 let expected =
                     if is_ahead { Rejected::FutureRevision } else { Rejected::Compacted };
-                assert_eq!(refusal(error), expected, "at {revision}");
+                assert_eq!(rejection(error), expected, "at {revision}");
                 "hash forgotten"
             }
         }
@@ -396,22 +402,22 @@ impl World {
         };
         let is_cut = self.random.one_in(30);
         if is_cut {
-            let moment = self.disk.operations() + self.random.below(6);
-            self.disk.crash_at(moment);
+            let point = self.disk.operations() + self.random.below(6);
+            self.disk.crash_at(point);
         }
         match checkpoint.write() {
             Ok(written) => {
                 self.durable = (note, mark);
                 self.store().checkpointed(written);
                 if is_cut {
-                    self.come_back(None, true);
+                    self.recover(None, true);
                     return "crash after a checkpoint";
                 }
                 "checkpoint"
             }
             Err(error) => {
                 assert!(is_cut, "{error}");
-                self.come_back(Some((note, mark)), true);
+                self.recover(Some((note, mark)), true);
                 "crash in a checkpoint"
             }
         }
@@ -437,7 +443,7 @@ impl World {
     fn crash(&mut self) -> &'static str {
         let is_power_lost = self.random.one_in(2);
         self.in_flight = None;
-        self.come_back(None, is_power_lost);
+        self.recover(None, is_power_lost);
         if is_power_lost { "crash" } else { "kill" }
     }
 
@@ -449,15 +455,15 @@ impl World {
         self.begin_checkpoint();
         self.end_checkpoint();
         let now = self.model.now.clone();
-        self.come_back(None, self.notes.is_multiple_of(2));
+        self.recover(None, self.notes.is_multiple_of(2));
         assert_eq!(self.model.now.revision, now.revision);
         "reopen"
     }
 
-    /// Opens the store after a power cut or the end of the process. It must be at the last
-    /// acknowledged checkpoint, or at the one that was being written.
-    fn come_back(&mut self, in_flight: Option<(u64, Mark)>, is_power_lost: bool) {
-        (self.sweep, self.scrub, self.copying, self.store) = (None, None, None, None);
+    /// Reopens the store after a power loss or process crash. It must be at the last acknowledged
+    /// checkpoint, or at the one that was being written.
+    fn recover(&mut self, in_flight: Option<(u64, Mark)>, is_power_lost: bool) {
+        (self.sweep, self.scrub, self.snapshot_copy, self.store) = (None, None, None, None);
         self.streams.clear();
         self.floors.clear();
         if is_power_lost {
@@ -501,21 +507,21 @@ fn found(ranged: &Ranged) -> Found {
     }
 }
 
-fn responses(done: &TxnDone) -> Vec<Did> {
+fn responses(done: &TxnDone) -> Vec<OpResult> {
     let did = |op: &OpDone| match op {
-        OpDone::Range(ranged) => Did::Range(found(ranged)),
-        OpDone::Put(put) => Did::Put { revision: put.revision.0, prev: put.prev_kv.clone() },
+        OpDone::Range(ranged) => OpResult::Range(found(ranged)),
+        OpDone::Put(put) => OpResult::Put { revision: put.revision.0, prev: put.prev_kv.clone() },
         OpDone::Deleted(deleted) => {
             let mut prev = deleted.prev_kvs.clone();
             prev.resize(deleted.deleted as usize, revd_mvcc::KeyValue::default());
-            Did::Deleted { revision: deleted.revision.0, prev }
+            OpResult::Deleted { revision: deleted.revision.0, prev }
         }
-        OpDone::Txn(txn) => Did::Txn { succeeded: txn.succeeded, did: responses(txn) },
+        OpDone::Txn(txn) => OpResult::Txn { succeeded: txn.succeeded, did: responses(txn) },
     };
     done.responses.iter().map(did).collect()
 }
 
-fn refusal(error: ReadError) -> Rejected {
+fn rejection(error: ReadError) -> Rejected {
     match error {
         ReadError::Rejected(rejected) => rejected,
         other => panic!("{other:?}"),

@@ -7,24 +7,26 @@ use bytes::Bytes;
 use revd_disk::{Disk as _, Sim};
 use revd_mvcc::{ExportError, Import, ImportError, Put, SnapshotPosition, Store};
 
-use crate::snapshot::world::{COPY, Frozen, Random, World, begin, install, open, options};
+use crate::snapshot::world::{
+    COPY, ExpectedSnapshot, Random, World, begin, install, open, options,
+};
 use crate::snapshot::{chunks, seeds};
 
 /// A store whose last records have 8 KiB each.
-fn large(seed: u64, records: u64) -> (World, Frozen) {
+fn large(seed: u64, records: u64) -> (World, ExpectedSnapshot) {
     let mut world = World::new(seed);
     world.steps(100);
     for number in 0..records {
         let value = Bytes::from(vec![number as u8; 8 << 10]);
         let put = Put { key: format!("large{number}").into(), value, ..Put::default() };
         world.store.put(&put).unwrap().unwrap();
-        world.note_put(&put);
+        world.record_put(&put);
         if number % 20 == 0 {
             world.checkpoint();
         }
     }
-    let frozen = world.freeze();
-    (world, frozen)
+    let expected_snapshot = world.freeze();
+    (world, expected_snapshot)
 }
 
 #[test]
@@ -33,22 +35,21 @@ fn an_import_continues_where_the_connection_broke() {
     for seed in seeds(10) {
         let mut world = World::new(seed);
         world.steps(400);
-        let frozen = world.freeze();
+        let expected_snapshot = world.freeze();
         let mut random = Random::new(seed);
         let mut import = begin(&world.disk);
         let mut export = world.store.export(b"note").unwrap();
         while let Some(chunk) = export.next_chunk(random.below(3_000) as usize).unwrap() {
             import.push(&chunk).unwrap();
             if let Some(position) = import.position().filter(|_| random.below(3) == 0) {
-                // Chunks that were under way are lost. The exporter gets the position in encoded
-                // form.
+                // Chunks in flight are lost. The exporter receives the position in encoded form.
                 (0..random.below(3)).for_each(|_| drop(export.next_chunk(100).unwrap()));
                 let position = SnapshotPosition::decode(&position.encode()).unwrap();
                 export.resume(&position).unwrap();
                 breaks += 1;
             }
         }
-        frozen.check(&install(import.finish(b"").unwrap(), &world.disk));
+        expected_snapshot.check(&install(import.finish(b"").unwrap(), &world.disk));
     }
     assert!(breaks > 0 || std::env::var_os("SEED").is_some(), "no connection broke");
 }
@@ -73,10 +74,10 @@ fn a_position_fits_only_its_own_snapshot() {
     assert_eq!(SnapshotPosition::decode(&bytes), None);
 }
 
-/// Cuts the power at any operation of an import. Then the import continues, or starts again.
+/// Simulates a power loss at each disk operation of an import, which must then resume or restart.
 #[test]
 fn an_import_survives_crashes() {
-    let (mut world, frozen) = large(5, 100);
+    let (mut world, expected_snapshot) = large(5, 100);
     let mut export = world.store.export(b"note").unwrap();
     let target = Sim::new(5);
     let mut counting = begin(&target);
@@ -105,20 +106,20 @@ fn an_import_survives_crashes() {
             resumed += 1;
         }
         chunks(&mut export, 20 << 10).iter().for_each(|chunk| import.push(chunk).unwrap());
-        frozen.check(&install(import.finish(b"").unwrap(), &target));
+        expected_snapshot.check(&install(import.finish(b"").unwrap(), &target));
         assert_eq!(target.list(Path::new("")).unwrap(), [COPY], "SEED={seed}: nothing is left");
     }
     assert!(resumed > 0 || std::env::var_os("SEED").is_some(), "no import was continued");
 }
 
-/// Cuts the power at any operation of finishing and installing. Afterwards there is the old store
-/// or the new one.
+/// Simulates a power loss at each disk operation of finishing and installing an import. Either the
+/// old store or the new one must remain.
 #[test]
 fn an_installation_is_atomic() {
     let (mut world, old, _) = crate::snapshot::small(6, 500);
     let old_revision = old.revision;
     world.steps(100);
-    let frozen = world.freeze();
+    let expected_snapshot = world.freeze();
     let mut export = world.store.export(b"note").unwrap();
     let stream = chunks(&mut export, 5_000);
     drop(export);
@@ -136,7 +137,7 @@ fn an_installation_is_atomic() {
         disk.recover(step);
         let store = open(&disk);
         match store.note() {
-            b"new" => frozen.check(&store),
+            b"new" => expected_snapshot.check(&store),
             _ => assert_eq!((store.note(), store.revision().0), (&b"old"[..], old_revision)),
         }
         if store.note() == b"new" {
@@ -156,7 +157,7 @@ fn an_installation_is_atomic() {
 
 #[test]
 fn a_full_disk_ends_an_import_that_can_be_continued_later() {
-    let (mut world, frozen) = large(7, 400);
+    let (mut world, expected_snapshot) = large(7, 400);
     let target = Sim::new(7);
     target.set_capacity(2 << 20);
     let mut export = world.store.export(b"note").unwrap();
@@ -174,13 +175,13 @@ fn a_full_disk_ends_an_import_that_can_be_continued_later() {
     let mut import = begin(&target);
     export.resume(&import.position().expect("some of it was durable")).unwrap();
     chunks(&mut export, 64 << 10).iter().for_each(|chunk| import.push(chunk).unwrap());
-    frozen.check(&install(import.finish(b"").unwrap(), &target));
+    expected_snapshot.check(&install(import.finish(b"").unwrap(), &target));
 }
 
-/// A file with other content in the place of the import's file does no harm.
+/// An unrelated file at the staging path does no harm.
 #[test]
 fn an_import_that_cannot_be_continued_starts_again() {
-    let (world, frozen, stream) = crate::snapshot::small(9, 1_000);
+    let (world, expected_snapshot, stream) = crate::snapshot::small(9, 1_000);
     let disk = world.disk.clone();
     let partial = Path::new("copy.import");
     drop(Store::create(Arc::new(disk.clone()), partial, options(), b"a store").unwrap());
@@ -188,5 +189,5 @@ fn an_import_that_cannot_be_continued_starts_again() {
     disk.overwrite(partial, 0, &[7; 40_000]).unwrap();
     let mut import = begin(&disk);
     stream.iter().for_each(|chunk| import.push(chunk).unwrap());
-    frozen.check(&install(import.finish(b"").unwrap(), &disk));
+    expected_snapshot.check(&install(import.finish(b"").unwrap(), &disk));
 }

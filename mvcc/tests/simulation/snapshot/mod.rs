@@ -1,8 +1,8 @@
-//! Snapshots: exports from one store, and imports into another.
+//! Tests of snapshot export and import.
 //!
-//! `SEED=n cargo test -p revd-mvcc snapshot::` runs one seed, `SEEDS=n` the first n.
+//! `SEED=n cargo test -p revd-mvcc snapshot::` runs one seed, and `SEEDS=n` runs the first n.
 
-mod damage;
+mod corruption;
 mod interruption;
 mod replace;
 mod world;
@@ -12,7 +12,7 @@ use std::path::Path;
 use revd_disk::Disk as _;
 use revd_mvcc::{Export, ExportError, SNAPSHOT_HEADER_BYTES, Store, snapshot_chunk_len};
 
-use world::{Frozen, Random, World, begin, install};
+use world::{ExpectedSnapshot, Random, World, begin, install};
 
 fn seeds(count: u64) -> impl Iterator<Item = u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
@@ -29,14 +29,14 @@ fn chunks(export: &mut Export, budget: usize) -> Vec<Vec<u8>> {
 }
 
 /// A small store with data of every kind, and its snapshot.
-fn small(seed: u64, budget: usize) -> (World, Frozen, Vec<Vec<u8>>) {
+fn small(seed: u64, budget: usize) -> (World, ExpectedSnapshot, Vec<Vec<u8>>) {
     let mut world = World::new(seed);
     world.steps(60);
-    let frozen = world.freeze();
+    let expected_snapshot = world.freeze();
     let mut export = world.store.export(b"the note").unwrap();
     let chunks = chunks(&mut export, budget);
     drop(export);
-    (world, frozen, chunks)
+    (world, expected_snapshot, chunks)
 }
 
 #[test]
@@ -45,9 +45,9 @@ fn a_copy_equals_the_store_at_the_export_whatever_happens_meanwhile() {
         let mut world = World::new(seed);
         let size = world.random.below(600);
         world.steps(size);
-        let frozen = world.freeze();
+        let expected_snapshot = world.freeze();
         let mut export = world.store.export(b"position 7").unwrap();
-        assert_eq!(export.revision().0, frozen.revision);
+        assert_eq!(export.revision().0, expected_snapshot.revision);
         let mut import = begin(&world.disk);
         loop {
             let budget = world.random.below(20_000) as usize;
@@ -60,10 +60,13 @@ fn a_copy_equals_the_store_at_the_export_whatever_happens_meanwhile() {
         assert_eq!(import.note(), Some(&b"position 7"[..]));
         assert!(import.is_complete());
         let imported = import.finish(b"installed").unwrap();
-        assert_eq!((imported.revision().0, imported.compacted()), (frozen.revision, frozen.floor));
+        assert_eq!(
+            (imported.revision().0, imported.compacted()),
+            (expected_snapshot.revision, expected_snapshot.floor)
+        );
         let copy = install(imported, &world.disk);
         assert_eq!(copy.note(), b"installed");
-        frozen.check(&copy);
+        expected_snapshot.check(&copy);
         assert_eq!(world.disk.list(Path::new("")).unwrap(), ["copy", "tree"], "nothing is left");
     }
 }
@@ -71,32 +74,32 @@ fn a_copy_equals_the_store_at_the_export_whatever_happens_meanwhile() {
 #[test]
 fn an_empty_store_can_be_copied() {
     let mut world = World::new(1);
-    let frozen = world.freeze();
+    let expected_snapshot = world.freeze();
     let mut export = world.store.export(b"").unwrap();
     let mut import = begin(&world.disk);
     let chunks = chunks(&mut export, 100);
     assert_eq!(chunks.len(), 2);
     chunks.iter().for_each(|chunk| import.push(chunk).unwrap());
-    frozen.check(&install(import.finish(b"").unwrap(), &world.disk));
+    expected_snapshot.check(&install(import.finish(b"").unwrap(), &world.disk));
 }
 
 #[test]
-fn a_copy_is_a_store_like_any_other() {
+fn an_imported_store_is_fully_usable() {
     for seed in seeds(5) {
         let (mut world, _, chunks) = small(seed, 500);
         let mut import = begin(&world.disk);
         chunks.iter().for_each(|chunk| import.push(chunk).unwrap());
         world.store = install(import.finish(b"").unwrap(), &world.disk);
         world.steps(300);
-        let frozen = world.freeze();
+        let expected_snapshot = world.freeze();
         while world.store.is_compacting() {
             world.sweep();
         }
-        frozen.check(&world.store);
+        expected_snapshot.check(&world.store);
     }
 }
 
-/// Replicas produce the same stream, wherever their sweeps and checkpoints are.
+/// Replicas produce the same stream, regardless of their sweep and checkpoint progress.
 #[test]
 fn equal_states_have_equal_streams() {
     for seed in seeds(10) {
@@ -121,17 +124,17 @@ fn sweeps_wait_for_an_export_and_resume_after_it() {
     let mut world = World::new(3);
     (0..200).for_each(|_| world.put());
     world.checkpoint();
-    let frozen = world.freeze();
+    let expected_snapshot = world.freeze();
     let mut export = world.store.export(b"").unwrap();
     assert_eq!(world.store.exports(), 1);
-    world.store.compact(frozen.revision - 5).unwrap().unwrap();
+    world.store.compact(expected_snapshot.revision - 5).unwrap().unwrap();
     world.store.publish();
     assert!(world.store.sweep().is_none(), "the export has not sent what would be removed");
     // An export with the new floor does not hold back the sweep.
     let other = world.store.export(b"").unwrap();
     let mut import = begin(&world.disk);
     chunks(&mut export, 1_000).iter().for_each(|chunk| import.push(chunk).unwrap());
-    frozen.check(&install(import.finish(b"").unwrap(), &world.disk));
+    expected_snapshot.check(&install(import.finish(b"").unwrap(), &world.disk));
     drop(export);
     assert!(world.store.sweep().is_some());
     drop(other);
@@ -190,13 +193,13 @@ fn chunks_exceed_their_budget_only_for_a_single_long_record() {
     }
 }
 
-/// An earlier build has written this stream. It must still be readable, and the same state must
-/// produce the same bytes. A difference is a change of the format, which needs a new version (see
-/// FORMAT.md). Then `UPDATE_GOLDEN=1 cargo test -p revd-mvcc snapshot::` writes the file anew.
+/// The golden stream must remain readable, and the same state must produce the same bytes. Any
+/// difference is a format change and needs a new version (see FORMAT.md). `UPDATE_GOLDEN=1 cargo
+/// test -p revd-mvcc snapshot::` then regenerates the file.
 #[test]
 fn the_format_has_not_changed() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v1.snapshot");
-    let (world, frozen, chunks) = small(9, 2_000);
+    let (world, expected_snapshot, chunks) = small(9, 2_000);
     let made = chunks.concat();
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::create_dir_all(golden.parent().unwrap()).unwrap();
@@ -214,16 +217,16 @@ fn the_format_has_not_changed() {
     }
     let imported = import.finish(b"").unwrap();
     let (cells, hash) = (imported.cells(), imported.hash());
-    frozen.check(&install(imported, &world.disk));
+    expected_snapshot.check(&install(imported, &world.disk));
     assert_eq!((cells, hash), (31, 1_051_787_376_943_795_302), "the format has changed");
 }
 
-/// An export has the rows of its beginning, even if they change before they are sent.
+/// An export contains the table rows as of its start, even if they change before they are sent.
 #[test]
 fn rows_that_change_during_an_export_are_sent_in_their_old_state() {
     let mut world = World::new(8);
     world.steps(200);
-    let frozen = world.freeze();
+    let expected_snapshot = world.freeze();
     let mut export = world.store.export(b"").unwrap();
     let mut import = begin(&world.disk);
     let mut random = Random::new(8);
@@ -233,5 +236,5 @@ fn rows_that_change_during_an_export_are_sent_in_their_old_state() {
         world.checkpoint();
     }
     let copy: Store = install(import.finish(b"").unwrap(), &world.disk);
-    frozen.check(&copy);
+    expected_snapshot.check(&copy);
 }

@@ -1,20 +1,20 @@
-//! A store is replaced while its readers and watchers continue.
+//! Replacing a store with an imported snapshot while its readers and watchers keep running.
 
 use std::task::{Poll, Waker};
 
 use revd_mvcc::{ExportError, Store, Watch, WatchOptions, WatchResponse, WatchStream};
 
-use crate::snapshot::world::{Frozen, World, begin, install};
+use crate::snapshot::world::{ExpectedSnapshot, World, begin, install};
 use crate::snapshot::{chunks, seeds};
 use crate::support::wire;
 
 /// A copy of the current store.
-fn copy(world: &mut World) -> (Store, Frozen) {
-    let frozen = world.freeze();
+fn copy(world: &mut World) -> (Store, ExpectedSnapshot) {
+    let expected_snapshot = world.freeze();
     let mut export = world.store.export(b"").unwrap();
     let mut import = begin(&world.disk);
     chunks(&mut export, 5_000).iter().for_each(|chunk| import.push(chunk).unwrap());
-    (install(import.finish(b"").unwrap(), &world.disk), frozen)
+    (install(import.finish(b"").unwrap(), &world.disk), expected_snapshot)
 }
 
 fn watch(store: &Store, start_revision: i64) -> WatchStream {
@@ -63,9 +63,9 @@ fn readers_and_watchers_continue_with_the_store_that_replaces_theirs() {
         export.next_chunk(100).unwrap().expect("an opening");
 
         world.steps(100);
-        let (other, frozen) = copy(&mut world);
+        let (other, expected_snapshot) = copy(&mut world);
         drop(store.replace(other));
-        frozen.check(&store);
+        expected_snapshot.check(&store);
         assert_eq!(view.revision(), store.revision());
         assert_eq!(view.hash_kv(0).unwrap(), store.view().hash_kv(0).unwrap());
         assert!(matches!(export.next_chunk(100), Err(ExportError::Released)), "another's history");

@@ -1,4 +1,4 @@
-//! A store with random writes, and a list of all versions ever written.
+//! The fixture for snapshot tests: a store with random writes, and a list of all versions written.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,7 +26,7 @@ pub(crate) fn options() -> Options {
     options
 }
 
-/// A small random generator. The seed alone repeats a failure.
+/// A small random number generator. The seed is enough to reproduce a failure.
 pub(crate) struct Random(u64);
 
 impl Random {
@@ -42,7 +42,7 @@ impl Random {
 
 /// The expected content of a snapshot.
 #[derive(Clone)]
-pub(crate) struct Frozen {
+pub(crate) struct ExpectedSnapshot {
     pub(crate) revision: i64,
     pub(crate) floor: i64,
     versions: Vec<KeyValue>,
@@ -55,7 +55,7 @@ pub(crate) struct World {
     pub(crate) disk: Sim,
     pub(crate) store: Store,
     pub(crate) random: Random,
-    model: Frozen,
+    model: ExpectedSnapshot,
     sweep: Option<SweepJob>,
 }
 
@@ -63,7 +63,7 @@ impl World {
     pub(crate) fn new(seed: u64) -> Self {
         let disk = Sim::new(seed);
         let store = Store::create(Arc::new(disk.clone()), Path::new(TREE), options(), b"").unwrap();
-        let model = Frozen {
+        let model = ExpectedSnapshot {
             revision: 1,
             floor: -1,
             versions: Vec::new(),
@@ -115,8 +115,8 @@ impl World {
         self.model.revision = main;
     }
 
-    /// Adds a put of a new key, which the test has made itself, to the list.
-    pub(crate) fn note_put(&mut self, put: &Put) {
+    /// Records a put of a new key that the test has executed directly.
+    pub(crate) fn record_put(&mut self, put: &Put) {
         let main = self.model.revision + 1;
         let (key, value) = (put.key.clone(), put.value.clone());
         let (create_revision, mod_revision, version, lease) = (main, main, 1, 0);
@@ -136,7 +136,7 @@ impl World {
             *other == key || (!range_end.is_empty() && *other >= key && *other < range_end)
         };
         let gone = self.model.at(self.model.revision).into_keys().filter(is_in).collect();
-        self.model.bury(gone);
+        self.model.delete_keys(gone);
     }
 
     fn lease(&mut self) {
@@ -144,7 +144,7 @@ impl World {
         if self.model.leases.remove(&id).is_some() {
             self.store.revoke(LeaseId(id)).unwrap().unwrap();
             let live = self.model.at(self.model.revision).into_values();
-            self.model.bury(live.filter(|kv| kv.lease == id).map(|kv| kv.key).collect());
+            self.model.delete_keys(live.filter(|kv| kv.lease == id).map(|kv| kv.key).collect());
         } else if id != 0 {
             self.store.grant(LeaseId(id), 100 - id).unwrap().unwrap();
             self.model.leases.insert(id, 100 - id);
@@ -189,15 +189,15 @@ impl World {
     }
 
     /// The expected content of an export that starts now.
-    pub(crate) fn freeze(&mut self) -> Frozen {
+    pub(crate) fn freeze(&mut self) -> ExpectedSnapshot {
         self.store.publish();
-        let mut frozen = self.model.clone();
-        frozen.hashes = frozen.hashes_of(&self.store);
-        frozen
+        let mut expected_snapshot = self.model.clone();
+        expected_snapshot.hashes = expected_snapshot.hashes_of(&self.store);
+        expected_snapshot
     }
 }
 
-impl Frozen {
+impl ExpectedSnapshot {
     /// The keys that are visible at a revision.
     fn at(&self, revision: i64) -> BTreeMap<Bytes, KeyValue> {
         let mut live = BTreeMap::new();
@@ -211,7 +211,7 @@ impl Frozen {
     }
 
     /// Deletes keys in one revision.
-    fn bury(&mut self, keys: Vec<Bytes>) {
+    fn delete_keys(&mut self, keys: Vec<Bytes>) {
         let mod_revision = self.revision + 1;
         self.revision += i64::from(!keys.is_empty());
         let tombstone = |key| KeyValue { key, mod_revision, ..KeyValue::default() };
@@ -223,7 +223,7 @@ impl Frozen {
         revisions.rev().take(20).map(|at| store.view().hash_kv(at).unwrap()).collect()
     }
 
-    /// Checks that a store gives the same answers as the exporting one did.
+    /// Checks that a store has the same content as the exporting store had.
     pub(crate) fn check(&self, store: &Store) {
         store.verify().unwrap();
         assert_eq!((store.revision().0, store.compacted()), (self.revision, self.floor));
@@ -239,8 +239,8 @@ impl Frozen {
             assert_eq!(wire::records(&found), expected, "at revision {revision}");
         }
         if self.floor > 1 {
-            let refused = range(self.floor - 1).unwrap_err();
-            assert!(matches!(refused, ReadError::Rejected(Rejected::Compacted)), "{refused}");
+            let rejected = range(self.floor - 1).unwrap_err();
+            assert!(matches!(rejected, ReadError::Rejected(Rejected::Compacted)), "{rejected}");
         }
         let live = self.at(self.revision);
         let leases: Vec<_> = store.leases().map(|(id, lease)| (id.0, lease.ttl)).collect();

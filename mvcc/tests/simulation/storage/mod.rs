@@ -1,13 +1,14 @@
-//! The whole store on a simulated disk: power cuts, damage, and a full disk. The tree has similar
-//! tests of its own. These tests cover the key space: index, history, leases and rows.
+//! Fault injection on a simulated disk: power loss, corruption and a full disk. `revd-btree` has
+//! similar tests for the B-tree itself; the tests here cover the index, history, leases and table
+//! rows.
 
+mod corruption;
 mod crash;
-mod damage;
-mod full;
-mod load;
-mod watched;
+mod full_disk;
+mod recording_disk;
+mod workload;
 
-/// A number from the environment.
+/// Reads a number from an environment variable.
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }

@@ -1,7 +1,8 @@
-//! The simplest possible model: a list of all versions ever written.
+//! The reference model: a list of all versions ever written.
 //!
-//! The list only grows at its end, and a power cut shortens it there. So each state that the store
-//! ever had is a [`Mark`]: the length of the list, and the few facts that are not in it.
+//! The list is append-only, and a power loss truncates it. Every past state of the store can
+//! therefore be described by a [`Mark`]: the length of the list, plus the small amount of state
+//! that the list does not hold.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ pub(crate) struct Written {
     pub(crate) kv: Option<KeyValue>,
 }
 
-/// A lease: the granted seconds, and those that were left when they were last stored.
+/// A lease: its granted TTL and its last stored remaining TTL, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Granted {
     pub(crate) ttl: i64,
@@ -43,11 +44,11 @@ pub(crate) struct Mark {
 pub(crate) struct Model {
     pub(crate) written: Vec<Written>,
     /// For each key, the indexes of its versions in the list.
-    places: BTreeMap<Bytes, Vec<usize>>,
+    positions: BTreeMap<Bytes, Vec<usize>>,
     pub(crate) now: Mark,
 }
 
-/// The expected answer to a range.
+/// The expected result of a range.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Found {
     pub(crate) kvs: Vec<KeyValue>,
@@ -56,29 +57,29 @@ pub(crate) struct Found {
     pub(crate) revision: i64,
 }
 
-/// The expected answer to an operation of a transaction.
+/// The expected result of one operation in a transaction.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Did {
+pub(crate) enum OpResult {
     Range(Found),
     Put { revision: i64, prev: Option<KeyValue> },
     Deleted { revision: i64, prev: Vec<KeyValue> },
-    Txn { succeeded: bool, did: Vec<Did> },
+    Txn { succeeded: bool, did: Vec<OpResult> },
 }
 
 impl Model {
     pub(crate) fn new() -> Self {
         let (leases, rows) = (BTreeMap::new(), BTreeMap::new());
         let now = Mark { len: 0, revision: 1, floor: -1, leases, rows };
-        Self { written: Vec::new(), places: BTreeMap::new(), now }
+        Self { written: Vec::new(), positions: BTreeMap::new(), now }
     }
 
     /// Removes everything that was written after a mark.
     pub(crate) fn back_to(&mut self, mark: &Mark) {
         for written in self.written.drain(mark.len..) {
-            let places = self.places.get_mut(&written.key).unwrap();
-            places.pop();
-            if places.is_empty() {
-                self.places.remove(&written.key);
+            let positions = self.positions.get_mut(&written.key).unwrap();
+            positions.pop();
+            if positions.is_empty() {
+                self.positions.remove(&written.key);
             }
         }
         self.now = mark.clone();
@@ -86,7 +87,7 @@ impl Model {
 
     /// The newest version of a key up to a revision, which may be a deletion.
     pub(crate) fn newest(&self, key: &[u8], main: i64) -> Option<&Written> {
-        self.last(self.places.get(key)?, main)
+        self.last(self.positions.get(key)?, main)
     }
 
     /// The version of a key that is visible at a revision.
@@ -94,23 +95,23 @@ impl Model {
         self.newest(key, main)?.kv.as_ref()
     }
 
-    fn last(&self, places: &[usize], main: i64) -> Option<&Written> {
-        let count = places.partition_point(|place| self.written[*place].main <= main);
-        places[..count].last().map(|place| &self.written[*place])
+    fn last(&self, positions: &[usize], main: i64) -> Option<&Written> {
+        let count = positions.partition_point(|position| self.written[*position].main <= main);
+        positions[..count].last().map(|position| &self.written[*position])
     }
 
     /// The visible versions of a range at a revision, in ascending order of keys.
     pub(crate) fn state(&self, keys: &Interval, main: i64) -> Vec<&KeyValue> {
-        let inside = self.places.iter().filter(|(key, _)| keys.contains(key));
-        inside.filter_map(|(_, places)| self.last(places, main)?.kv.as_ref()).collect()
+        let inside = self.positions.iter().filter(|(key, _)| keys.contains(key));
+        inside.filter_map(|(_, positions)| self.last(positions, main)?.kv.as_ref()).collect()
     }
 
     /// True if the version is no longer in the history, although its revision can be read. This
     /// happens only at the compaction floor: if a revision has written a key twice, only the last
     /// version stays.
-    pub(crate) fn is_given_up(&self, place: usize, floor: i64) -> bool {
-        let this = &self.written[place];
-        let later = self.written[place + 1..].iter().take_while(|later| later.main == this.main);
+    pub(crate) fn is_compacted_away(&self, position: usize, floor: i64) -> bool {
+        let this = &self.written[position];
+        let later = self.written[position + 1..].iter().take_while(|later| later.main == this.main);
         this.main <= floor && later.into_iter().any(|later| later.key == this.key)
     }
 
@@ -125,7 +126,7 @@ impl Model {
         Ok(self.find(range, at, mark.revision))
     }
 
-    pub(crate) fn put(&mut self, put: &Put) -> Result<Did, Rejected> {
+    pub(crate) fn put(&mut self, put: &Put) -> Result<OpResult, Rejected> {
         self.check_put(put)?;
         let main = self.now.revision + 1;
         let did = self.do_put(main, put);
@@ -144,7 +145,7 @@ impl Model {
         Ok(())
     }
 
-    fn do_put(&mut self, main: i64, put: &Put) -> Did {
+    fn do_put(&mut self, main: i64, put: &Put) -> OpResult {
         let before = self.at(&put.key, main).cloned();
         let mut kv = KeyValue {
             key: put.key.clone(),
@@ -165,10 +166,10 @@ impl Model {
             }
         }
         self.write(main, put.key.clone(), Some(kv));
-        Did::Put { revision: main, prev: before.filter(|_| put.prev_kv) }
+        OpResult::Put { revision: main, prev: before.filter(|_| put.prev_kv) }
     }
 
-    /// A deletion as a request of its own. Returns the deleted versions.
+    /// Executes a standalone range deletion, and returns the deleted versions.
     pub(crate) fn delete_range(&mut self, keys: &Interval) -> Vec<KeyValue> {
         let main = self.now.revision + 1;
         let prev = self.delete(main, keys);
@@ -185,14 +186,15 @@ impl Model {
     }
 
     fn write(&mut self, main: i64, key: Bytes, kv: Option<KeyValue>) {
-        self.places.entry(key.clone()).or_default().push(self.written.len());
+        self.positions.entry(key.clone()).or_default().push(self.written.len());
         self.written.push(Written { main, key, kv });
         self.now.len = self.written.len();
     }
 
     /// The keys of a lease in ascending order.
     pub(crate) fn lease_keys(&self, mark: &Mark, id: i64) -> Vec<Bytes> {
-        let newest = self.places.values().filter_map(|places| self.last(places, mark.revision));
+        let newest =
+            self.positions.values().filter_map(|positions| self.last(positions, mark.revision));
         let attached = newest.filter_map(|written| written.kv.as_ref()).filter(|kv| kv.lease == id);
         attached.map(|kv| kv.key.clone()).collect()
     }
@@ -208,19 +210,23 @@ impl Model {
     }
 
     /// A read-only transaction in an earlier state.
-    pub(crate) fn read_txn(&self, mark: &Mark, txn: &Txn) -> Result<(bool, Vec<Did>), Rejected> {
+    pub(crate) fn read_txn(
+        &self,
+        mark: &Mark,
+        txn: &Txn,
+    ) -> Result<(bool, Vec<OpResult>), Rejected> {
         let path = self.decide(mark.revision, txn);
         let mut did = Vec::new();
         for step in &path.steps {
             let Step::Op(Op::Range(range)) = step else { unreachable!("only ranges read") };
             check_range(mark, range)?;
             let at = if range.revision > 0 { range.revision } else { mark.revision };
-            did.push(Did::Range(self.find(range, at, mark.revision)));
+            did.push(OpResult::Range(self.find(range, at, mark.revision)));
         }
         Ok((path.succeeded, did))
     }
 
-    pub(crate) fn txn(&mut self, txn: &Txn) -> Result<(i64, bool, Vec<Did>), Rejected> {
+    pub(crate) fn txn(&mut self, txn: &Txn) -> Result<(i64, bool, Vec<OpResult>), Rejected> {
         let path = self.decide(self.now.revision, txn);
         self.check_path(&path, true)?;
         self.check_path(&path, false)?;
@@ -244,13 +250,13 @@ impl Model {
         Ok(())
     }
 
-    fn run(&mut self, main: i64, len: usize, path: &Path<'_>) -> Vec<Did> {
+    fn run(&mut self, main: i64, len: usize, path: &Path<'_>) -> Vec<OpResult> {
         let mut did = Vec::new();
         for step in &path.steps {
             let op = match step {
                 Step::Nested(path) => {
                     let inner = self.run(main, len, path);
-                    did.push(Did::Txn { succeeded: path.succeeded, did: inner });
+                    did.push(OpResult::Txn { succeeded: path.succeeded, did: inner });
                     continue;
                 }
                 Step::Op(op) => op,
@@ -259,7 +265,7 @@ impl Model {
                 Op::Range(range) => {
                     let header = self.header(main, len);
                     let at = if range.revision > 0 { range.revision } else { header };
-                    Did::Range(self.find(range, at, header))
+                    OpResult::Range(self.find(range, at, header))
                 }
                 Op::Put(put) => self.do_put(main, put),
                 Op::DeleteRange(delete) => {
@@ -267,7 +273,7 @@ impl Model {
                     if !delete.prev_kv {
                         prev.iter_mut().for_each(|kv| *kv = KeyValue::default());
                     }
-                    Did::Deleted { revision: self.header(main, len), prev }
+                    OpResult::Deleted { revision: self.header(main, len), prev }
                 }
                 Op::Txn(_) | Op::Empty => unreachable!("made into steps"),
             });
@@ -275,7 +281,7 @@ impl Model {
         did
     }
 
-    /// The revision in the header of an inner answer: the new one as soon as anything is written.
+    /// The revision in an inner response header: the new revision once anything has been written.
     fn header(&self, main: i64, len: usize) -> i64 {
         if self.written.len() > len { main } else { main - 1 }
     }

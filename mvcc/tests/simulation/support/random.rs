@@ -1,4 +1,4 @@
-//! Random requests from one seed.
+//! Generates random requests from a seed.
 
 use bytes::Bytes;
 use revd_mvcc::{Compare, DeleteRange, Key, Op, Operand, Put, Range, Table, Txn};
@@ -16,7 +16,7 @@ pub(crate) fn row(number: u64) -> Key {
     Key { main: number, sub: 1, kind: 2 }
 }
 
-/// A small random generator. The seed alone repeats a failure.
+/// A small random number generator. The seed is enough to reproduce a failure.
 pub(crate) struct Random(u64);
 
 impl Random {
@@ -117,7 +117,7 @@ impl Random {
         Compare { result: self.below(4) as i32, target, key, range_end, operand }
     }
 
-    /// A transaction that [`Txn::check`] may refuse.
+    /// Generates a transaction, which may fail [`Txn::check`].
     pub(crate) fn txn(&mut self, newest: i64, depth: u64) -> Txn {
         let compares = self.below(3);
         Txn {

@@ -1,4 +1,4 @@
-//! Compares everything that a store shows with a state of the model.
+//! Compares a store's entire visible state with a state of the model.
 
 use bytes::Bytes;
 use prost::Message;
@@ -28,10 +28,10 @@ pub(crate) fn compare(
     read_all(store, model, mark, revisions).unwrap();
 }
 
-/// Reads everything that [`compare`] compares. Returns the first storage error, if there is one.
+/// Reads everything that [`compare`] checks, and returns the first storage error, if any.
 ///
 /// # Panics
-/// At the first wrong answer.
+/// At the first wrong result.
 pub(crate) fn read_all(
     store: &Store,
     model: &Model,
@@ -77,15 +77,16 @@ fn read_at(store: &Store, model: &Model, at: i64) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// The expected `HashKV` at a revision above the floor (rules 1.10, 7.15, 7.16).
+/// The expected `HashKV` at a revision above the floor. As in etcd, records up to the floor count
+/// only if they are visible at that revision, unless no key is live there.
 pub(crate) fn hash(model: &Model, floor: i64, revision: i64) -> u32 {
     let (key, range_end) = everything();
     let is_any_live = !model.state(&Interval::new(&key, &range_end), revision).is_empty();
     hash_of(model, floor, revision, if is_any_live { revision } else { floor })
 }
 
-/// The expected hash of a compaction to this revision (rule 7.19). A tombstone of this revision
-/// itself also counts as a kept record.
+/// The expected hash of a compaction to this revision. A tombstone at the revision itself also
+/// counts as a kept record.
 pub(crate) fn hash_of_compaction(model: &Model, floor: i64, revision: i64) -> u32 {
     let (key, range_end) = everything();
     let is_any_live = !model.state(&Interval::new(&key, &range_end), revision).is_empty();
@@ -93,7 +94,7 @@ pub(crate) fn hash_of_compaction(model: &Model, floor: i64, revision: i64) -> u3
     hash_of(model, floor, revision, if is_any_left { revision } else { floor })
 }
 
-/// Up to the floor, only records count that are visible at the revision `visible`.
+/// Records at or below the floor count only if they are visible at revision `visible`.
 fn hash_of(model: &Model, floor: i64, revision: i64, visible: i64) -> u32 {
     let mut crc = crc32c::crc32c(b"key");
     let (mut main, mut sub) = (0, 0u64);
@@ -117,7 +118,7 @@ fn hash_of(model: &Model, floor: i64, revision: i64, visible: i64) -> u32 {
     crc
 }
 
-/// The record in etcd's form. That of a deletion has only the key.
+/// Encodes a record as etcd stores it. A tombstone has only the key.
 fn encoded(kv: Option<&KeyValue>, key: &Bytes) -> Vec<u8> {
     let kv = kv.cloned().unwrap_or_else(|| KeyValue { key: key.clone(), ..KeyValue::default() });
     let KeyValue { key, create_revision, mod_revision, version, value, lease } = kv;

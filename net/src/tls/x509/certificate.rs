@@ -24,7 +24,7 @@ pub(crate) struct Certificate {
     /// The last common name of the issuer, and of the subject.
     pub(crate) issuer_common_name: Option<String>,
     pub(crate) common_name: Option<String>,
-    /// The first and the last second of the validity period, since 1970.
+    /// The first and the last second of the validity period, in Unix time.
     pub(crate) valid: (i64, i64),
     pub(crate) key: PublicKey,
     /// The subject alternative names of the types DNS and IP.
@@ -111,7 +111,7 @@ impl Certificate {
     }
 }
 
-/// Limits text from an unverified certificate, which ends up in the log.
+/// Truncates text from an unverified certificate, because it may be logged.
 pub(super) fn shortened(text: &str) -> &str {
     &text[..text.floor_char_boundary(256)]
 }
@@ -179,26 +179,26 @@ mod tests {
 
     fn example() -> Vec<u8> {
         let names = ["a.example", "*.b.example", "10.0.0.1", "::1"].map(str::to_owned);
-        let mut about = CertificateParams::new(names).unwrap();
-        about.subject_alt_names.push(SanType::Rfc822Name("a@b.example".try_into().unwrap()));
-        about.distinguished_name.push(DnType::CommonName, "someone");
-        about.serial_number = Some(SerialNumber::from_slice(&[0x8a, 1]));
+        let mut params = CertificateParams::new(names).unwrap();
+        params.subject_alt_names.push(SanType::Rfc822Name("a@b.example".try_into().unwrap()));
+        params.distinguished_name.push(DnType::CommonName, "someone");
+        params.serial_number = Some(SerialNumber::from_slice(&[0x8a, 1]));
         let key = KeyPair::generate().unwrap();
-        about.self_signed(&key).unwrap().der().to_vec()
+        params.self_signed(&key).unwrap().der().to_vec()
     }
 
     #[test]
-    fn the_owner_of_a_certificate_is_read() {
+    fn names_addresses_and_serial_number_are_parsed() {
         let read = Certificate::parse(&example()).unwrap();
         assert_eq!(read.common_name.as_deref(), Some("someone"));
         assert_eq!(read.names, ["a.example", "*.b.example"]);
         assert_eq!(read.addresses, [IpAddr::from([10, 0, 0, 1]), "::1".parse().unwrap()]);
-        // The encoding puts a zero before a first bit that is set.
+        // DER adds a leading zero if the first bit is set, and the parser removes it.
         assert_eq!(read.serial, [0x8a, 1]);
     }
 
     #[test]
-    fn a_damaged_certificate_is_malformed_or_fails_its_signature_check() {
+    fn a_corrupt_certificate_is_malformed_or_fails_its_signature_check() {
         let whole = example();
         let key = Certificate::parse(&whole).unwrap().key;
         let is_signed = |der: &[u8]| {
@@ -209,9 +209,9 @@ mod tests {
         for at in 0..whole.len() {
             assert!(Certificate::parse(&whole[..at]).is_err());
             for bit in 0..8 {
-                let mut damaged = whole.clone();
-                damaged[at] ^= 1 << bit;
-                assert!(!is_signed(&damaged), "byte {at}, bit {bit}");
+                let mut corrupt = whole.clone();
+                corrupt[at] ^= 1 << bit;
+                assert!(!is_signed(&corrupt), "byte {at}, bit {bit}");
             }
         }
     }

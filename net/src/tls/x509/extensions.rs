@@ -11,7 +11,7 @@ use super::policies::Policies;
 
 const AUTHORITY_INFO_ACCESS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 1];
 
-/// What path validation needs of the extensions.
+/// The parts of the extensions that path validation needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extensions {
     /// `None` without basic constraints.

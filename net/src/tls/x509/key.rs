@@ -14,7 +14,7 @@ const RSA_BITS_MAX: usize = 8_192;
 const PKCS1: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
 /// The OID 1.2.840.10045.
 const X9_62: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d];
-/// The OID 2.16.840.1.101.3.4.2, below which the SHA-2 functions are.
+/// The OID 2.16.840.1.101.3.4.2, the parent of the SHA-2 functions.
 const SHA2: &[u8] = &[0x60, 0x86, 0x48, 1, 0x65, 3, 4, 2];
 const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 
@@ -28,7 +28,7 @@ pub(crate) enum KeyType {
     P384,
     P521,
     Ed25519,
-    /// The certificate is well formed, but its key verifies nothing.
+    /// An unsupported key type. The certificate parses, but no signature verifies with its key.
     #[default]
     Other,
 }
@@ -88,7 +88,7 @@ impl PublicKey {
         matches!(self.kind, KeyType::Rsa { bits } if bits > RSA_BITS_MAX)
     }
 
-    /// Why revd verifies no signature with this key, and the remedy, to follow "has".
+    /// If this key is unusable, the reason and the remedy. The text completes "certificate X has".
     pub(crate) fn defect(&self) -> Option<String> {
         let property = match self.kind {
             KeyType::Rsa { bits } if bits < RSA_BITS_MIN => {

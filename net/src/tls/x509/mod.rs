@@ -1,9 +1,10 @@
 //! X.509 parsing and path validation that accept what etcd accepts.
 //!
-//! etcd uses Go's `crypto/x509`, and private PKIs were tested against that. webpki implements the
-//! profile of the public web instead: it rejects version 1, `*.etcd`, URI name constraints and
-//! more, and ignores the constraints of a root. No maintained crate follows Go, so the rules are
-//! here. Signatures are verified by aws-lc.
+//! etcd uses Go's `crypto/x509`, so the certificates of existing etcd clusters may rely on whatever
+//! Go accepts. webpki, the verifier that rustls uses, implements the profile of the public web
+//! instead: it rejects X.509 version 1 certificates, wildcard names like `*.etcd`, URI name
+//! constraints and more, and ignores the constraints of a root certificate. No maintained crate
+//! follows Go, so this module implements Go's rules. Signatures are verified by aws-lc.
 //!
 //! The specification is the differential test in `node/tests/system/tls/differential`, which
 //! presents generated chains to revd and to etcd.

@@ -1,7 +1,8 @@
 //! Builds and validates a path from a presented certificate to a trusted one.
 //!
-//! A certificate in the CA file is subject to its own constraints. Otherwise any client
-//! certificate that an operator adds to that file could issue a certificate for `root`.
+//! The constraints of a certificate (such as `CA:FALSE`) apply even if it is in the CA file.
+//! Otherwise any client certificate that an operator adds to that file could issue a certificate
+//! for the user `root`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use super::certificate::{Certificate, shortened};
 use super::key::SignatureType;
 use super::{policies, time};
 
-/// The most issuers that one search considers. It bounds the CPU time of an unauthenticated peer.
+/// The maximum number of issuers that one search tries. It bounds the CPU time that an
+/// unauthenticated client can consume.
 const CANDIDATES_MAX: usize = 100;
 
 /// The OID 2.5.29.37.0.
@@ -47,8 +49,8 @@ impl TrustStore {
         self.certificates.iter().any(|one| other.certificates.iter().any(|two| one.key == two.key))
     }
 
-    /// The Unix time at which the first CA expires. Of the certificates with one key, the last
-    /// counts, because a renewed certificate validates the same chains.
+    /// The Unix time at which the first CA expires. Among certificates with the same key, the
+    /// latest expiry counts, because a renewed certificate validates the same chains.
     pub(crate) fn first_expiry(&self) -> Option<i64> {
         let mut by_key = BTreeMap::new();
         for certificate in &self.certificates {
@@ -66,7 +68,7 @@ impl TrustStore {
         usage: Usage,
         now: i64,
     ) -> Result<(), PathError> {
-        check_alone(leaf, now)?;
+        check_single(leaf, now)?;
         // A certificate in the CA file needs no issuer, whether or not it is a CA itself.
         if self.certificates.iter().any(|trusted| trusted.der == leaf.der) {
             return check_chain(&[leaf], usage);
@@ -112,7 +114,7 @@ impl<'a> Search<'a> {
                 Err(error) => errors.push(error),
             }
         }
-        // A CA that did sign the certificate explains more than another one of the same name.
+        // Prefer the error of a CA that did sign the certificate to that of one with the same name.
         errors.sort_by_key(|error| matches!(error, PathError::UnknownAuthority(_)));
         Err(errors.into_iter().next().unwrap_or_else(|| {
             let issuer = shortened(child.issuer_common_name.as_deref().unwrap_or_default());
@@ -131,13 +133,13 @@ impl<'a> Search<'a> {
         issuer: &'a Certificate,
         is_root: bool,
     ) -> Result<(), PathError> {
-        let place = if is_root { &self.store.source } else { "the presented chain" };
-        let describe = |why: &str| format!("CA certificate {} in {place} {why}", issuer.label());
+        let origin = if is_root { &self.store.source } else { "the presented chain" };
+        let describe = |why: &str| format!("CA certificate {} in {origin} {why}", issuer.label());
         check_signature(child, issuer, is_root)
             .map_err(|why| PathError::UnknownAuthority(describe(&why)))?;
-        check_alone(issuer, self.now)?;
+        check_single(issuer, self.now)?;
         if issuer.extensions.path_length_max.is_some_and(|max| self.chain.len() - 1 > max) {
-            let why = describe("allows fewer");
+            let why = describe("allows fewer intermediates");
             let why = format!("too many intermediates for path length constraint ({why})");
             return Err(PathError::Invalid(why));
         }
@@ -156,7 +158,7 @@ fn is_same_entity(one: &Certificate, other: &Certificate) -> bool {
         && one.extensions.alternative_names == other.extensions.alternative_names
 }
 
-/// The error continues a sentence about the issuer.
+/// Checks that `issuer` may sign, and has signed `child`. The error completes "CA certificate X".
 fn check_signature(child: &Certificate, issuer: &Certificate, is_root: bool) -> Result<(), String> {
     // Before version 3 there are no extensions, so an old root cannot say that it is a CA.
     let is_ca = issuer.extensions.is_ca.unwrap_or(is_root && issuer.version < 3);
@@ -173,13 +175,19 @@ fn check_signature(child: &Certificate, issuer: &Certificate, is_root: bool) -> 
         SignatureType::Insecure(hash) => format!("{hash}, which is insecure"),
         SignatureType::Other => "an unsupported algorithm".to_owned(),
         kind if issuer.key.verifies(kind, &child.signed, &child.signature) => return Ok(()),
-        _ => return Err(format!("has the name of the issuer of {label}, but did not sign it")),
+        _ => {
+            return Err(format!(
+                "has the same name as the issuer of certificate {label}, but did not sign it"
+            ));
+        }
     };
-    Err(format!("signed certificate {label} with {algorithm}; reissue that with SHA-256"))
+    Err(format!(
+        "signed certificate {label} with {algorithm}; reissue that certificate with SHA-256"
+    ))
 }
 
 /// The checks that need no other certificate.
-fn check_alone(certificate: &Certificate, now: i64) -> Result<(), PathError> {
+fn check_single(certificate: &Certificate, now: i64) -> Result<(), PathError> {
     if let Some(oid) = &certificate.extensions.unhandled_critical {
         let why =
             format!("unhandled critical extension {oid} in certificate {}", certificate.label());
@@ -248,10 +256,10 @@ mod tests {
     }
 
     fn ca_params() -> CertificateParams {
-        let mut about = CertificateParams::default();
-        about.distinguished_name.push(DnType::CommonName, "ca");
-        about.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        about
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "ca");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params
     }
 
     #[test]
@@ -268,9 +276,9 @@ mod tests {
         let mut store = store(Vec::new());
         assert_eq!(store.first_expiry(), None);
         for (key, year, first) in [(0, 2030, 2030), (1, 2035, 2030), (0, 2040, 2035)] {
-            let mut about = CertificateParams::default();
-            about.not_after = rcgen::date_time_ymd(year, 1, 1);
-            store.certificates.push(parse(&about.self_signed(&keys[key]).unwrap()));
+            let mut params = CertificateParams::default();
+            params.not_after = rcgen::date_time_ymd(year, 1, 1);
+            store.certificates.push(parse(&params.self_signed(&keys[key]).unwrap()));
             let expected = rcgen::date_time_ymd(first, 1, 1).unix_timestamp();
             assert_eq!(store.first_expiry(), Some(expected));
         }
@@ -278,10 +286,10 @@ mod tests {
 
     #[test]
     fn a_ca_expires_while_it_is_loaded() {
-        let mut about = ca_params();
-        about.not_after = rcgen::date_time_ymd(2030, 1, 1);
-        let last_second = about.not_after.unix_timestamp();
-        let ca = CertifiedIssuer::self_signed(about, KeyPair::generate().unwrap()).unwrap();
+        let mut params = ca_params();
+        params.not_after = rcgen::date_time_ymd(2030, 1, 1);
+        let last_second = params.not_after.unix_timestamp();
+        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let leaf = CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &ca);
         let (leaf, store) = (parse(&leaf.unwrap()), store(vec![parse(ca.as_ref())]));
         assert_eq!(store.verify(&leaf, &[], Usage::Client, last_second), Ok(()));

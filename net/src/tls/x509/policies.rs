@@ -1,8 +1,8 @@
-//! Certificate policies (RFC 5280, section 6.1).
+//! Certificate policy validation (RFC 5280, section 6.1).
 //!
-//! revd asks for no particular policy, so a chain fails only if a certificate requires an explicit
-//! policy and none is valid for the whole chain. The deepest level of the RFC's policy tree decides
-//! that, so only this level is kept.
+//! revd requires no particular policy, so a chain fails only if a certificate requires an explicit
+//! policy and none is valid for the whole chain. That depends only on the deepest level of the
+//! RFC's `valid_policy_tree`, so the other levels are not stored.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The times in a certificate, as seconds since 1970.
+//! Parses and formats the validity times of a certificate, as Unix time in seconds.
 
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, date};

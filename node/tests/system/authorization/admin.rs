@@ -1,4 +1,5 @@
-//! Root's client: creates the users and keys, logs the users in, and reads the whole state.
+//! The client that acts as the user `root` in the authorization tests. It creates users and keys,
+//! logs the users in, and reads the server's whole state for comparisons.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +15,7 @@ use super::callers::{Credential, DELETED, PASSWORD};
 use super::messages;
 use super::operations::{LOG_IN, SECRET, Step};
 use super::transport::{Client, Protocol, Request, Response};
-use crate::support::cluster::PATIENCE;
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::http::Headers;
 
 const USERS: [&str; 5] = ["root", "norole", "reader", "writer", "editor"];
@@ -64,7 +65,7 @@ pub async fn wait_for<T, E: std::fmt::Debug>(mut poll: impl AsyncFnMut() -> Resu
     loop {
         match poll().await {
             Ok(value) => return value,
-            Err(error) => assert!(start.elapsed() < PATIENCE, "still not ready: {error:?}"),
+            Err(error) => assert!(start.elapsed() < WAIT_TIMEOUT, "still not ready: {error:?}"),
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -167,7 +168,7 @@ impl Admin {
             }
         };
         let url = self.http_url.as_deref().filter(|_| name.contains(' ')).unwrap_or(url);
-        let mut response = self.client.send(url, &request, tokio::time::sleep(PATIENCE)).await;
+        let mut response = self.client.send(url, &request, tokio::time::sleep(WAIT_TIMEOUT)).await;
         match response.messages.pop() {
             Some(message) if response.error.is_none() => Ok(message),
             _ => Err(response),

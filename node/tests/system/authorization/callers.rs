@@ -1,4 +1,5 @@
-//! The kinds of caller, the identity that each one proves, and what each identity may do.
+//! The kinds of caller in the authorization tests, the identity that each one authenticates as, and
+//! what each identity may do.
 
 use Credential::{Basic, Bearer, Forged, Token};
 use Identity::{Anonymous, Editor, Invalid, Nameless, NoRole, Reader, Root, Unknown, Writer};
@@ -56,7 +57,7 @@ impl Identity {
         }
     }
 
-    /// The errors with which a gRPC method rejects this identity (rules 14.3, 14.6 and 14.7).
+    /// The errors with which a gRPC method rejects this identity.
     pub fn rejections(self) -> &'static [&'static str] {
         const EMPTY: &str = "etcdserver: user name is empty";
         const DENIED: &str = "etcdserver: permission denied";
@@ -155,7 +156,7 @@ pub static CALLERS: &[Caller] = &[
 
 impl Caller {
     /// The identity in the client certificate, if the caller sends no token. A token takes
-    /// precedence, even an invalid one (rule 14.4).
+    /// precedence, even an invalid one.
     pub fn certificate_only(&self) -> Option<Identity> {
         self.certificate.filter(|_| self.v3 == Anonymous)
     }

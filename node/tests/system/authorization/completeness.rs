@@ -1,4 +1,5 @@
-//! Fails if the server has a method, a route or a mode that the matrix lacks.
+//! Checks that the tables of the authorization tests cover every gRPC method, HTTP route and server
+//! mode.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -32,18 +33,18 @@ const CRATES: [&str; 4] = ["server/src", "member/src", "proxy/src", "node/src"];
 
 /// The routers that split paths. Any string that they compare with may be a path segment.
 const ROUTERS: [&str; 9] = [
-    "server/src/http/door.rs",
-    "server/src/http/endpoints.rs",
-    "server/src/http/profiles.rs",
+    "server/src/router/mod.rs",
+    "server/src/observability/endpoints.rs",
+    "server/src/observability/profiles.rs",
     "server/src/v2/callers.rs",
     "server/src/v2/members.rs",
     "server/src/v2/mod.rs",
     "server/src/v2/stats.rs",
-    "member/src/questions/",
-    "proxy/src/grpc/pages.rs",
+    "member/src/peer_rpc/",
+    "proxy/src/grpc/monitoring.rs",
 ];
 
-/// The beginnings of strings that are no routes of revd.
+/// Prefixes of strings that are not revd routes.
 const NOT_ROUTES: &[&str] =
     &["/proc/", "/sys/", "/run/", "/opentelemetry.", "/_etcd/", "/_config/", "application/"];
 

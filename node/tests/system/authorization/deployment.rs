@@ -1,5 +1,6 @@
-//! Starts the processes of a mode. Every port listens twice: without TLS for callers that have no
-//! certificate, and with TLS for the others.
+//! Starts the processes for one server configuration (mode) of the authorization tests. Each kind
+//! of port has two listeners: one without TLS for callers that have no certificate, and one with
+//! TLS for the others.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -15,7 +16,7 @@ use super::callers::{CALLERS, Identity, PASSWORD};
 use super::modes::{Mode, Port};
 use super::transport::{Client, Request};
 use crate::support::certificates::{Authority, Pair};
-use crate::support::cluster::PATIENCE;
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::proxies::Proxy;
 use crate::support::{Server, free_port, scratch};
 
@@ -281,18 +282,18 @@ impl Deployment {
     async fn start_proxies_as_root(&mut self, admin: &Admin) -> BTreeMap<Port, Urls> {
         let urls = self.start_proxies(None);
         self.install_proxy_certificate(Identity::Root);
-        // The restart makes the proxies connect again, and only root's certificate gets in.
+        // The restart makes the proxies reconnect, and only root's certificate is accepted.
         self.first.start(&["--client-cert-allowed-cn=root"]);
         admin.state().await;
         let client = self.certificates.client(Identity::Root);
         let health = Request::http("GET", "/proxy/health", "", Vec::new());
         for url in &urls[&Port::Proxy] {
-            let probe = async || client.send(url, &health, tokio::time::sleep(PATIENCE)).await;
-            let refusal = |error: Option<String>| match error {
+            let probe = async || client.send(url, &health, tokio::time::sleep(WAIT_TIMEOUT)).await;
+            let rejection = |error: Option<String>| match error {
                 Some(error) if error.contains("has the common name") => Ok(()),
                 other => Err(other),
             };
-            wait_for(async || refusal(probe().await.error)).await;
+            wait_for(async || rejection(probe().await.error)).await;
         }
         self.proxies.clear();
         let sidecar = self.start_sidecar().await;

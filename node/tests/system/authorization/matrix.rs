@@ -1,7 +1,9 @@
-//! Sends all requests of a mode, and compares the responses with the expected outcomes.
+//! Runs the authorization tests for one server configuration (mode): sends every request as every
+//! kind of caller, and compares the responses with the expected outcomes.
 //!
-//! Requests that must fail come first. Root compares the whole state before and after them. Then
-//! each request that must succeed is sent, with a setup of its own.
+//! Requests that must fail come first. The user `root` reads the server's whole state before and
+//! after them, to check that they changed nothing. Then each request that must succeed is sent,
+//! after the data that it needs has been set up.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -19,7 +21,7 @@ use super::messages;
 use super::modes::{Cell, Expected, Mode, Port};
 use super::operations::{GATEWAY_PREFIXES, OPERATIONS, Operation, SECRET};
 use super::transport::{Protocol, Request, Response};
-use crate::support::cluster::PATIENCE;
+use crate::support::cluster::WAIT_TIMEOUT;
 
 /// A request that the member cannot serve may get no response. It is abandoned once the member has
 /// responded to this many later probes, so that a slow machine does not hide a wrong success.
@@ -43,7 +45,7 @@ fn paths(operation: &Operation) -> Vec<(Protocol, String)> {
     let bindings = messages::gateway_paths(&method);
     paths.extend(bindings.first().map(|path| (Protocol::WebSocket, path.clone())));
     for path in bindings {
-        // Each HTTP version has its own way to the gateway, but the prefix is resolved after both.
+        // Each HTTP version has its own code path to the gateway, but they share the prefix lookup.
         let protocols = [Protocol::Http1, Protocol::Http2].into_iter().cycle();
         let prefixed = GATEWAY_PREFIXES.map(|prefix| path.replacen("/v3/", prefix, 1));
         paths.extend(protocols.zip(prefixed));
@@ -149,7 +151,7 @@ async fn send(
         let enough = *probes.borrow() + PROBES;
         match mode.expected(&cell) {
             Expected::Unavailable { .. } => drop(probes.wait_for(|count| *count > enough).await),
-            _ => sleep(PATIENCE).await,
+            _ => sleep(WAIT_TIMEOUT).await,
         }
     };
     let url = &target.urls[&cell.port][usize::from(cell.caller.certificate.is_some())];
@@ -162,7 +164,7 @@ async fn send(
         let is_behind = is_migration
             && matches!(mode.expected(&cell), Expected::Success(_))
             && response.error.as_ref().is_some_and(|why| why.contains("cannot identify"));
-        if !is_behind || begun.elapsed() > PATIENCE {
+        if !is_behind || begun.elapsed() > WAIT_TIMEOUT {
             break response;
         }
         sleep(Duration::from_millis(20)).await;
@@ -180,7 +182,7 @@ async fn probe(target: Arc<Target>) {
     let Some([url, _]) = target.urls.get(&Port::Client) else { return pending().await };
     let request = Request::http("GET", "/version", "", Vec::new());
     loop {
-        let response = target.clients[&None].send(url, &request, sleep(PATIENCE)).await;
+        let response = target.clients[&None].send(url, &request, sleep(WAIT_TIMEOUT)).await;
         assert!(!response.messages.is_empty(), "the member does not respond: {response:?}");
         target.probes.send_modify(|count| *count += 1);
         sleep(PROBE_INTERVAL).await;

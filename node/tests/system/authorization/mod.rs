@@ -1,8 +1,8 @@
-//! The authorization matrix: every gRPC method and HTTP route, called by every kind of caller, at
-//! every port, in every mode of a real server.
+//! The authorization matrix, which tests RBAC: every gRPC method and HTTP route, called by every
+//! kind of caller, on every port, in every mode of a real server.
 //!
-//! The expected outcomes are written by hand from docs/users.md and etcd's rules. They use nothing
-//! of the server's own tables.
+//! The expected outcomes are derived from docs/guides/authentication.md and etcd's behaviour,
+//! independently of the server's own tables.
 //!
 //! | file | content |
 //! | --- | --- |

@@ -1,4 +1,5 @@
-//! The modes of a server and its ports, and the expected outcome of each request there.
+//! The server configurations (modes) and ports that the authorization tests cover, and the expected
+//! outcome of each request for each of them.
 
 use super::callers::Credential::Token;
 use super::callers::{Caller, DELETED, Identity, Permission};
@@ -54,7 +55,7 @@ modes! {
     Proxy => a_proxy,
     /// A gRPC proxy that presents a client certificate without a name to the server.
     ProxyWithCertificate => a_proxy_with_a_nameless_certificate,
-    /// The same behind a sidecar with root's certificate. The proxy itself refuses to use that one.
+    /// The same behind a sidecar with root's certificate, which the proxy itself will not use.
     ProxyAsRoot => a_proxy_with_a_root_certificate,
 }
 
@@ -176,7 +177,7 @@ impl Mode {
         match cell.caller.certificate_only() {
             _ if cell.operation.is_v2() => cell.caller.v2,
             Some(identity) if is_direct && !needs_source => identity,
-            // A JSON Web Token outlives its user (rule 17.8).
+            // A JSON Web Token outlives its user.
             _ if self == Self::Jwt && matches!(cell.caller.headers, [Token(DELETED)]) => {
                 Identity::Unknown
             }
@@ -203,7 +204,8 @@ impl Mode {
         if !cell.exists() {
             return Expected::Absent;
         }
-        // Rule 14.9: the client would wrongly assume that its certificate identifies it.
+        // The gateway rejects a certificate with a common name: the client would wrongly assume
+        // that the certificate identifies it.
         let has_users = !is_starting && !self.is_before_copy();
         if cell.is_gateway() && caller.has_named_certificate() && has_users {
             let is_websocket = *protocol == Protocol::WebSocket;
@@ -262,7 +264,7 @@ impl Mode {
             "Follow/TakeOver" | "Migration/Cutover"
                 if !self.is_migrating() && self != Self::Migrated =>
             {
-                Expected::Error("follows no other")
+                Expected::Error("no live migration is in progress")
             }
             _ => operation.fails_with.map_or(Expected::Success(operation.returns), Expected::Error),
         }

@@ -102,7 +102,7 @@ impl Response {
         }
     }
 
-    /// Takes a part of a body.
+    /// Processes a part of a response body.
     fn receive(&mut self, request: &Request, status: u16, bytes: &[u8]) {
         self.pending.extend(bytes);
         let Some(rpc) = request.rpc.as_ref().filter(|_| status == 200) else { return };
@@ -119,7 +119,7 @@ impl Response {
         complete.into_iter().for_each(|message| self.push(message));
     }
 
-    /// Takes the end of a body.
+    /// Processes the end of a response body.
     fn finish(&mut self, request: &Request, status: u16) {
         let body = String::from_utf8_lossy(&std::mem::take(&mut self.pending)).into_owned();
         if !(200..300).contains(&status) {

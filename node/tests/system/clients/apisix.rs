@@ -1,5 +1,5 @@
-//! The calls of APISIX, which keeps its routes in etcd and speaks JSON: it reads them all, and then
-//! watches them from the revision after the one that it has read.
+//! Replays the JSON gateway calls of APISIX, which stores its routes in etcd. It reads all routes,
+//! and then watches them from the next revision.
 
 use std::fmt::Write;
 use std::io;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::support::http::{Client, Connection, Request};
 
-/// What it sees, at etcd as at revd.
+/// The expected transcript, with both etcd and revd.
 pub const EXPECTED: &str = "\
 version: numbers and dots
 directory: 200
@@ -29,15 +29,15 @@ fn text(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
-/// Sends a body without saying that it is JSON, as APISIX does.
+/// Posts JSON without a content type, as APISIX does.
 async fn post(client: &Client, path: &str, body: &Value) -> io::Result<(u16, Value)> {
-    let (head, body) = client.ask(&Request::post(path, body.to_string())).await?;
-    // Its check of an answer to a put: this word means that it has failed.
+    let (head, body) = client.send(&Request::post(path, body.to_string())).await?;
+    // APISIX treats a put as failed if the response contains the word "error".
     assert!(head.status != 200 || !body.escape_ascii().to_string().contains("error"));
     Ok((head.status, serde_json::from_slice(&body)?))
 }
 
-/// A watch of everything from this revision on.
+/// Watches all APISIX keys from this revision.
 async fn watch(client: &Client, revision: u64) -> io::Result<Connection> {
     let (key, range_end) = (text("/apisix/"), text("/apisix0"));
     let create = json!({"key": key, "range_end": range_end, "start_revision": revision});
@@ -49,9 +49,9 @@ async fn watch(client: &Client, revision: u64) -> io::Result<Connection> {
     Ok(connection)
 }
 
-/// The next message of a watch, as it is found: what comes has to end with a line break.
+/// Reads the next watch message as APISIX does: each chunk must end with a newline.
 async fn next(watch: &mut Connection) -> io::Result<String> {
-    let chunk = watch.chunk().await?.expect("a watch goes on");
+    let chunk = watch.chunk().await?.expect("the watch stays open");
     assert!(chunk.ends_with(b"\n"), "the client waits for the rest of {}", chunk.escape_ascii());
     let message: Value = serde_json::from_slice(&chunk)?;
     let result = &message["result"];
@@ -68,12 +68,13 @@ async fn next(watch: &mut Connection) -> io::Result<String> {
     Ok(format!("{kind} {} at {revision}", key.escape_ascii()))
 }
 
-/// Plays the session, with something else in the middle of it. Returns what the client sees.
-pub async fn session(url: &str, half_time: impl AsyncFnOnce()) -> io::Result<String> {
-    let (client, mut said) = (Client::new(url), String::new());
-    let mut say = |line: String| writeln!(said, "{line}").expect("a text has room");
+/// Runs the session, calls `halfway` in the middle, and returns the transcript.
+pub async fn session(url: &str, halfway: impl AsyncFnOnce()) -> io::Result<String> {
+    let (client, mut transcript) = (Client::new(url), String::new());
+    let mut say =
+        |line: String| writeln!(transcript, "{line}").expect("writing to a string cannot fail");
     let get = Request { method: "GET".to_owned(), body: None, ..Request::post("/version", "") };
-    let (_, body) = client.ask(&get).await?;
+    let (_, body) = client.send(&get).await?;
     let version: Value = serde_json::from_slice(&body)?;
     let version = version["etcdcluster"].as_str().unwrap_or_default();
     let is_plain = version.split('.').all(|part| part.parse::<u32>().is_ok());
@@ -81,7 +82,7 @@ pub async fn session(url: &str, half_time: impl AsyncFnOnce()) -> io::Result<Str
 
     let put = json!({"key": text("/apisix/routes/"), "value": text("init_dir")});
     say(format!("directory: {}", post(&client, "/v3/kv/put", &put).await?.0));
-    // It names every field.
+    // APISIX sets every field explicitly.
     let all = json!({
         "key": text("/apisix/routes"), "range_end": text("/apisix/routet"), "limit": 0,
         "revision": 0, "sort_order": 0, "sort_target": 0, "serializable": false,
@@ -100,9 +101,9 @@ pub async fn session(url: &str, half_time: impl AsyncFnOnce()) -> io::Result<Str
     say(format!("event: {}", next(&mut routes).await?));
     post(&client, "/v3/kv/deleterange", &json!({"key": text("/apisix/routes/1")})).await?;
     say(format!("event: {}", next(&mut routes).await?));
-    // After a while without events it asks anew.
+    // After a period without events, APISIX opens a new watch.
     drop(routes);
-    half_time().await;
+    halfway().await;
     let client = Client::new(url);
     let mut routes = watch(&client, 4).await?;
     say(format!("again: {}", next(&mut routes).await?));
@@ -112,5 +113,5 @@ pub async fn session(url: &str, half_time: impl AsyncFnOnce()) -> io::Result<Str
     say(format!("compacted: {}", next(&mut late).await?));
     say(format!("compacted: {}", next(&mut late).await?));
     say(format!("unknown path: {}", post(&client, "/v3/nowhere", &json!({})).await?.0));
-    Ok(said)
+    Ok(transcript)
 }

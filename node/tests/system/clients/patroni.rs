@@ -1,7 +1,8 @@
-//! Patroni keeps one of two PostgreSQL servers the primary, by a key in a cluster of three members.
+//! Tests Patroni, which elects the primary of two PostgreSQL servers with a key in a three-member
+//! cluster.
 //!
-//! PostgreSQL refuses root. If root runs the test, the user `postgres` of Debian's packages takes
-//! its place. The server that these packages may have started is left alone.
+//! PostgreSQL does not run as root. If root runs the test, it uses the `postgres` user of Debian's
+//! packages. The test does not touch the server that these packages may have started.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt;
@@ -17,26 +18,26 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::clients::{Running, answers};
-use crate::support::cluster::PATIENCE;
+use crate::clients::{Running, wait_until_ready};
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
 use crate::support::http::{Client, Request};
 use crate::support::{Server, free_port, scratch};
 
-/// The seconds after which a primary that is not heard of has lost its place.
+/// The seconds after which an unresponsive primary loses its leader key.
 const TTL: u32 = 16;
 
-/// How long Patroni may take to say how it is.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+/// The timeout for Patroni's REST API.
+const REST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The programs of the newest PostgreSQL that is installed.
+/// The `bin` directory of the newest installed PostgreSQL.
 fn programs() -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap().flatten();
-    let folders = versions.map(|version| version.path().join("bin"));
-    folders.filter(|folder| folder.join("postgres").exists()).max().unwrap()
+    let bin_dirs = versions.map(|version| version.path().join("bin"));
+    bin_dirs.filter(|dir_path| dir_path.join("postgres").exists()).max().unwrap()
 }
 
-/// The user and the group that PostgreSQL runs as, if it cannot be those of the test.
+/// The user and group that PostgreSQL runs as, if the test runs as root.
 fn other_user() -> Option<(u32, u32)> {
     if !rustix::process::geteuid().is_root() {
         return None;
@@ -50,11 +51,11 @@ fn other_user() -> Option<(u32, u32)> {
 
 fn signal(id: u32, signal: Signal) {
     let id = Pid::from_raw(id.cast_signed()).expect("the id of a process");
-    // It may have ended by itself.
+    // The process may have exited already.
     let _ = kill_process(id, signal);
 }
 
-/// The members of the cluster that Patroni asks.
+/// The etcd or revd cluster that Patroni uses.
 struct Members {
     servers: Vec<Server>,
     ports: Vec<(u16, u16)>,
@@ -70,7 +71,7 @@ impl Members {
         members
     }
 
-    /// Runs a program on the directories of all members, in place of the one that runs now.
+    /// Stops all members, and starts `program` on their directories.
     async fn run(&mut self, program: &Path) {
         for server in std::mem::take(&mut self.servers) {
             server.terminate();
@@ -84,11 +85,11 @@ impl Members {
             self.servers.push(server);
         }
         for server in &mut self.servers {
-            answers(server).await;
+            wait_until_ready(server).await;
         }
     }
 
-    /// The process that leads.
+    /// The process id of the leader.
     async fn leader(&mut self) -> u32 {
         for server in &mut self.servers {
             let mut client = MaintenanceClient::new(server.connect().await);
@@ -97,14 +98,14 @@ impl Members {
                 return server.id();
             }
         }
-        panic!("nobody leads");
+        panic!("there is no leader");
     }
 }
 
-/// A PostgreSQL server with the Patroni that looks after it.
+/// A PostgreSQL server and the Patroni that manages it.
 struct Node {
     name: &'static str,
-    folder: PathBuf,
+    dir_path: PathBuf,
     rest: Client,
     patroni: Option<Running>,
     _writer: Running,
@@ -112,8 +113,8 @@ struct Node {
 
 impl Node {
     fn start(name: &'static str, dir: &Path, members: &Members, programs: &Path) -> Self {
-        let (folder, rest, postgres) = (dir.join(name), free_port(), free_port().to_string());
-        std::fs::create_dir(&folder).unwrap();
+        let (dir_path, rest, postgres) = (dir.join(name), free_port(), free_port().to_string());
+        std::fs::create_dir(&dir_path).unwrap();
         let address = |server: &Server| server.client_url.replace("http://", "");
         let text = include_str!("patroni/node.yml")
             .replace("NAME", name)
@@ -121,11 +122,11 @@ impl Node {
             .replace("MEMBERS", &members.servers.iter().map(address).collect::<Vec<_>>().join(","))
             .replace("TTL", &TTL.to_string())
             .replace("POSTGRES", &postgres)
-            .replace("FOLDER", folder.to_str().unwrap())
+            .replace("FOLDER", dir_path.to_str().unwrap())
             .replace("PROGRAMS", programs.to_str().unwrap());
-        std::fs::write(folder.join("node.yml"), text).unwrap();
+        std::fs::write(dir_path.join("node.yml"), text).unwrap();
         if let Some((user, group)) = other_user() {
-            std::os::unix::fs::chown(&folder, Some(user), Some(group)).unwrap();
+            std::os::unix::fs::chown(&dir_path, Some(user), Some(group)).unwrap();
         }
 
         let writer =
@@ -133,47 +134,50 @@ impl Node {
         // Debian's Python has what Patroni needs.
         let mut command = Command::new("/usr/bin/python3");
         command.arg(writer).arg(postgres).stdin(Stdio::null());
-        command.stdout(std::fs::File::create(folder.join("written")).unwrap());
-        command.stderr(std::fs::File::create(folder.join("writer.log")).unwrap());
+        command.stdout(std::fs::File::create(dir_path.join("written")).unwrap());
+        command.stderr(std::fs::File::create(dir_path.join("writer.log")).unwrap());
         let writer = Running(command.spawn().unwrap());
         let rest = Client::new(&format!("127.0.0.1:{rest}"));
-        let mut node = Self { name, folder, rest, patroni: None, _writer: writer };
-        node.bring_up();
+        let mut node = Self { name, dir_path, rest, patroni: None, _writer: writer };
+        node.start_member();
         node
     }
 
-    fn bring_up(&mut self) {
-        let log = self.folder.join("patroni.log");
+    fn start_member(&mut self) {
+        let log = self.dir_path.join("patroni.log");
         let log = std::fs::OpenOptions::new().create(true).append(true).open(log).unwrap();
         let mut command = Command::new("patroni");
-        command.arg(self.folder.join("node.yml")).env("HOME", &self.folder).stdin(Stdio::null());
-        command.stdout(log.try_clone().unwrap()).stderr(log).current_dir(&self.folder);
+        command
+            .arg(self.dir_path.join("node.yml"))
+            .env("HOME", &self.dir_path)
+            .stdin(Stdio::null());
+        command.stdout(log.try_clone().unwrap()).stderr(log).current_dir(&self.dir_path);
         if let Some((user, group)) = other_user() {
             command.uid(user).gid(group);
         }
         self.patroni = Some(Running(command.spawn().unwrap()));
     }
 
-    /// Ends Patroni and PostgreSQL at once.
+    /// Stops Patroni and PostgreSQL abruptly.
     fn kill(&mut self) {
         self.patroni = None;
-        let file = std::fs::read_to_string(self.folder.join("data/postmaster.pid"));
+        let file = std::fs::read_to_string(self.dir_path.join("data/postmaster.pid"));
         let Some(id) = file.ok().and_then(|text| text.lines().next()?.parse().ok()) else { return };
-        // PostgreSQL ends the processes that it has started, and then itself.
+        // PostgreSQL stops its child processes, and then exits.
         signal(id, Signal::QUIT);
         let start = Instant::now();
         let runs = || {
             let status = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
             !status.is_empty() && !status.contains(") Z ")
         };
-        while runs() && start.elapsed() < PATIENCE {
+        while runs() && start.elapsed() < WAIT_TIMEOUT {
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
     /// The times and timelines of the acknowledged writes.
     fn written(&self) -> Vec<(f64, u32)> {
-        let text = std::fs::read_to_string(self.folder.join("written")).unwrap();
+        let text = std::fs::read_to_string(self.dir_path.join("written")).unwrap();
         let whole = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
         let write = |line: &str| {
             let (time, timeline) = line.split_once(' ').unwrap();
@@ -197,7 +201,7 @@ struct Nodes {
 
 impl Nodes {
     fn start(members: &Members, programs: &Path) -> Self {
-        // Other users may not enter the folder of the build.
+        // Other users may have no access to the build directory.
         let dir = tempfile::tempdir().unwrap();
         if let Some((user, group)) = other_user() {
             std::os::unix::fs::chown(dir.path(), Some(user), Some(group)).unwrap();
@@ -206,8 +210,7 @@ impl Nodes {
         Self { nodes, _dir: dir }
     }
 
-    /// Waits until Patroni says that one node leads and the other one follows. Returns the number
-    /// of the first.
+    /// Waits until Patroni reports one leader and one replica. Returns the leader's index.
     async fn leader(&self) -> usize {
         let start = Instant::now();
         loop {
@@ -220,13 +223,13 @@ impl Nodes {
                     return n;
                 }
             }
-            assert!(start.elapsed() < PATIENCE, "no leader with a replica:\n{}", self.logs());
+            assert!(start.elapsed() < WAIT_TIMEOUT, "no leader with a replica:\n{}", self.logs());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// Waits until a node has acknowledged a write on a later timeline than this one, or the same
-    /// one `later` seconds from now. Returns the timeline.
+    /// Waits until node `n` has acknowledged a write on a timeline later than `after`, at least
+    /// `later` seconds after its latest write so far. Returns the timeline.
     async fn writes(&self, n: usize, after: u32, later: u32) -> u32 {
         let start = Instant::now();
         let last = || self.nodes[n].written().last().copied().unwrap_or_default();
@@ -237,26 +240,26 @@ impl Nodes {
                 return timeline;
             }
             let name = self.nodes[n].name;
-            assert!(start.elapsed() < PATIENCE, "{name} takes no writes:\n{}", self.logs());
+            assert!(start.elapsed() < WAIT_TIMEOUT, "{name} accepts no writes:\n{}", self.logs());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// As `patronictl pause --wait` and `resume --wait` do. Without a pause, a primary that reaches
-    /// no member steps down.
+    /// Does what `patronictl pause --wait` and `resume --wait` do. Unless it is paused, a primary
+    /// that reaches no member steps down.
     async fn pause(&self, wish: bool) {
         let body = json!({ "pause": wish }).to_string();
-        let ask = Request { method: "PATCH".to_owned(), ..Request::post("/config", body) };
-        let (head, said) = self.nodes[0].rest.ask(&ask).await.unwrap();
-        assert_eq!(head.status, 200, "{}\n{}", said.escape_ascii(), self.logs());
+        let request = Request { method: "PATCH".to_owned(), ..Request::post("/config", body) };
+        let (head, transcript) = self.nodes[0].rest.send(&request).await.unwrap();
+        assert_eq!(head.status, 200, "{}\n{}", transcript.escape_ascii(), self.logs());
         let start = Instant::now();
         for node in &self.nodes {
             let pauses = |state: Value| {
-                // Patroni leaves the word out when there is no pause.
+                // Patroni omits the field when it is not paused.
                 state.is_object() && state["pause"].as_bool().unwrap_or(false) == wish
             };
             while !pauses(get(&node.rest, "/patroni").await) {
-                assert!(start.elapsed() < PATIENCE, "no pause of {wish}:\n{}", self.logs());
+                assert!(start.elapsed() < WAIT_TIMEOUT, "no pause of {wish}:\n{}", self.logs());
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
@@ -264,7 +267,8 @@ impl Nodes {
 
     fn logs(&self) -> String {
         let log = |node: &Node| {
-            let log = std::fs::read_to_string(node.folder.join("patroni.log")).unwrap_or_default();
+            let log =
+                std::fs::read_to_string(node.dir_path.join("patroni.log")).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             format!("{}:\n{}\n", node.name, lines[lines.len().saturating_sub(40)..].join("\n"))
         };
@@ -286,16 +290,16 @@ impl Nodes {
     }
 }
 
-/// What Patroni says of itself, or null if it says nothing.
+/// Queries Patroni's REST API. Returns null if there is no response.
 async fn get(rest: &Client, path: &str) -> Value {
-    let ask = Request { method: "GET".to_owned(), body: None, ..Request::post(path, "") };
-    match timeout(ANSWER_LIMIT, rest.ask(&ask)).await {
+    let request = Request { method: "GET".to_owned(), body: None, ..Request::post(path, "") };
+    match timeout(REST_TIMEOUT, rest.send(&request)).await {
         Ok(Ok((_, body))) => serde_json::from_slice(&body).unwrap_or_default(),
         _ => Value::Null,
     }
 }
 
-/// The roles of the nodes that run, as Patroni has them.
+/// The roles of the running nodes, as Patroni reports them.
 async fn roles(rest: &Client) -> BTreeMap<String, String> {
     let cluster = get(rest, "/cluster").await;
     let members = cluster["members"].as_array().cloned().unwrap_or_default();
@@ -304,9 +308,9 @@ async fn roles(rest: &Client) -> BTreeMap<String, String> {
     members.iter().filter(runs).map(|m| (text(&m["name"]), text(&m["role"]))).collect()
 }
 
-/// Bootstrap, another program in the members' place, switchover, failover, and a leader of the
-/// members that stands still.
-async fn play(from: &Path, to: &Path, programs: &Path) {
+/// The scenario: bootstrap, replacement of the members' binary, switchover, failover, and a frozen
+/// Raft leader.
+async fn run_session(from: &Path, to: &Path, programs: &Path) {
     let mut members = Members::start(from).await;
     let mut nodes = Nodes::start(&members, programs);
     let first = nodes.leader().await;
@@ -320,15 +324,15 @@ async fn play(from: &Path, to: &Path, programs: &Path) {
     let second = 1 - first;
     let [from, to] = [first, second].map(|n| nodes.nodes[n].name);
     let wish = json!({"leader": from, "candidate": to}).to_string();
-    let (head, said) =
-        nodes.nodes[first].rest.ask(&Request::post("/switchover", wish)).await.unwrap();
-    assert_eq!(head.status, 200, "{}\n{}", said.escape_ascii(), nodes.logs());
+    let (head, transcript) =
+        nodes.nodes[first].rest.send(&Request::post("/switchover", wish)).await.unwrap();
+    assert_eq!(head.status, 200, "{}\n{}", transcript.escape_ascii(), nodes.logs());
     let timeline = nodes.writes(second, timeline, 0).await;
     assert_eq!(nodes.leader().await, second, "{}", nodes.logs());
 
     nodes.nodes[second].kill();
     let timeline = nodes.writes(first, timeline, 0).await;
-    nodes.nodes[second].bring_up();
+    nodes.nodes[second].start_member();
     assert_eq!(nodes.leader().await, first, "{}", nodes.logs());
 
     let leader = members.leader().await;
@@ -344,14 +348,15 @@ async fn play(from: &Path, to: &Path, programs: &Path) {
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long clients"]
 async fn patroni_never_has_two_primaries() {
-    play(&Release::Newest.program("etcd"), env!("CARGO_BIN_EXE_revd").as_ref(), &programs()).await;
+    run_session(&Release::Newest.program("etcd"), env!("CARGO_BIN_EXE_revd").as_ref(), &programs())
+        .await;
 }
 
-/// Shows that what the other test expects is what etcd does.
+/// Verifies the expectations of the previous test against etcd.
 #[requires(patroni, newest_etcd)]
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long clients"]
 async fn patroni_sees_the_same_at_etcd() {
     let etcd = Release::Newest.program("etcd");
-    play(&etcd, &etcd, &programs()).await;
+    run_session(&etcd, &etcd, &programs()).await;
 }

@@ -1,6 +1,6 @@
-//! The session of `expected-secure.txt`: with TLS, a user and a password, in each language by the
-//! client that most people take. It lasts for longer than a token, and the server is killed in its
-//! midst.
+//! Tests each language's most popular client with TLS and password authentication. Each client
+//! makes the same calls, and its transcript must equal `expected-secure.txt`. The auth token
+//! expires during the run, and the server is killed halfway.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -11,23 +11,23 @@ use revd_client::{Client, Connection, Error, Keys, Options, Tls};
 use revd_requires::requires;
 use tempfile::TempDir;
 
-use crate::clients::programs::{self, Program};
-use crate::clients::{Running, answers};
+use crate::clients::external::{self, Program};
+use crate::clients::{Running, wait_until_ready};
 use crate::support::certificates::Authority;
-use crate::support::cluster::PATIENCE;
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
 use crate::support::users::{PASSWORD, add_users};
 use crate::support::{Server, free_port, scratch};
 
 const EXPECTED: &str = include_str!("expected-secure.txt");
 
-/// Where a server is started, and started again.
+/// The binary, directory and ports on which a server starts and restarts.
 struct Site {
     program: PathBuf,
     dir: TempDir,
-    /// Without TLS: for who sets up the users, and for members.
+    /// The ports without TLS: a client port for creating the users, and the peer port.
     plain: (u16, u16),
-    /// With TLS.
+    /// The client address with TLS.
     address: String,
     authority: Authority,
 }
@@ -47,30 +47,30 @@ impl Site {
         let listen = format!("--listen-client-urls=http://127.0.0.1:{port},https://{address}");
         let cert = format!("--cert-file={dir}/server.crt");
         let key = format!("--key-file={dir}/server.key");
-        // The programs are idle for four seconds, so that a token ends.
+        // The clients are idle for 4 s, so that their token expires.
         let flags: [&str; 5] = [&listen, &cert, &key, "--auth-token-ttl=2", "--bcrypt-cost=4"];
         Server::start_on(self.plain, Command::new(&self.program), self.dir.path(), &flags)
     }
 }
 
-/// Lets a program play the session, and compares what it says. When it watches, the server is
-/// killed and started again, and then the program gets a line to go on.
-async fn play(program: &Program, server: &Path, expected: &str) {
+/// Runs a client's session, and compares its transcript. Once the client is watching, the server is
+/// killed and restarted, and a line on stdin tells the client to continue.
+async fn run_session(program: &Program, server: &Path, expected: &str) {
     let site = Site::of(server);
     let mut server = site.start();
-    add_users(answers(&mut server).await, "ada", "a/").await.unwrap();
+    add_users(wait_until_ready(&mut server).await, "ada", "a/").await.unwrap();
 
-    let [said, log] = ["said", "client.log"].map(|name| site.dir.path().join(name));
+    let [transcript, log] = ["said", "client.log"].map(|name| site.dir.path().join(name));
     let mut command = program.against(&site.address);
     command.arg(&site.authority.file).stdin(Stdio::piped());
-    command.stdout(std::fs::File::create(&said).unwrap());
+    command.stdout(std::fs::File::create(&transcript).unwrap());
     command.stderr(std::fs::File::create(&log).unwrap());
     let mut running = Running(command.spawn().unwrap());
     let read = |path: &Path| std::fs::read_to_string(path).unwrap();
     let start = Instant::now();
-    while !read(&said).contains("watching\n") {
-        let goes_on = running.0.try_wait().unwrap().is_none() && start.elapsed() < PATIENCE;
-        assert!(goes_on, "{command:?} does not watch:\n{}\n{}", read(&said), read(&log));
+    while !read(&transcript).contains("watching\n") {
+        let is_running = running.0.try_wait().unwrap().is_none() && start.elapsed() < WAIT_TIMEOUT;
+        assert!(is_running, "{command:?} does not watch:\n{}\n{}", read(&transcript), read(&log));
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     server.kill();
@@ -79,48 +79,48 @@ async fn play(program: &Program, server: &Path, expected: &str) {
 
     let status = running.ended().await;
     let is_well = status.is_some_and(|status| status.success());
-    let (said, log) = (read(&said), read(&log));
-    assert!(is_well && said == expected, "{command:?}\n{status:?}\n{said}\n{log}");
+    let (transcript, log) = (read(&transcript), read(&log));
+    assert!(is_well && transcript == expected, "{command:?}\n{status:?}\n{transcript}\n{log}");
 }
 
-/// Plays the session against revd and etcd at the same time.
-async fn play_with_both(program: &Program, expected: &str) {
-    let revd = play(program, env!("CARGO_BIN_EXE_revd").as_ref(), expected);
+/// Runs the session against revd and etcd concurrently.
+async fn run_with_both(program: &Program, expected: &str) {
+    let revd = run_session(program, env!("CARGO_BIN_EXE_revd").as_ref(), expected);
     let etcd = Release::Newest.program("etcd");
-    tokio::join!(revd, play(program, &etcd, expected));
+    tokio::join!(revd, run_session(program, &etcd, expected));
 }
 
 #[requires(go, java, node, python, newest_etcd)]
 #[tokio::test]
 #[ignore = "long tier: cargo xtask long clients"]
-async fn clients_log_in_over_tls_and_go_on_after_a_token_and_a_server_have_ended() {
-    // Python's client logs in once, when it is made, and its watches end with the connection. What
-    // its user sees is this, and a new client goes on.
+async fn clients_log_in_over_tls_and_survive_token_expiry_and_a_restart() {
+    // The Python client logs in only once, when it is created, and its watches end with the
+    // connection. It reports these errors, and a new client continues.
     let in_python = EXPECTED
         .replace("ended: ", "ended: etcdserver: invalid auth token; a new client: ")
         .replace("watch: ", "watch: etcd connection failed; a new client: ");
     let (go, java, node) =
-        (programs::secure_go(), programs::java("Secure"), programs::secure_node());
-    // Most of the time they are idle, so they are so side by side.
+        (external::secure_go(), external::java("Secure"), external::secure_node());
+    // The sessions are mostly idle, so they run concurrently.
     tokio::join!(
-        play_with_both(&go, EXPECTED),
-        play_with_both(&java, EXPECTED),
-        play_with_both(&node, EXPECTED),
-        play_with_both(programs::python_etcd3(), &in_python),
+        run_with_both(&go, EXPECTED),
+        run_with_both(&java, EXPECTED),
+        run_with_both(&node, EXPECTED),
+        run_with_both(external::python_etcd3(), &in_python),
     );
 }
 
-/// What a call was refused with.
-fn refusal<T>(outcome: Result<T, Error>) -> String {
-    let error = outcome.err().expect("it is refused");
+/// The error message of a rejected call.
+fn rejection<T>(outcome: Result<T, Error>) -> String {
+    let error = outcome.err().expect("the call is rejected");
     error.status().expect("by a server").message().to_owned()
 }
 
 #[tokio::test]
-async fn revds_own_client_does_so_too_and_its_watch_goes_on() {
+async fn revd_client_logs_in_over_tls_and_resumes_its_watch_after_a_restart() {
     let site = Site::of(env!("CARGO_BIN_EXE_revd").as_ref());
     let mut server = site.start();
-    add_users(answers(&mut server).await, "ada", "a/").await.unwrap();
+    add_users(wait_until_ready(&mut server).await, "ada", "a/").await.unwrap();
 
     let mut options = Options::new([&site.address]);
     let authorities = std::fs::read(&site.authority.file).unwrap();
@@ -129,8 +129,8 @@ async fn revds_own_client_does_so_too_and_its_watch_goes_on() {
     let client = Client::new(Connection::open(options.clone()).await.unwrap());
     client.put("a/1", "one").await.unwrap();
     assert_eq!(client.get("a/1").await.unwrap().unwrap().value, "one");
-    assert_eq!(refusal(client.get("b/1").await), "etcdserver: permission denied");
-    assert_eq!(refusal(client.watch("b/1").await), "etcdserver: permission denied");
+    assert_eq!(rejection(client.get("b/1").await), "etcdserver: permission denied");
+    assert_eq!(rejection(client.watch("b/1").await), "etcdserver: permission denied");
     options.user = Some(("ada".to_owned(), "blunder".to_owned()));
     let wrong = Connection::open(options.clone()).await.unwrap_err().to_string();
     assert!(wrong.contains("authentication failed, invalid user ID or password"), "{wrong}");

@@ -1,5 +1,5 @@
-//! Three real processes: each of them takes calls, each may be killed, and no acknowledged write is
-//! lost.
+//! Tests a cluster of three server processes: every member serves calls, any member may be killed,
+//! and no acknowledged write is lost.
 
 mod passwords;
 mod tokens;
@@ -21,18 +21,18 @@ use tokio_stream::StreamExt;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::support::cluster::{Cluster, PATIENCE, get, put, put_at_last};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry};
 use crate::support::writers::Writers;
 
 const WRITERS: usize = 32;
 const PUTS: usize = 3_000;
 
 #[tokio::test]
-async fn each_member_takes_writes_and_reads_all_of_them() {
+async fn each_member_accepts_writes_and_reads_all_of_them() {
     let mut cluster = Cluster::start(3);
     for n in 0..3 {
         let mut kv = cluster.kv(n).await;
-        put(&mut kv, &format!("k{n}"), &format!("v{n}")).await.expect("any member takes a put");
+        put(&mut kv, &format!("k{n}"), &format!("v{n}")).await.expect("any member accepts a put");
     }
     for n in 0..3 {
         let mut kv = cluster.kv(n).await;
@@ -48,7 +48,7 @@ async fn each_member_takes_writes_and_reads_all_of_them() {
 }
 
 #[tokio::test]
-async fn the_others_go_on_without_a_killed_member_and_it_comes_back() {
+async fn the_cluster_survives_a_killed_member_which_then_rejoins() {
     let mut cluster = Cluster::start(3);
     let mut written = Vec::new();
     for turn in 0..6 {
@@ -56,14 +56,14 @@ async fn the_others_go_on_without_a_killed_member_and_it_comes_back() {
         let leader = cluster.leader().await;
         let victim = if turn % 2 == 0 { leader } else { (leader + 1) % 3 };
         let before = format!("before/{turn}");
-        put(&mut cluster.kv(leader).await, &before, "x").await.expect("the leader takes a put");
+        put(&mut cluster.kv(leader).await, &before, "x").await.expect("the leader accepts a put");
         cluster.kill(victim);
         let other = (victim + 1) % 3;
         let mut kv = cluster.kv(other).await;
         let during = format!("during/{turn}");
-        put_at_last(&mut kv, &during, "x").await;
+        put_with_retry(&mut kv, &during, "x").await;
         written.extend([before, during]);
-        cluster.bring_up(victim);
+        cluster.start_member(victim);
         let mut kv = cluster.kv(victim).await;
         for key in &written {
             assert_eq!(get(&mut kv, key, false).await.as_deref(), Some("x"), "{key}, turn {turn}");
@@ -71,10 +71,10 @@ async fn the_others_go_on_without_a_killed_member_and_it_comes_back() {
     }
 }
 
-/// Clients write through a member that stays, while leadership moves to it and back, and its leader
-/// dies in the end.
+/// Clients write through one member while leadership is transferred to it and back. Finally the
+/// leader is killed.
 #[tokio::test]
-async fn no_write_fails_with_the_leader_that_had_it() {
+async fn no_write_fails_or_repeats_when_the_leader_changes() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let stays = (leader + 1) % 3;
@@ -83,10 +83,10 @@ async fn no_write_fails_with_the_leader_that_had_it() {
         let mut kv = kv.clone();
         async move {
             let mut written = 0;
-            while work.goes_on() {
+            while work.is_running() {
                 let key = format!("{writer}/{written}");
                 put(&mut kv, &key, "x").await.expect("a write outlives the leader");
-                work.has_put();
+                work.record_put();
                 written += 1;
             }
             written
@@ -109,29 +109,30 @@ async fn no_write_fails_with_the_leader_that_had_it() {
     assert!(found.kvs.iter().all(is_once), "a write was carried out twice");
 }
 
-/// There is always one more checkpoint to write while clients write.
+/// Under write load there is always another checkpoint to write.
 #[tokio::test]
-async fn a_defragmentation_ends_beside_writers() {
+async fn defragmentation_finishes_under_write_load() {
     let mut cluster = Cluster::start(1);
     let kv = cluster.kv(0).await;
     let writers = Writers::start(WRITERS, |writer, work| {
         let mut kv = kv.clone();
         async move {
-            while work.goes_on() {
-                put(&mut kv, &writer.to_string(), "x").await.expect("it takes a put");
-                work.has_put();
+            while work.is_running() {
+                put(&mut kv, &writer.to_string(), "x").await.expect("it accepts a put");
+                work.record_put();
             }
         }
     });
     writers.until(PUTS).await;
     let mut maintenance = MaintenanceClient::new(cluster.connect(0).await);
-    let done = tokio::time::timeout(PATIENCE, maintenance.defragment(DefragmentRequest {})).await;
+    let done =
+        tokio::time::timeout(WAIT_TIMEOUT, maintenance.defragment(DefragmentRequest {})).await;
     done.expect("it ends").expect("it succeeds");
     writers.stop().await;
 }
 
 #[tokio::test]
-async fn without_a_quorum_only_serializable_reads_are_answered() {
+async fn without_a_quorum_only_serializable_reads_are_served() {
     let mut cluster = Cluster::start(3);
     put(&mut cluster.kv(0).await, "k", "v").await.expect("a quorum is there");
     for n in 0..3 {
@@ -145,19 +146,19 @@ async fn without_a_quorum_only_serializable_reads_are_answered() {
         put(&mut kv, "k", "lost"),
         leases.lease_time_to_live(LeaseTimeToLiveRequest { id: 1, keys: false }),
     );
-    // Rule 6.17.
+    // Only the leader knows a lease's remaining TTL.
     let left = left.expect_err("only a leader knows");
     assert_eq!((left.code(), left.message()), (Code::Unavailable, "etcdserver: no leader"));
     let failed = put.expect_err("one of three is no quorum");
-    // Rule 9.26 applies while no leader is known, 9.27 as long as this member thinks that it leads.
+    // The code depends on whether this member still considers itself the leader or knows of none.
     assert!([Code::DeadlineExceeded, Code::Unavailable].contains(&failed.code()), "{failed}");
     let read = RangeRequest { key: "k".into(), ..RangeRequest::default() };
     let failed = kv.range(read).await.expect_err("a linearizable read needs a quorum");
     let expected = (Code::Unavailable, "etcdserver: request timed out");
     assert_eq!((failed.code(), failed.message()), expected);
     assert_eq!(get(&mut kv, "k", true).await.as_deref(), Some("v"));
-    cluster.bring_up(1);
-    put_at_last(&mut kv, "k", "again").await;
+    cluster.start_member(1);
+    put_with_retry(&mut kv, "k", "again").await;
     assert_eq!(get(&mut cluster.kv(1).await, "k", false).await.as_deref(), Some("again"));
 }
 
@@ -177,7 +178,7 @@ async fn rule_9_21_leadership_moves_on_demand() {
     let failed = follower.move_leader(to(ids[next])).await.expect_err("it does not lead");
     assert_eq!(failed.message(), "etcdserver: not leader");
     let mut client = MaintenanceClient::new(cluster.connect(leader).await);
-    let failed = client.move_leader(to(7)).await.expect_err("nobody has this id");
+    let failed = client.move_leader(to(7)).await.expect_err("no member has this id");
     assert_eq!(failed.message(), "etcdserver: bad leader transferee");
     client.move_leader(to(ids[leader])).await.expect("it leads already");
     client.move_leader(to(ids[next])).await.expect("it moves");
@@ -194,19 +195,19 @@ async fn leases_are_kept_alive_through_any_member() {
         let mut lease = LeaseClient::new(cluster.connect(n).await);
         // This member may not have applied the grant yet, but the leader has.
         let requests = tokio_stream::iter([LeaseKeepAliveRequest { id: 7 }]);
-        let mut answers = lease.lease_keep_alive(requests).await.expect("a stream").into_inner();
-        let answer = answers.message().await.expect("an answer").expect("one");
-        assert_eq!((answer.id, answer.ttl), (7, 60), "through m{n}");
-        let ask = |id| LeaseTimeToLiveRequest { id, keys: false };
-        let left = lease.lease_time_to_live(ask(7)).await.expect("an answer").into_inner();
+        let mut responses = lease.lease_keep_alive(requests).await.expect("a stream").into_inner();
+        let response = responses.message().await.expect("a response").expect("one");
+        assert_eq!((response.id, response.ttl), (7, 60), "through m{n}");
+        let request = |id| LeaseTimeToLiveRequest { id, keys: false };
+        let left = lease.lease_time_to_live(request(7)).await.expect("a response").into_inner();
         assert_eq!(left.granted_ttl, 60);
         assert!((58..=60).contains(&left.ttl), "{} s left", left.ttl);
-        let none = lease.lease_time_to_live(ask(8)).await.expect("an answer").into_inner();
+        let none = lease.lease_time_to_live(request(8)).await.expect("a response").into_inner();
         assert_eq!(none.ttl, -1, "no such lease, through m{n}");
     }
 }
 
-/// Watches the keys below `pods/`, from a revision on. The client's side of the stream stays open.
+/// Watches the prefix `pods/` from a revision. The client's side of the stream stays open.
 async fn watch_pods(
     channel: Channel,
     start_revision: i64,
@@ -223,9 +224,9 @@ async fn watch_pods(
     Ok(WatchClient::new(channel).watch(request).await?.into_inner())
 }
 
-/// Watches until there is an event for `pods/last`. If the stream breaks, the watch goes on at the
-/// next member, from the revision after the last one that it has seen: so do client libraries.
-/// Returns revisions and keys, and at how many members it was.
+/// Watches until there is an event for `pods/last`. If the stream breaks, resumes on the next
+/// member after the last revision seen, as client libraries do. Returns the revisions and keys, and
+/// the number of members used.
 async fn follow_pods(urls: Vec<String>) -> (Vec<(i64, String)>, usize) {
     let (mut seen, mut members) = (Vec::new(), 0);
     for url in urls.iter().cycle() {
@@ -236,8 +237,8 @@ async fn follow_pods(urls: Vec<String>) -> (Vec<(i64, String)>, usize) {
             continue;
         };
         members += 1;
-        while let Ok(Some(answer)) = stream.message().await {
-            for event in answer.decode_events().expect("events") {
+        while let Ok(Some(response)) = stream.message().await {
+            for event in response.decode_events().expect("events") {
                 let kv = event.kv.expect("a record");
                 seen.push((kv.mod_revision, String::from_utf8(kv.key.to_vec()).expect("text")));
             }
@@ -250,7 +251,7 @@ async fn follow_pods(urls: Vec<String>) -> (Vec<(i64, String)>, usize) {
 }
 
 #[tokio::test]
-async fn a_watch_that_moves_on_from_a_killed_leader_loses_and_repeats_nothing() {
+async fn a_watch_resumed_after_a_leader_crash_loses_and_repeats_nothing() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let mut urls = cluster.client_urls();
@@ -261,9 +262,9 @@ async fn a_watch_that_moves_on_from_a_killed_leader_loses_and_repeats_nothing() 
         if n == 200 {
             cluster.kill(leader);
         }
-        put_at_last(&mut kv, &format!("pods/{n}"), "x").await;
+        put_with_retry(&mut kv, &format!("pods/{n}"), "x").await;
     }
-    put_at_last(&mut kv, "pods/last", "x").await;
+    put_with_retry(&mut kv, "pods/last", "x").await;
     let (seen, members) = moved.await.expect("the watch comes to its end");
     let (all, _) = follow_pods(urls.split_off(1)).await;
     assert!(members > 1 && all.len() > 400, "{members} members, {} events", all.len());
@@ -284,16 +285,16 @@ async fn rule_5_43_streams_that_need_a_leader_end_without_one() {
     let mut lease = LeaseClient::new(cluster.connect(rest).await);
     let mut renewals = lease.lease_keep_alive(request).await.expect("a stream").into_inner();
     for stream in [&mut watch, &mut patient] {
-        assert!(stream.message().await.expect("an answer").expect("one").created);
+        assert!(stream.message().await.expect("a response").expect("one").created);
     }
     cluster.kill(leader);
     cluster.kill((leader + 2) % 3);
     for ended in [watch.message().await.map(drop), renewals.message().await.map(drop)] {
-        let status = ended.expect_err("nobody leads");
+        let status = ended.expect_err("there is no leader");
         assert_eq!((status.code(), status.message()), (Code::Unavailable, "etcdserver: no leader"));
     }
-    cluster.bring_up(leader);
-    put_at_last(&mut cluster.kv(rest).await, "pods/b", "x").await;
+    cluster.start_member(leader);
+    put_with_retry(&mut cluster.kv(rest).await, "pods/b", "x").await;
     let event = patient.message().await.expect("it has stayed open").expect("an event");
     assert_eq!(event.events.len(), 1);
 }

@@ -1,10 +1,10 @@
-//! A flood of wrong passwords does not keep other connections from logging in.
+//! Tests that a flood of wrong passwords does not keep other connections from logging in.
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::auth_client::AuthClient;
 use tokio::task::JoinSet;
 
-use crate::support::cluster::put_at_last;
+use crate::support::cluster::put_with_retry;
 use crate::support::http::{Connection, Request};
 use crate::support::users::{PASSWORD, add_users};
 use crate::support::{Server, scratch};
@@ -28,7 +28,7 @@ async fn grpc_json_and_v2_logins_pass_a_full_queue_of_another_connection() {
     let revd = std::process::Command::new(env!("CARGO_BIN_EXE_revd"));
     let mut server = Server::start_with(revd, dir.path(), &["--enable-v2"]);
     let flooding = server.connect().await;
-    put_at_last(&mut pb::kv_client::KvClient::new(flooding.clone()), "ready", "").await;
+    put_with_retry(&mut pb::kv_client::KvClient::new(flooding.clone()), "ready", "").await;
     add_users(flooding.clone(), "ada", "a").await.expect("authentication is enabled");
     let log_in = |channel, password: String| async move {
         let request = pb::AuthenticateRequest { name: "root".into(), password };

@@ -1,4 +1,5 @@
-//! Simple tokens between real processes: copied directories, expiry, rotation, and upgrades.
+//! Tests simple auth tokens across server processes: tokens issued by a copy of a data directory,
+//! expiry, key rotation and upgrades.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -9,7 +10,7 @@ use revd_api::etcdserverpb::auth_client::AuthClient;
 use revd_requires::requires;
 use tonic::Request;
 
-use crate::support::cluster::{Cluster, PATIENCE, put_at_last, wait_or_fail};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
 use crate::support::etcds::last_release;
 use crate::support::users::{PASSWORD, add_users};
 use crate::support::{Server, scratch};
@@ -22,7 +23,7 @@ const WITH_KEY: &str = "k.";
 
 async fn enable(server: &mut Server) {
     let channel = server.connect().await;
-    put_at_last(&mut pb::kv_client::KvClient::new(channel.clone()), "ready", "").await;
+    put_with_retry(&mut pb::kv_client::KvClient::new(channel.clone()), "ready", "").await;
     add_users(channel, "ada", "a").await.expect("authentication is enabled");
 }
 
@@ -37,7 +38,8 @@ async fn log_in(server: &mut Server) -> String {
     }
 }
 
-/// Logs in until the server has had the other members confirm their support for keys.
+/// Logs in repeatedly, until all members have confirmed support for token keys and the server signs
+/// with its own.
 async fn log_in_with_key(server: &mut Server) -> String {
     let start = Instant::now();
     loop {
@@ -45,7 +47,7 @@ async fn log_in_with_key(server: &mut Server) -> String {
         if token.starts_with(WITH_KEY) {
             return token;
         }
-        assert!(start.elapsed() < PATIENCE, "the server still signs with the shared secret");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "the server still signs with the shared secret");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -113,7 +115,7 @@ async fn tokens_outlive_their_issuer_and_a_rotation_reaches_a_member_that_was_do
     let mut cluster = Cluster::start_with(3, &[CHEAP]);
     cluster.leader().await;
     for n in 0..3 {
-        put_at_last(&mut cluster.kv(n).await, "ready", "").await;
+        put_with_retry(&mut cluster.kv(n).await, "ready", "").await;
     }
     enable(cluster.server(0)).await;
     let mut tokens = Vec::new();
@@ -127,7 +129,7 @@ async fn tokens_outlive_their_issuer_and_a_rotation_reaches_a_member_that_was_do
     let output = run_as_root(cluster.server(1), &["rotate-token-keys"]);
     assert!(output.status.success(), "{output:?}");
     let fresh = log_in(cluster.server(0)).await;
-    cluster.bring_up(2);
+    cluster.start_member(2);
     for n in 0..3 {
         assert!(accepts(cluster.server(n), &fresh).await);
         for token in &tokens {
@@ -141,7 +143,7 @@ async fn an_unused_token_expires_at_a_member_that_has_never_seen_it() {
     let mut cluster = Cluster::start_with(2, &[CHEAP, "--auth-token-ttl=1"]);
     enable(cluster.server(0)).await;
     let mut unused = Vec::new();
-    for _ in 0..PATIENCE.as_secs() {
+    for _ in 0..WAIT_TIMEOUT.as_secs() {
         unused.push(log_in(cluster.server(0)).await);
     }
     // Each token is presented once, because a use would extend its life.
@@ -174,13 +176,13 @@ async fn log_in_everywhere(cluster: &mut Cluster) {
 #[requires(last_release)]
 #[tokio::test]
 async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollback() {
-    let (last, mut cluster) = (last_release(), Cluster::found(2, "http", &[CHEAP]));
+    let (last, mut cluster) = (last_release(), Cluster::configure(2, "http", &[CHEAP]));
     (0..2).for_each(|n| start_release(&mut cluster, n, &last));
     enable(cluster.server(0)).await;
     let oldest = log_in(cluster.server(0)).await;
     for n in 0..2 {
         cluster.kill(n);
-        cluster.bring_up(n);
+        cluster.start_member(n);
         log_in_everywhere(&mut cluster).await;
         assert!(accepts(cluster.server(n), &oldest).await);
         // A last release that supports keys permits the rotation at once.
@@ -200,7 +202,7 @@ async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollbac
     cluster.members[0].server.take().expect("it runs").terminate();
     start_release(&mut cluster, 0, &last);
     assert!(!cluster.server(0).ended().await.0.success(), "it does not know the new layout");
-    // The steps of docs/releases.md.
+    // The steps of docs/operations/upgrading.md.
     let mut steps = Command::new("sh");
     steps.args(["-c", "mv member/revd/* . && mv member member.unused"]);
     let status = steps.current_dir(cluster.members[0].dir.path().join("data")).status();
@@ -215,7 +217,7 @@ async fn a_survivor_forms_a_new_cluster_while_authentication_is_on() {
     let survivor = cluster.leader().await;
     enable(cluster.server(survivor)).await;
     (0..2).for_each(|n| cluster.kill(n));
-    cluster.bring_up_with(survivor, &["--force-new-cluster"]);
+    cluster.start_member_with(survivor, &["--force-new-cluster"]);
     // A login needs a quorum.
     let token = log_in(cluster.server(survivor)).await;
     assert!(accepts(cluster.server(survivor), &token).await);

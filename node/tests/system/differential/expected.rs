@@ -1,22 +1,23 @@
-//! The expected differences between revd and each release of etcd, with their reasons.
+//! The expected differences between revd and each etcd release, with their reasons.
 //!
-//! revd follows the newest release. It differs from that one in what a server says about itself,
-//! and where etcd has a mistake that revd does not copy. A row whose reason begins with "TO MEND"
-//! is a mistake of revd. 3.4 differs wherever etcd has changed its behaviour since. The numbers are
-//! those of the rules that `cargo xtask rules` lists.
+//! revd matches the newest release, except in what a server reports about itself and for etcd bugs
+//! that revd does not copy. A row whose reason starts with "TO MEND" is a known bug in revd. etcd
+//! 3.4 also differs from revd wherever later etcd releases changed their behaviour. The numbers in
+//! the rows are those of the rules in `tools/xtask/rules.txt`.
 //!
-//! A difference without a row fails the test, and so does a row whose difference does not occur.
+//! Each expected difference is a row of a table in this file. A difference without a row fails the
+//! test, and so does a row whose difference does not occur.
 
 use crate::support::etcds::Release;
 
 /// One expected difference.
 #[derive(Debug)]
 pub struct Row {
-    /// The reason, with the number of the rule.
+    /// The reason, prefixed with its number in `tools/xtask/rules.txt`.
     pub rule: &'static str,
-    /// The end of the method's name; empty for all methods.
+    /// A suffix of the method name; empty for all methods.
     pub method: &'static str,
-    /// The beginning of the case's name; empty for all cases.
+    /// A prefix of the case name; empty for all cases.
     pub case: &'static str,
     /// The path of the field, in which `*` stands for any characters or none.
     pub field: &'static str,
@@ -68,7 +69,7 @@ pub const KUBERNETES: &[Row] = rows! {
     "7.25 revd's own version", "/Status", "", "version": "3.7.4" => "3.7.0";
 };
 
-/// The expected differences from the newest release in the answers of the gateway.
+/// The expected differences from the newest release in the JSON gateway's responses.
 pub const GATEWAY: &[Row] = rows! {
     "7.21 the hash is of a layout", "/hash", "", "hash": "*" => "*";
     "7.25 revd's own version", "/status", "", "version": "3.7.4" => "3.7.0";
@@ -99,7 +100,7 @@ pub const GATEWAY: &[Row] = rows! {
     "errors of streams have what they had up to 3.5", "", "", "error.http_*": "" => "*";
 };
 
-/// The same if programs use the key space in JSON.
+/// The same for the key-value cases when they are sent as JSON.
 pub const KEYS_IN_JSON: &[Row] = rows! {
     "2.13 3.7 leaves out the lease if only keys are asked for", "KV/Range", "2.13", "kvs[*].lease":
         "" => "*";
@@ -107,7 +108,7 @@ pub const KEYS_IN_JSON: &[Row] = rows! {
         "KV/Txn", "", "status": "11 *" => "* not found";
 };
 
-/// The same in the answers about locks and elections.
+/// The same for locks and elections in JSON.
 pub const LOCKS_IN_JSON: &[Row] = &[];
 
 const DEBIAN: &[Row] = rows! {

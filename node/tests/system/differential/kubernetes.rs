@@ -1,8 +1,8 @@
-//! What a kube-apiserver calls, in its order, as data: the calls, and what it relies on in their
-//! answers.
+//! A script of the calls that a kube-apiserver makes, in order, with the response fields that it
+//! relies on.
 //!
-//! Revisions in requests and answers are those that the session has on an empty store that nobody
-//! else writes to. `session.rs` translates them.
+//! Revisions in requests and responses are those of an empty store without other writers.
+//! `session.rs` translates them to the revisions of the server under test.
 
 use prost::Message;
 use revd_api::etcdserverpb as pb;
@@ -11,34 +11,35 @@ use crate::differential::requests::{
     CompareResult, Operation, Rpc, TargetUnion, compare, create, delete, grant, put, put_leased,
     range, then, txn, watch, with,
 };
-use crate::differential::session::Known;
+use crate::differential::session::Observed;
 use crate::ops;
 
 /// One step of the session.
 pub struct Step {
-    /// What it is for.
+    /// The purpose of the step.
     pub name: &'static str,
     /// What the client does.
-    pub ask: Ask,
-    /// Some fields of the answer, as `path=value`, separated by `; `. An absent field has no value.
-    pub answer: &'static str,
+    pub action: Action,
+    /// The expected response fields, as `path=value`, separated by `; `. An absent field has an
+    /// empty value.
+    pub response: &'static str,
 }
 
 /// What the client does in a step. Streams have names.
-pub enum Ask {
+pub enum Action {
     /// A call, by the name of its method.
     Call(&'static str, Vec<u8>),
-    /// Reads a range as a stream; the answer is the merged one.
+    /// Reads a range as a stream, and merges the responses.
     Stream(Vec<u8>),
-    /// Asks for a watcher on a stream, which is opened if it is not.
+    /// Creates a watcher on a stream, opening the stream if necessary.
     Watch(&'static str, pb::WatchRequest),
     /// Receives messages until this many events have come.
     Events(&'static str, usize),
     /// Receives one message.
     Next(&'static str),
-    /// Asks how far a stream is, every 100 ms until it answers.
+    /// Sends a progress request every 100 ms until there is a response.
     Progress(&'static str),
-    /// Receives nothing.
+    /// Expects no message.
     Quiet(&'static str),
 }
 
@@ -52,12 +53,12 @@ fn pod(name: &str) -> String {
     format!("/registry/pods/default/{name}")
 }
 
-fn call<R: Rpc>(name: &'static str, request: R, answer: &'static str) -> Step {
-    Step { name, ask: Ask::Call(R::METHOD, request.encode_to_vec()), answer }
+fn call<R: Rpc>(name: &'static str, request: R, response: &'static str) -> Step {
+    Step { name, action: Action::Call(R::METHOD, request.encode_to_vec()), response }
 }
 
-fn on(name: &'static str, ask: Ask, answer: &'static str) -> Step {
-    Step { name, ask, answer }
+fn on(name: &'static str, action: Action, response: &'static str) -> Step {
+    Step { name, action, response }
 }
 
 fn get(key: &str) -> pb::RangeRequest {
@@ -85,7 +86,7 @@ fn deleted(key: &str, revision: i64) -> pb::TxnRequest {
     txn(unchanged_since(key, revision), ops![delete(key, "")], ops![range(key, "")])
 }
 
-/// Notes the revision of five minutes ago, if nobody else has done so.
+/// Records the revision of 5 minutes ago, unless another API server has done so.
 fn compaction_turn(version: i64, revision: &str) -> pb::TxnRequest {
     let is_turn = compare(COMPACTED, CompareResult::Equal, TargetUnion::Version(version));
     txn(vec![is_turn], ops![put(COMPACTED, revision)], ops![range(COMPACTED, "")])
@@ -99,18 +100,19 @@ fn watcher((key, end): (&str, &str), start_revision: i64) -> pb::WatchRequest {
     })
 }
 
-/// A part of the session, with the revisions and leases that a server has given so far. It is built
-/// again for each step, so large parts stand alone: leases must not expire meanwhile.
-pub type Part = fn(&Known) -> Vec<Step>;
+/// A part of the session, built from the revisions and lease ids that the server has returned so
+/// far. It is rebuilt for each step, so a large group of steps gets its own part: leases must not
+/// expire meanwhile.
+pub type Part = fn(&Observed) -> Vec<Step>;
 
 /// The whole session.
 pub const ALL: &[Part] = &[start, objects, pods, changes, compaction, expiry, many_on_one_lease];
 
-/// The parts in which only changes of the session itself matter, so that others may write, too.
+/// The parts that depend only on the session's own changes, so that other clients may write too.
 pub const BEFORE_COMPACTION: &[Part] = &[start, objects, pods, changes];
 
 /// An API server starts, and the first objects are created.
-fn start(known: &Known) -> Vec<Step> {
+fn start(known: &Observed) -> Vec<Step> {
     let at = |revision| known.revision(revision);
     let system = || created(put("/registry/namespaces/kube-system", "1"));
     vec![
@@ -119,17 +121,20 @@ fn start(known: &Known) -> Vec<Step> {
         call("3 the last compaction", get(COMPACTED), "kvs[0]=; count=; header.revision=1"),
         on(
             "4 watch compactions",
-            Ask::Watch("compactions", create(watch(COMPACTED, ""), |r| r.start_revision = at(1))),
+            Action::Watch(
+                "compactions",
+                create(watch(COMPACTED, ""), |r| r.start_revision = at(1)),
+            ),
             "created=true; watch_id=; header.revision=1",
         ),
         on(
             "5 no namespaces",
-            Ask::Stream(list(NAMESPACES, |r| r.limit = 10_000).encode_to_vec()),
+            Action::Stream(list(NAMESPACES, |r| r.limit = 10_000).encode_to_vec()),
             "kvs[0]=; count=; more=; header.revision=1",
         ),
         on(
             "6 watch namespaces from the next revision on",
-            Ask::Watch("namespaces", watcher(NAMESPACES, at(2))),
+            Action::Watch("namespaces", watcher(NAMESPACES, at(2))),
             "created=true; canceled=; header.revision=1",
         ),
         call(
@@ -139,7 +144,7 @@ fn start(known: &Known) -> Vec<Step> {
         ),
         on(
             "8 its event",
-            Ask::Events("namespaces", 1),
+            Action::Events("namespaces", 1),
             "events[0].kv.create_revision=2; events[0].kv.mod_revision=2; \
              events[0].kv.version=1; events[0].prev_kv=",
         ),
@@ -149,7 +154,7 @@ fn start(known: &Known) -> Vec<Step> {
             created(put("/registry/namespaces/default", "2")),
             "succeeded=true; header.revision=3",
         ),
-        on("10 its event", Ask::Events("namespaces", 1), "events[0].kv.mod_revision=3"),
+        on("10 its event", Action::Events("namespaces", 1), "events[0].kv.mod_revision=3"),
         call(
             "11 get a namespace",
             get("/registry/namespaces/kube-system"),
@@ -158,8 +163,8 @@ fn start(known: &Known) -> Vec<Step> {
     ]
 }
 
-/// Objects that end by themselves.
-fn objects(known: &Known) -> Vec<Step> {
+/// Objects with leases.
+fn objects(known: &Observed) -> Vec<Step> {
     let master = || put_leased(MASTER, "10.0.0.1", known.lease(0));
     let event = |name: &str| {
         created(put_leased(&format!("/registry/events/default/{name}"), "e", known.lease(1)))
@@ -184,7 +189,7 @@ fn objects(known: &Known) -> Vec<Step> {
 }
 
 /// Pods, and lists of them.
-fn pods(known: &Known) -> Vec<Step> {
+fn pods(known: &Observed) -> Vec<Step> {
     let at = |revision| known.revision(revision);
     let first_two = || list(PODS, |r| r.limit = 2);
     let (after_b, end) = (format!("{}\0", pod("b")), PODS.1);
@@ -206,7 +211,7 @@ fn pods(known: &Known) -> Vec<Step> {
         ),
         on(
             "24b the first page as a stream",
-            Ask::Stream(first_two().encode_to_vec()),
+            Action::Stream(first_two().encode_to_vec()),
             "kvs[0].value=a; kvs[1].value=b; kvs[2]=; more=true; count=4; header.revision=10",
         ),
         call("25 how many", list(PODS, |r| r.count_only = true), "count=4; kvs[0]="),
@@ -218,8 +223,8 @@ fn pods(known: &Known) -> Vec<Step> {
     ]
 }
 
-/// Updates and deletions, and a watcher that begins before them.
-fn changes(known: &Known) -> Vec<Step> {
+/// Updates and deletions, and a watcher that starts at an earlier revision.
+fn changes(known: &Observed) -> Vec<Step> {
     let at = |revision| known.revision(revision);
     let (a, b) = (pod("a"), pod("b"));
     vec![
@@ -235,12 +240,12 @@ fn changes(known: &Known) -> Vec<Step> {
         call("29 update it", updated(&a, at(11), "AA"), "succeeded=true; header.revision=12"),
         on(
             "30 watch pods from the past",
-            Ask::Watch("pods", watcher(PODS, at(8))),
+            Action::Watch("pods", watcher(PODS, at(8))),
             "created=true; header.revision=12",
         ),
         on(
             "30 their history",
-            Ask::Events("pods", 5),
+            Action::Events("pods", 5),
             "events[0].kv.mod_revision=8; events[1].kv.mod_revision=9; \
              events[2].kv.mod_revision=10; events[3].kv.mod_revision=11; \
              events[3].prev_kv.mod_revision=7; events[4].kv.mod_revision=12; \
@@ -254,7 +259,7 @@ fn changes(known: &Known) -> Vec<Step> {
         ),
         on(
             "31 its event",
-            Ask::Events("pods", 1),
+            Action::Events("pods", 1),
             "events[0].type=1; events[0].kv.mod_revision=13; events[0].kv.create_revision=; \
              events[0].kv.value=; events[0].prev_kv.mod_revision=8; events[0].prev_kv.value=b",
         ),
@@ -266,7 +271,7 @@ fn changes(known: &Known) -> Vec<Step> {
         ),
         on(
             "33 how far the watch is",
-            Ask::Progress("pods"),
+            Action::Progress("pods"),
             "watch_id=-1; events[0]=; created=; canceled=; header.revision=13",
         ),
         call(
@@ -278,7 +283,7 @@ fn changes(known: &Known) -> Vec<Step> {
 }
 
 /// Two API servers take turns in compacting.
-fn compaction(known: &Known) -> Vec<Step> {
+fn compaction(known: &Observed) -> Vec<Step> {
     let at = |revision| known.revision(revision);
     let compact = |revision| pb::CompactionRequest { revision: at(revision), physical: false };
     let pods_at = |revision| list(PODS, |r| r.revision = at(revision));
@@ -286,9 +291,9 @@ fn compaction(known: &Known) -> Vec<Step> {
     let future = "status=11 etcdserver: mvcc: required revision is a future revision";
     vec![
         call("34 the first turn", compaction_turn(0, "0"), "succeeded=true; header.revision=14"),
-        on("34 its event", Ask::Events("compactions", 1), "events[0].kv.mod_revision=14"),
+        on("34 its event", Action::Events("compactions", 1), "events[0].kv.mod_revision=14"),
         call("35 the next turn", compaction_turn(1, "14"), "succeeded=true; header.revision=15"),
-        on("35 its event", Ask::Events("compactions", 1), "events[0].kv.version=2"),
+        on("35 its event", Action::Events("compactions", 1), "events[0].kv.version=2"),
         call("36 compact", compact(14), "header.revision=15"),
         call(
             "37 another API server comes late",
@@ -302,42 +307,42 @@ fn compaction(known: &Known) -> Vec<Step> {
         call("41 compact again", compact(14), compacted),
         on(
             "42 watch from before the compaction",
-            Ask::Watch("late", watcher(PODS, at(9))),
+            Action::Watch("late", watcher(PODS, at(9))),
             "created=true; canceled=; header.revision=15",
         ),
         on(
             "42 which is too late",
-            Ask::Next("late"),
+            Action::Next("late"),
             "canceled=true; compact_revision=14; header.revision=; cancel_reason=",
         ),
         on(
             "43 watch from the compaction on",
-            Ask::Watch("just in time", watcher(PODS, at(14))),
+            Action::Watch("just in time", watcher(PODS, at(14))),
             "created=true; canceled=; header.revision=15",
         ),
-        on("43 which stays open", Ask::Quiet("just in time"), ""),
+        on("43 which stays open", Action::Quiet("just in time"), ""),
     ]
 }
 
-/// An API server is gone, and its lease ends.
-fn expiry(known: &Known) -> Vec<Step> {
+/// An API server is gone, and its lease expires.
+fn expiry(known: &Observed) -> Vec<Step> {
     vec![
         on(
             "44 watch API servers",
-            Ask::Watch("masters", watcher(MASTERS, known.revision(16))),
+            Action::Watch("masters", watcher(MASTERS, known.revision(16))),
             "created=true; header.revision=15",
         ),
         on(
             "44 one is gone",
-            Ask::Events("masters", 1),
+            Action::Events("masters", 1),
             "events[0].type=1; events[0].kv.mod_revision=16; events[0].prev_kv.mod_revision=4",
         ),
         call("44 all API servers", range(MASTERS.0, MASTERS.1), "kvs[0]=; header.revision=16"),
     ]
 }
 
-/// A thousand events end with the lease that they share.
-fn many_on_one_lease(known: &Known) -> Vec<Step> {
+/// 1,000 Kubernetes events expire with their shared lease.
+fn many_on_one_lease(known: &Observed) -> Vec<Step> {
     const EVENTS: (&str, &str) = ("/registry/events/busy/", "/registry/events/busy0");
     let event = |n| put_leased(&format!("{}{n:03}", EVENTS.0), "e", known.lease(2)).op();
     let hundred = |from| then((from..from + 100).map(event).collect());
@@ -346,12 +351,12 @@ fn many_on_one_lease(known: &Known) -> Vec<Step> {
     steps.extend([
         on(
             "watch the events",
-            Ask::Watch("events", watcher(EVENTS, 0)),
+            Action::Watch("events", watcher(EVENTS, 0)),
             "created=true; header.revision=26",
         ),
         on(
             "all of them end at once",
-            Ask::Events("events", 1000),
+            Action::Events("events", 1000),
             "events[0].type=1; events[0].kv.mod_revision=27; events[999].type=1; \
              events[999].kv.mod_revision=27; events[999].prev_kv.mod_revision=26",
         ),

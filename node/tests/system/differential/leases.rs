@@ -1,16 +1,16 @@
-//! Leases (group 6).
+//! Test cases that compare revd's responses with etcd's for leases.
 
 use std::time::Duration;
 
 use revd_api::etcdserverpb as pb;
 
+use crate::differential::comparison::Comparison;
 use crate::differential::requests::{grant, put, put_leased, range, revoke, time_to_live, with};
-use crate::differential::trial::Trial;
 
 const KEEP_ALIVE: &str = "etcdserverpb.Lease/LeaseKeepAlive";
 
 /// All cases of this file.
-pub async fn run(t: &mut Trial) {
+pub async fn run(t: &mut Comparison) {
     grants(t).await;
     revocations(t).await;
     renewals(t).await;
@@ -18,7 +18,7 @@ pub async fn run(t: &mut Trial) {
     expiry(t).await;
 }
 
-async fn grants(t: &mut Trial) {
+async fn grants(t: &mut Comparison) {
     let chosen = t.call("6.1 the server chooses", grant(0, 60)).await;
     assert!(chosen.etcd.number("ID") > 0, "{:?}", chosen.etcd);
     assert!(chosen.revd.number("ID") > 0, "{:?}", chosen.revd);
@@ -44,7 +44,7 @@ async fn grants(t: &mut Trial) {
     }
 }
 
-async fn revocations(t: &mut Trial) {
+async fn revocations(t: &mut Comparison) {
     t.call("6.6 unknown", revoke(699)).await;
     t.call("6.6 zero", revoke(0)).await;
     t.call("6.7 a lease", grant(620, 600)).await;
@@ -64,31 +64,31 @@ async fn revocations(t: &mut Trial) {
     t.call("6.7 nothing is left", range("l/", "l0")).await;
 }
 
-async fn renewals(t: &mut Trial) {
-    let ask = |id| pb::LeaseKeepAliveRequest { id };
+async fn renewals(t: &mut Comparison) {
+    let request = |id| pb::LeaseKeepAliveRequest { id };
     t.call("6.10 a lease", grant(630, 100)).await;
     let mut stream = t.open(KEEP_ALIVE, &[]);
-    stream.send(ask(630)).await;
+    stream.send(request(630)).await;
     t.next("6.10 the full time", &mut stream).await;
-    stream.send(ask(631)).await;
+    stream.send(request(631)).await;
     t.next("6.9 unknown", &mut stream).await;
-    stream.send(ask(0)).await;
+    stream.send(request(0)).await;
     t.next("6.9 zero", &mut stream).await;
     for id in [630, 631, 630] {
-        stream.send(ask(id)).await;
+        stream.send(request(id)).await;
     }
     for _ in 0..3 {
         t.next("6.9 in order", &mut stream).await;
     }
     t.call("6.10 revoked", revoke(630)).await;
-    stream.send(ask(630)).await;
+    stream.send(request(630)).await;
     t.next("6.9 revoked", &mut stream).await;
     t.quiet("6.9 nothing unasked", &mut stream).await;
     stream.half_close();
     t.next("6.9 the client's end is the end", &mut stream).await;
 }
 
-async fn lists(t: &mut Trial) {
+async fn lists(t: &mut Comparison) {
     t.call("6.18 none", pb::LeaseLeasesRequest {}).await;
     for (id, ttl) in [(641, 3000), (642, 1000), (643, 2000)] {
         t.call("6.18 leases of different lengths", grant(id, ttl)).await;
@@ -104,7 +104,7 @@ async fn lists(t: &mut Trial) {
     }
 }
 
-async fn expiry(t: &mut Trial) {
+async fn expiry(t: &mut Comparison) {
     t.call("6.19 a short lease", grant(650, 2)).await;
     t.call("6.19 a key on it", put_leased("l/short", "v", 650)).await;
     t.call("6.19 and one it loses", put_leased("l/kept", "v", 650)).await;

@@ -1,27 +1,27 @@
-//! Sends the same calls to revd and to etcd, and compares the answers.
+//! Differential tests: sends the same calls to revd and to etcd, and compares the responses.
 //!
-//! Both are real servers on the loopback address. The answers are compared field by field, with the
-//! descriptors of revd's own API, so that fields that only one of them knows are found, too. Raft
-//! indexes and terms, sizes, the remaining times of leases, and the lease ids that a server chooses
-//! are not compared.
+//! Both are real servers on the loopback address. Responses are compared field by field, using
+//! revd's protobuf descriptors, so that a field that only one server knows is found too. Raft
+//! indexes and terms, sizes, remaining lease TTLs and server-chosen lease ids are not compared.
 //!
-//! revd is compared with two releases of etcd: Debian's, which is a 3.4, and the newest one, which
-//! revd follows. `expected.rs` lists the expected differences from each.
+//! revd is compared with two etcd releases: Debian's 3.4, and the newest one, which revd matches.
+//! `expected.rs` lists the expected differences from each. `gateway/` does the same for JSON
+//! requests.
 //!
-//! The same is done with requests in JSON (`gateway/`).
+//! The number at the start of a case name refers to `tools/xtask/rules.txt`.
 
+mod comparison;
+mod concurrency;
 mod expected;
 mod gateway;
 mod kubernetes;
 mod leases;
 mod operations;
-mod queues;
 mod random;
 mod ranges;
 mod requests;
 mod servers;
 mod session;
-mod trial;
 mod txns;
 mod watches;
 mod wire;
@@ -29,9 +29,9 @@ mod writes;
 
 use revd_requires::requires;
 
+use comparison::{Comparison, Report};
 use servers::Server;
-use session::Others;
-use trial::{Report, Trial};
+use session::BackgroundLoad;
 
 use crate::support::etcds::Release;
 
@@ -66,7 +66,7 @@ const METHODS: &[&str] = &[
     "grpc.health.v1.Health/Check",
 ];
 
-/// Error texts that a lone member can send: revd must have sent each of them.
+/// Error texts that a single member can send. revd must have sent each of them.
 const TEXTS: &[&str] = &[
     "etcdserver: key is not provided",
     "etcdserver: key not found",
@@ -113,71 +113,71 @@ const TEXTS: &[&str] = &[
 
 #[requires(etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn revd_answers_as_debians_etcd_does() {
+async fn revd_responds_like_debians_etcd() {
     compare_with(Release::Debian).await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn revd_answers_as_the_newest_etcd_does() {
+async fn revd_responds_like_the_newest_etcd() {
     compare_with(Release::Newest).await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kube_apiserver_finds_what_it_relies_on() {
-    session::play(kubernetes::ALL, Others::Read).await;
+async fn a_kube_apiserver_session_matches_etcd() {
+    session::run_scenario(kubernetes::ALL, BackgroundLoad::Read).await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kube_apiserver_finds_it_beside_2000_puts_a_second() {
-    session::play(kubernetes::BEFORE_COMPACTION, Others::Write).await;
+async fn a_kube_apiserver_session_matches_etcd_under_2000_puts_per_second() {
+    session::run_scenario(kubernetes::BEFORE_COMPACTION, BackgroundLoad::Write).await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_kube_apiserver_would_find_it_in_json_too() {
-    session::play_in_json(kubernetes::ALL, Others::Read).await;
+async fn a_kube_apiserver_session_matches_etcd_over_json() {
+    session::run_in_json(kubernetes::ALL, BackgroundLoad::Read).await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_use_of_the_key_space_is_possible_in_json() {
+async fn key_value_and_lease_calls_match_etcd_over_json() {
     let etcd = Server::start("etcd", &Release::Newest.program("etcd")).await.in_json();
     let revd = Server::start("revd", env!("CARGO_BIN_EXE_revd").as_ref()).await.in_json();
-    let mut trial = Trial::new(Release::Newest, etcd, revd);
-    trial.report = Report::new(expected::KEYS_IN_JSON);
-    let t = &mut trial;
+    let mut comparison = Comparison::new(Release::Newest, etcd, revd);
+    comparison.report = Report::new(expected::KEYS_IN_JSON);
+    let t = &mut comparison;
     writes::run(t).await;
     txns::run(t).await;
     leases::run(t).await;
     random::run(t).await;
-    trial.report.finish(&[], &[]);
+    comparison.report.finish(&[], &[]);
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_in_json_are_answered_as_by_the_newest_etcd() {
+async fn json_requests_match_the_newest_etcd() {
     gateway::compare().await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn locks_in_json_are_those_of_the_newest_etcd() {
+async fn json_locks_and_elections_match_the_newest_etcd() {
     gateway::compare_locks().await;
 }
 
 async fn compare_with(release: Release) {
     let etcd = Server::start("etcd", &release.program("etcd")).await;
     let revd = Server::start("revd", env!("CARGO_BIN_EXE_revd").as_ref()).await;
-    let mut trial = Trial::new(release, etcd, revd);
-    let t = &mut trial;
+    let mut comparison = Comparison::new(release, etcd, revd);
+    let t = &mut comparison;
     ranges::run(t).await;
     writes::run(t).await;
     txns::run(t).await;
     leases::run(t).await;
-    queues::run(t).await;
+    concurrency::run(t).await;
     watches::run(t).await;
     operations::run(t).await;
     operations::broken_streams(t).await;
@@ -188,10 +188,10 @@ async fn compare_with(release: Release) {
     operations::alarms(t).await;
     random::run(t).await;
 
-    // Whatever etcd has in its files by now, revd goes on with it.
+    // revd must be able to continue from whatever etcd's files hold by now.
     let floor = random::write(t).await;
-    let mut trial = trial.move_etcd_to(env!("CARGO_BIN_EXE_revd").as_ref()).await;
-    random::finish(&mut trial, floor).await;
-    random::run(&mut trial).await;
-    trial.report.finish(METHODS, TEXTS);
+    let mut comparison = comparison.move_etcd_to(env!("CARGO_BIN_EXE_revd").as_ref()).await;
+    random::finish(&mut comparison, floor).await;
+    random::run(&mut comparison).await;
+    comparison.report.finish(METHODS, TEXTS);
 }

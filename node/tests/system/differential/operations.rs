@@ -1,16 +1,17 @@
-//! Cluster, maintenance, compaction, alarms, and what is checked before any handler.
+//! Test cases that compare revd's responses with etcd's for the Cluster, Maintenance and Auth
+//! services, compaction, alarms, and the checks that precede any handler.
 
 use revd_api::etcdserverpb as pb;
 use tonic::Code;
 
+use crate::differential::comparison::Comparison;
 use crate::differential::requests::{
     Rpc, compact, delete, grant, put, put_leased, range, revoke, then, time_to_live, with,
 };
-use crate::differential::trial::Trial;
 use crate::ops;
 
 /// All cases that leave the store as it is.
-pub async fn run(t: &mut Trial) {
+pub async fn run(t: &mut Comparison) {
     members(t).await;
     status(t).await;
     hashes(t).await;
@@ -20,7 +21,7 @@ pub async fn run(t: &mut Trial) {
     before_any_handler(t).await;
 }
 
-async fn members(t: &mut Trial) {
+async fn members(t: &mut Comparison) {
     let list = pb::MemberListRequest::default();
     let both = t.call("9.15 members", list).await;
     t.call("9.15 linearizable", pb::MemberListRequest { linearizable: true }).await;
@@ -58,13 +59,13 @@ async fn members(t: &mut Trial) {
     t.call("9.15 nothing has changed", list).await;
 }
 
-async fn status(t: &mut Trial) {
+async fn status(t: &mut Comparison) {
     t.call("7.25 status", pb::StatusRequest {}).await;
     t.call("7.22 defragment", pb::DefragmentRequest {}).await;
     t.call("7.22 everything is still there", range("\0", "\0")).await;
 }
 
-async fn hashes(t: &mut Trial) {
+async fn hashes(t: &mut Comparison) {
     let present = t.call("7.17 the present", range("none", "")).await.revision();
     for revision in [0, present, present - 1, present - 10, 1, present + 1, -1] {
         let case = format!("7.17 hash at the present {:+}", revision - present);
@@ -73,7 +74,7 @@ async fn hashes(t: &mut Trial) {
     t.call("7.21 hash of everything", pb::HashRequest {}).await;
 }
 
-async fn leadership(t: &mut Trial) {
+async fn leadership(t: &mut Comparison) {
     let both = t.call("12.19 who leads", pb::StatusRequest {}).await;
     let own: u64 = both.etcd.fields()["leader"].parse().unwrap();
     t.call("9.21 to itself", pb::MoveLeaderRequest { target_id: own }).await;
@@ -81,19 +82,20 @@ async fn leadership(t: &mut Trial) {
     t.call("9.21 to an unknown member", pb::MoveLeaderRequest { target_id: 99 }).await;
 }
 
-async fn downgrades(t: &mut Trial) {
-    let ask = |action, version: &str| pb::DowngradeRequest { action, version: version.to_owned() };
-    t.call("9.50 validate", ask(0, "3.6")).await;
-    t.call("9.50 validate with a patch", ask(0, "3.6.0")).await;
-    t.call("9.50 not one minor below", ask(0, "3.5")).await;
-    t.call("9.50 bad text", ask(0, "three")).await;
-    t.call("9.50 enable with bad text", ask(1, "")).await;
-    t.call("9.50 enable a wrong target", ask(1, "3.7")).await;
-    t.call("9.51 cancel nothing", ask(2, "")).await;
-    t.call("9.51 unknown action", ask(9, "3.6")).await;
+async fn downgrades(t: &mut Comparison) {
+    let request =
+        |action, version: &str| pb::DowngradeRequest { action, version: version.to_owned() };
+    t.call("9.50 validate", request(0, "3.6")).await;
+    t.call("9.50 validate with a patch", request(0, "3.6.0")).await;
+    t.call("9.50 not one minor below", request(0, "3.5")).await;
+    t.call("9.50 bad text", request(0, "three")).await;
+    t.call("9.50 enable with bad text", request(1, "")).await;
+    t.call("9.50 enable a wrong target", request(1, "3.7")).await;
+    t.call("9.51 cancel nothing", request(2, "")).await;
+    t.call("9.51 unknown action", request(9, "3.6")).await;
 }
 
-async fn users(t: &mut Trial) {
+async fn users(t: &mut Comparison) {
     let name = || "nobody".to_owned();
     t.call("8.6 status", pb::AuthStatusRequest {}).await;
     t.call("8.5 disable when disabled", pb::AuthDisableRequest {}).await;
@@ -129,13 +131,13 @@ async fn users(t: &mut Trial) {
     t.call("8.8 permit an unknown role", permit(Some(permission("a", "b")))).await;
     t.call("8.11 permit without a key", permit(Some(permission("", "b")))).await;
     t.call("8.11 permit an empty range", permit(Some(permission("b", "a")))).await;
-    let refusal = (Code::InvalidArgument, "etcdserver: permission not given");
-    t.call_except_3_4("8.11 permit nothing", permit(None), &[], refusal).await;
+    let rejection = (Code::InvalidArgument, "etcdserver: permission not given");
+    t.call_except_3_4("8.11 permit nothing", permit(None), &[], rejection).await;
     let forbid = pb::AuthRoleRevokePermissionRequest { role: name(), ..<_>::default() };
     t.call("8.10 forbid an unknown role", forbid).await;
 }
 
-async fn before_any_handler(t: &mut Trial) {
+async fn before_any_handler(t: &mut Comparison) {
     for (case, method) in [
         ("an unknown method", "etcdserverpb.KV/Nothing"),
         ("an unknown service", "etcdserverpb.Nothing/Range"),
@@ -153,9 +155,9 @@ async fn before_any_handler(t: &mut Trial) {
     t.call_with("9.32 there is a leader", key(), &[("hasleader", b"true")]).await;
     t.call_with("9.34 a version", key(), &[("client-api-version", b"3.7")]).await;
     let no_text: &[(&str, &[u8])] = &[("client-api-version", b"3.\xff")];
-    let refusal = (Code::InvalidArgument, "etcdserver: invalid client api version");
-    t.call_except_3_4("9.34 no text", key(), no_text, refusal).await;
-    t.call_except_3_4("9.34 no text for status", pb::StatusRequest {}, no_text, refusal).await;
+    let rejection = (Code::InvalidArgument, "etcdserver: invalid client api version");
+    t.call_except_3_4("9.34 no text", key(), no_text, rejection).await;
+    t.call_except_3_4("9.34 no text for status", pb::StatusRequest {}, no_text, rejection).await;
     t.call_with("8.5 a token while auth is off", key(), &[("token", b"nonsense")]).await;
     let leader = "\"leader\" field must be provided";
     for method in ["v3electionpb.Election/Proclaim", "v3electionpb.Election/Resign"] {
@@ -167,7 +169,7 @@ async fn before_any_handler(t: &mut Trial) {
 }
 
 /// Messages that end a stream.
-pub async fn broken_streams(t: &mut Trial) {
+pub async fn broken_streams(t: &mut Comparison) {
     let too_large = super::requests::watch(vec![b'k'; (1_572_864 + 524_288) as usize], "");
     let too_large = prost::Message::encode_to_vec(&super::requests::create(too_large, |_| {}));
     for method in ["etcdserverpb.Watch/Watch", "etcdserverpb.Lease/LeaseKeepAlive"] {
@@ -182,8 +184,8 @@ pub async fn broken_streams(t: &mut Trial) {
     }
 }
 
-/// Compactions of a store that has never been compacted, and after.
-pub async fn compactions(t: &mut Trial) {
+/// The first compaction of a store, and later ones.
+pub async fn compactions(t: &mut Comparison) {
     let present = t.call("7.1 the present", range("none", "")).await.revision();
     t.call("7.1 in the future", compact(present + 1)).await;
     t.call("7.2 a negative revision", compact(-1)).await;
@@ -205,51 +207,51 @@ pub async fn compactions(t: &mut Trial) {
 }
 
 /// Alarms, raised and cleared by a client.
-pub async fn alarms(t: &mut Trial) {
+pub async fn alarms(t: &mut Comparison) {
     let both = t.call("12.19 who leads", pb::StatusRequest {}).await;
     let own: u64 = both.etcd.fields()["leader"].parse().unwrap();
-    let ask = |action, member_id, alarm| pb::AlarmRequest { action, member_id, alarm };
-    t.call("7.34 none", ask(0, 0, 0)).await;
-    t.call("7.35 clear what does not stand", ask(2, own, 1)).await;
+    let request = |action, member_id, alarm| pb::AlarmRequest { action, member_id, alarm };
+    t.call("7.34 none", request(0, 0, 0)).await;
+    t.call("7.35 clear what does not stand", request(2, own, 1)).await;
     t.call("6.28 a lease for later", grant(901, 600)).await;
     t.call("6.28 a key for later", put_leased("al/a", "1", 901)).await;
 
-    t.call("7.36 raise NOSPACE", ask(1, own, 1)).await;
-    t.call("7.36 raise it again", ask(1, own, 1)).await;
-    t.call("7.34 it stands", ask(0, 0, 0)).await;
-    t.call("7.34 the member is ignored", ask(0, 99, 1)).await;
-    t.call("7.34 of another type", ask(0, 0, 2)).await;
+    t.call("7.36 raise NOSPACE", request(1, own, 1)).await;
+    t.call("7.36 raise it again", request(1, own, 1)).await;
+    t.call("7.34 it stands", request(0, 0, 0)).await;
+    t.call("7.34 the member is ignored", request(0, 99, 1)).await;
+    t.call("7.34 of another type", request(0, 0, 2)).await;
     t.call("7.25 status tells", pb::StatusRequest {}).await;
     changes(t, "7.31 NOSPACE").await;
-    t.call("7.35 another member's", ask(2, 99, 1)).await;
-    t.call("7.35 cleared", ask(2, own, 1)).await;
+    t.call("7.35 another member's", request(2, 99, 1)).await;
+    t.call("7.35 cleared", request(2, own, 1)).await;
     t.call("7.32 puts go on", put("al/a", "2")).await;
 
-    t.call("7.37 raise CORRUPT", ask(1, 7, 2)).await;
-    t.call("7.34 it stands", ask(0, 0, 0)).await;
+    t.call("7.37 raise CORRUPT", request(1, 7, 2)).await;
+    t.call("7.34 it stands", request(0, 0, 0)).await;
     t.call("7.25 status tells", pb::StatusRequest {}).await;
     changes(t, "7.37 CORRUPT").await;
-    t.call("7.35 cleared", ask(2, 7, 2)).await;
+    t.call("7.35 cleared", request(2, 7, 2)).await;
 
     // etcd 3.4 obeys only the last one raised, and none after the first is cleared.
-    t.call("7.39 NOSPACE", ask(1, own, 1)).await;
-    t.call("7.39 and CORRUPT", ask(1, 7, 2)).await;
+    t.call("7.39 NOSPACE", request(1, own, 1)).await;
+    t.call("7.39 and CORRUPT", request(1, 7, 2)).await;
     changes(t, "7.39 CORRUPT wins").await;
-    t.call("7.34 one of both", ask(0, 0, 1)).await;
-    t.call("7.34 the other", ask(0, 0, 2)).await;
-    t.call("7.35 clear one", ask(2, own, 1)).await;
-    t.call("7.35 clear the other", ask(2, 7, 2)).await;
-    t.call("7.34 none again", ask(0, 0, 0)).await;
+    t.call("7.34 one of both", request(0, 0, 1)).await;
+    t.call("7.34 the other", request(0, 0, 2)).await;
+    t.call("7.35 clear one", request(2, own, 1)).await;
+    t.call("7.35 clear the other", request(2, 7, 2)).await;
+    t.call("7.34 none again", request(0, 0, 0)).await;
     t.call("7.32 all goes on", delete("al/", "al0")).await;
     t.call("6.28 away", revoke(901)).await;
-    let refusal = (Code::Unknown, "etcdserver: unknown method");
-    t.call_only_revd("7.36 an action without meaning", ask(9, own, 1), &[], refusal).await;
-    t.call("7.36 raise nothing", ask(1, own, 0)).await;
-    t.call("7.36 nothing stands", ask(0, 0, 0)).await;
+    let rejection = (Code::Unknown, "etcdserver: unknown method");
+    t.call_only_revd("7.36 an action without meaning", request(9, own, 1), &[], rejection).await;
+    t.call("7.36 raise nothing", request(1, own, 0)).await;
+    t.call("7.36 nothing stands", request(0, 0, 0)).await;
 }
 
-/// What an alarm refuses and what it lets through.
-async fn changes(t: &mut Trial, alarm: &str) {
+/// Which calls an alarm rejects, and which it allows.
+async fn changes(t: &mut Comparison, alarm: &str) {
     let delete_only = || then(ops![delete("al/none", "")]);
     t.call(&format!("{alarm}: put"), put("al/b", "1")).await;
     t.call(&format!("{alarm}: txn"), then(ops![put("al/b", "1")])).await;

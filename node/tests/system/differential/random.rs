@@ -1,79 +1,79 @@
-//! Random requests to the key space, on few keys, so that they often concern each other.
+//! Random test cases that compare revd's responses with etcd's. The key-value requests use only a
+//! few keys, so that they often affect each other.
 
 use std::hash::{BuildHasher, RandomState};
 
 use revd_api::etcdserverpb as pb;
 
+use crate::differential::comparison::Comparison;
 use crate::differential::requests::{
     CompareResult, REST, TargetUnion, compact, compare_range, create, delete, grant, put, range,
     revoke, txn, value, watch, with,
 };
-use crate::differential::trial::Trial;
 use crate::ops;
 
-/// The number of requests, unless `REVD_RANDOM_STEPS` says another.
+/// The default number of requests. `REVD_RANDOM_STEPS` overrides it.
 const STEPS: u64 = 1000;
-/// At most twelve: sorted by anything but its key, a longer range has no defined order in etcd.
+/// At most 12 keys: in a longer range that is not sorted by key, etcd's order is undefined.
 const KEYS: [&str; 8] = ["q/a", "q/b", "q/b\0", "q/ba", "q/c", "q/d", "q/\u{7f}", "q/é"];
 const PREFIX_END: &str = "q0";
 const LEASES: [i64; 2] = [801, 802];
 
 /// Makes random requests, and compares the history that they leave.
-pub async fn run(t: &mut Trial) {
+pub async fn run(t: &mut Comparison) {
     let floor = write(t).await;
     finish(t, floor).await;
 }
 
-/// Makes the requests that follow from a seed: from the variable `SEED`, or any other. Returns the
-/// compacted revision.
-pub async fn write(t: &mut Trial) -> i64 {
+/// Makes random requests, seeded by `SEED` if it is set. Returns the compacted revision.
+pub async fn write(t: &mut Comparison) -> i64 {
     let seed = number("SEED").unwrap_or_else(|| RandomState::new().hash_one(0));
     let steps = number("REVD_RANDOM_STEPS").unwrap_or(STEPS);
     t.call("random: no other keys", delete("\0", REST)).await;
     for lease in LEASES {
         t.call("random: a lease", grant(lease, 600)).await;
     }
-    let mut chance = Chance { state: seed, revision: 1 };
+    let mut generator = Generator { state: seed, revision: 1 };
     let first = t.call("random: the first key", put(KEYS[0], "first")).await.revision();
     t.call("random: no earlier history", compact(first)).await;
-    chance.revision = first;
+    generator.revision = first;
     let mut floor = first;
     for step in 0..steps {
         let case = |request: &dyn std::fmt::Debug| format!("SEED={seed} step {step} {request:?}");
-        let both = match chance.below(100) {
+        let both = match generator.below(100) {
             0 => {
-                floor = floor.max(chance.earlier());
+                floor = floor.max(generator.earlier());
                 t.call(&case(&floor), compact(floor)).await
             }
             1 => {
-                let lease = chance.pick(&LEASES);
+                let lease = generator.pick(&LEASES);
                 t.call(&case(&lease), revoke(lease)).await;
                 t.call(&case(&lease), grant(lease, 600)).await
             }
             2..30 => {
-                let request = chance.put();
+                let request = generator.put();
                 t.call(&case(&request), request).await
             }
             30..40 => {
-                let request = chance.delete();
+                let request = generator.delete();
                 t.call(&case(&request), request).await
             }
             40..70 => {
-                let request = chance.range();
+                let request = generator.range();
                 t.call(&case(&request), request).await
             }
             _ => {
-                let request = chance.txn(2);
+                let request = generator.txn(2);
                 t.call(&case(&request), request).await
             }
         };
-        chance.revision = chance.revision.max(both.revision());
+        generator.revision = generator.revision.max(both.revision());
     }
     floor
 }
 
 /// Compares the history, and removes what [`write`] has left.
-pub async fn finish(t: &mut Trial, floor: i64) {
+pub async fn finish(t: &mut Comparison, floor: i64) {
     history(t, floor + 1).await;
     for lease in LEASES {
         t.call("random: done with a lease", revoke(lease)).await;
@@ -87,7 +87,7 @@ fn number(variable: &str) -> Option<u64> {
 }
 
 /// Compares all events from a revision on, and the hash of all that is stored.
-async fn history(t: &mut Trial, start: i64) {
+async fn history(t: &mut Comparison, start: i64) {
     let last = t.call("random: the last key", put(KEYS[0], "last")).await.revision();
     t.call("7.15 random: the hash", pb::HashKvRequest { revision: last }).await;
     let mut stream = t.open("etcdserverpb.Watch/Watch", &[]);
@@ -108,14 +108,14 @@ async fn history(t: &mut Trial, start: i64) {
     }
 }
 
-/// Draws requests.
-struct Chance {
+/// A random request generator.
+struct Generator {
     state: u64,
     /// The last revision that is known.
     revision: i64,
 }
 
-impl Chance {
+impl Generator {
     /// The generator SplitMix64.
     fn next(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -141,7 +141,7 @@ impl Chance {
         (self.revision - self.below(30) as i64).max(1)
     }
 
-    /// A key, and the end of a range that begins there. Some ranges are empty.
+    /// A key and a range end. Some ranges are empty.
     fn interval(&mut self) -> (&'static str, &'static str) {
         let end = match self.below(6) {
             0..3 => "",
@@ -212,7 +212,7 @@ impl Chance {
         compare_range(key, end, self.pick(&results), operand)
     }
 
-    /// A transaction, with others inside to this depth.
+    /// A transaction, with nested transactions up to this depth.
     fn txn(&mut self, depth: usize) -> pb::TxnRequest {
         let conditions = (0..self.below(3)).map(|_| self.condition()).collect();
         let [success, failure] = [(); 2].map(|()| {
@@ -226,8 +226,8 @@ impl Chance {
         match self.below(8) {
             0..3 => ops![self.put()],
             3 | 4 => {
-                // etcd does not see that a deletion of all further keys covers a later put, and
-                // crashes if that one needs the key.
+                // etcd misses that an open-ended deletion covers a later put, and crashes if that
+                // put needs the key to exist.
                 let delete = with(self.delete(), |r| {
                     if r.range_end == REST {
                         r.range_end = PREFIX_END.into();

@@ -1,9 +1,9 @@
-//! Reads (groups 1 and 2 of the rules).
+//! Test cases that compare revd's responses with etcd's for revisions and range reads.
 
 use tonic::Code;
 
+use crate::differential::comparison::Comparison;
 use crate::differential::requests::{REST, compact, delete, put, range, with};
-use crate::differential::trial::Trial;
 
 /// `range` with some fields set.
 macro_rules! ranged {
@@ -13,7 +13,7 @@ macro_rules! ranged {
 }
 
 /// All cases of this file, on an empty store.
-pub async fn run(t: &mut Trial) {
+pub async fn run(t: &mut Comparison) {
     empty_store(t).await;
     let base = write_history(t).await;
     intervals(t).await;
@@ -21,10 +21,10 @@ pub async fn run(t: &mut Trial) {
     limits_and_filters(t, base).await;
     orders(t).await;
     streams(t, base).await;
-    refusals(t).await;
+    rejections(t).await;
 }
 
-async fn empty_store(t: &mut Trial) {
+async fn empty_store(t: &mut Comparison) {
     t.call("1.1 an empty store is at revision 1", range("a", REST)).await;
     t.call("1.1 revision 1 is readable", ranged!("a", REST, revision = 1)).await;
     t.call("2.7 revision 2 is a future one", ranged!("a", "", revision = 2)).await;
@@ -33,7 +33,7 @@ async fn empty_store(t: &mut Trial) {
 
 /// Keys below `r/` with versions, revisions and values in different orders. Returns the revision
 /// before the first.
-async fn write_history(t: &mut Trial) -> i64 {
+async fn write_history(t: &mut Comparison) -> i64 {
     let first = t.call("1.1 the first change is revision 2", put("r/c", "3")).await.revision();
     t.call("1.5 a new key", put("r/b", "9")).await;
     t.call("1.5 another", put("r/a", "5")).await;
@@ -48,7 +48,7 @@ async fn write_history(t: &mut Trial) -> i64 {
     first - 1
 }
 
-async fn intervals(t: &mut Trial) {
+async fn intervals(t: &mut Comparison) {
     t.call("2.2 one key", range("r/a", "")).await;
     t.call("2.2 a key that does not exist", range("r/nothing", "")).await;
     t.call("2.2 a prefix is no key", range("r/", "")).await;
@@ -64,7 +64,7 @@ async fn intervals(t: &mut Trial) {
     t.call("2.20 serializable", ranged!("r/", "r0", serializable = true)).await;
 }
 
-async fn revisions(t: &mut Trial, base: i64) {
+async fn revisions(t: &mut Comparison, base: i64) {
     for revision in base..base + 12 {
         let case = format!("1.8 all keys at revision base + {}", revision - base);
         t.call(&case, ranged!("r/", "r0", revision = revision)).await;
@@ -78,7 +78,7 @@ async fn revisions(t: &mut Trial, base: i64) {
     t.call("1.17 the header shows the present", ranged!("r/c", "", revision = base + 1)).await;
 }
 
-async fn limits_and_filters(t: &mut Trial, base: i64) {
+async fn limits_and_filters(t: &mut Comparison, base: i64) {
     for limit in [-1, 0, 1, 2, 6, 7, 8, i64::MAX] {
         t.call(&format!("2.9 limit {limit}"), ranged!("r/", "r0", limit = limit)).await;
     }
@@ -109,8 +109,8 @@ async fn limits_and_filters(t: &mut Trial, base: i64) {
     t.call("2.18 sorted by values that are left out", sorted).await;
 }
 
-async fn orders(t: &mut Trial) {
-    // The keys below `o/` differ in every target: ties have no defined order (2.17).
+async fn orders(t: &mut Comparison) {
+    // The keys under `o/` differ in every sort target, because ties have no defined order.
     for (key, value) in [("o/c", "2"), ("o/b", "3"), ("o/a", "1"), ("o/b", "3"), ("o/a", "1")] {
         t.call("2.16 keys to sort", put(key, value)).await;
     }
@@ -129,7 +129,7 @@ async fn orders(t: &mut Trial) {
     t.call("2.16 sorted in the past", past).await;
 }
 
-async fn streams(t: &mut Trial, base: i64) {
+async fn streams(t: &mut Comparison, base: i64) {
     for i in 0..95 {
         t.call("2.30 keys for pieces", put(format!("s/{i:03}"), "v".repeat(i))).await;
     }
@@ -166,19 +166,19 @@ async fn streams(t: &mut Trial, base: i64) {
     t.call("2.30 keys that are done with", delete("s/", "s0")).await;
 }
 
-async fn refusals(t: &mut Trial) {
+async fn rejections(t: &mut Comparison) {
     t.call("2.1 empty key", range("", "")).await;
     t.call("2.1 empty key with an end", range("", "z")).await;
     t.call("2.1 the key before the order", ranged!("", "", sort_order = 9)).await;
     t.call("2.19 unknown order", ranged!("r/", "r0", sort_order = 3)).await;
-    let refusal = (Code::InvalidArgument, "etcdserver: invalid sort option");
+    let rejection = (Code::InvalidArgument, "etcdserver: invalid sort option");
     let unknown_target = ranged!("r/", "r0", sort_target = 5);
-    t.call_except_3_4("2.19 unknown target", unknown_target, &[], refusal).await;
+    t.call_except_3_4("2.19 unknown target", unknown_target, &[], rejection).await;
     t.call("2.19 negative order", ranged!("r/", "r0", sort_order = -1)).await;
 }
 
 /// Cases for a store that has been compacted.
-pub async fn after_compaction(t: &mut Trial) {
+pub async fn after_compaction(t: &mut Comparison) {
     t.call("7.1 a key to compact", put("p/a", "1")).await;
     t.call("7.1 its second version", put("p/a", "2")).await;
     let floor = t.call("7.1 its third version", put("p/a", "3")).await.revision();

@@ -1,4 +1,4 @@
-//! Short ways to write requests.
+//! Request builders for the tests that compare revd with etcd.
 
 use prost::Message;
 use revd_api::etcdserverpb as pb;
@@ -60,7 +60,7 @@ methods! {
     AuthRoleRevokePermissionRequest => "Auth/RoleRevokePermission";
 }
 
-/// The end of "every key from here on".
+/// The range end that means "all keys from the start key on".
 pub const REST: &str = "\0";
 
 /// A request with some fields set.
@@ -78,7 +78,6 @@ pub fn range(key: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> pb::RangeRequest {
     pb::RangeRequest { key: bytes(key), range_end: bytes(end), ..Default::default() }
 }
 
-/// A put.
 pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> pb::PutRequest {
     pb::PutRequest { key: bytes(key), value: bytes(value), ..Default::default() }
 }
@@ -93,12 +92,11 @@ pub fn delete(key: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> pb::DeleteRangeRe
     pb::DeleteRangeRequest { key: bytes(key), range_end: bytes(end), prev_kv: false }
 }
 
-/// A compaction.
+/// A physical compaction.
 pub fn compact(revision: i64) -> pb::CompactionRequest {
     pb::CompactionRequest { revision, physical: true }
 }
 
-/// A transaction.
 pub fn txn(
     compare: Vec<pb::Compare>,
     success: Vec<pb::RequestOp>,
@@ -112,9 +110,8 @@ pub fn then(success: Vec<pb::RequestOp>) -> pb::TxnRequest {
     txn(Vec::new(), success, Vec::new())
 }
 
-/// What can stand in a transaction.
+/// A request that can be a transaction operation.
 pub trait Operation {
-    /// As an operation.
     fn op(self) -> pb::RequestOp;
 }
 
@@ -175,27 +172,26 @@ pub fn value(text: &str) -> TargetUnion {
     TargetUnion::Value(bytes(text))
 }
 
-/// A lease of the client's choice.
+/// Grants a lease. With id 0, the server chooses the id.
 pub fn grant(id: i64, ttl: i64) -> pb::LeaseGrantRequest {
     pb::LeaseGrantRequest { id, ttl }
 }
 
-/// The end of a lease.
 pub fn revoke(id: i64) -> pb::LeaseRevokeRequest {
     pb::LeaseRevokeRequest { id }
 }
 
-/// A question for a lease and its keys.
+/// Queries a lease and its keys.
 pub fn time_to_live(id: i64) -> pb::LeaseTimeToLiveRequest {
     pb::LeaseTimeToLiveRequest { id, keys: true }
 }
 
-/// A watcher to be; an empty end names the one key.
+/// The parameters of a watcher; an empty end means a single key.
 pub fn watch(key: impl AsRef<[u8]>, end: impl AsRef<[u8]>) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { key: bytes(key), range_end: bytes(end), ..Default::default() }
 }
 
-/// The message that asks for a watcher.
+/// The request that creates a watcher.
 pub fn create(
     mut request: pb::WatchCreateRequest,
     set: impl FnOnce(&mut pb::WatchCreateRequest),
@@ -204,13 +200,13 @@ pub fn create(
     of(pb::watch_request::RequestUnion::CreateRequest(request))
 }
 
-/// The message that ends a watcher.
+/// The request that cancels a watcher.
 pub fn cancel(watch_id: i64) -> pb::WatchRequest {
     let request = pb::WatchCancelRequest { watch_id };
     of(pb::watch_request::RequestUnion::CancelRequest(request))
 }
 
-/// The message that asks how far the stream has come.
+/// A progress request.
 pub fn progress() -> pb::WatchRequest {
     of(pb::watch_request::RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
 }

@@ -1,8 +1,8 @@
-//! The two servers under comparison: a release of etcd and the revd of this build.
+//! Starts the two servers under comparison: an etcd release and this build of revd.
 //!
 //! Both get the same name, token and advertised URLs, so that they have the same member and cluster
-//! ids. They listen on free loopback ports of their own. Nobody connects to the advertised URLs,
-//! because a cluster of one has no peers.
+//! ids. Each listens on its own free loopback ports. The advertised URLs are never dialled, because
+//! a single member has no peers.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,10 +13,10 @@ use tempfile::TempDir;
 use crate::differential::wire::Client;
 use crate::support::{self, http};
 
-/// How long a server may take from its start to its first answer.
+/// How long a server may take from its start to its first response.
 const START_LIMIT: Duration = Duration::from_secs(20);
 
-/// Flags that come after those that each server gets; the last value of a repeated flag counts.
+/// Overrides the default flags: the last value of a repeated flag wins.
 const SAME_IDENTITY: &[&str] = &[
     "--advertise-client-urls=http://127.0.0.1:2379",
     "--initial-advertise-peer-urls=http://127.0.0.1:2380",
@@ -37,7 +37,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts a binary that takes etcd's flags and waits until it answers.
+    /// Starts a binary that accepts etcd's flags, and waits until it serves reads.
     pub async fn start(name: &'static str, binary: &Path) -> Self {
         Self::start_with(name, binary, &[]).await
     }
@@ -47,8 +47,8 @@ impl Server {
         Self::start_in(support::scratch(), name, binary, more).await
     }
 
-    /// Kills the process, and starts another program on its data directory.
-    pub async fn go_on_with(self, binary: &Path) -> Self {
+    /// Kills the process, and starts another binary on its data directory.
+    pub async fn restart_with(self, binary: &Path) -> Self {
         self.process.kill();
         Self::start_in(self.dir, self.name, binary, &[]).await
     }
@@ -62,7 +62,7 @@ impl Server {
         while !server.client.is_ready().await || server.has_initial_storage_version().await {
             assert!(
                 server.is_alive() && started.elapsed() < START_LIMIT,
-                "{name} does not answer; its log:\n{}",
+                "{name} does not respond; its log:\n{}",
                 server.log()
             );
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -73,17 +73,17 @@ impl Server {
     /// A new etcd serves clients before it has raised its storage version.
     async fn has_initial_storage_version(&self) -> bool {
         let request = http::Request::post("/v3/maintenance/status", "{}");
-        let status = self.json_client().ask(&request).await.map(|(_, body)| body);
+        let status = self.json_client().send(&request).await.map(|(_, body)| body);
         String::from_utf8_lossy(&status.unwrap_or_default()).contains(r#""storageVersion":"3.5"#)
     }
 
-    /// The same server, whose client speaks JSON from now on.
+    /// Switches the client to the JSON gateway.
     pub fn in_json(mut self) -> Self {
         self.client = Client::Json(self.json_client());
         self
     }
 
-    /// A client that speaks JSON.
+    /// A client for the JSON gateway.
     pub fn json_client(&self) -> http::Client {
         http::Client::new(&self.process.client_url)
     }
@@ -93,7 +93,7 @@ impl Server {
         self.process.is_alive()
     }
 
-    /// The end of what the process has logged.
+    /// The last 20 lines of log output.
     pub fn log(&self) -> String {
         let text = std::fs::read(&self.process.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);

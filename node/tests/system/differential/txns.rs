@@ -1,19 +1,19 @@
-//! Transactions (group 4).
+//! Test cases that compare revd's responses with etcd's for transactions.
 
 use revd_api::etcdserverpb as pb;
 
+use crate::differential::comparison::Comparison;
 use crate::differential::requests::{
     CompareResult::{Equal, Greater, Less, NotEqual},
     REST, TargetUnion, compare, compare_range, compare_raw, delete, grant, put, put_leased, range,
     revoke, then, txn, value, with,
 };
-use crate::differential::trial::Trial;
 use crate::ops;
 
 const ANY_RESULT: [super::requests::CompareResult; 4] = [Equal, Greater, Less, NotEqual];
 
 /// All cases of this file.
-pub async fn run(t: &mut Trial) {
+pub async fn run(t: &mut Comparison) {
     branches(t).await;
     compares(t).await;
     ranges_compared(t).await;
@@ -22,10 +22,10 @@ pub async fn run(t: &mut Trial) {
     nested(t).await;
     overlaps(t).await;
     counts(t).await;
-    refusals(t).await;
+    rejections(t).await;
 }
 
-async fn branches(t: &mut Trial) {
+async fn branches(t: &mut Comparison) {
     t.call("4.26 nothing at all", then(ops![])).await;
     t.call("4.1 no condition holds", then(ops![put("t/a", "1")])).await;
     let request = |wanted| {
@@ -47,7 +47,7 @@ async fn branches(t: &mut Trial) {
     t.call("4.24 a condition without operations", compare_only).await;
 }
 
-async fn compares(t: &mut Trial) {
+async fn compares(t: &mut Comparison) {
     let created = t.call("4.3 a key with history", put("t/c", "m")).await.revision();
     t.call("4.3 a lease", grant(801, 1000)).await;
     let modified = t.call("4.3 its second version", put_leased("t/c", "m", 801)).await.revision();
@@ -106,7 +106,7 @@ async fn compares(t: &mut Trial) {
     t.call("4.3 done with the lease", revoke(801)).await;
 }
 
-async fn ranges_compared(t: &mut Trial) {
+async fn ranges_compared(t: &mut Comparison) {
     for (key, text) in [("tr/a", "5"), ("tr/b", "7"), ("tr/c", "5")] {
         t.call("4.5 keys to compare", put(key, text)).await;
     }
@@ -125,7 +125,7 @@ async fn ranges_compared(t: &mut Trial) {
     }
 }
 
-async fn execution(t: &mut Trial) {
+async fn execution(t: &mut Comparison) {
     let all = || range("te/", "te0");
     let request = then(ops![
         range("te/a", ""),
@@ -159,13 +159,13 @@ async fn execution(t: &mut Trial) {
     t.call("4.10 the end", all()).await;
 }
 
-async fn revisions(t: &mut Trial) {
+async fn revisions(t: &mut Comparison) {
     let at = |revision| with(range("te/", "te0"), |r| r.revision = revision);
     let now = t.call("4.11 the present", range("te/", "te0")).await.revision();
     for offset in [-3, -1, 0, 1, 2] {
         let case = format!("4.11 a range at the present {offset:+}, after a write");
         let revision = now + offset;
-        // The revision moves on with each that succeeds.
+        // Each successful transaction increments the revision.
         t.call(&case, then(ops![put("te/a", "x"), at(revision)])).await;
         let case = format!("4.11 a range at the present {offset:+}, alone");
         t.call(&case, then(ops![at(revision)])).await;
@@ -195,7 +195,7 @@ async fn revisions(t: &mut Trial) {
 }
 
 /// Cases for a store that has been compacted.
-pub async fn after_compaction(t: &mut Trial) {
+pub async fn after_compaction(t: &mut Comparison) {
     for revision in [-5, -1, 0, 1] {
         let request = with(range("te/", "te0"), |r| r.revision = revision);
         let case = format!("4.12 revision {revision} after a compaction");
@@ -204,7 +204,7 @@ pub async fn after_compaction(t: &mut Trial) {
     }
 }
 
-async fn nested(t: &mut Trial) {
+async fn nested(t: &mut Comparison) {
     let inner = |text: &str| {
         txn(
             vec![compare("tn/a", Equal, value(text))],
@@ -224,7 +224,7 @@ async fn nested(t: &mut Trial) {
     t.call("4.14 the level above sees it", after).await;
 }
 
-async fn overlaps(t: &mut Trial) {
+async fn overlaps(t: &mut Comparison) {
     let k = || put("to/k", "1");
     let del = || delete("to/k", "");
     let either = |yes: Vec<pb::RequestOp>, no: Vec<pb::RequestOp>| txn(vec![], yes, no);
@@ -265,7 +265,7 @@ async fn overlaps(t: &mut Trial) {
     t.call("4.17 the branches are apart", either(ops![k()], ops![k(), put("to/l", "")])).await;
 }
 
-async fn counts(t: &mut Trial) {
+async fn counts(t: &mut Comparison) {
     let ranges = |n: usize| (0..n).flat_map(|_| ops![range("t/a", "")]).collect::<Vec<_>>();
     let conditions = |n: usize| vec![compare("t/none", Equal, TargetUnion::Version(0)); n];
     for n in [127, 128, 129] {
@@ -285,7 +285,7 @@ async fn counts(t: &mut Trial) {
     t.call("4.21 counts before keys", bad).await;
 }
 
-async fn refusals(t: &mut Trial) {
+async fn rejections(t: &mut Comparison) {
     let empty_op = || pb::RequestOp { request: None };
     t.call("4.16 an operation that says nothing", then(vec![empty_op()])).await;
     let no_key = vec![compare("", Equal, value(""))];

@@ -1,12 +1,12 @@
-//! Watch streams (group 5).
+//! Test cases that compare revd's responses with etcd's for watch streams.
 
 use revd_api::etcdserverpb as pb;
 
+use crate::differential::comparison::{Comparison, Streams};
 use crate::differential::requests::{
     REST, cancel, compact, create, delete, grant, progress, put, put_leased, range, revoke, then,
     watch,
 };
-use crate::differential::trial::{Streams, Trial};
 use crate::ops;
 
 const WATCH: &str = "etcdserverpb.Watch/Watch";
@@ -19,7 +19,7 @@ macro_rules! watching {
 }
 
 /// All cases of this file.
-pub async fn run(t: &mut Trial) {
+pub async fn run(t: &mut Comparison) {
     creation(t).await;
     live(t).await;
     history(t).await;
@@ -32,14 +32,14 @@ pub async fn run(t: &mut Trial) {
     metadata(t).await;
 }
 
-async fn opened(t: &mut Trial, case: &str, request: pb::WatchRequest) -> Streams {
+async fn opened(t: &mut Comparison, case: &str, request: pb::WatchRequest) -> Streams {
     let mut stream = t.open(WATCH, &[]);
     stream.send(request).await;
     t.next(case, &mut stream).await;
     stream
 }
 
-async fn creation(t: &mut Trial) {
+async fn creation(t: &mut Comparison) {
     let s = &mut opened(t, "5.1 created", watching!("v/a", "")).await;
     for (case, request) in [
         ("5.11 the next id", watching!("v/b", "")),
@@ -69,7 +69,7 @@ async fn creation(t: &mut Trial) {
     t.quiet("5.4 nobody else", s).await;
 }
 
-async fn live(t: &mut Trial) {
+async fn live(t: &mut Comparison) {
     let s = &mut opened(t, "5.2 now", watching!("v/", "v0", prev_kv = true)).await;
     t.call("5.20 a put", put("v/x", "1")).await;
     t.next("5.20 a creation", s).await;
@@ -103,7 +103,7 @@ async fn live(t: &mut Trial) {
     t.next("5.19 and on", s).await;
 }
 
-async fn history(t: &mut Trial) {
+async fn history(t: &mut Comparison) {
     let first = t.call("5.3 history", put("h/a", "1")).await.revision();
     t.call("5.3 history", put("h/b", "1")).await;
     t.call("5.3 history", put("h/a", "2")).await;
@@ -138,7 +138,7 @@ async fn history(t: &mut Trial) {
     t.next("5.4 the first event", s).await;
 }
 
-async fn filters(t: &mut Trial) {
+async fn filters(t: &mut Comparison) {
     let request = watching!("f/", "f0", filters = vec![0]);
     let s = &mut opened(t, "5.15 without puts", request).await;
     for (case, request) in [
@@ -162,7 +162,7 @@ async fn filters(t: &mut Trial) {
     }
 }
 
-async fn cancellation(t: &mut Trial) {
+async fn cancellation(t: &mut Comparison) {
     let s = &mut opened(t, "5.17 a watcher", watching!("c/", "c0")).await;
     s.send(watching!("c/", "c0", watch_id = 5)).await;
     t.next("5.17 another", s).await;
@@ -183,12 +183,12 @@ async fn cancellation(t: &mut Trial) {
     t.next("5.17 the new one sees it", s).await;
 }
 
-async fn marks_of_progress(t: &mut Trial) {
+async fn marks_of_progress(t: &mut Comparison) {
     let mut stream = t.open(WATCH, &[]);
     let s = &mut stream;
     s.send(progress()).await;
     s.send(watching!("g/", "g0")).await;
-    // Answered in order, so that a mark would come before.
+    // Requests are handled in order, so a progress notification would come first.
     t.next("5.34 progress without watchers", s).await;
     let s = &mut opened(t, "5.33 a watcher", watching!("g/", "g0")).await;
     s.send(progress()).await;
@@ -212,7 +212,7 @@ async fn marks_of_progress(t: &mut Trial) {
     t.next("5.33 progress once more", s).await;
 }
 
-async fn deletions_by_lease(t: &mut Trial) {
+async fn deletions_by_lease(t: &mut Comparison) {
     t.call("6.7 a lease", grant(501, 600)).await;
     for key in ["e/c", "e/a", "e/b"] {
         t.call("6.7 a key of it", put_leased(key, "v", 501)).await;
@@ -222,13 +222,13 @@ async fn deletions_by_lease(t: &mut Trial) {
     t.next("6.7 its keys go in order, at one revision", s).await;
 }
 
-async fn large(t: &mut Trial) {
+async fn large(t: &mut Comparison) {
     let value = "x".repeat(700_000);
     let first = t.call("5.27 a large value", put("b/a", &value)).await.revision();
     for key in ["b/b", "b/c", "b/d"] {
         t.call("5.27 another", put(key, &value)).await;
     }
-    // How much history is read at a time is each server's own business.
+    // The servers may batch history differently.
     let request = watching!("b/", "b0", start_revision = first);
     let s = &mut opened(t, "5.27 behind by large values", request).await;
     t.events("5.27 large history", s, 4).await;
@@ -251,7 +251,7 @@ async fn large(t: &mut Trial) {
     t.call("5.27 away", delete("b/", "b0")).await;
 }
 
-async fn long_history(t: &mut Trial) {
+async fn long_history(t: &mut Comparison) {
     let mut first = 0;
     for i in 0..2500 {
         let revision =
@@ -267,7 +267,7 @@ async fn long_history(t: &mut Trial) {
     t.next("5.37 and then live", s).await;
 }
 
-async fn metadata(t: &mut Trial) {
+async fn metadata(t: &mut Comparison) {
     let mut stream = t.open(WATCH, &[("hasleader", b"true")]);
     stream.send(watching!("m/", "m0")).await;
     t.next("5.42 there is a leader", &mut stream).await;
@@ -276,8 +276,8 @@ async fn metadata(t: &mut Trial) {
     t.next("9.34 a version", &mut stream).await;
 }
 
-/// Watches below a compaction, and one that a compaction overtakes. Compacts the store.
-pub async fn around_compaction(t: &mut Trial) {
+/// Watches from before and at a compaction, and one that is open during it. Compacts the store.
+pub async fn around_compaction(t: &mut Comparison) {
     let first = t.call("5.5 history", put("x/a", "1")).await.revision();
     t.call("5.5 history", put("x/a", "2")).await;
     t.call("5.5 history", put("x/b", "1")).await;

@@ -1,16 +1,16 @@
-//! A gRPC client that carries bytes: requests are encoded messages (or rubbish), answers are
-//! decoded through the descriptors of `revd-api`, so that every field, known or not, is compared.
-//! The same calls can go through the JSON gateway.
+//! A gRPC client for raw bytes. Requests are encoded messages or invalid data. Responses are
+//! decoded with the descriptors of `revd-api`, so that every field, known or not, is compared. The
+//! same calls can go through the JSON gateway.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, Value};
+use revd_api::RawCodec;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::{MetadataKey, MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
@@ -18,7 +18,7 @@ use tonic::{Code, Request, Status};
 use crate::differential::gateway::json;
 use crate::support::http;
 
-/// No call of this test takes longer unless something is wrong.
+/// The timeout for a call.
 pub const CALL_LIMIT: Duration = Duration::from_secs(10);
 
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
@@ -28,19 +28,19 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 /// The fields of a message by their path; what is absent or default has no entry.
 pub type Fields = BTreeMap<String, String>;
 
-/// What a call or the next message of a stream gave.
+/// The result of a call, or of reading a stream's next message.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum Response {
     /// A message.
     Message(Fields),
     /// A status other than OK; also the end of a stream.
     Status(Code, String),
-    /// Nothing within the time that the test waits.
+    /// Nothing arrived before the timeout.
     Silence,
 }
 
-impl Answer {
-    /// The answer that is this message.
+impl Response {
+    /// Flattens a message into its fields.
     pub fn message(message: &DynamicMessage) -> Self {
         let mut fields = Fields::new();
         walk("", message, &mut fields);
@@ -62,7 +62,7 @@ impl Answer {
         }
     }
 
-    /// The answer as paths and values, with its status first.
+    /// The fields by path. An error or a timeout becomes the single field `status`.
     pub fn fields(&self) -> Fields {
         match self {
             Self::Message(fields) => fields.clone(),
@@ -81,7 +81,7 @@ pub fn method_of(method: &str) -> Option<MethodDescriptor> {
     service.methods().find(|m| m.name() == name)
 }
 
-/// The type of what a method answers.
+/// The response type of a method.
 fn output_of(method: &str) -> Option<MessageDescriptor> {
     method_of(method).map(|method| method.output())
 }
@@ -163,43 +163,46 @@ impl Client {
         Self::Grpc(Endpoint::new(url.to_owned()).unwrap().connect_lazy())
     }
 
-    /// Whether a linearizable read is answered.
+    /// Whether a linearizable read succeeds.
     pub async fn is_ready(&self) -> bool {
         // A RangeRequest for the key "a".
         let body = Bytes::from_static(b"\x0a\x01a");
         let method = "etcdserverpb.KV/Range";
-        matches!(self.unary(method, body, &[]).await, Answer::Message(_))
+        matches!(self.unary(method, body, &[]).await, Response::Message(_))
     }
 
-    /// One call with one answer.
-    pub async fn unary(&self, method: &str, body: Bytes, metadata: Metadata<'_>) -> Answer {
+    /// Makes a unary call.
+    pub async fn unary(&self, method: &str, body: Bytes, metadata: Metadata<'_>) -> Response {
         let mut grpc = match self {
             Self::Grpc(channel) => grpc(channel),
             Self::Json(client) => {
-                let answer = json::unary(client, method, body, metadata);
-                return tokio::time::timeout(CALL_LIMIT, answer).await.unwrap_or(Answer::Silence);
+                let response = json::unary(client, method, body, metadata);
+                return tokio::time::timeout(CALL_LIMIT, response)
+                    .await
+                    .unwrap_or(Response::Silence);
             }
         };
         let output = output_of(method).unwrap_or_else(|| POOL.all_messages().next().unwrap());
         let path = format!("/{method}").parse().unwrap();
         let call = async {
             grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-            grpc.unary(request(body, metadata), path, BytesCodec).await.map(|r| r.into_inner())
+            grpc.unary(request(body, metadata), path, RawCodec).await.map(|r| r.into_inner())
         };
         match tokio::time::timeout(CALL_LIMIT, call).await {
-            Ok(result) => Answer::of(result, &output),
-            Err(_) => Answer::Silence,
+            Ok(result) => Response::of(result, &output),
+            Err(_) => Response::Silence,
         }
     }
 
-    /// A call whose request and answer are both streams.
+    /// Opens a bidirectional stream.
     ///
-    /// It runs on a task of its own: etcd sends the headers of its answer with the first message.
+    /// It runs in its own task, because etcd sends its response headers only with the first
+    /// message.
     pub fn open(&self, method: &'static str, metadata: &'static [(&str, &[u8])]) -> Stream {
         let output = output_of(method).unwrap();
         let (requests, outgoing) = mpsc::channel(16);
-        let (incoming, answers) = mpsc::channel(16);
-        let stream = Stream { requests: Some(requests), answers };
+        let (incoming, responses) = mpsc::channel(16);
+        let stream = Stream { requests: Some(requests), responses };
         let mut grpc = match self {
             Self::Grpc(channel) => grpc(channel),
             Self::Json(client) => {
@@ -212,12 +215,12 @@ impl Client {
             let opened = async {
                 grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
                 let outgoing = ReceiverStream::new(outgoing);
-                grpc.streaming(request(outgoing, metadata), path, BytesCodec).await
+                grpc.streaming(request(outgoing, metadata), path, RawCodec).await
             };
             let mut stream = match opened.await {
-                Ok(answer) => answer.into_inner(),
+                Ok(response) => response.into_inner(),
                 Err(status) => {
-                    let _ = incoming.send(Answer::of(Err(status), &output)).await;
+                    let _ = incoming.send(Response::of(Err(status), &output)).await;
                     return;
                 }
             };
@@ -228,7 +231,7 @@ impl Client {
                     Err(status) => Err(status),
                 };
                 let is_last = next.is_err();
-                let sent = incoming.send(Answer::of(next, &output)).await;
+                let sent = incoming.send(Response::of(next, &output)).await;
                 if is_last || sent.is_err() {
                     return;
                 }
@@ -241,66 +244,28 @@ impl Client {
 /// An open stream to one server; dropping it cancels the call.
 pub struct Stream {
     requests: Option<mpsc::Sender<Bytes>>,
-    answers: mpsc::Receiver<Answer>,
+    responses: mpsc::Receiver<Response>,
 }
 
 impl Stream {
     /// Sends one message.
     pub async fn send(&mut self, body: Bytes) {
-        // The server may have ended the call: its status then comes as the next answer.
+        // The server may have ended the call. The next read then returns its status.
         let requests = self.requests.as_ref().expect("a stream that was not half-closed");
         let _ = requests.send(body).await;
     }
 
-    /// Ends the client's side.
+    /// Closes the client's side.
     pub fn half_close(&mut self) {
         self.requests = None;
     }
 
     /// The next message or the end, if it comes within `limit`.
-    pub async fn next(&mut self, limit: Duration) -> Answer {
-        match tokio::time::timeout(limit, self.answers.recv()).await {
-            Ok(Some(answer)) => answer,
-            Ok(None) => Answer::Status(Code::Aborted, "read past the end".to_owned()),
-            Err(_) => Answer::Silence,
+    pub async fn next(&mut self, limit: Duration) -> Response {
+        match tokio::time::timeout(limit, self.responses.recv()).await {
+            Ok(Some(response)) => response,
+            Ok(None) => Response::Status(Code::Aborted, "read past the end".to_owned()),
+            Err(_) => Response::Silence,
         }
-    }
-}
-
-/// Messages as they are on the wire.
-#[derive(Clone, Copy, Default)]
-struct BytesCodec;
-
-impl Codec for BytesCodec {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for BytesCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, item: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put(item);
-        Ok(())
-    }
-}
-
-impl Decoder for BytesCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }

@@ -1,9 +1,9 @@
-//! Puts and deletions (group 3).
+//! Test cases that compare revd's responses with etcd's for puts and deletions.
 
+use crate::differential::comparison::Comparison;
 use crate::differential::requests::{
     REST, delete, grant, put, put_leased, range, revoke, time_to_live, with,
 };
-use crate::differential::trial::Trial;
 
 macro_rules! putting {
     ($key:expr, $value:expr $(, $field:ident = $set:expr)* $(,)?) => {
@@ -12,14 +12,14 @@ macro_rules! putting {
 }
 
 /// All cases of this file.
-pub async fn run(t: &mut Trial) {
+pub async fn run(t: &mut Comparison) {
     puts(t).await;
     leases(t).await;
     deletions(t).await;
     sizes(t).await;
 }
 
-async fn puts(t: &mut Trial) {
+async fn puts(t: &mut Comparison) {
     t.call("3.1 empty key", put("", "v")).await;
     t.call("3.1 empty key before the flags", putting!("", "v", ignore_value = true)).await;
     t.call("3.2 value with ignore_value", putting!("w/a", "v", ignore_value = true)).await;
@@ -42,7 +42,7 @@ async fn puts(t: &mut Trial) {
     t.call("1.5 a long key read back", range("w/".repeat(4000), "")).await;
 }
 
-async fn leases(t: &mut Trial) {
+async fn leases(t: &mut Comparison) {
     t.call("3.7 unknown lease", put_leased("w/l", "v", 77)).await;
     t.call("3.7 nothing was written", range("w/l", "")).await;
     let both = putting!("w/none", "", lease = 77, ignore_value = true);
@@ -73,7 +73,7 @@ async fn leases(t: &mut Trial) {
     t.call("3.9 done with the other", revoke(702)).await;
 }
 
-async fn deletions(t: &mut Trial) {
+async fn deletions(t: &mut Comparison) {
     for key in ["d/a", "d/b", "d/c", "d/d"] {
         t.call("3.12 a key to delete", put(key, key)).await;
     }
@@ -89,8 +89,8 @@ async fn deletions(t: &mut Trial) {
     t.call("3.12 a prefix", delete("d/", "d0")).await;
 }
 
-async fn sizes(t: &mut Trial) {
-    // With the default of 1.5 MiB, the limit lies between these two for a key of three bytes.
+async fn sizes(t: &mut Comparison) {
+    // The default limit of 1.5 MiB. With a 3-byte key, it falls between the first two values.
     const MAX: usize = 1_572_864;
     t.call("3.16 just fits", put("big", "x".repeat(MAX - 30))).await;
     t.call("3.16 just too large", put("big", "x".repeat(MAX - 25))).await;

@@ -1,5 +1,4 @@
-//! A backup of revd, with which etcd begins a new cluster: keys with their history, leases and
-//! users are the same there.
+//! Tests that etcd can restore a revd backup, with the same keys, history, leases and users.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -24,17 +23,17 @@ pub fn etcdctl(release: Release, url: &str, line: &str) -> String {
     run(Command::new(program).args(LONG_TIMEOUTS).args(["--endpoints", url]).args(line.split(' ')))
 }
 
-/// An answer without its header, which tells who has answered.
-fn answer(release: Release, url: &str, line: &str) -> Value {
+/// Runs a command, and returns its JSON response without the header, which identifies the server.
+fn response(release: Release, url: &str, line: &str) -> Value {
     let text = etcdctl(release, url, &format!("{line} --write-out=json"));
-    let mut answer: Value = serde_json::from_str(&text).expect(&text);
-    if let Some(answer) = answer.as_object_mut() {
-        answer.remove("header");
+    let mut response: Value = serde_json::from_str(&text).expect(&text);
+    if let Some(response) = response.as_object_mut() {
+        response.remove("header");
     }
-    answer
+    response
 }
 
-/// Writes what a backup must have. Returns the lease.
+/// Writes the data that a backup must preserve. Returns the lease id.
 pub fn fill(release: Release, url: &str) -> String {
     let run = |line: &str| etcdctl(release, url, line);
     for n in 0..90 {
@@ -53,10 +52,10 @@ pub fn fill(release: Release, url: &str) -> String {
     lease
 }
 
-/// What clients see of everything that [`fill`] has written: each question with its answer. `flags`
-/// are for `etcdctl`, and begin with a space.
+/// Reads everything that [`fill`] has written, as pairs of query and response. `flags` are extra
+/// `etcdctl` flags, and start with a space.
 pub fn state(release: Release, url: &str, lease: &str, flags: &str) -> Vec<(String, Value)> {
-    let questions = [
+    let queries = [
         "get --prefix k".to_owned(),
         "get --prefix k --rev=70".to_owned(),
         "get leased".to_owned(),
@@ -65,28 +64,28 @@ pub fn state(release: Release, url: &str, lease: &str, flags: &str) -> Vec<(Stri
         format!("lease timetolive {lease} --keys"),
         "endpoint hashkv".to_owned(),
     ];
-    let ask = |question: String| {
-        let mut answer = answer(release, url, &(question.clone() + flags));
-        if question.starts_with("lease") {
-            answer = serde_json::json!([answer["granted-ttl"], answer["keys"]]);
+    let run_query = |query: String| {
+        let mut response = response(release, url, &(query.clone() + flags));
+        if query.starts_with("lease") {
+            response = serde_json::json!([response["granted-ttl"], response["keys"]]);
         }
-        if question.starts_with("endpoint") {
-            answer = answer[0]["HashKV"]["hash"].take();
+        if query.starts_with("endpoint") {
+            response = response[0]["HashKV"]["hash"].take();
         }
-        (question, answer)
+        (query, response)
     };
-    questions.into_iter().map(ask).collect()
+    queries.into_iter().map(run_query).collect()
 }
 
-/// Panics at the first question with two answers.
+/// Panics at the first query whose responses differ.
 pub fn assert_same(ours: &[(String, Value)], theirs: &[(String, Value)]) {
-    for ((question, ours), (_, theirs)) in ours.iter().zip(theirs) {
+    for ((query, ours), (_, theirs)) in ours.iter().zip(theirs) {
         let [ours, theirs] = [ours, theirs].map(Value::to_string);
-        assert!(ours == theirs, "{question}:\n{ours:.400}\n{theirs:.400}");
+        assert!(ours == theirs, "{query}:\n{ours:.400}\n{theirs:.400}");
     }
 }
 
-async fn etcd_goes_on_with_a_backup(release: Release) {
+async fn etcd_restores_a_backup(release: Release) {
     let restorer = if release == Release::Debian { "etcdctl" } else { "etcdutl" };
     let (here, there) = (scratch(), scratch());
     let mut revd = Server::start(here.path());
@@ -120,12 +119,12 @@ fn restore(program: &Path, file: &Path, data: &Path, peer_port: u16) {
 
 #[requires(etcd)]
 #[tokio::test]
-async fn rule_7_26_debians_etcd_goes_on_with_a_backup_of_revd() {
-    etcd_goes_on_with_a_backup(Release::Debian).await;
+async fn rule_7_26_debians_etcd_restores_a_revd_backup() {
+    etcd_restores_a_backup(Release::Debian).await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test]
-async fn rule_7_26_the_newest_etcd_goes_on_with_a_backup_of_revd() {
-    etcd_goes_on_with_a_backup(Release::Newest).await;
+async fn rule_7_26_the_newest_etcd_restores_a_revd_backup() {
+    etcd_restores_a_backup(Release::Newest).await;
 }

@@ -1,11 +1,12 @@
-//! The expected differences between revd and each release of etcd, with their reasons.
+//! The expected differences in `etcdctl` output between revd and each etcd release.
 //!
-//! revd follows the newest release, but for mistakes of etcd; a row whose reason begins with "TO
-//! MEND" is a mistake of revd. The numbers are those of the rules that `cargo xtask rules` lists.
+//! revd matches the newest release, except for etcd's bugs. Each difference is a row with etcd's
+//! text, revd's text and a reason. A row whose reason starts with "TO MEND" is a known bug in revd.
+//! The numbers in the rows are those of the rules in `tools/xtask/rules.txt`.
 //!
-//! A row explains the difference between two lines if replacing etcd's text by revd's makes them
-//! equal; several rows can do so together. A difference without a row fails the test, and so does a
-//! row whose difference does not occur.
+//! A row explains the difference between two lines if replacing etcd's text with revd's makes them
+//! equal; several rows can combine. A difference without a row fails the test, and so does a row
+//! whose difference does not occur.
 
 use crate::support::etcds::Release;
 
@@ -15,16 +16,16 @@ pub const ABSENT: &str = "<no line>";
 /// One expected difference.
 #[derive(Debug)]
 pub struct Row {
-    /// The reason, with the number of the rule.
+    /// The reason, prefixed with its number in `tools/xtask/rules.txt`.
     #[expect(dead_code, reason = "shown when the row is not used")]
     pub rule: &'static str,
-    /// The beginning of the script's heading; empty for all headings.
+    /// A prefix of the script's heading; empty for all headings.
     pub heading: &'static str,
-    /// The beginning of the command.
+    /// A prefix of the command.
     pub command: &'static str,
     /// The text that `etcdctl` prints with etcd.
     pub etcd: &'static str,
-    /// The text in that place with revd, in which `*` stands for any characters or none.
+    /// The corresponding text with revd. `*` matches any characters.
     pub revd: &'static str,
 }
 

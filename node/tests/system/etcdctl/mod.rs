@@ -1,34 +1,34 @@
 //! Runs the same `etcdctl` commands against revd and against etcd, and compares the output.
 //!
-//! The scripts in `etcdctl/scripts` are lists of such commands. Each command runs against both
-//! servers at the same time. Its exit code and the lines of both output streams are compared.
-//! `rules.rs` hides what changes from run to run, and `expected.rs` lists the expected differences.
+//! The commands are in `etcdctl/scripts`. Each runs against both servers concurrently, and its exit
+//! code, stdout and stderr are compared. `normalize.rs` masks what changes from run to run, and
+//! `expected.rs` lists the expected differences.
 //!
-//! This is done with two releases: Debian's etcd and `etcdctl`, which are a 3.4, and the newest
-//! ones, which revd follows.
+//! The scripts run with two releases of etcd and `etcdctl`: Debian's 3.4, and the newest one, which
+//! revd matches. Other modules here test backups, migration and the v2 API.
 
 mod backup;
-mod change;
 mod expected;
-mod following;
-mod moving;
+mod interrupted_migration;
+mod live_migration;
+mod normalize;
+mod offline_migration;
 mod process;
 mod report;
-mod rules;
+mod runner;
 mod script;
 mod side;
-mod stage;
 mod v2;
 
 use revd_requires::requires;
 
 use report::Report;
+use runner::Runner;
 use script::Script;
-use stage::Stage;
 
 use crate::support::etcds::Release;
 
-/// The scripts for lone servers. Their order matters, because revisions go on from one to the next.
+/// The scripts for single members. Their order matters, because revisions carry over.
 const SCRIPTS: &[(&str, &str)] = &[
     ("put.txt", include_str!("scripts/put.txt")),
     ("ranges.txt", include_str!("scripts/ranges.txt")),
@@ -157,13 +157,13 @@ const NEWEST_COMMANDS: &[&str] = &[
 
 #[requires(etcd)]
 #[test]
-fn debians_etcdctl_sees_in_revd_what_it_sees_in_etcd() {
+fn debians_etcdctl_prints_the_same_for_revd_and_etcd() {
     compare_with(Release::Debian);
 }
 
 #[requires(newest_etcd)]
 #[test]
-fn the_newest_etcdctl_sees_in_revd_what_it_sees_in_etcd() {
+fn the_newest_etcdctl_prints_the_same_for_revd_and_etcd() {
     compare_with(Release::Newest);
 }
 
@@ -175,13 +175,13 @@ fn compare_with(release: Release) {
         }
     };
     let mut report = Report::new(release);
-    play(Stage::start(release), &scripts, release, &mut report);
-    play(Stage::start_clusters(release), CLUSTER_SCRIPTS, release, &mut report);
+    play(Runner::start(release), &scripts, release, &mut report);
+    play(Runner::start_clusters(release), CLUSTER_SCRIPTS, release, &mut report);
     report.finish(&commands);
 }
 
-fn play(mut stage: Stage, scripts: &[(&str, &str)], release: Release, report: &mut Report) {
+fn play(mut runner: Runner, scripts: &[(&str, &str)], release: Release, report: &mut Report) {
     for (name, text) in scripts {
-        stage.play(&Script::parse(name, text, release), report);
+        runner.play(&Script::parse(name, text, release), report);
     }
 }

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use crate::support::etcds::{LONG_TIMEOUTS, Release};
 
-/// How long a command may take to end.
-const END_LIMIT: Duration = Duration::from_secs(60);
-/// The pause between two checks while the test waits.
-const LOOK: Duration = Duration::from_millis(1);
+/// The timeout for a command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The result of a command.
 #[derive(Clone, Debug, Default)]
@@ -85,10 +85,10 @@ impl Process {
         self.outcome(has_ended)
     }
 
-    /// Ends the command with SIGTERM.
+    /// Stops the command with SIGTERM.
     pub fn end(mut self) -> Outcome {
         let pid = rustix::process::Pid::from_child(&self.child);
-        // This fails if the command has just ended by itself, which its exit code will show.
+        // This fails if the command has just exited, which its exit code will show.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         let is_over = |process: &mut Self| process.child.try_wait().is_ok_and(|end| end.is_some());
         let has_ended = self.wait(is_over);
@@ -98,10 +98,10 @@ impl Process {
     fn wait(&mut self, mut is_due: impl FnMut(&mut Self) -> bool) -> bool {
         let start = Instant::now();
         while !is_due(self) {
-            if start.elapsed() > END_LIMIT {
+            if start.elapsed() > COMMAND_TIMEOUT {
                 return false;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         true
     }
@@ -112,7 +112,7 @@ impl Process {
         }
         let status = self.child.wait().expect("the child is ours");
         let exit = match (has_ended, status.code(), status.signal()) {
-            (false, ..) => format!("did not end within {END_LIMIT:?}"),
+            (false, ..) => format!("did not end within {COMMAND_TIMEOUT:?}"),
             (true, Some(code), _) => code.to_string(),
             (true, None, signal) => format!("signal {}", signal.unwrap_or_default()),
         };

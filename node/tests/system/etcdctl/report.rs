@@ -1,16 +1,17 @@
-//! Compares the output of `etcdctl`, and collects the result.
+//! Compares the output of `etcdctl` against revd with its output against etcd, and collects the
+//! differences in a report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::etcdctl::expected::{ABSENT, Row, rows};
+use crate::etcdctl::normalize::{Facts, Rule, reduce, rules};
 use crate::etcdctl::process::Outcome;
-use crate::etcdctl::rules::{Facts, Rule, reduce, rules};
 use crate::etcdctl::script::{Call, Expect};
 use crate::support::etcds::Release;
 
-/// A place in a script.
-pub struct Place {
+/// A location in a script.
+pub struct Location {
     /// The file.
     pub script: String,
     /// Its line.
@@ -19,7 +20,7 @@ pub struct Place {
     pub heading: String,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{} ({})", self.script, self.line, self.heading)
     }
@@ -33,7 +34,7 @@ pub struct Report {
     /// The number of commands and of lines that were compared, by the name of the command.
     compared: BTreeMap<String, (usize, usize)>,
     /// The number of commands that were run with revd only.
-    alone: usize,
+    revd_only: usize,
     forms: BTreeSet<String>,
     failures: Vec<String>,
     rows_used: BTreeSet<usize>,
@@ -55,7 +56,7 @@ impl Report {
     /// Checks the output with one of the servers against what the script expects of both.
     pub fn check(
         &mut self,
-        place: &Place,
+        place: &Location,
         call: &Call,
         side: &str,
         outcome: &Outcome,
@@ -75,14 +76,14 @@ impl Report {
     }
 
     /// Counts a command that was run with revd only.
-    pub fn count_alone(&mut self) {
-        self.alone += 1;
+    pub fn count_revd_only(&mut self) {
+        self.revd_only += 1;
     }
 
     /// Compares two outputs line by line.
     pub fn compare(
         &mut self,
-        place: &Place,
+        place: &Location,
         etcd: (&Facts<'_>, &Outcome),
         revd: (&Facts<'_>, &Outcome),
         is_untimed: bool,
@@ -137,9 +138,9 @@ impl Report {
 
     /// The lines of an output, without what changes from run to run.
     fn lines(&mut self, facts: &Facts<'_>, text: &str, is_untimed: bool) -> Vec<String> {
-        // What a client logs that was stopped in the midst of a call. Mostly there is none.
-        let said = text.split('\n').filter(|line| !line.contains("desc = context canceled"));
-        let lines = said.map(|line| reduce(&self.rules, facts, line, &mut self.rules_used));
+        // A client that is stopped during a call sometimes logs this line.
+        let printed = text.split('\n').filter(|line| !line.contains("desc = context canceled"));
+        let lines = printed.map(|line| reduce(&self.rules, facts, line, &mut self.rules_used));
         match is_untimed {
             false => lines.collect(),
             true => lines.collect::<BTreeSet<String>>().into_iter().collect(),
@@ -148,7 +149,7 @@ impl Report {
 
     fn compare_line(
         &mut self,
-        place: &Place,
+        place: &Location,
         command: &str,
         (stream, number): (&str, usize),
         etcd: &str,
@@ -170,7 +171,7 @@ impl Report {
     }
 
     /// Records a failure.
-    pub fn fail(&mut self, place: &Place, what: String) {
+    pub fn fail(&mut self, place: &Location, what: String) {
         println!("DIFFERENT {place}: {what}");
         self.failures.push(format!("{place}: {what}"));
     }
@@ -178,7 +179,7 @@ impl Report {
     /// Prints the totals. Panics if there was an unexpected difference, if an expected one did not
     /// occur, or if a rule or one of `forms` was not used.
     pub fn finish(mut self, forms: &[&str]) {
-        let end = Place { script: "end".to_owned(), line: 0, heading: "tally".to_owned() };
+        let end = Location { script: "end".to_owned(), line: 0, heading: "tally".to_owned() };
         for form in forms {
             if !self.forms.contains(*form) {
                 self.fail(&end, format!("no script has used `{form}`"));
@@ -203,12 +204,12 @@ impl Report {
         let (commands, lines) = self.compared.values().fold((0, 0), sum);
         println!(
             "{commands:>6} commands {lines:>6} lines compared; {} of {} expected differences seen, \
-             {} unexpected; {} rules used; {} commands for revd alone",
+             {} unexpected; {} rules used; {} commands only for revd",
             self.rows_used.len(),
             self.rows.len(),
             self.failures.len(),
             self.rules_used.iter().filter(|used| **used).count(),
-            self.alone
+            self.revd_only
         );
         let failures = self.failures;
         assert!(failures.is_empty(), "revd differs:\n{}", failures.join("\n"));

@@ -1,4 +1,4 @@
-//! The language of the scripts.
+//! Parses the `etcdctl` test scripts.
 //!
 //! ```text
 //! # A comment. The next line is a heading for the commands below it, for reports:
@@ -6,7 +6,7 @@
 //! put a 1                          runs etcdctl with these arguments, against both servers
 //! put b                            indented lines belong to the command above:
 //!   < some text                      writes a line to its standard input
-//!   << some text                     the same, without the end of the line
+//!   << some text                     the same, without a trailing newline
 //!   bytes 1000                       writes this many bytes to its standard input
 //!   exit 1                           expects this exit code (else 0), or `signal 15`
 //!   has some text                    expects this text in the output with either server
@@ -27,17 +27,17 @@
 //! kill                             kills both servers, and starts them again
 //! lead 0                           transfers the leadership to the member m0 of each cluster
 //! enter 3                          starts the member m3, which was added to each cluster before
-//! 3.4 await W 3                    does this only for the release 3.4; 3.7 is possible, too
+//! 3.4 await W 3                    runs this line only with etcd 3.4 (or, with `3.7`, etcd 3.7)
 //!   3.7 exit 1                       the same for an indented line
 //! ```
 //!
-//! `$ENDPOINT` is the address of the server, and `$DIR` a directory of its own. In a cluster, `$m0`
-//! is the id of the member m0, `$PEER0` its peer URL, and `$ENDPOINT0` its address for clients.
-//! Words are quoted as in a shell: `'literal'` and `"with \n \" \\ \x00 escapes"`.
+//! `$ENDPOINT` is the server's address, and `$DIR` its directory. In a cluster, `$m0` is the id of
+//! member m0, `$PEER0` its peer URL, and `$ENDPOINT0` its client address. Words are quoted as in a
+//! shell: `'literal'` and `"with \n \" \\ \x00 escapes"`.
 
 use crate::support::etcds::Release;
 
-/// One file.
+/// A parsed script file.
 pub struct Script {
     /// Its name, for reports.
     pub name: String,
@@ -45,13 +45,13 @@ pub struct Script {
     pub steps: Vec<Step>,
 }
 
-/// One thing to do.
+/// One step of a script.
 pub struct Step {
     /// The line of the file.
     pub line: usize,
     /// What is done.
     pub action: Action,
-    /// What the answers must be like.
+    /// The expected result.
     pub expect: Expect,
 }
 
@@ -59,11 +59,11 @@ pub struct Step {
 pub enum Action {
     /// A new heading.
     Heading(String),
-    /// A command, to its end.
+    /// Runs a command to completion.
     Run(Call),
     /// A command in the background.
     Start(String, Call),
-    /// Waits for a number of lines from each.
+    /// Waits until a background command has printed this many lines with each server.
     Await { name: String, etcd: usize, revd: usize },
     /// A line for a background command.
     Tell(String, String),
@@ -71,13 +71,13 @@ pub enum Action {
     Stop(String),
     /// Waits for the end of a background command.
     Join(String),
-    /// Names the present revision plus a number.
+    /// Binds a name to the current revision plus an offset.
     Revision(String, i64),
     /// Raises the alarm NOSPACE, for which `etcdctl` has no command.
     Alarm,
     /// Kills and restarts both servers.
     Kill,
-    /// Has a member of each cluster lead.
+    /// Transfers leadership to this member in each cluster.
     Lead(usize),
     /// Starts a member that was added to each cluster.
     Enter(usize),
@@ -100,25 +100,25 @@ impl Call {
     }
 }
 
-/// What both answers must be like, beside being equal.
+/// What both results must satisfy, in addition to being equal.
 #[derive(Default)]
 pub struct Expect {
     /// The exit code, if the script gives one.
     pub exit: Option<String>,
     /// Texts on either stream.
     pub has: Vec<String>,
-    /// The name for the lease in the answer.
+    /// The name to bind to the lease id in the output.
     pub lease: Option<String>,
-    /// Whether etcd is left out.
+    /// Whether the command runs only against revd.
     pub is_for_revd_only: bool,
-    /// Whether order and number of equal lines are left out.
+    /// Whether to ignore the order and repetition of lines.
     pub is_untimed: bool,
-    /// Whether it may have to be repeated.
-    pub is_at_last: bool,
+    /// Whether to retry the command until it succeeds.
+    pub retries: bool,
 }
 
 impl Script {
-    /// Reads a script for a release of etcdctl; a slip in one is a panic that names the line.
+    /// Parses a script for a release of etcdctl. A syntax error panics with its line number.
     pub fn parse(name: &str, text: &str, release: Release) -> Self {
         let mut steps: Vec<Step> = Vec::new();
         for (i, line) in text.lines().enumerate() {
@@ -141,7 +141,7 @@ impl Script {
             let is_stated = expect.exit.is_some() && !expect.has.is_empty();
             assert!(
                 !expect.is_for_revd_only || is_stated,
-                "{name}:{}: for revd alone, and without `exit` and `has`",
+                "{name}:{}: `only revd` requires `exit` and `has`",
                 step.line
             );
         }
@@ -175,8 +175,7 @@ fn action(line: &str, place: &str) -> Action {
     }
 }
 
-/// A line without its indentation, if it is for a release: one that begins with another's name is
-/// not.
+/// Strips the release prefix of a line. Returns `None` if the line is for another release.
 fn text_for(release: Release, line: &str) -> Option<&str> {
     let releases = [("3.4 ", Release::Debian), ("3.7 ", Release::Newest)];
     let named = releases.iter().find_map(|(name, of)| Some((line.strip_prefix(name)?, of)));
@@ -204,7 +203,7 @@ fn refine(step: &mut Step, detail: &str, place: &str) {
         ("only", _) if rest == "revd" => step.expect.is_for_revd_only = true,
         ("or", _) if rest == "late" => step.expect.is_untimed = true,
         ("in", _) if rest == "any order" => step.expect.is_untimed = true,
-        ("at", Action::Run(_)) if rest == "last" => step.expect.is_at_last = true,
+        ("at", Action::Run(_)) if rest == "last" => step.expect.retries = true,
         _ => panic!("{place}: what is `{detail}`?"),
     }
 }

@@ -1,10 +1,11 @@
-//! One side of the comparison: a server or a cluster, and the commands that run against it.
+//! One side of the `etcdctl` comparison: a server or a cluster, and the commands that run against
+//! it.
 //!
-//! Lone servers get the same name, token and peer URL, so that they have the same member and
-//! cluster ids. Nobody connects to that URL, because a cluster of one has no peers. The members of
-//! clusters need addresses of their own, and so have different ids on each side, which are replaced
-//! by names before lines are compared. The first members `m0` to `m2` are numbered in the order of
-//! their ids, so that lists have the same order on both sides.
+//! The two single-member servers (revd and etcd) get the same name, token and peer URL, so that
+//! they have the same member and cluster ids. That URL is never dialled, because they have no
+//! peers. Cluster members need distinct addresses, and so have different ids on each side; these
+//! are replaced with names before lines are compared. The initial members `m0` to `m2` are numbered
+//! in id order, so that lists have the same order on both sides.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -22,20 +23,20 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::transport::Endpoint;
 
+use crate::etcdctl::normalize::Facts;
 use crate::etcdctl::process::{Outcome, Process};
-use crate::etcdctl::rules::Facts;
 use crate::etcdctl::script::Call;
 use crate::support::certificates::Authority;
 use crate::support::etcds::Release;
 use crate::support::{Server, free_port, scratch};
 
-/// How long a server may take from its start to its first answer.
+/// How long a server may take from its start to its first response.
 const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long a cluster may take to reach the state that a script waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Flags that come after those that each server gets; the last value of a repeated flag counts.
+/// Overrides the default flags: the last value of a repeated flag wins.
 const SAME_IDENTITY: &[&str] = &[
     "--initial-advertise-peer-urls=http://127.0.0.1:2380",
     "--initial-cluster=m0=http://127.0.0.1:2380",
@@ -43,15 +44,15 @@ const SAME_IDENTITY: &[&str] = &[
     "--logger=zap",
 ];
 
-/// The number of first members of a cluster, and of all that it can have with those added later.
-const FOUNDERS: usize = 3;
-const SEATS: usize = 5;
+/// The number of initial members, and the maximum including those added later.
+const INITIAL_MEMBERS: usize = 3;
+const MEMBERS_MAX: usize = 5;
 
 /// A member in the list of a cluster: its id, its name and its first peer URL.
 type Listed = (u64, String, String);
 
-/// The place of a server: its ports and its directory. The server may not run yet.
-struct Seat {
+/// The ports and directory of a server that may not be running yet.
+struct Slot {
     /// None while the server does not run.
     server: Option<Server>,
     ports: (u16, u16),
@@ -59,7 +60,7 @@ struct Seat {
     dir: TempDir,
 }
 
-impl Seat {
+impl Slot {
     fn new() -> Self {
         Self { server: None, ports: (free_port(), free_port()), dir: scratch() }
     }
@@ -78,7 +79,7 @@ impl Seat {
         self.server = Some(server);
     }
 
-    /// Waits until `etcdctl` gets an answer to one of its `endpoint` commands.
+    /// Waits until an `etcdctl endpoint` command succeeds.
     fn wait(&mut self, release: Release, command: &str) {
         let (endpoint, started) = (self.endpoint(), Instant::now());
         let words = [b"endpoint".to_vec(), command.as_bytes().to_vec()];
@@ -90,7 +91,7 @@ impl Seat {
             std::thread::sleep(Duration::from_millis(5));
             assert!(
                 server.is_alive() && started.elapsed() < START_LIMIT,
-                "the server does not answer; its log:\n{}",
+                "the server does not respond; its log:\n{}",
                 std::fs::read_to_string(&server.log).unwrap_or_default()
             );
         }
@@ -102,8 +103,8 @@ pub struct Side {
     /// The release whose `etcdctl` is used.
     release: Release,
     binary: PathBuf,
-    seats: Vec<Seat>,
-    /// The address of the lone server, or of all first members.
+    slots: Vec<Slot>,
+    /// The address of the single member, or those of all initial members.
     endpoint: String,
     pub leases: BTreeMap<String, i64>,
     revisions: BTreeMap<String, i64>,
@@ -115,13 +116,14 @@ pub struct Side {
 }
 
 impl Side {
-    fn new(release: Release, binary: PathBuf, seats: Vec<Seat>, founders: usize) -> Self {
-        let endpoints: Vec<String> = seats.iter().take(founders).map(Seat::endpoint).collect();
+    fn new(release: Release, binary: PathBuf, slots: Vec<Slot>, initial_members: usize) -> Self {
+        let endpoints: Vec<String> =
+            slots.iter().take(initial_members).map(Slot::endpoint).collect();
         Self {
             release,
             binary,
             endpoint: endpoints.join(","),
-            seats,
+            slots,
             leases: BTreeMap::new(),
             revisions: BTreeMap::new(),
             ids: BTreeMap::new(),
@@ -130,21 +132,21 @@ impl Side {
         }
     }
 
-    /// Starts a lone server. It has certificates in its directory, and takes clients with and
+    /// Starts a single member with certificates in its directory. It accepts clients with and
     /// without TLS.
     pub fn start(release: Release, binary: PathBuf) -> Self {
-        let seat = Seat::new();
-        let authority = Authority::new(seat.dir.path(), "ca");
+        let slot = Slot::new();
+        let authority = Authority::new(slot.dir.path(), "ca");
         for name in ["server", "root", "ada"] {
             authority.issue(name);
         }
-        let mut side = Self::new(release, binary, vec![seat], 1);
+        let mut side = Self::new(release, binary, vec![slot], 1);
         side.launch();
         side
     }
 
     fn launch(&mut self) {
-        let (endpoint, dir) = (self.seats[0].endpoint(), self.seats[0].dir.path().display());
+        let (endpoint, dir) = (self.slots[0].endpoint(), self.slots[0].dir.path().display());
         let mut flags: Vec<String> = SAME_IDENTITY.iter().map(|flag| (*flag).to_owned()).collect();
         flags.extend([
             format!("--listen-client-urls=http://{endpoint},https://{endpoint}"),
@@ -153,29 +155,29 @@ impl Side {
             format!("--trusted-ca-file={dir}/ca.pem"),
             "--client-cert-auth".to_owned(),
         ]);
-        self.seats[0].spawn(&self.binary, &flags);
-        self.seats[0].wait(self.release, "health");
+        self.slots[0].spawn(&self.binary, &flags);
+        self.slots[0].wait(self.release, "health");
     }
 
-    /// Kills the lone server, and starts it again.
+    /// Kills and restarts the single member.
     pub fn restart(&mut self) {
-        self.seats[0].server.take().expect("it runs").kill();
+        self.slots[0].server.take().expect("it runs").kill();
         self.launch();
     }
 
     /// Starts a cluster of three.
     pub fn start_cluster(release: Release, binary: PathBuf) -> Self {
-        let mut seats: Vec<Seat> = (0..SEATS).map(|_| Seat::new()).collect();
-        seats[..FOUNDERS]
-            .sort_by_key(|seat| member_id(&Urls::parse(&seat.peer_url()).unwrap(), "etcdctl"));
-        let mut side = Self::new(release, binary, seats, FOUNDERS);
-        let founders = side.peers().take(FOUNDERS);
+        let mut slots: Vec<Slot> = (0..MEMBERS_MAX).map(|_| Slot::new()).collect();
+        slots[..INITIAL_MEMBERS]
+            .sort_by_key(|slot| member_id(&Urls::parse(&slot.peer_url()).unwrap(), "etcdctl"));
+        let mut side = Self::new(release, binary, slots, INITIAL_MEMBERS);
+        let initial_members = side.peers().take(INITIAL_MEMBERS);
         let initial: Vec<String> =
-            founders.enumerate().map(|(n, (_, url))| format!("m{n}={url}")).collect();
-        for n in 0..FOUNDERS {
+            initial_members.enumerate().map(|(n, (_, url))| format!("m{n}={url}")).collect();
+        for n in 0..INITIAL_MEMBERS {
             side.spawn_member(n, &initial.join(","), "new");
         }
-        side.seats.iter_mut().take(FOUNDERS).for_each(|seat| seat.wait(release, "health"));
+        side.slots.iter_mut().take(INITIAL_MEMBERS).for_each(|slot| slot.wait(release, "health"));
         side.learn_names();
         side
     }
@@ -188,18 +190,18 @@ impl Side {
             "--initial-cluster-token=etcdctl".to_owned(),
             "--logger=zap".to_owned(),
         ];
-        self.seats[n].spawn(&self.binary, &flags);
+        self.slots[n].spawn(&self.binary, &flags);
     }
 
     /// The peer URLs, with their names in scripts.
     fn peers(&self) -> impl Iterator<Item = (String, String)> {
-        self.seats.iter().enumerate().map(|(n, seat)| (format!("PEER{n}"), seat.peer_url()))
+        self.slots.iter().enumerate().map(|(n, slot)| (format!("PEER{n}"), slot.peer_url()))
     }
 
     /// Starts a member that was added to the cluster.
     pub fn enter(&mut self, n: usize) {
         let listed = self.listed().expect("a cluster lists its members").1;
-        let own = self.seats[n].peer_url();
+        let own = self.slots[n].peer_url();
         let entry = |(name, url): &(String, String)| match *url == own {
             true => format!("m{n}={url}"),
             false => format!("{name}={url}"),
@@ -207,8 +209,8 @@ impl Side {
         let initial: Vec<String> =
             listed.iter().map(|(_, name, url)| entry(&(name.clone(), url.clone()))).collect();
         self.spawn_member(n, &initial.join(","), "existing");
-        // A learner does not answer `endpoint health`.
-        self.seats[n].wait(self.release, "status");
+        // `endpoint health` fails on a learner.
+        self.slots[n].wait(self.release, "status");
     }
 
     /// Transfers the leadership to a member.
@@ -219,11 +221,15 @@ impl Side {
         let start = Instant::now();
         while self.leader() != Some(id) {
             drop(Process::start(self.release, &self.endpoint, &words, b"").join());
-            assert!(start.elapsed() < PATIENCE, "m{n} of {} does not lead", self.binary.display());
+            assert!(
+                start.elapsed() < WAIT_TIMEOUT,
+                "m{n} of {} does not lead",
+                self.binary.display()
+            );
         }
     }
 
-    /// The leader, if all first members agree on one.
+    /// The leader, if all initial members agree on one.
     fn leader(&self) -> Option<u64> {
         let mut leaders = Vec::new();
         for endpoint in self.endpoint.split(',') {
@@ -256,19 +262,19 @@ impl Side {
 
     /// Updates the placeholders for ids and addresses.
     pub fn learn_names(&mut self) {
-        if self.seats.len() == 1 {
+        if self.slots.len() == 1 {
             return;
         }
         let Some((cluster, listed)) = self.listed() else { return };
-        for (n, seat) in self.seats.iter().enumerate() {
-            let url = seat.peer_url();
+        for (n, slot) in self.slots.iter().enumerate() {
+            let url = slot.peer_url();
             if let Some((id, ..)) = listed.iter().find(|(.., listed)| *listed == url) {
                 self.ids.insert(format!("m{n}"), *id);
             }
         }
         let ids = self.ids.iter().map(|(name, id)| (*id, format!("<{name}>")));
         let all: Vec<(u64, String)> = ids.chain([(cluster, "<CLUSTER>".to_owned())]).collect();
-        // Some commands pad ids to sixteen digits.
+        // Some commands pad ids to 16 characters.
         let padded = all.iter().flat_map(|(id, name)| {
             ["Member ", "cluster "]
                 .map(|word| (format!("{word}{id:>16x}"), format!("{word}{name}")))
@@ -278,15 +284,15 @@ impl Side {
         let numbers = numbers
             .flat_map(|(id, name)| [(format!("{id:x}"), name.clone()), (id.to_string(), name)]);
         let peers = self.peers().map(|(name, url)| (url, name));
-        let seats = self.seats.iter().enumerate();
-        let endpoints = seats.map(|(n, seat)| (seat.endpoint(), format!("ENDPOINT{n}")));
+        let slots = self.slots.iter().enumerate();
+        let endpoints = slots.map(|(n, slot)| (slot.endpoint(), format!("ENDPOINT{n}")));
         self.names = numbers.chain(padded).chain(peers).chain(endpoints).collect();
         self.names.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
     }
 
     /// Raises the alarm NOSPACE over gRPC.
     pub fn raise_alarm(&mut self) {
-        let server = self.seats[0].server.as_mut().expect("it runs");
+        let server = self.slots[0].server.as_mut().expect("it runs");
         runtime().block_on(async {
             let channel = server.connect().await;
             let mut cluster = ClusterClient::new(channel.clone());
@@ -306,12 +312,12 @@ impl Side {
         self.spawn(call).join()
     }
 
-    /// Repeats a command until it succeeds or [`PATIENCE`] has passed.
-    pub fn run_at_last(&mut self, call: &Call) -> Outcome {
+    /// Repeats a command until it succeeds or [`WAIT_TIMEOUT`] has passed.
+    pub fn run_with_retry(&mut self, call: &Call) -> Outcome {
         let start = Instant::now();
         loop {
             let outcome = self.run(call);
-            if outcome.exit == "0" || start.elapsed() > PATIENCE {
+            if outcome.exit == "0" || start.elapsed() > WAIT_TIMEOUT {
                 return outcome;
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -333,16 +339,16 @@ impl Side {
         Process::start(self.release, &self.endpoint, &words, &self.fill_in(&call.input))
     }
 
-    /// Replaces the names in a text by their values. If several names match, the longest counts.
+    /// Expands the variables in a text. If several names match, the longest wins.
     pub fn fill_in(&self, text: &[u8]) -> Vec<u8> {
         let leases = self.leases.iter().map(|(name, id)| (name.as_str(), format!("{id:x}")));
         let revisions = self.revisions.iter();
         let revisions = revisions.map(|(name, revision)| (name.as_str(), revision.to_string()));
-        let dir = self.seats[0].dir.path().to_string_lossy().into_owned();
+        let dir = self.slots[0].dir.path().to_string_lossy().into_owned();
         let places = [("ENDPOINT", self.endpoint.clone()), ("DIR", dir)];
         let ids = self.ids.iter().map(|(name, id)| (name.as_str(), format!("{id:x}")));
-        let seats = self.seats.iter().enumerate();
-        let endpoints = seats.map(|(n, seat)| (format!("ENDPOINT{n}"), seat.endpoint()));
+        let slots = self.slots.iter().enumerate();
+        let endpoints = slots.map(|(n, slot)| (format!("ENDPOINT{n}"), slot.endpoint()));
         let addresses: Vec<(String, String)> = self.peers().chain(endpoints).collect();
         let addresses = addresses.iter().map(|(name, text)| (name.as_str(), text.clone()));
         let members = ids.chain(addresses);
@@ -357,8 +363,8 @@ impl Side {
 
     pub fn note_revision(&mut self, name: &str, plus: i64) -> i64 {
         let call = ["get", "no such key", "-w", "json"].map(|word| word.as_bytes().to_vec());
-        let answer = Process::start(self.release, &self.endpoint, &call, b"").join().output;
-        let revision = number_after(&answer, "\"revision\":").expect("a header has a revision");
+        let response = Process::start(self.release, &self.endpoint, &call, b"").join().output;
+        let revision = number_after(&response, "\"revision\":").expect("a header has a revision");
         self.revisions.insert(name.to_owned(), revision + plus);
         revision
     }
@@ -369,13 +375,13 @@ fn runtime() -> Runtime {
 }
 
 /// The id in the output of `lease grant`, in any output format.
-pub fn chosen_lease(answer: &str) -> Option<i64> {
+pub fn chosen_lease(response: &str) -> Option<i64> {
     let in_words = || {
-        let id = answer.strip_prefix("lease ")?.get(..16)?;
+        let id = response.strip_prefix("lease ")?.get(..16)?;
         i64::from_str_radix(id, 16).ok()
     };
-    let in_json = || number_after(answer, "\"ID\":");
-    let in_fields = || number_after(answer, "\"ID\" : ");
+    let in_json = || number_after(response, "\"ID\":");
+    let in_fields = || number_after(response, "\"ID\" : ");
     in_words().or_else(in_json).or_else(in_fields)
 }
 

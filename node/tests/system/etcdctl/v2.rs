@@ -1,6 +1,7 @@
-//! The v2 API: the same requests to Debian's etcd, which still has it, and to revd. The answers
-//! must be the same byte for byte, but for times, ids and ports. Both stores begin at the same
-//! index, so the indexes must be the same, too.
+//! Differential tests of the v2 API against Debian's etcd, which still has it.
+//!
+//! Responses must be identical byte for byte, except for times, ids and ports. Both stores start at
+//! the same index, so the indexes must be equal too.
 
 use std::fmt::Write;
 use std::process::{Command, Stdio};
@@ -8,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use revd_requires::requires;
 
-use super::moving::Trio;
+use super::offline_migration::ThreeMembers;
 use crate::support::cluster::Cluster;
-use crate::support::v2::{Answer, PATIENCE, ask, wait_for_v2};
+use crate::support::v2::{Response, WAIT_TIMEOUT, send, wait_for_v2};
 use crate::support::{Server, free_port, scratch};
 
 const REQUESTS: &str = include_str!("v2/requests.txt");
 
-/// Header fields that are compared. Of the others in this list, only that they are there.
+/// The headers whose values are compared. For the next list, only presence is compared.
 const COMPARED: [&str; 7] = [
     "allow",
     "content-type",
@@ -25,23 +26,23 @@ const COMPARED: [&str; 7] = [
     "access-control-allow-methods",
     "access-control-allow-headers",
 ];
-const THERE: [&str; 3] = ["x-etcd-cluster-id", "x-raft-index", "x-raft-term"];
+const PRESENT: [&str; 3] = ["x-etcd-cluster-id", "x-raft-index", "x-raft-term"];
 
-/// Everything of an answer that is compared.
-fn shown(mut answer: Answer) -> String {
-    let mut shown = format!("{}\n", answer.status);
+/// The parts of a response that are compared.
+fn shown(mut response: Response) -> String {
+    let mut shown = format!("{}\n", response.status);
     for name in COMPARED {
-        if let Some(value) = answer.field(name) {
+        if let Some(value) = response.field(name) {
             writeln!(shown, "{name}: {value}").unwrap();
         }
     }
-    for name in THERE.iter().filter(|name| answer.field(name).is_some()) {
+    for name in PRESENT.iter().filter(|name| response.field(name).is_some()) {
         writeln!(shown, "{name}").unwrap();
     }
-    shown + &without_times(&answer.rest())
+    shown + &without_times(&response.rest())
 }
 
-/// A text without the moments in it.
+/// Masks the expiration times in a text.
 fn without_times(text: &str) -> String {
     let (mut rest, mut shown) = (text, String::new());
     while let Some((before, after)) = rest.split_once("\"expiration\":\"") {
@@ -75,9 +76,9 @@ async fn pair() -> Pair {
 }
 
 impl Pair {
-    /// A text without what belongs to one of the servers alone.
+    /// Masks a server's own id and addresses in a text.
     fn alike(server: &Server, text: &str) -> String {
-        let id = ask(&server.client_url, "GET /v2/members/leader").rest();
+        let id = send(&server.client_url, "GET /v2/members/leader").rest();
         let member: serde_json::Value = serde_json::from_str(&id).unwrap();
         let peer = member["peerURLs"][0].as_str().unwrap();
         let text = text.replace(member["id"].as_str().unwrap(), "ID");
@@ -88,18 +89,18 @@ impl Pair {
 
 #[requires(etcd)]
 #[tokio::test]
-async fn requests_of_the_v2_api_are_answered_as_by_etcd() {
+async fn v2_responses_match_etcd() {
     let Pair { etcd, revd, _dirs } = pair().await;
     let (mut differences, mut count) = (String::new(), 0);
-    // Revd sends a long answer in pieces.
+    // revd sends a long response in chunks.
     let long =
         (0..100).map(|n| format!("PUT /v2/keys/long/{}/{n} value={}", n % 7, "x".repeat(999)));
     let long = long.chain(["GET /v2/keys/long?recursive=true&sorted=true".to_owned()]);
     let listed = REQUESTS.lines().filter(|line| !(line.is_empty() || line.starts_with('#')));
     for line in listed.map(str::to_owned).chain(long) {
         let line = &*line;
-        let [expected, found] =
-            [&etcd, &revd].map(|server| Pair::alike(server, &shown(ask(&server.client_url, line))));
+        let [expected, found] = [&etcd, &revd]
+            .map(|server| Pair::alike(server, &shown(send(&server.client_url, line))));
         count += 1;
         if expected != found {
             write!(differences, "{line}\n--- etcd\n{expected}\n--- revd\n{found}\n\n").unwrap();
@@ -152,7 +153,7 @@ fn etcdctl(server: &Server) -> Command {
     command
 }
 
-/// What a command prints, in an order that does not change, and how it ends.
+/// The exit code and the sorted output of a command.
 fn run(server: &Server, line: &str) -> String {
     let done = etcdctl(server).args(line.split(' ')).output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -172,37 +173,37 @@ async fn the_old_etcdctl_prints_the_same() {
     }
 }
 
-/// Waits until so many clients watch.
+/// Waits until the server has `count` watchers.
 fn watched(server: &Server, count: u64) {
     let begun = Instant::now();
     loop {
-        let numbers = ask(&server.client_url, "GET /v2/stats/store").rest();
+        let numbers = send(&server.client_url, "GET /v2/stats/store").rest();
         let numbers: serde_json::Value = serde_json::from_str(&numbers).unwrap();
         if numbers["watchers"] == count {
             return;
         }
-        assert!(begun.elapsed() < PATIENCE, "{numbers}");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "{numbers}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
 #[requires(etcd)]
 #[tokio::test]
-async fn watchers_are_told_of_changes_as_they_happen() {
+async fn v2_watchers_get_the_same_events_as_with_etcd() {
     let Pair { etcd, revd, _dirs } = pair().await;
     let told = [&etcd, &revd].map(|server| {
-        let ask = |line: &str| ask(&server.client_url, line);
+        let send = |line: &str| send(&server.client_url, line);
         let watches = ["?wait=true&recursive=true&stream=true", "/b?wait=true", "?wait=true"];
         let [mut all, mut one, mut itself] =
-            watches.map(|query| ask(&format!("GET /v2/keys/a{query}")));
+            watches.map(|query| send(&format!("GET /v2/keys/a{query}")));
         let mut exec = etcdctl(server);
         let printed = ["exec-watch", "--recursive", "/a", "--", "printenv", "ETCD_WATCH_KEY"];
         exec.args(printed).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut exec = exec.spawn().unwrap();
         watched(server, 4);
-        assert_eq!(ask("PUT /v2/keys/a/c value=1").status, 201);
-        // etcdctl does not wait for the program that it starts for a change, so the next change
-        // comes after its line.
+        assert_eq!(send("PUT /v2/keys/a/c value=1").status, 201);
+        // etcdctl does not wait for the command that it runs on a change, so read its output before
+        // making the next change.
         let mut key = String::new();
         let mut printed = std::io::BufReader::new(exec.stdout.take().unwrap());
         std::io::BufRead::read_line(&mut printed, &mut key).unwrap();
@@ -211,11 +212,11 @@ async fn watchers_are_told_of_changes_as_they_happen() {
             "PUT /v2/keys/a/b value=2&ttl=1",
             "PUT /v2/keys/other value=3",
         ] {
-            assert_eq!(ask(line).status, 201, "{line}");
+            assert_eq!(send(line).status, 201, "{line}");
         }
         let mut lines: Vec<String> = (0..3).map(|_| all.chunk().unwrap()).collect();
         assert!(lines[2].contains("\"expire\""), "{lines:?}");
-        ask("DELETE /v2/keys/a?recursive=true");
+        send("DELETE /v2/keys/a?recursive=true");
         lines.extend([one.rest(), itself.rest()]);
         exec.kill().unwrap();
         exec.wait().unwrap();
@@ -236,75 +237,78 @@ async fn three_members_have_the_same_keys_through_deaths_and_restarts() {
     let (at_other, at_third) = (url(&mut cluster, other), url(&mut cluster, third));
     wait_for_v2(&at_other);
     wait_for_v2(&at_third);
-    let written = ask(&at_other, "PUT /v2/keys/a/b value=1&ttl=3");
+    let written = send(&at_other, "PUT /v2/keys/a/b value=1&ttl=3");
     assert_eq!((written.status, written.field("x-etcd-index")), (201, Some("4")));
-    assert_eq!(ask(&at_third, "PUT /v2/keys/c value=2").status, 201);
-    let found = ask(&at_third, "GET /v2/keys/a/b?quorum=true").rest();
+    assert_eq!(send(&at_third, "PUT /v2/keys/c value=2").status, 201);
+    let found = send(&at_third, "GET /v2/keys/a/b?quorum=true").rest();
     assert!(found.contains("\"value\":\"1\""), "{found}");
-    // The next leader lets the key run out, and any member has the whole history.
+    // The next leader expires the key, and every member has the whole history.
     cluster.kill(leader);
-    let mut expired = ask(&at_third, "GET /v2/keys/a?wait=true&recursive=true&waitIndex=5");
+    let mut expired = send(&at_third, "GET /v2/keys/a?wait=true&recursive=true&waitIndex=5");
     assert!(
         expired.chunk().unwrap().starts_with("{\"action\":\"expire\",\"node\":{\"key\":\"/a/b\"")
     );
     cluster.kill(third);
-    cluster.bring_up(third);
-    cluster.bring_up(leader);
+    cluster.start_member(third);
+    cluster.start_member(leader);
     for n in 0..3 {
         cluster.connect(n).await;
         let url = url(&mut cluster, n);
         wait_for_v2(&url);
-        let all = ask(&url, "GET /v2/keys?recursive=true&quorum=true").rest();
+        let all = send(&url, "GET /v2/keys?recursive=true&quorum=true").rest();
         assert!(all.contains("\"/c\"") && !all.contains("\"/a/b\""), "{all}");
-        let first = ask(&url, "GET /v2/keys/a/b?wait=true&waitIndex=1").chunk().unwrap();
+        let first = send(&url, "GET /v2/keys/a/b?wait=true&waitIndex=1").chunk().unwrap();
         assert!(first.starts_with("{\"action\":\"set\""), "{first}");
     }
 }
 
-/// Every node, by the questions that show it. Of an error, its number alone: the index goes on.
+/// Reads every node, including hidden ones. For an error only the status is kept, because its body
+/// has the current index.
 fn nodes(url: &str) -> Vec<(String, String)> {
     let hidden = ["/d/_hidden", "/d/_secret", "/none"];
-    let questions = hidden.iter().map(|path| format!("GET /v2/keys{path}?quorum=true"));
+    let queries = hidden.iter().map(|path| format!("GET /v2/keys{path}?quorum=true"));
     let all = "GET /v2/keys/?recursive=true&sorted=true&quorum=true".to_owned();
-    let answer = |question: String| {
-        let mut answer = ask(url, &question);
-        let text = if answer.status == 200 { answer.rest() } else { answer.status.to_string() };
-        // The seconds that are left come from the time at which a node runs out.
+    let response = |request_line: String| {
+        let mut response = send(url, &request_line);
+        let text =
+            if response.status == 200 { response.rest() } else { response.status.to_string() };
+        // The remaining TTL is derived from the expiration time, so drop it.
         let text = text.split(",\"ttl\":").map(|part| part.trim_start_matches(char::is_numeric));
-        (question, text.collect())
+        (request_line, text.collect())
     };
-    questions.chain([all]).map(answer).collect()
+    queries.chain([all]).map(response).collect()
 }
 
-/// The requests that are answered at once.
+/// The requests that do not wait for a change.
 fn listed() -> Vec<&'static str> {
     let all = REQUESTS.lines().filter(|line| !(line.is_empty() || line.starts_with('#')));
     all.filter(|line| !line.contains("wait")).collect()
 }
 
-/// Etcd goes through all requests, half of them before a restart. Then revd goes on with its files.
+/// Sends all requests to etcd, with a restart halfway. Then starts revd on etcd's files.
 ///
-/// Needs a second thread: etcd stops when its clients have gone, and the test waits for that.
+/// Needs a second runtime thread: etcd stops only after its clients have disconnected, and the test
+/// blocks on that.
 async fn keys_stay_when_revd_takes_over(flag: &str, is_killed: bool) {
     let (dir, ports) = (scratch(), (free_port(), free_port()));
     let start = |program: &str| {
         let program = Command::new(program);
         Server::start_on(ports, program, dir.path(), &["--enable-v2=true", flag])
     };
-    let go_on = async |lines: &[&str]| {
+    let run_etcd = async |lines: &[&str]| {
         let mut etcd = start("etcd");
         etcd.connect().await;
         wait_for_v2(&etcd.client_url);
-        lines.iter().for_each(|line| drop(ask(&etcd.client_url, line).rest()));
+        lines.iter().for_each(|line| drop(send(&etcd.client_url, line).rest()));
         etcd
     };
     let all = listed();
     let (first, second) = all.split_at(all.len() / 2);
-    go_on(first).await.terminate();
-    let etcd = go_on(second).await;
+    run_etcd(first).await.terminate();
+    let etcd = run_etcd(second).await;
     let (url, expected) = (etcd.client_url.clone(), nodes(&etcd.client_url));
     assert!(expected[3].1.len() > 1_000, "{expected:?}");
-    let last: u64 = ask(&url, "GET /v2/keys").field("x-etcd-index").unwrap().parse().unwrap();
+    let last: u64 = send(&url, "GET /v2/keys").field("x-etcd-index").unwrap().parse().unwrap();
     match is_killed {
         true => etcd.kill(),
         false => drop(etcd.terminate()),
@@ -320,31 +324,31 @@ async fn keys_stay_when_revd_takes_over(flag: &str, is_killed: bool) {
     let mut revd = start(env!("CARGO_BIN_EXE_revd"));
     revd.connect().await;
     wait_for_v2(&url);
-    let waited = ask(&url, &format!("GET /v2/keys?wait=true&recursive=true&waitIndex={last}"));
-    assert_eq!(waited.status, 400, "who waits for an old index reads anew");
-    let written = ask(&url, "POST /v2/keys/queue value=next");
+    let waited = send(&url, &format!("GET /v2/keys?wait=true&recursive=true&waitIndex={last}"));
+    assert_eq!(waited.status, 400, "a watch from an index before the import fails");
+    let written = send(&url, "POST /v2/keys/queue value=next");
     let index: u64 = written.field("x-etcd-index").unwrap().parse().unwrap();
     assert!(index > last, "{index} follows {last}");
 }
 
 #[requires(etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_come_along_from_the_log_of_a_killed_etcd() {
+async fn v2_keys_are_imported_from_the_wal_of_a_killed_etcd() {
     keys_stay_when_revd_takes_over("--snapshot-count=100000", true).await;
 }
 
 #[requires(etcd)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_come_along_from_a_snapshot_and_the_log_behind_it() {
+async fn v2_keys_are_imported_from_a_snapshot_and_the_wal_after_it() {
     keys_stay_when_revd_takes_over("--snapshot-count=50", false).await;
 }
 
-/// What one member has in its snapshot, another one has in its log. Members that come to different
-/// keys would notice that, and stop.
+/// What one member has in its snapshot, another has in its WAL. Members that import different keys
+/// would detect the divergence, and stop.
 #[requires(etcd)]
 #[tokio::test]
-async fn three_members_inherit_the_same_keys() {
-    let (trio, mut urls) = (Trio::new(), Vec::new());
+async fn three_members_import_the_same_v2_keys() {
+    let (trio, mut urls) = (ThreeMembers::new(), Vec::new());
     let counts = ["--snapshot-count=20", "--snapshot-count=35", "--snapshot-count=100000"];
     let start = |program: &str, n: usize| {
         trio.start_one(n, program.as_ref(), &["--enable-v2=true", counts[n]])
@@ -356,7 +360,7 @@ async fn three_members_inherit_the_same_keys() {
         urls.push(etcd.client_url.clone());
     }
     for (n, line) in listed().into_iter().enumerate() {
-        ask(&urls[n % 3], line).rest();
+        send(&urls[n % 3], line).rest();
     }
     let expected = nodes(&urls[0]);
     etcds.into_iter().for_each(Server::kill);
@@ -368,7 +372,7 @@ async fn three_members_inherit_the_same_keys() {
         assert_eq!(nodes(url), expected);
     }
     for url in &urls {
-        assert_eq!(ask(url, "POST /v2/keys/queue value=next").status, 201);
+        assert_eq!(send(url, "POST /v2/keys/queue value=next").status, 201);
     }
     // A member compares itself with the others when it starts.
     for n in 0..3 {

@@ -1,7 +1,9 @@
-//! Clients that put, compare and swap, and read a few keys, and record what they see.
+//! Clients that put, compare-and-swap and read a few keys, and record each operation for the
+//! linearizability check.
 //!
-//! The first clients each talk to one member only, and wait for long. So they see the answers of
-//! members that were frozen or cut off. The other clients go to the next member after an error.
+//! Each member has one client that uses only that member and has a long timeout, so it sees the
+//! responses of a member that was frozen or partitioned. The other clients switch to the next
+//! member after an error.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,13 +23,13 @@ use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use super::cluster::{Cluster, PATIENCE};
+use super::cluster::{Cluster, WAIT_TIMEOUT};
 use super::history::{self, Act, Event, Op, Outcome, Tally};
 
 const KEYS: u64 = 8;
 const ROAMING: usize = 5;
 
-/// How long the two kinds of clients wait for an answer.
+/// The timeouts of the pinned and of the roaming clients.
 const LONG: Duration = Duration::from_secs(12);
 const SHORT: Duration = Duration::from_secs(1);
 
@@ -44,7 +46,7 @@ struct Shared {
     start: Instant,
     stop: AtomicBool,
     next_value: AtomicU64,
-    /// How many writes were acknowledged. Tests see by this that the cluster works.
+    /// The number of acknowledged writes, by which tests see that the cluster makes progress.
     acknowledged: AtomicU64,
     seed: u64,
 }
@@ -65,8 +67,8 @@ impl Clients {
                 shared: Arc::clone(&shared),
                 members: members.iter().map(|n| KvClient::new(cluster.channel(*n))).collect(),
                 at: id % members.len(),
-                patience: if id < size { LONG } else { SHORT },
-                chance: seed ^ (id as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15),
+                timeout: if id < size { LONG } else { SHORT },
+                rng: seed ^ (id as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15),
                 known: HashMap::new(),
                 ops: Vec::new(),
             };
@@ -85,8 +87,8 @@ impl Clients {
                 return;
             }
             assert!(
-                start.elapsed() < PATIENCE,
-                "SEED={}: only {done} writes in {PATIENCE:?}; {}",
+                start.elapsed() < WAIT_TIMEOUT,
+                "SEED={}: only {done} writes in {WAIT_TIMEOUT:?}; {}",
                 self.shared.seed,
                 cluster.logs()
             );
@@ -94,9 +96,9 @@ impl Clients {
         }
     }
 
-    /// Puts large values through the first member until it refuses for want of room. Returns how
-    /// many puts succeeded.
-    pub async fn write_until_refused(&self, cluster: &Cluster) -> u64 {
+    /// Puts large values through the first member until one is rejected for lack of space. Returns
+    /// how many puts succeeded.
+    pub async fn write_until_rejected(&self, cluster: &Cluster) -> u64 {
         let mut kv = KvClient::new(cluster.channel(0));
         let (start, mut written) = (Instant::now(), 0);
         loop {
@@ -106,7 +108,7 @@ impl Clients {
                 Ok(_) => written += 1,
                 Err(status) if status.code() == Code::ResourceExhausted => return written,
                 Err(status) => {
-                    assert!(start.elapsed() < PATIENCE, "{status}; {}", cluster.logs());
+                    assert!(start.elapsed() < WAIT_TIMEOUT, "{status}; {}", cluster.logs());
                 }
             }
         }
@@ -117,8 +119,8 @@ impl Clients {
         self.shared.acknowledged.load(Relaxed)
     }
 
-    /// Ends the clients, reads the whole history from the cluster, and checks all records against
-    /// it. All members must have the same state in the end.
+    /// Stops the clients, reads the whole history from the cluster, and checks all operations
+    /// against it. All members must end up with the same state.
     pub async fn check(self, cluster: &Cluster, name: &str) -> Tally {
         self.shared.stop.store(true, Relaxed);
         let mut ops = Vec::new();
@@ -128,20 +130,20 @@ impl Clients {
         let pause = longest_pause(&ops);
         let revision = last_revision(cluster).await;
         let events = all_events(cluster.channel(0), revision).await;
-        let verdict = history::check(&ops, &events);
-        let tally = verdict.unwrap_or_else(|why| panic!("SEED={}: {why}", self.shared.seed));
+        let checked = history::check(&ops, &events);
+        let tally = checked.unwrap_or_else(|why| panic!("SEED={}: {why}", self.shared.seed));
         let hash = cluster.hash_at(0, revision).await;
         for n in 1..cluster.size() {
             assert_eq!(cluster.hash_at(n, revision).await, hash, "m{n} at revision {revision}");
         }
         println!(
             "{name}: SEED={} {:.1} s, {} writes acknowledged and none lost, {} compared and \
-             refused, {} linearizable reads; {} without an answer, of which {} happened; nothing \
+             refused, {} linearizable reads; {} with unknown outcome, of which {} applied; nothing \
              was acknowledged for {:.0?} at most",
             self.shared.seed,
             self.shared.start.elapsed().as_secs_f64(),
             tally.acknowledged,
-            tally.refused,
+            tally.rejected,
             tally.reads,
             tally.unknown,
             tally.happened,
@@ -164,8 +166,8 @@ struct Client {
     shared: Arc<Shared>,
     members: Vec<KvClient<Channel>>,
     at: usize,
-    patience: Duration,
-    chance: u64,
+    timeout: Duration,
+    rng: u64,
     /// The revision of each key's last change, as far as this client knows.
     known: HashMap<u64, i64>,
     ops: Vec<Op>,
@@ -184,9 +186,9 @@ impl Client {
                 }
                 _ => self.read(key).await,
             };
-            let is_answered =
+            let has_response =
                 !matches!(act, None | Some(Act::Write { outcome: Outcome::Unknown, .. }));
-            if !is_answered || self.draw(100) == 0 {
+            if !has_response || self.draw(100) == 0 {
                 self.at = (self.at + 1) % self.members.len();
             }
             let ended = self.now();
@@ -201,9 +203,9 @@ impl Client {
     }
 
     fn draw(&mut self, below: u64) -> u64 {
-        self.chance =
-            self.chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
-        (self.chance >> 33) % below
+        self.rng =
+            self.rng.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963);
+        (self.rng >> 33) % below
     }
 
     async fn write(&mut self, key: u64, expected: Option<i64>) -> Act {
@@ -216,20 +218,21 @@ impl Client {
         let kv = &mut self.members[self.at];
         let outcome = match expected {
             None => {
-                let answer = tokio::time::timeout(self.patience, kv.put(put)).await;
+                let response = tokio::time::timeout(self.timeout, kv.put(put)).await;
                 let header =
-                    answer.ok().and_then(Result::ok).and_then(|done| done.into_inner().header);
+                    response.ok().and_then(Result::ok).and_then(|done| done.into_inner().header);
                 header.map_or(Outcome::Unknown, |header| Outcome::At(header.revision))
             }
             Some(expected) => {
-                let answer = tokio::time::timeout(self.patience, kv.txn(swap(put, expected))).await;
-                let done = answer.ok().and_then(Result::ok).map(tonic::Response::into_inner);
+                let response =
+                    tokio::time::timeout(self.timeout, kv.txn(swap(put, expected))).await;
+                let done = response.ok().and_then(Result::ok).map(tonic::Response::into_inner);
                 let revision = |done: &revd_api::etcdserverpb::TxnResponse| {
                     done.header.as_ref().map_or(0, |header| header.revision)
                 };
                 match done {
                     Some(done) if done.succeeded => Outcome::At(revision(&done)),
-                    Some(done) => Outcome::Refused(revision(&done)),
+                    Some(done) => Outcome::Rejected(revision(&done)),
                     None => Outcome::Unknown,
                 }
             }
@@ -243,8 +246,8 @@ impl Client {
 
     async fn read(&mut self, key: u64) -> Option<Act> {
         let range = RangeRequest { key: name(key).into(), ..RangeRequest::default() };
-        let answer = tokio::time::timeout(self.patience, self.members[self.at].range(range)).await;
-        let done = answer.ok()?.ok()?.into_inner();
+        let response = tokio::time::timeout(self.timeout, self.members[self.at].range(range)).await;
+        let done = response.ok()?.ok()?.into_inner();
         let kv = done.kvs.into_iter().next();
         let found = kv.map(|kv| {
             let kv = kv.expect("a record");
@@ -277,15 +280,15 @@ fn swap(put: PutRequest, expected: i64) -> TxnRequest {
     TxnRequest { compare: vec![compare], success, ..TxnRequest::default() }
 }
 
-/// The newest revision of the cluster, once it answers.
+/// The cluster's current revision, once it serves reads.
 async fn last_revision(cluster: &Cluster) -> i64 {
     let mut kv = KvClient::new(cluster.channel(0));
     let start = Instant::now();
     loop {
         let range = RangeRequest { key: name(0).into(), ..RangeRequest::default() };
         match kv.range(range).await {
-            Ok(answer) => return answer.into_inner().header.expect("a header").revision,
-            Err(status) => assert!(start.elapsed() < PATIENCE, "{status}; {}", cluster.logs()),
+            Ok(response) => return response.into_inner().header.expect("a header").revision,
+            Err(status) => assert!(start.elapsed() < WAIT_TIMEOUT, "{status}; {}", cluster.logs()),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -301,18 +304,18 @@ async fn all_events(channel: Channel, revision: i64) -> Vec<Event> {
         ..WatchCreateRequest::default()
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    // The stream of requests stays open, because its end would end the watch.
+    // The request stream stays open, because closing it would end the watch.
     let requests = tokio_stream::StreamExt::chain(
         tokio_stream::iter([create]),
         tokio_stream::pending::<WatchRequest>(),
     );
-    let mut answers = client.watch(requests).await.expect("a watch").into_inner();
+    let mut responses = client.watch(requests).await.expect("a watch").into_inner();
     let mut events: Vec<Event> = Vec::new();
     while events.last().is_none_or(|event| event.revision < revision) {
-        let answer = tokio::time::timeout(PATIENCE, answers.message()).await;
-        let answer = answer.expect("events come").expect("no error").expect("no end");
-        assert!(!answer.canceled, "{}", answer.cancel_reason);
-        for event in answer.events {
+        let response = tokio::time::timeout(WAIT_TIMEOUT, responses.message()).await;
+        let response = response.expect("events come").expect("no error").expect("no end");
+        assert!(!response.canceled, "{}", response.cancel_reason);
+        for event in response.events {
             let event: Changed = prost::Message::decode(event).expect("an event");
             let kv = event.kv.expect("a record");
             let key = std::str::from_utf8(&kv.key).expect("text").trim_start_matches("fault/");

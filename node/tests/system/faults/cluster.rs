@@ -1,4 +1,4 @@
-//! Members as processes that can be killed, frozen, stopped and started again.
+//! Process fault injection: a cluster whose members can be killed, frozen, stopped and restarted.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -18,19 +18,19 @@ use tonic::transport::{Channel, Endpoint};
 use super::network::Network;
 use crate::support::{self, Server, v2};
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for any wait in a test.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A member that does not answer within this time counts as down for now.
-const ASKED: Duration = Duration::from_secs(1);
+/// A member that does not respond within this time counts as down for now.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Member {
     host: String,
     ports: (u16, u16),
-    /// The directory for log and data, unless the data is elsewhere.
+    /// The directory for log output, and for the data unless `data` is set.
     dir: tempfile::TempDir,
     data: Option<PathBuf>,
-    /// The program that runs as this member, if it is not this release.
+    /// The member's binary, if it is not this build.
     program: Option<PathBuf>,
     /// None while the member is down.
     server: Option<Server>,
@@ -64,12 +64,12 @@ impl Cluster {
         Self::start_on(size, network, None)
     }
 
-    /// As [`Cluster::start`], with the data of the first member in a given folder.
+    /// Like [`Cluster::start`], with the first member's data in the given directory.
     pub fn start_on(size: usize, network: Option<Network>, first: Option<PathBuf>) -> Self {
         Self::start_as(size, network, first, None)
     }
 
-    /// Starts members on the loopback address that run the given program instead of this release.
+    /// Starts members on the loopback address, with another release's binary.
     pub fn start_release(size: usize, program: PathBuf) -> Self {
         Self::start_as(size, None, None, Some(program))
     }
@@ -91,7 +91,7 @@ impl Cluster {
         };
         let members = (0..size).map(member).collect();
         let mut cluster = Self { members, network };
-        (0..size).for_each(|n| cluster.bring_up(n));
+        (0..size).for_each(|n| cluster.start_member(n));
         cluster
     }
 
@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     /// Starts a member that is down.
-    pub fn bring_up(&mut self, n: usize) {
+    pub fn start_member(&mut self, n: usize) {
         let entry = |(n, member): (usize, &Member)| format!("m{n}={}", member.peer_url());
         let initial: Vec<String> = self.members.iter().enumerate().map(entry).collect();
         let program = env!("CARGO_BIN_EXE_revd");
@@ -123,10 +123,10 @@ impl Cluster {
         member.server = Some(server);
     }
 
-    /// Starts a member that is down, with the program of this release.
-    pub fn bring_up_to_date(&mut self, n: usize) {
+    /// Starts a member that is down, upgrading it to this build.
+    pub fn start_upgraded(&mut self, n: usize) {
         self.members[n].program = None;
-        self.bring_up(n);
+        self.start_member(n);
     }
 
     /// Sends SIGKILL, which also ends a frozen member.
@@ -141,7 +141,7 @@ impl Cluster {
         (0..self.size()).for_each(|n| self.kill(n));
     }
 
-    /// Sends SIGSTOP: time stands still for the member, but its connections stay.
+    /// Sends SIGSTOP. The member stops running, but its connections stay open.
     pub fn freeze(&mut self, n: usize) {
         self.members[n].signal(Signal::STOP);
         self.members[n].is_frozen = true;
@@ -153,7 +153,7 @@ impl Cluster {
         self.members[n].is_frozen = false;
     }
 
-    /// Sends SIGTERM, and waits for the end.
+    /// Sends SIGTERM, and waits for the process to exit.
     pub fn stop(&mut self, n: usize) {
         let status = self.members[n].server.take().expect("it runs").terminate();
         assert!(status.code().is_none(), "m{n} has ended by itself: {status}");
@@ -174,25 +174,25 @@ impl Cluster {
         MaintenanceClient::new(self.channel(n))
     }
 
-    /// Asks a member to remove an id that does not exist, and returns the leader's refusal.
-    pub async fn remove_nobody(&self, n: usize) -> String {
+    /// Tries to remove a nonexistent member through member `n`, and returns the leader's error.
+    pub async fn remove_unknown_member(&self, n: usize) -> String {
         let mut client = ClusterClient::new(self.channel(n));
-        let refused = client.member_remove(MemberRemoveRequest { id: 7 }).await;
-        refused.expect_err("nobody has this id").message().to_owned()
+        let rejected = client.member_remove(MemberRemoveRequest { id: 7 }).await;
+        rejected.expect_err("no member has this id").message().to_owned()
     }
 
-    /// Whether a member can read changes of the v2 API, the newest ones that clients can ask for.
+    /// Whether a member can decode v2 API entries, the newest kind that a client can cause.
     pub fn knows_v2(&self, n: usize) -> bool {
-        let answer = v2::ask(&self.members[n].peer_url(), "POST /revd/entries").rest();
-        let answer: Value = serde_json::from_str(&answer).expect("an answer in JSON");
-        answer["newest"].as_u64() >= Some(Kind::V2 as u64)
+        let response = v2::send(&self.members[n].peer_url(), "POST /revd/entries").rest();
+        let response: Value = serde_json::from_str(&response).expect("a JSON response");
+        response["newest"].as_u64() >= Some(Kind::V2 as u64)
     }
 
-    /// Asks a member to put a key of the v2 API.
+    /// Puts a v2 key through a member.
     pub fn put_in_v2(&self, n: usize, name: &str) -> Result<(), String> {
         let put = format!("PUT /v2/keys/{name} value=1");
-        let mut answer = v2::ask(&self.members[n].client_url(), &put);
-        if answer.status == 201 { Ok(()) } else { Err(answer.rest()) }
+        let mut response = v2::send(&self.members[n].client_url(), &put);
+        if response.status == 201 { Ok(()) } else { Err(response.rest()) }
     }
 
     async fn status(&self, n: usize) -> Option<StatusResponse> {
@@ -201,12 +201,12 @@ impl Cluster {
             return None;
         }
         let mut client = self.maintenance(n);
-        let answer = tokio::time::timeout(ASKED, client.status(StatusRequest {})).await;
-        answer.ok()?.ok().map(tonic::Response::into_inner)
+        let response = tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest {})).await;
+        response.ok()?.ok().map(tonic::Response::into_inner)
     }
 
-    /// Waits until one of the running members leads, and returns its number. A member that was cut
-    /// off may still think that it leads, so only the newest term counts.
+    /// Waits for a leader among the running members, and returns its index. A partitioned member
+    /// may still consider itself the leader, so only the highest term counts.
     pub async fn leader(&self) -> usize {
         let start = Instant::now();
         loop {
@@ -221,12 +221,12 @@ impl Cluster {
             if let Some((_, true, n)) = newest {
                 return n;
             }
-            assert!(start.elapsed() < PATIENCE, "no leader; {}", self.logs());
+            assert!(start.elapsed() < WAIT_TIMEOUT, "no leader; {}", self.logs());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
-    /// Moves leadership to a member, from whichever member has it.
+    /// Transfers leadership to member `n`.
     pub async fn let_lead(&self, n: usize) {
         let start = Instant::now();
         loop {
@@ -240,24 +240,28 @@ impl Cluster {
                 // The leader may have changed meanwhile.
                 let _ = self.maintenance(leader).move_leader(to).await;
             }
-            assert!(start.elapsed() < PATIENCE, "m{n} does not get to lead; {}", self.logs());
+            assert!(
+                start.elapsed() < WAIT_TIMEOUT,
+                "m{n} never becomes the leader; {}",
+                self.logs()
+            );
         }
     }
 
-    /// Whether a NOSPACE alarm stands, by the first member that answers.
+    /// Whether an alarm is active, according to the first member that responds.
     pub async fn has_space_alarm(&self) -> bool {
         let request = AlarmRequest { action: AlarmAction::Get.into(), ..Default::default() };
         for n in 0..self.size() {
             let mut client = self.maintenance(n);
-            let answer = tokio::time::timeout(ASKED, client.alarm(request)).await;
-            if let Ok(Ok(answer)) = answer {
-                return !answer.into_inner().alarms.is_empty();
+            let response = tokio::time::timeout(STATUS_TIMEOUT, client.alarm(request)).await;
+            if let Ok(Ok(response)) = response {
+                return !response.into_inner().alarms.is_empty();
             }
         }
         false
     }
 
-    /// Clears the NOSPACE alarms of all members. A member that still has no room raises its alarm
+    /// Clears the NOSPACE alarms of all members. A member whose disk is still full raises its alarm
     /// again.
     pub async fn clear_space_alarm(&self) {
         let mut request =
@@ -267,7 +271,7 @@ impl Cluster {
             let mut client = self.maintenance(n);
             if let Some(header) = self.status(n).await.and_then(|status| status.header) {
                 request.member_id = header.member_id;
-                let _ = tokio::time::timeout(ASKED, client.alarm(request)).await;
+                let _ = tokio::time::timeout(STATUS_TIMEOUT, client.alarm(request)).await;
             }
         }
     }
@@ -278,9 +282,9 @@ impl Cluster {
         loop {
             let mut client = self.maintenance(n);
             match client.hash_kv(HashKvRequest { revision }).await {
-                Ok(answer) => return answer.into_inner().hash,
+                Ok(response) => return response.into_inner().hash,
                 Err(status) => assert!(
-                    start.elapsed() < PATIENCE,
+                    start.elapsed() < WAIT_TIMEOUT,
                     "m{n} does not get to revision {revision}: {status}; {}",
                     self.logs()
                 ),

@@ -1,14 +1,16 @@
-//! Checks that the single history of the key space explains what all clients saw.
+//! A linearizability checker: verifies the clients' operations against the store's history.
 //!
-//! Each write has its own value, and the store numbers the writes. So the order of all writes is
-//! known, and the check takes one sort and one pass. Each operation has its place at the revision
-//! in its answer. The operations are linearizable if two things hold. Each answer agrees with the
-//! history at its place. And each place comes after the places of all operations that were answered
-//! before this operation began.
+//! Each write has a unique value, and the store assigns it a revision. The order of all writes is
+//! therefore known, and the check needs only a sort and one pass. Each operation's linearization
+//! point is the revision in its response. The operations are linearizable if both conditions hold:
+//!
+//! - Each response agrees with the state of the store at its linearization point.
+//! - Each linearization point comes after those of all operations that completed before the
+//!   operation started.
 
 use std::collections::{BTreeMap, HashMap};
 
-/// An operation that has ended. Its times are nanoseconds since the start of the run.
+/// A finished operation. Its times are nanoseconds since the start of the run.
 #[derive(Clone, Debug)]
 pub struct Op {
     pub begun: u64,
@@ -21,7 +23,7 @@ pub enum Act {
     /// A write of a value that no other operation writes. `expected` is the revision that the key's
     /// last change must have, if the write has a condition.
     Write { key: u64, value: u64, expected: Option<i64>, outcome: Outcome },
-    /// A linearizable read and the revision of its answer. `found` is the value, and the revision
+    /// A linearizable read and the revision of its response. `found` is the value, and the revision
     /// that wrote it.
     Read { key: u64, revision: i64, found: Option<(u64, i64)> },
 }
@@ -30,9 +32,9 @@ pub enum Act {
 pub enum Outcome {
     /// Acknowledged with this revision.
     At(i64),
-    /// Refused, because the condition did not hold at this revision.
-    Refused(i64),
-    /// An error or no answer. The write may have happened, or may still happen.
+    /// Not applied, because the condition was false at this revision.
+    Rejected(i64),
+    /// An error or a timeout. The write may have been applied, or may still be.
     Unknown,
 }
 
@@ -48,11 +50,11 @@ pub struct Event {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     pub acknowledged: usize,
-    pub refused: usize,
+    pub rejected: usize,
     pub reads: usize,
-    /// Writes without an answer.
+    /// Writes with an unknown outcome.
     pub unknown: usize,
-    /// How many of the writes without an answer did happen.
+    /// How many of those were applied.
     pub happened: usize,
 }
 
@@ -73,10 +75,10 @@ pub fn check(ops: &[Op], events: &[Event]) -> Result<Tally, String> {
     Ok(tally)
 }
 
-/// The place of an operation among the revisions.
+/// The linearization point of an operation.
 struct Place<'a> {
     op: &'a Op,
-    /// The end of the operation; later than any time if it had no answer.
+    /// When the operation completed; `u64::MAX` if it got no response.
     ended: u64,
     revision: i64,
     is_write: bool,
@@ -120,8 +122,8 @@ impl History {
         Some((*value, *revision))
     }
 
-    /// The place of an operation, after checking its answer against the history. A write without an
-    /// answer that never happened has no place.
+    /// Checks an operation's response against the history, and returns its linearization point. A
+    /// write with an unknown outcome that was never applied has none.
     fn place<'a>(&self, op: &'a Op, tally: &mut Tally) -> Result<Option<Place<'a>>, String> {
         let (revision, is_write) = match &op.act {
             Act::Read { key, revision, found } => {
@@ -140,8 +142,8 @@ impl History {
                 }
             }
         };
-        let is_answered = !matches!(op.act, Act::Write { outcome: Outcome::Unknown, .. });
-        let ended = if is_answered { op.ended } else { u64::MAX };
+        let has_response = !matches!(op.act, Act::Write { outcome: Outcome::Unknown, .. });
+        let ended = if has_response { op.ended } else { u64::MAX };
         Ok(Some(Place { op, ended, revision, is_write }))
     }
 
@@ -170,9 +172,9 @@ impl History {
                 Ok(Some((revision, true)))
             }
             (Outcome::At(_), Some(event)) => Err(format!("it is another key: {event:?}")),
-            (Outcome::Refused(_), Some(event)) => Err(format!("it has happened, as {event:?}")),
-            (Outcome::Refused(revision), None) => {
-                tally.refused += 1;
+            (Outcome::Rejected(_), Some(event)) => Err(format!("it has happened, as {event:?}")),
+            (Outcome::Rejected(revision), None) => {
+                tally.rejected += 1;
                 if Some(before(revision)) == expected {
                     return Err("its condition did hold".to_owned());
                 }
@@ -187,8 +189,7 @@ impl History {
     }
 }
 
-/// Checks that no operation's place is before those of operations that were answered before it
-/// began.
+/// Checks real-time order: no operation is linearized before one that completed before it started.
 fn in_real_time(mut places: Vec<Place<'_>>) -> Result<(), String> {
     let mut by_end: Vec<(u64, i64)> =
         places.iter().map(|place| (place.ended, place.revision)).collect();
@@ -240,21 +241,21 @@ mod tests {
     }
 
     #[test]
-    fn a_history_explains_writes_with_and_without_an_answer() {
+    fn a_valid_history_with_unknown_outcomes_passes() {
         let ops = [
             put((0, 9), 10, Outcome::At(2)),
             get((1, 2), 1, None),
             get((1, 9), 2, Some((10, 2))),
-            // Not answered. The first happens after operations that were answered meanwhile, the
+            // Unknown outcomes. The first is applied after later operations have completed, the
             // second never.
             put((1, 2), 11, Outcome::Unknown),
             put((1, 2), 12, Outcome::Unknown),
             swap((10, 12), 13, 2, Outcome::At(3)),
-            swap((13, 14), 14, 2, Outcome::Refused(3)),
+            swap((13, 14), 14, 2, Outcome::Rejected(3)),
             get((20, 21), 4, Some((11, 4))),
         ];
         let tally = check(&ops, &events(&[10, 13, 11])).expect("no contradiction");
-        let expected = Tally { acknowledged: 2, refused: 1, reads: 3, unknown: 2, happened: 1 };
+        let expected = Tally { acknowledged: 2, rejected: 1, reads: 3, unknown: 2, happened: 1 };
         assert_eq!(tally, expected);
     }
 
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_is_there_twice_or_that_nobody_made_is_found() {
+    fn a_duplicate_or_unissued_write_is_found() {
         let unknown = [put((0, 1), 10, Outcome::Unknown)];
         assert!(wrong(&unknown, &[10, 10]).contains("twice"));
         assert!(wrong(&unknown, &[11]).contains("nobody"));
@@ -276,7 +277,7 @@ mod tests {
         let second = put((2, 3), 11, Outcome::At(3));
         let ops = [first.clone(), second.clone(), get((4, 5), 2, Some((10, 2)))];
         assert!(wrong(&ops, &[10, 11]).contains("revision 3 was seen before"));
-        // A read at the same time as the second write is not stale.
+        // A read that is concurrent with the second write is not stale.
         let ops = [first, second, get((2, 5), 2, Some((10, 2)))];
         assert!(check(&ops, &events(&[10, 11])).is_ok());
     }
@@ -292,7 +293,7 @@ mod tests {
     fn writes_in_the_wrong_order_are_found() {
         let ops = [put((0, 1), 10, Outcome::At(3)), put((2, 3), 11, Outcome::At(2))];
         assert!(wrong(&ops, &[11, 10]).contains("revision 3 was seen before"));
-        // A write without an answer must not come before writes that were answered when it began.
+        // A write with an unknown outcome must not precede writes that completed before it started.
         let ops = [put((0, 1), 10, Outcome::At(3)), put((2, 3), 11, Outcome::Unknown)];
         assert!(wrong(&ops, &[11, 10]).contains("revision 3 was seen before"));
     }
@@ -302,7 +303,7 @@ mod tests {
         let first = put((0, 1), 10, Outcome::At(2));
         let swapped = swap((2, 3), 11, 5, Outcome::At(3));
         assert!(wrong(&[first.clone(), swapped], &[10, 11]).contains("against its condition"));
-        let refused = swap((2, 3), 11, 2, Outcome::Refused(2));
-        assert!(wrong(&[first, refused], &[10]).contains("did hold"));
+        let rejected = swap((2, 3), 11, 2, Outcome::Rejected(2));
+        assert!(wrong(&[first, rejected], &[10]).contains("did hold"));
     }
 }

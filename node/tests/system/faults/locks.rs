@@ -1,5 +1,5 @@
-//! Workers that take turns with one lock. Each writes only while it holds the lock, which it shows
-//! by the revision of its key.
+//! Workers that compete for one lock. Each writes only while it holds the lock, using the revision
+//! of its lock key as a fencing token.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,18 +9,17 @@ use revd_api::etcdserverpb::PutRequest;
 use revd_client::{Client, Connection, Error, Options, Txn};
 use tokio::task::JoinSet;
 
-use crate::faults::cluster::{Cluster, PATIENCE};
+use crate::faults::cluster::{Cluster, WAIT_TIMEOUT};
 
-/// How many workers there are.
 const WORKERS: usize = 4;
 
-/// The least time to live that a member gives. A worker that dies holds up the others for so long.
+/// The minimum lease TTL. A worker that dies blocks the others for this long.
 const TTL: Duration = Duration::from_secs(2);
 
-/// Each worker dies with the lock in its hands once in so many turns.
-const DIES: usize = 60;
+/// Each worker dies while holding the lock once in this many acquisitions.
+const CRASH_PERIOD: usize = 60;
 
-/// The revision of the lock, and that of what was written under it.
+/// The revision of the lock key, and that of the write made under it.
 type Written = (i64, i64);
 
 pub struct Workers {
@@ -28,16 +27,16 @@ pub struct Workers {
     _tasks: JoinSet<()>,
 }
 
-/// Takes the lock once, and writes.
+/// Acquires the lock once, and writes.
 async fn turn(client: &Client<Connection>, dies: bool) -> Result<Option<Written>, Error> {
     let session = client.session(TTL).await?;
     let lock = session.lock("lock").await?;
     let put = PutRequest { key: "shared".into(), ..Default::default() };
-    let answer = client.txn(Txn::new().when(lock.is_held()).then(put)).await?;
-    let revision = answer.header.unwrap_or_default().revision;
-    let written = answer.succeeded.then_some((lock.revision(), revision));
+    let response = client.txn(Txn::new().when(lock.is_held()).then(put)).await?;
+    let revision = response.header.unwrap_or_default().revision;
+    let written = response.succeeded.then_some((lock.revision(), revision));
     if dies {
-        // Nothing of it says good-bye: as far as the cluster can tell, its machine has stopped.
+        // Skip the release: to the cluster, the worker's machine has crashed.
         std::mem::forget(lock);
         return Ok(written);
     }
@@ -54,10 +53,11 @@ impl Workers {
             let client = Client::new(connection.expect("the URLs are good"));
             let written = Arc::clone(&written);
             tasks.spawn(async move {
-                for count in worker * DIES / WORKERS.. {
-                    match turn(&client, count % DIES == DIES - 1).await {
+                for count in worker * CRASH_PERIOD / WORKERS.. {
+                    match turn(&client, count % CRASH_PERIOD == CRASH_PERIOD - 1).await {
                         Ok(done) => written.lock().extend(done),
-                        // A member has gone with the answer. The lock is free when the lease ends.
+                        // A member died before it responded. The lock is released when the lease
+                        // expires.
                         Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
                     }
                 }
@@ -66,16 +66,16 @@ impl Workers {
         Self { written, _tasks: tasks }
     }
 
-    /// Waits until the workers have written so many more times.
+    /// Waits for `more` further writes.
     pub async fn progress(&self, more: usize) {
         let (start, before) = (Instant::now(), self.written.lock().len());
         while self.written.lock().len() < before + more {
-            assert!(start.elapsed() < PATIENCE, "nobody gets the lock any more");
+            assert!(start.elapsed() < WAIT_TIMEOUT, "no worker acquires the lock");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Checks that no owner has written after a later one. Returns how often they have written.
+    /// Checks that no lock holder wrote after a later holder. Returns the number of writes.
     pub fn check(self) -> usize {
         let mut written = std::mem::take(&mut *self.written.lock());
         written.sort_by_key(|(_, revision)| *revision);

@@ -1,8 +1,8 @@
-//! Clusters of real processes under faults: members are killed, frozen, cut off from each other,
-//! restarted in turn, or run out of disk. Clients record what they see. Afterwards a single history
-//! must explain all records: no acknowledged write is lost, and all answers are linearizable.
+//! Fault injection on clusters of real processes: members are killed, frozen, partitioned,
+//! restarted one by one, or run out of disk space. Clients record their operations. Afterwards no
+//! acknowledged write may be lost, and the history must be linearizable.
 //!
-//! `SEED` decides what the clients do. When the faults come depends on the machine.
+//! `SEED` determines what the clients do; the timing of the faults depends on the machine.
 //! `REVD_FAULT_ROUNDS` repeats the faults of each test.
 
 mod clients;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use revd_requires::requires;
 
 use clients::Clients;
-use cluster::{Cluster, PATIENCE};
+use cluster::{Cluster, WAIT_TIMEOUT};
 use locks::Workers;
 use network::Network;
 
@@ -24,8 +24,8 @@ use crate::support;
 use crate::support::disk::SmallDisk;
 use crate::support::etcds::last_release;
 
-/// How many writes must succeed under a fault, and after it, to show that the cluster goes on.
-const SOME: u64 = 150;
+/// The number of writes that must succeed during a fault, and after it, to show progress.
+const PROGRESS_WRITES: u64 = 150;
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
@@ -42,37 +42,37 @@ fn rounds() -> u64 {
     variable("REVD_FAULT_ROUNDS").unwrap_or(1)
 }
 
-/// Another member than this one.
+/// A member other than `n`.
 fn other(cluster: &Cluster, n: usize) -> usize {
     (n + 1) % cluster.size()
 }
 
-/// Kills and freezes a leader and a follower in turn. The cluster must take writes all the time.
+/// Kills and freezes first a leader, then a follower. The cluster must keep accepting writes.
 async fn kill_and_freeze(size: usize, name: &str) {
     let mut cluster = Cluster::start(size, None);
     cluster.leader().await;
     let clients = Clients::start(&cluster, seed());
-    clients.progress(SOME, &cluster).await;
+    clients.progress(PROGRESS_WRITES, &cluster).await;
     for _ in 0..rounds() {
         for leads in [true, false] {
             let leader = cluster.leader().await;
             let victim = if leads { leader } else { other(&cluster, leader) };
             cluster.kill(victim);
-            clients.progress(SOME, &cluster).await;
-            cluster.bring_up(victim);
-            clients.progress(SOME, &cluster).await;
+            clients.progress(PROGRESS_WRITES, &cluster).await;
+            cluster.start_member(victim);
+            clients.progress(PROGRESS_WRITES, &cluster).await;
 
             let leader = cluster.leader().await;
             let victim = if leads { leader } else { other(&cluster, leader) };
             cluster.freeze(victim);
-            clients.progress(SOME, &cluster).await;
-            // For the woken member no time has passed, so it may still think that it leads.
+            clients.progress(PROGRESS_WRITES, &cluster).await;
+            // The resumed member may still consider itself the leader.
             cluster.thaw(victim);
-            clients.progress(SOME, &cluster).await;
+            clients.progress(PROGRESS_WRITES, &cluster).await;
         }
     }
     let tally = clients.check(&cluster, name).await;
-    assert!(tally.acknowledged as u64 >= 9 * SOME * rounds(), "{tally:?}");
+    assert!(tally.acknowledged as u64 >= 9 * PROGRESS_WRITES * rounds(), "{tally:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -91,13 +91,13 @@ async fn nothing_is_lost_when_all_members_are_killed_at_once() {
     cluster.leader().await;
     let clients = Clients::start(&cluster, seed());
     for _ in 0..4 * rounds() {
-        clients.progress(2 * SOME, &cluster).await;
+        clients.progress(2 * PROGRESS_WRITES, &cluster).await;
         cluster.kill_all();
-        (0..cluster.size()).for_each(|n| cluster.bring_up(n));
+        (0..cluster.size()).for_each(|n| cluster.start_member(n));
     }
-    clients.progress(SOME, &cluster).await;
+    clients.progress(PROGRESS_WRITES, &cluster).await;
     let tally = clients.check(&cluster, "3 members, all killed at once, 4 times").await;
-    assert!(tally.acknowledged as u64 >= 9 * SOME, "{tally:?}");
+    assert!(tally.acknowledged as u64 >= 9 * PROGRESS_WRITES, "{tally:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -105,18 +105,18 @@ async fn a_cluster_works_while_its_members_restart_in_turn() {
     let mut cluster = Cluster::start(3, None);
     cluster.leader().await;
     let clients = Clients::start(&cluster, seed());
-    clients.progress(SOME, &cluster).await;
+    clients.progress(PROGRESS_WRITES, &cluster).await;
     for n in (0..3).cycle().take(6 * rounds() as usize) {
         cluster.stop(n);
-        clients.progress(SOME, &cluster).await;
-        cluster.bring_up(n);
-        clients.progress(SOME, &cluster).await;
+        clients.progress(PROGRESS_WRITES, &cluster).await;
+        cluster.start_member(n);
+        clients.progress(PROGRESS_WRITES, &cluster).await;
     }
     clients.check(&cluster, "3 members, restarted in turn").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_has_one_owner_and_goes_on_while_members_and_owners_die() {
+async fn a_lock_stays_exclusive_and_live_while_members_and_holders_die() {
     const TURNS: usize = 25;
     let mut cluster = Cluster::start(3, None);
     cluster.leader().await;
@@ -127,7 +127,7 @@ async fn a_lock_has_one_owner_and_goes_on_while_members_and_owners_die() {
         for victim in [leader, other(&cluster, leader)] {
             cluster.kill(victim);
             workers.progress(TURNS).await;
-            cluster.bring_up(victim);
+            cluster.start_member(victim);
             workers.progress(TURNS).await;
         }
     }
@@ -136,76 +136,79 @@ async fn a_lock_has_one_owner_and_goes_on_while_members_and_owners_die() {
 
 #[requires(last_release)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_of_the_last_release_become_members_of_this_one_under_load() {
+async fn a_rolling_upgrade_from_the_last_release_works_under_load() {
     let mut cluster = Cluster::start_release(3, last_release());
     cluster.leader().await;
     let clients = Clients::start(&cluster, seed());
-    clients.progress(SOME, &cluster).await;
+    clients.progress(PROGRESS_WRITES, &cluster).await;
     for n in 0..3 {
         cluster.stop(n);
-        clients.progress(SOME, &cluster).await;
-        cluster.bring_up_to_date(n);
-        clients.progress(SOME, &cluster).await;
-        // The leader is of this release, and then, as long as there is one, of the last release.
+        clients.progress(PROGRESS_WRITES, &cluster).await;
+        cluster.start_upgraded(n);
+        clients.progress(PROGRESS_WRITES, &cluster).await;
+        // The leader runs this release first, and then the last release while a member still has
+        // it.
         for leader in [n, (n + 1) % 3] {
             cluster.let_lead(leader).await;
-            clients.progress(SOME, &cluster).await;
+            clients.progress(PROGRESS_WRITES, &cluster).await;
             for asked in 0..3 {
-                let refused = cluster.remove_nobody(asked).await;
-                assert_eq!(refused, "etcdserver: member not found", "m{asked} asks m{leader}");
+                let rejected = cluster.remove_unknown_member(asked).await;
+                assert_eq!(
+                    rejected, "etcdserver: member not found",
+                    "m{asked} forwards to m{leader}"
+                );
             }
         }
         if n < 2 && !cluster.knows_v2(n + 1) {
-            let refused = cluster.put_in_v2(n, "early").expect_err("others cannot read this");
-            assert!(refused.contains("runs an earlier release of revd"), "{refused}");
+            let rejected = cluster.put_in_v2(n, "early").expect_err("others cannot read this");
+            assert!(rejected.contains("runs an earlier release of revd"), "{rejected}");
         }
     }
     assert_eq!(cluster.put_in_v2(0, "late"), Ok(()), "all members can read it by now");
     let tally = clients.check(&cluster, "3 members of the last release, replaced in turn").await;
-    assert!(tally.acknowledged as u64 >= 13 * SOME, "{tally:?}");
+    assert!(tally.acknowledged as u64 >= 13 * PROGRESS_WRITES, "{tally:?}");
 }
 
-/// Cuts the network in ways that leave some majority connected, and waits until that goes on.
+/// Creates partitions that leave a majority connected, and waits for progress in each.
 async fn cut_off(size: usize, name: &str) {
     let network = Network::new(size);
     let cluster = Cluster::start(size, Some(network));
     cluster.leader().await;
     let clients = Clients::start(&cluster, seed());
-    clients.progress(SOME, &cluster).await;
+    clients.progress(PROGRESS_WRITES, &cluster).await;
     let network = cluster.network.as_ref().expect("it has one");
     for _ in 0..rounds() {
-        // Cuts off the leader alone, a follower alone, and the leader with as many others as the
-        // cluster can spare.
+        // Isolates the leader, then a follower, then the largest minority that includes the leader.
         let leader = cluster.leader().await;
         let minority: Vec<usize> = (0..(size - 1) / 2).map(|n| (leader + n) % size).collect();
         for side in [vec![leader], vec![other(&cluster, leader)], minority] {
             network.split(&side);
-            clients.progress(SOME, &cluster).await;
+            clients.progress(PROGRESS_WRITES, &cluster).await;
             network.heal();
-            clients.progress(SOME, &cluster).await;
+            clients.progress(PROGRESS_WRITES, &cluster).await;
         }
-        // The leader sends and receives nothing, so it must step down by itself. Then it receives,
-        // but what it sends is lost.
+        // One-way partitions. First the leader can send but not receive, so it must step down by
+        // itself. Then it can receive but not send.
         for hears in [false, true] {
             let leader = cluster.leader().await;
             for n in (0..size).filter(|n| *n != leader) {
                 if hears { network.cut(leader, n) } else { network.cut(n, leader) }
             }
-            clients.progress(SOME, &cluster).await;
+            clients.progress(PROGRESS_WRITES, &cluster).await;
             network.heal();
-            clients.progress(SOME, &cluster).await;
+            clients.progress(PROGRESS_WRITES, &cluster).await;
         }
-        // Two followers cannot reach each other. That must not matter to anybody.
+        // Two followers cannot reach each other, which must not affect clients.
         let leader = cluster.leader().await;
         let (one, two) = ((leader + 1) % size, (leader + 2) % size);
         network.cut(one, two);
         network.cut(two, one);
-        clients.progress(SOME, &cluster).await;
+        clients.progress(PROGRESS_WRITES, &cluster).await;
         network.heal();
         // No member can reach another, so nothing is acknowledged that could be lost.
         (0..size).for_each(|n| network.split(&[n]));
         network.heal();
-        clients.progress(SOME, &cluster).await;
+        clients.progress(PROGRESS_WRITES, &cluster).await;
     }
     clients.check(&cluster, name).await;
 }
@@ -222,11 +225,11 @@ async fn five_members_lose_nothing_when_cut_off_from_each_other() {
     cut_off(5, "5 members, cut off").await;
 }
 
-/// The system sends lost bytes again after ever longer pauses. A connection that is kept for that
-/// stays silent long after the network is back.
+/// TCP retransmits with exponential backoff. A member that kept such a connection would stay silent
+/// long after the network has recovered.
 #[requires(ip, network_namespaces)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_through_a_silent_network_are_given_up() {
+async fn peer_connections_through_a_silent_network_are_closed() {
     let network = Network::new(3);
     let cluster = Cluster::start(3, Some(network));
     cluster.leader().await;
@@ -234,12 +237,12 @@ async fn connections_through_a_silent_network_are_given_up() {
     let (before, start) = (cluster.broken_streams(), Instant::now());
     (0..3).for_each(|n| network.split(&[n]));
     while cluster.broken_streams() == before {
-        assert!(start.elapsed() < PATIENCE, "nobody gives up; {}", cluster.logs());
+        assert!(start.elapsed() < WAIT_TIMEOUT, "no stream has closed; {}", cluster.logs());
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     network.heal();
     let clients = Clients::start(&cluster, seed());
-    clients.progress(SOME, &cluster).await;
+    clients.progress(PROGRESS_WRITES, &cluster).await;
     clients.check(&cluster, "3 members, silent").await;
 }
 
@@ -250,23 +253,24 @@ async fn a_cluster_survives_the_full_disk_of_one_member() {
     let disk = SmallDisk::new(dir.path(), 300);
     let cluster = Cluster::start_on(3, None, Some(disk.data()));
     let clients = Clients::start(&cluster, seed());
-    clients.progress(SOME, &cluster).await;
+    clients.progress(PROGRESS_WRITES, &cluster).await;
     for leads in [false, true] {
         cluster.let_lead(usize::from(!leads)).await;
         disk.fill();
-        // The member that has no room raises the alarm. From then on, no member accepts growth.
-        let written = clients.write_until_refused(&cluster).await;
+        // The member with the full disk raises the alarm. Then all members reject writes that need
+        // space.
+        let written = clients.write_until_rejected(&cluster).await;
         let start = Instant::now();
         while !cluster.has_space_alarm().await {
-            assert!(start.elapsed() < cluster::PATIENCE, "no alarm; {}", cluster.logs());
+            assert!(start.elapsed() < cluster::WAIT_TIMEOUT, "no alarm; {}", cluster.logs());
         }
         let role = if leads { "the leader" } else { "a follower" };
-        println!("full disk of {role}: refused after {written} large values, and alarm");
+        println!("full disk of {role}: rejected after {written} large values, and alarm");
         disk.empty();
         let (start, before) = (Instant::now(), clients.acknowledged());
-        while clients.acknowledged() < before + SOME {
+        while clients.acknowledged() < before + PROGRESS_WRITES {
             cluster.clear_space_alarm().await;
-            assert!(start.elapsed() < cluster::PATIENCE, "no growth; {}", cluster.logs());
+            assert!(start.elapsed() < cluster::WAIT_TIMEOUT, "no growth; {}", cluster.logs());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

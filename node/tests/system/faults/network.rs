@@ -1,5 +1,5 @@
-//! Gives each member its own network: a namespace with one interface. A bridge connects all
-//! interfaces and the test. The routes of a member decide which others it can reach.
+//! Network fault injection. Each member runs in its own network namespace, and a bridge connects
+//! them with the test. Blackhole routes create partitions.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -8,9 +8,9 @@ use crate::support::system::run;
 
 /// The namespaces, the bridge and the links. Dropping this removes them.
 pub struct Network {
-    /// A part of every name, so that tests that run side by side do not collide.
+    /// A part of every name, so that concurrent tests do not collide.
     tag: String,
-    /// The first three numbers of all addresses.
+    /// The first three octets of all addresses.
     subnet: String,
     size: usize,
 }
@@ -70,7 +70,7 @@ impl Network {
         format!("{}.{}", self.subnet, n + 1)
     }
 
-    /// A command that runs a program in the network of a member.
+    /// A command that runs `program` in a member's namespace.
     pub fn command(&self, n: usize, program: &str) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.space(n), program]);
@@ -93,7 +93,7 @@ impl Network {
         }
     }
 
-    /// Everybody reaches everybody again.
+    /// Removes all partitions.
     pub fn heal(&self) {
         for n in 0..self.size {
             ip(&format!("-n {} route flush type blackhole", self.space(n)));

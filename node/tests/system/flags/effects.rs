@@ -1,4 +1,4 @@
-//! Flags whose effect shows only in a running process.
+//! Tests flags whose effect shows only in a running process.
 
 use std::io::Write;
 use std::process::Command;
@@ -6,8 +6,8 @@ use std::process::Command;
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_requires::requires;
 
-use crate::door::frames::{GO_AWAY, PING, connect_to, frame, read};
-use crate::support::cluster::{Cluster, PATIENCE, put_at_last};
+use crate::client_port::frames::{GO_AWAY, PING, connect_to, frame, read};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry};
 use crate::support::http::{Client, Request};
 use crate::support::proxies::Proxy;
 use crate::support::{Server, scratch};
@@ -16,7 +16,7 @@ use crate::support::{Server, scratch};
 async fn locked_kilobytes(command: Command, log_line: &str) -> u64 {
     let dir = scratch();
     let mut server = Server::start_with(command, dir.path(), &["--memory-mlock"]);
-    put_at_last(&mut KvClient::new(server.connect().await), "k", "v").await;
+    put_with_retry(&mut KvClient::new(server.connect().await), "k", "v").await;
     server.logs(log_line).await;
     let memory = std::fs::read_to_string(format!("/proc/{}/smaps_rollup", server.id())).unwrap();
     let locked = memory.lines().find_map(|line| line.strip_prefix("Locked:")).unwrap();
@@ -36,9 +36,9 @@ async fn memory_is_locked_or_the_log_says_what_is_missing() {
 #[tokio::test]
 async fn the_first_election_timeout_is_shortened_unless_the_flag_is_off() {
     // Without the advance, the first election takes at least 50 s.
-    let mut cluster = Cluster::found(3, "http", &["--election-timeout=50000"]);
-    cluster.bring_up_with(0, &["--initial-election-tick-advance=false"]);
-    cluster.bring_up(1);
+    let mut cluster = Cluster::configure(3, "http", &["--election-timeout=50000"]);
+    cluster.start_member_with(0, &["--initial-election-tick-advance=false"]);
+    cluster.start_member(1);
     cluster.server(1).logs("fast-forwarding election ticks").await;
     cluster.server(0).logs("established TCP streaming connection").await;
     let log = std::fs::read_to_string(&cluster.server(0).log).unwrap();
@@ -49,7 +49,7 @@ async fn the_first_election_timeout_is_shortened_unless_the_flag_is_off() {
 async fn the_proxy_logs_calls_serves_profiles_and_limits_pings_only_on_request() {
     let dir = scratch();
     let mut server = Server::start(dir.path());
-    put_at_last(&mut KvClient::new(server.connect().await), "k", "v").await;
+    put_with_retry(&mut KvClient::new(server.connect().await), "k", "v").await;
     let all =
         ["--experimental-enable-grpc-logging", "--enable-pprof", "--grpc-keepalive-min-time=1h"];
     for is_on in [true, false] {
@@ -57,10 +57,10 @@ async fn the_proxy_logs_calls_serves_profiles_and_limits_pings_only_on_request()
         let proxy = Proxy::start("grpc-proxy", dir.path(), &flags.concat());
         let url = format!("http://{}", proxy.address);
         let channel = tonic::transport::Endpoint::from_shared(url.clone()).unwrap().connect().await;
-        put_at_last(&mut KvClient::new(channel.unwrap()), "k", "secret-value").await;
+        put_with_retry(&mut KvClient::new(channel.unwrap()), "k", "secret-value").await;
 
         let request = Request { method: "GET".to_owned(), ..Request::post("/debug/pprof/", "") };
-        let (head, _) = Client::new(&url).ask(&request).await.unwrap();
+        let (head, _) = Client::new(&url).send(&request).await.unwrap();
         assert_eq!(head.status, if is_on { 200 } else { 404 });
 
         let mut connection = connect_to(&url, &[]);
@@ -73,9 +73,21 @@ async fn the_proxy_logs_calls_serves_profiles_and_limits_pings_only_on_request()
         let line = r#""grpc.method":"/etcdserverpb.KV/Put","grpc.code":"Ok""#;
         let start = std::time::Instant::now();
         while log().contains(line) != is_on {
-            assert!(is_on && start.elapsed() < PATIENCE, "{}", log());
+            assert!(is_on && start.elapsed() < WAIT_TIMEOUT, "{}", log());
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         assert!(!log().contains("secret-value"));
     }
+}
+
+#[tokio::test]
+async fn a_member_that_starts_empty_by_mistake_says_so() {
+    let dir = scratch();
+    std::fs::create_dir_all(dir.path().join("m0.etcd/member")).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    command.current_dir(dir.path());
+    let flags = ["--data-dir=", "--force-new-cluster"];
+    let mut server = Server::start_with(command, dir.path(), &flags);
+    assert!(server.logs("etcd's default data directory").await.contains("m0.etcd"));
+    server.logs("--force-new-cluster has no effect").await;
 }

@@ -1,4 +1,4 @@
-//! A backup that fails leaves no file.
+//! Tests that a failed `revd snapshot` leaves no partial file.
 
 use super::*;
 use crate::support::cluster::put;
@@ -14,7 +14,7 @@ async fn a_failed_backup_leaves_no_partial_file() {
     fails_with(&cluster, &line, "no snapshot was saved").await;
     assert_eq!(names().collect::<Vec<_>>(), ["backup.db"]);
 
-    // A limit on the size of files fails the write as a full disk does.
+    // A file size limit makes the write fail, as a full disk would.
     let mut limited = Command::new("sh");
     limited.args([
         "-c",

@@ -1,4 +1,5 @@
-//! Cutover never succeeds with other data than the source has.
+//! Tests that the cutover of a live migration never succeeds if revd's copy differs from the source
+//! cluster's data.
 
 use revd_requires::requires;
 
@@ -67,7 +68,7 @@ async fn another_history_with_the_same_id_and_revision_is_found_by_its_hash() {
     cluster.kill(0);
     etcd.restore("").await;
     etcd.put("k", "other").await;
-    cluster.bring_up(0);
+    cluster.start_member(0);
     unready(&cluster.client_urls()[0], "HashKV at revision 3").await;
     assert_eq!(get(&mut cluster.kv(0).await, "k", true).await.unwrap(), "other");
     fails_with(&cluster, "take-over --force", "empty data directories").await;
@@ -90,7 +91,7 @@ async fn compactions_during_and_between_sessions_leave_equal_hashes() {
         for line in ["del gone", "put k 5", "put k 6", "compact 5", "put k 7"] {
             etcd.ctl(line).await;
         }
-        cluster.bring_up(0);
+        cluster.start_member(0);
         eventually(async || revd(&cluster, "take-over --dry-run").await).await;
         let url = cluster.client_urls().remove(0);
         for line in ["put k 8", "put k 9", "compact 8"] {
@@ -104,7 +105,7 @@ async fn compactions_during_and_between_sessions_leave_equal_hashes() {
         for line in ["del k", "put last 11", "compact 11"] {
             etcd.ctl(line).await;
         }
-        assert!(cut_over(&cluster, "").await.contains("from revision 11."));
+        assert!(cut_over(&cluster, "").await.contains("completed at revision 11."));
         assert_eq!(get(&mut cluster.kv(0).await, "gone", false).await, None);
     }
 }
@@ -117,12 +118,12 @@ async fn a_source_that_was_restored_with_a_bumped_revision_is_verified() {
     etcd.restore("--bump-revision=1000 --mark-compacted").await;
     let cluster = follow(1, &[etcd.follow()]).await;
     etcd.put("k", "second").await;
-    assert!(cut_over(&cluster, "").await.contains("from revision 1003."));
+    assert!(cut_over(&cluster, "").await.contains("completed at revision 1003."));
 }
 
 #[requires(newest_etcd)]
 #[tokio::test]
-async fn the_directory_of_a_rehearsal_is_not_taken_for_a_new_copy() {
+async fn the_directory_of_a_rehearsal_is_not_mistaken_for_a_new_copy() {
     let mut etcd = Etcd::start(Release::Newest, &[]).await;
     let mut cluster = follow(1, &[etcd.follow()]).await;
     cut_over(&cluster, "").await;
@@ -130,9 +131,9 @@ async fn the_directory_of_a_rehearsal_is_not_taken_for_a_new_copy() {
     cluster.kill(0);
     etcd.ctl("alarm disarm").await;
     etcd.put("k", "after the rehearsal").await;
-    cluster.bring_up(0);
+    cluster.start_member(0);
     cluster.server(0).logs("the source cluster is still in use").await;
-    fails_with(&cluster, "take-over", "at revision 2 and copies nothing since").await;
+    fails_with(&cluster, "take-over", "at revision 2 and has copied nothing since").await;
 }
 
 #[requires(etcd)]

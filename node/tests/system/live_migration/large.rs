@@ -1,4 +1,5 @@
-//! Whatever the source can hold is followed, without making it read its history.
+//! Tests live migration of many leases, a large deletion and the largest request, all over a single
+//! watch on the source cluster.
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
@@ -14,7 +15,7 @@ const CLIENTS: i64 = 200;
 /// In the long tier, the list of leases exceeds 4 MiB, and the deletion has a million keys.
 #[requires(newest_etcd)]
 #[tokio::test]
-async fn many_leases_a_large_deletion_and_the_largest_request_are_followed() {
+async fn many_leases_a_large_deletion_and_the_largest_request_are_replicated() {
     let (leases, keys) = (400_000 / revd_sim::sample(200) as i64, 1_000_000 / revd_sim::sample(25));
     let limits = ["--max-request-bytes=10485760", "--max-txn-ops=500"];
     let mut etcd = Etcd::start(Release::Newest, &limits).await;
@@ -42,7 +43,7 @@ async fn many_leases_a_large_deletion_and_the_largest_request_are_followed() {
     eventually(async || etcdctl(etcd.release, &etcd.url(), "del nothing").await).await;
     etcd.put("large", &"v".repeat(10_485_000)).await;
     let output = cut_over(&cluster, "").await;
-    assert!(output.contains(&format!("from revision {}.", keys / TXN_OPS + 4)), "{output}");
+    assert!(output.contains(&format!("completed at revision {}.", keys / TXN_OPS + 4)), "{output}");
     println!("{output}");
 
     let metrics = page(&etcd.url(), "/metrics").await.unwrap();

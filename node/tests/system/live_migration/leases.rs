@@ -1,4 +1,4 @@
-//! No lease ends here while a client still renews it at the source.
+//! Tests that no lease expires after cutover while a client still renews it at the source cluster.
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::lease_client::LeaseClient;

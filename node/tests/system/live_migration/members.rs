@@ -1,4 +1,6 @@
-//! The migration is replicated state, so the flags of one member cannot split the key space.
+//! Tests live migration with misconfigured members. The state of the migration is replicated
+//! through Raft, so a member with different flags cannot make its keys diverge from those of the
+//! other members.
 
 use revd_requires::requires;
 
@@ -9,22 +11,22 @@ use crate::support::users::add_users;
 
 #[requires(newest_etcd)]
 #[tokio::test]
-async fn a_leader_without_follow_accepts_no_calls_and_makes_way() {
+async fn a_leader_without_follow_rejects_calls_and_transfers_leadership() {
     let mut etcd = Etcd::start(Release::Newest, &[]).await;
-    let mut cluster = Cluster::found(3, "http", &[]);
-    cluster.bring_up_with(0, &["--election-timeout=500"]);
-    (1..3).for_each(|n| cluster.bring_up_with(n, &[&etcd.follow(), "--election-timeout=8000"]));
+    let mut cluster = Cluster::configure(3, "http", &[]);
+    cluster.start_member_with(0, &["--election-timeout=500"]);
+    (1..3).for_each(|n| cluster.start_member_with(n, &[&etcd.follow(), "--election-timeout=8000"]));
     cluster.server(0).logs("cannot use the source; transferring leadership").await;
     unready(&cluster.client_urls()[0], "this member has no --follow").await;
     let rejected = put(&mut cluster.kv(0).await, "k", "lost").await.unwrap_err();
     assert!(rejected.message().contains("restart it with the same --follow"), "{rejected}");
-    put_at_last(&mut cluster.kv(1).await, "k", "second").await;
+    put_with_retry(&mut cluster.kv(1).await, "k", "second").await;
     assert_eq!(get(&mut KvClient::new(etcd.connect().await), "k", false).await.unwrap(), "second");
     fails_with(&cluster, "take-over --force", "member m0 has no --follow").await;
 
     cluster.kill(0);
     fails_with(&cluster, "take-over --force", "member m0 does not respond").await;
-    cluster.bring_up_with(0, &[&etcd.follow()]);
+    cluster.start_member_with(0, &[&etcd.follow()]);
     cut_over(&cluster, "").await;
     assert_eq!(get(&mut cluster.kv(0).await, "k", false).await.unwrap(), "second");
 }
@@ -34,9 +36,9 @@ async fn a_leader_without_follow_accepts_no_calls_and_makes_way() {
 async fn members_and_endpoints_must_agree_on_the_source() {
     let (right, wrong) =
         tokio::join!(Etcd::start(Release::Newest, &[]), Etcd::start(Release::Newest, &[]));
-    let mut cluster = Cluster::found(2, "http", &[]);
-    cluster.bring_up_with(0, &[&right.follow()]);
-    cluster.bring_up_with(1, &[&wrong.follow()]);
+    let mut cluster = Cluster::configure(2, "http", &[]);
+    cluster.start_member_with(0, &[&right.follow()]);
+    cluster.start_member_with(1, &[&wrong.follow()]);
     for n in 0..2 {
         cluster.server(n).logs("ready to serve client requests").await;
     }
@@ -44,11 +46,11 @@ async fn members_and_endpoints_must_agree_on_the_source() {
     cluster.server(leader).logs("lead to different clusters").await;
     put(&mut cluster.kv(1).await, "k", "lost").await.unwrap_err();
     cluster.kill(1);
-    cluster.bring_up_with(1, &[&format!("{},{}", right.follow(), wrong.url())]);
+    cluster.start_member_with(1, &[&format!("{},{}", right.follow(), wrong.url())]);
     unready(&cluster.client_urls()[1], &format!("{} lead to different clusters", wrong.url()))
         .await;
     cluster.kill(1);
-    cluster.bring_up_with(1, &[&right.follow()]);
+    cluster.start_member_with(1, &[&right.follow()]);
     cut_over(&cluster, "").await;
 }
 
@@ -59,7 +61,7 @@ async fn follow_is_an_error_on_a_cluster_with_data_of_its_own() {
         let mut cluster = follow(1, &[""; 0]).await;
         etcdctl(Release::Debian, &cluster.client_urls()[0], line).await.unwrap();
         cluster.kill(0);
-        cluster.bring_up_with(0, &[&format!("--follow=127.0.0.1:{}", free_port())]);
+        cluster.start_member_with(0, &[&format!("--follow=127.0.0.1:{}", free_port())]);
         let (status, log) = cluster.server(0).ended().await;
         assert!(!status.success() && log.contains("of its own"), "{line}: {log}");
     }
@@ -113,7 +115,7 @@ async fn root_promotes_a_cluster_whose_source_is_gone() {
     fails_with(&cluster, &promote(&root), "still responds").await;
     cluster.kill(0);
     cluster.more.clear();
-    cluster.bring_up(0);
+    cluster.start_member(0);
     fails_with(&cluster, &promote(&root), "accepts connections").await;
     etcd.server = None;
     fails_with(&cluster, "take-over --source-gone", "user name is empty").await;
@@ -129,7 +131,7 @@ async fn root_promotes_a_cluster_whose_source_is_gone() {
 #[tokio::test]
 async fn a_migration_of_the_last_release_continues_through_a_rolling_upgrade() {
     let mut etcd = Etcd::start(Release::Newest, &[]).await;
-    let mut cluster = Cluster::found(2, "http", &[&etcd.follow()]);
+    let mut cluster = Cluster::configure(2, "http", &[&etcd.follow()]);
     for member in &mut cluster.members {
         let flags: Vec<&str> =
             member.flags.iter().chain(&cluster.more).map(String::as_str).collect();
@@ -139,7 +141,7 @@ async fn a_migration_of_the_last_release_continues_through_a_rolling_upgrade() {
     let leader = cluster.leader().await;
     cluster.server(leader).logs("copied the state").await;
     cluster.kill(1);
-    cluster.bring_up(1);
+    cluster.start_member(1);
     let (old, new) = (cluster.client_urls().remove(0), cluster.id(1).await);
     eventually(async || match cluster.leader().await {
         1 => Ok(String::new()),
@@ -154,6 +156,6 @@ async fn a_migration_of_the_last_release_continues_through_a_rolling_upgrade() {
     eventually(async || is_second(get(&mut kv, "k", true).await).ok_or(String::new())).await;
     fails_with(&cluster, "take-over --dry-run", "member m0 runs an earlier release").await;
     cluster.kill(0);
-    cluster.bring_up(0);
-    assert!(cut_over(&cluster, "").await.contains("from revision 3."));
+    cluster.start_member(0);
+    assert!(cut_over(&cluster, "").await.contains("completed at revision 3."));
 }

@@ -1,4 +1,4 @@
-//! Live migration when the operator makes a mistake, or the source misbehaves.
+//! Tests live migration when the operator makes a mistake, or the source cluster misbehaves.
 
 mod backups;
 mod equality;
@@ -14,7 +14,7 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-use crate::support::cluster::{Cluster, PATIENCE, put_at_last};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry};
 use crate::support::etcds::{LONG_TIMEOUTS, Release};
 use crate::support::http::{Client, Request};
 use crate::support::users::PASSWORD;
@@ -54,7 +54,7 @@ impl Etcd {
         format!("--follow={}", self.url())
     }
 
-    /// The flags to follow it as root.
+    /// The flags to migrate from it as root.
     fn follow_as_root(&self) -> [String; 3] {
         let file = self.dir.path().join("password");
         std::fs::write(&file, PASSWORD).unwrap();
@@ -67,7 +67,7 @@ impl Etcd {
     }
 
     async fn put(&mut self, key: &str, value: &str) {
-        put_at_last(&mut KvClient::new(self.connect().await), key, value).await;
+        put_with_retry(&mut KvClient::new(self.connect().await), key, value).await;
     }
 
     async fn ctl(&self, line: &str) -> String {
@@ -75,7 +75,7 @@ impl Etcd {
     }
 }
 
-/// Everything that a command prints; an error if it fails.
+/// Runs a command, and returns its output, as an error if the command fails.
 async fn run(mut command: Command) -> Result<String, String> {
     let run = move || command.env("ETCDCTL_API", "3").stdin(Stdio::null()).output().unwrap();
     let output = tokio::task::spawn_blocking(run).await.unwrap();
@@ -102,13 +102,13 @@ async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> T
     loop {
         match attempt().await {
             Ok(done) => return done,
-            Err(why) => assert!(start.elapsed() < PATIENCE, "{why}"),
+            Err(why) => assert!(start.elapsed() < WAIT_TIMEOUT, "{why}"),
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Repeats a command until it fails with a text. It must never succeed.
+/// Repeats a command until its error contains `text`. It must never succeed.
 async fn fails_with(cluster: &Cluster, line: &str, text: &str) -> String {
     eventually(async || {
         let error = revd(cluster, line).await.unwrap_err();
@@ -120,12 +120,12 @@ async fn fails_with(cluster: &Cluster, line: &str, text: &str) -> String {
 /// The body of an HTTP page; an error unless its status is 200.
 async fn page(url: &str, path: &str) -> Result<String, String> {
     let request = Request { method: "GET".to_owned(), body: None, ..Request::post(path, "") };
-    let (head, body) = Client::new(url).ask(&request).await.map_err(|error| error.to_string())?;
+    let (head, body) = Client::new(url).send(&request).await.map_err(|error| error.to_string())?;
     let body = String::from_utf8(body).unwrap();
     if head.status == 200 { Ok(body) } else { Err(body) }
 }
 
-/// Waits until a member is not ready for a reason. It must be live all the same.
+/// Waits until `/readyz` fails with this reason. `/livez` must still succeed.
 async fn unready(url: &str, reason: &str) {
     eventually(async || match page(url, "/readyz").await {
         Err(body) if body.contains(reason) => Ok(()),

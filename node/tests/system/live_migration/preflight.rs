@@ -1,4 +1,5 @@
-//! A failed preflight check says what to do, and leaves the source as it was.
+//! Tests the preflight checks before cutover. A failed check names the remedy, and leaves the
+//! source cluster unchanged.
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
@@ -26,11 +27,11 @@ async fn the_quota_and_the_request_limits_must_be_large_enough() {
         }
         cluster.kill(0);
         cluster.more.pop();
-        cluster.bring_up_with(0, &limits);
+        cluster.start_member_with(0, &limits);
         let output = cut_over(&cluster, "--dry-run").await;
         assert!(output.contains("ok: the histories are equal up to revision 3"), "{output}");
         put(&mut KvClient::new(etcd.connect().await), "k", "second").await.unwrap();
-        assert!(cut_over(&cluster, "").await.contains("from revision 4."));
+        assert!(cut_over(&cluster, "").await.contains("completed at revision 4."));
     }
 }
 

@@ -1,5 +1,6 @@
-//! Backups whose buckets have just filled a branch page, or a level of them. etcd restores them,
-//! changes the last pages, and restarts. `bolt`'s own tests check the other sizes without etcd.
+//! Tests that etcd can use revd backups at boundary sizes: a bucket has just enough keys to fill a
+//! bbolt branch page, or a whole level of branch pages. etcd restores each backup, modifies the
+//! last pages, and restarts. The tests of the `bolt` crate check the other sizes without etcd.
 
 #[path = "../../../../bolt/tests/structure/mod.rs"]
 mod structure;
@@ -15,11 +16,11 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::mvccpb::KeyValue;
 use revd_bolt::Layout;
 use revd_client::Connection;
-use revd_replica::backup::LeaseRow;
+use revd_replica::maintenance::backup::LeaseRow;
 use revd_requires::requires;
 
 use super::group::{Group, revd, within};
-use crate::support::cluster::PATIENCE;
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Minor;
 use crate::support::scratch;
 
@@ -64,7 +65,7 @@ impl Leaves {
         FIRST_LEASE..FIRST_LEASE + (self.lease - 1) * LEASES_PER_LEAF + 2
     }
 
-    /// Gives the records of a bucket to `take`.
+    /// Calls `take` for each record of a bucket.
     fn records(self, bucket: &[u8], mut take: impl FnMut(&[u8], &[u8])) {
         if bucket == b"lease" {
             for id in self.leases() {
@@ -99,7 +100,7 @@ impl Leaves {
 async fn serve(group: &mut Group) {
     group.start_rest();
     let member = &mut group.members[0];
-    within(10 * PATIENCE, "the start", async || {
+    within(10 * WAIT_TIMEOUT, "the start", async || {
         assert_eq!(member.failure().await, None);
         member.read().await
     })

@@ -1,8 +1,9 @@
-//! etcd clusters go through random histories, and are migrated with and without operator mistakes.
+//! Randomized migration tests: etcd clusters go through random histories, and are then migrated
+//! with and without operator mistakes.
 //!
-//! A run ends with equal data or a clear error, and without a mistake always with equal data. The
-//! seed chooses the way and the mistake, the events and the requests, but not the timing.
-//! `SEED=n` repeats a run, and `REVD_MIGRATION_SEEDS=n` runs the first n seeds of each release.
+//! A run must end with equal data or, after a mistake, with a clear error. The seed determines the
+//! migration method, the mistake, the events and the requests, but not the timing. `SEED=n` repeats
+//! a run, and `REVD_MIGRATION_SEEDS=n` runs the first n seeds of each release.
 //! `REVD_MIGRATION_PLAN=InPlace` keeps only the seeds whose plan has that text in its name.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,49 +15,49 @@ use revd_sim::{Chance, Counts};
 
 use super::group::{STEPS, step};
 use super::history::{Event, Source};
-use super::{following, in_place, restoring};
+use super::{in_place, live, restore};
 use crate::support::etcds::Minor;
 
-/// For each of the four releases.
+/// The number of seeds for each of the four releases.
 const LONG_TIER_SEEDS: u64 = 50;
 
 /// Runs mostly wait for elections and syncs.
 const CONCURRENT_RUNS: usize = 4;
 
-/// A way to migrate, and the mistake in it.
+/// A migration method, and the operator's mistake, if any.
 #[derive(Clone, Copy, Debug)]
 enum Plan {
     InPlace(Option<in_place::Mistake>),
-    Restore(Option<restoring::Mistake>),
-    Follow(Option<following::Mistake>),
+    Restore(Option<restore::Mistake>),
+    Follow(Option<live::Mistake>),
 }
 
-/// Seeds go through these in turn.
+/// Consecutive seeds cycle through these plans.
 const PLANS: [Plan; 25] = [
     Plan::InPlace(None),
     Plan::Restore(None),
     Plan::Follow(None),
     Plan::InPlace(Some(in_place::Mistake::Interrupted)),
-    Plan::Restore(Some(restoring::Mistake::OlderSnapshot)),
-    Plan::Follow(Some(following::Mistake::MissingFlag)),
+    Plan::Restore(Some(restore::Mistake::OlderSnapshot)),
+    Plan::Follow(Some(live::Mistake::MissingFlag)),
     Plan::InPlace(Some(in_place::Mistake::WrongDataDir)),
-    Plan::Restore(Some(restoring::Mistake::Interrupted)),
-    Plan::Follow(Some(following::Mistake::Interrupted)),
+    Plan::Restore(Some(restore::Mistake::Interrupted)),
+    Plan::Follow(Some(live::Mistake::Interrupted)),
     Plan::InPlace(Some(in_place::Mistake::WrongWalDir)),
-    Plan::Restore(Some(restoring::Mistake::UsedDirectory)),
-    Plan::Follow(Some(following::Mistake::OtherSource)),
+    Plan::Restore(Some(restore::Mistake::UsedDirectory)),
+    Plan::Follow(Some(live::Mistake::OtherSource)),
     Plan::InPlace(Some(in_place::Mistake::ForgottenMember)),
-    Plan::Restore(Some(restoring::Mistake::TruncatedFile)),
-    Plan::Follow(Some(following::Mistake::ChangedSource)),
+    Plan::Restore(Some(restore::Mistake::TruncatedFile)),
+    Plan::Follow(Some(live::Mistake::ChangedSource)),
     Plan::InPlace(Some(in_place::Mistake::SmallQuota)),
-    Plan::Restore(Some(restoring::Mistake::OnlyOneRestored)),
-    Plan::Follow(Some(following::Mistake::UsedDirectory)),
+    Plan::Restore(Some(restore::Mistake::OnlyOneRestored)),
+    Plan::Follow(Some(live::Mistake::UsedDirectory)),
     Plan::InPlace(None),
-    Plan::Restore(Some(restoring::Mistake::SmallQuota)),
-    Plan::Follow(Some(following::Mistake::SmallQuota)),
+    Plan::Restore(Some(restore::Mistake::SmallQuota)),
+    Plan::Follow(Some(live::Mistake::SmallQuota)),
     Plan::InPlace(None),
     Plan::Follow(None),
-    Plan::Follow(Some(following::Mistake::SmallRequests)),
+    Plan::Follow(Some(live::Mistake::SmallRequests)),
     Plan::InPlace(None),
 ];
 
@@ -65,17 +66,17 @@ const fn plan_of(seed: u64) -> Plan {
 }
 
 async fn run_seed(release: Minor, seed: u64) -> Counts {
-    let mut chance = Chance::new(seed.wrapping_mul(10).wrapping_add(release.0));
-    let size = chance.pick(&[1, 3, 3]);
-    let mut source = Source::start(release, size, chance).await;
-    for _ in 0..source.chance.between(1, 3) {
-        let event = source.chance.pick(&Event::ALL);
+    let mut rng = Chance::new(seed.wrapping_mul(10).wrapping_add(release.0));
+    let size = rng.pick(&[1, 3, 3]);
+    let mut source = Source::start(release, size, rng).await;
+    for _ in 0..source.rng.between(1, 3) {
+        let event = source.rng.pick(&Event::ALL);
         if event == Event::AddVoter && source.group.voters().len() > 3 {
             source.happen(Event::RemoveMember).await;
         }
         source.happen(event).await;
         // Later writes heal much of what an event leaves in the files.
-        let count = source.chance.pick(&[0, 5, 30]);
+        let count = source.rng.pick(&[0, 5, 30]);
         source.write(count).await;
     }
     migrate(source, plan_of(seed)).await
@@ -85,8 +86,8 @@ async fn migrate(mut source: Source, plan: Plan) -> Counts {
     step(format!("{plan:?}"));
     let error = match plan {
         Plan::InPlace(mistake) => in_place::migrate(&mut source, mistake).await,
-        Plan::Restore(mistake) => restoring::migrate(&mut source, mistake).await,
-        Plan::Follow(mistake) => following::migrate(&mut source, mistake).await,
+        Plan::Restore(mistake) => restore::migrate(&mut source, mistake).await,
+        Plan::Follow(mistake) => live::migrate(&mut source, mistake).await,
     };
     if let Some(error) = &error {
         step(format!("the operator sees: {error}"));

@@ -1,4 +1,4 @@
-//! The processes of one cluster, of etcd or revd, and the commands that operators run on them.
+//! Runs the processes of one etcd or revd cluster, and the commands that operators use on them.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -16,14 +16,14 @@ use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
-use crate::support::cluster::PATIENCE;
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::http::{Client, Request};
 use crate::support::{Server, free_port, scratch};
 
 /// The password of `root`.
 pub const PASSWORD: &str = "secret";
 
-/// etcd waits 5 s for a proposal that a leader change has lost. The tests give up earlier.
+/// etcd waits 5 s for a proposal that a leader change has lost. The tests time out earlier.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -56,7 +56,7 @@ pub async fn eventually<T, E: Display>(
     what: &str,
     attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> T {
-    within(PATIENCE, what, attempt).await
+    within(WAIT_TIMEOUT, what, attempt).await
 }
 
 /// As [`eventually`], with another limit. The timeout of an attempt grows, for slow machines.
@@ -81,7 +81,7 @@ pub async fn within<T, E: Display>(
 pub async fn wait_for_http(url: &str, path: &str) {
     let request = Request { method: "GET".to_owned(), body: None, ..Request::post(path, "") };
     eventually(&format!("GET {url}{path}"), async || {
-        let (head, body) = Client::new(url).ask(&request).await.map_err(|e| e.to_string())?;
+        let (head, body) = Client::new(url).send(&request).await.map_err(|e| e.to_string())?;
         (head.status == 200).then_some(()).ok_or(String::from_utf8_lossy(&body).into_owned())
     })
     .await;
@@ -103,7 +103,7 @@ pub async fn run_for(limit: Duration, command: &mut Command) -> Result<String, S
     if status.success() { Ok(text) } else { Err(format!("{status}: {text}")) }
 }
 
-/// How the start of a member has ended.
+/// The outcome of starting a member.
 #[derive(Debug)]
 pub enum Start {
     Serves,
@@ -229,7 +229,7 @@ impl Group {
         group
     }
 
-    /// Adds a member with new ports and an empty directory. Returns its number.
+    /// Adds a member with new ports and an empty directory. Returns its index.
     pub fn push(&mut self) -> usize {
         let (name, ports) = (format!("m{}", self.names_used), (free_port(), free_port()));
         self.names_used += 1;
@@ -237,7 +237,7 @@ impl Group {
         self.members.len() - 1
     }
 
-    /// The numbers of the members that vote.
+    /// The indexes of the voters.
     pub fn voters(&self) -> Vec<usize> {
         (0..self.members.len()).filter(|n| !self.members[*n].is_learner).collect()
     }
@@ -297,7 +297,7 @@ impl Group {
         }
     }
 
-    /// The number of the leader.
+    /// The index of the leader.
     pub async fn leader(&self) -> usize {
         eventually("the search for a leader", async || {
             let mut error = Status::unavailable("no member is the leader");
@@ -330,7 +330,7 @@ impl Group {
         std::fs::write(path, bytes).unwrap();
     }
 
-    /// The command with which `program`, revd or one of etcd's, restores a member.
+    /// The command that restores a member with `program`: revd, etcdutl or etcdctl.
     pub fn restore_command(&self, n: usize, program: &Path, snapshot: &Path) -> Command {
         let mut command = Command::new(program);
         command.env("ETCDCTL_API", "3").args((program != revd()).then_some("snapshot"));
@@ -342,7 +342,9 @@ impl Group {
 
     pub async fn restore_all(&self, program: &Path, snapshot: &Path, more: &[&str]) {
         for n in 0..self.members.len() {
-            run_for(PATIENCE, self.restore_command(n, program, snapshot).args(more)).await.unwrap();
+            run_for(WAIT_TIMEOUT, self.restore_command(n, program, snapshot).args(more))
+                .await
+                .unwrap();
         }
     }
 }

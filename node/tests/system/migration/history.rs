@@ -1,4 +1,4 @@
-//! What happens to an etcd cluster before it is migrated.
+//! Puts an etcd cluster through restarts, restores and membership changes before it is migrated.
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -61,27 +61,27 @@ pub struct Source {
     pub release: Minor,
     pub group: Group,
     pub workload: Workload,
-    pub chance: Chance,
+    pub rng: Chance,
     /// What has happened, for the report.
     pub counts: Counts,
-    /// `--bump-revision` leaves a record without a key for good. No client can read it and revd
+    /// `--bump-revision` leaves a permanent record without a key. No client can read it and revd
     /// does not copy it, but etcd's HashKV includes it.
     has_bump_record: bool,
 }
 
 impl Source {
-    pub async fn start(release: Minor, size: usize, mut chance: Chance) -> Self {
+    pub async fn start(release: Minor, size: usize, mut rng: Chance) -> Self {
         let mut group = Group::new(release.etcd(), size);
         // With the long interval, a killed member has most of its last writes only in the WAL.
-        let interval = format!("--backend-batch-interval={}", chance.pick(&["100ms", "1h"]));
-        let snapshots = chance.pick(&[FEW_ENTRIES, "--snapshot-count=10000"]);
+        let interval = format!("--backend-batch-interval={}", rng.pick(&["100ms", "1h"]));
+        let snapshots = rng.pick(&[FEW_ENTRIES, "--snapshot-count=10000"]);
         group.flags = vec![snapshots.to_owned(), interval];
         group.serve().await;
         Workload::prepare(&group).await;
-        let workload = Workload::new(Chance::new(chance.next()));
+        let workload = Workload::new(Chance::new(rng.next()));
         step(format!("etcd 3.{} with {size} members and {:?}", release.0, group.flags));
         let counts = Counts::default();
-        let mut source = Self { release, group, workload, chance, counts, has_bump_record: false };
+        let mut source = Self { release, group, workload, rng, counts, has_bump_record: false };
         source.write(40).await;
         source
     }
@@ -108,10 +108,10 @@ impl Source {
     pub async fn follower(&mut self) -> usize {
         let (leader, mut voters) = (self.group.leader().await, self.group.voters());
         voters.retain(|n| *n != leader);
-        self.chance.pick(&voters)
+        self.rng.pick(&voters)
     }
 
-    /// All voters serve afterwards.
+    /// Carries out an event. All voters are serving afterwards.
     pub async fn happen(&mut self, event: Event) {
         Box::pin(self.grow_to(event.voters())).await;
         step(format!("{event:?}"));
@@ -131,8 +131,8 @@ impl Source {
     }
 
     async fn restart_one(&mut self) {
-        let n = self.chance.pick(&self.group.voters());
-        match self.chance.permille(500) {
+        let n = self.rng.pick(&self.group.voters());
+        match self.rng.permille(500) {
             true => self.group.members[n].kill(),
             false => self.group.members[n].stop().await,
         }
@@ -172,7 +172,7 @@ impl Source {
     }
 
     async fn defragment(&mut self) {
-        let member = &self.group.members[self.chance.pick(&self.group.voters())];
+        let member = &self.group.members[self.rng.pick(&self.group.voters())];
         eventually("the defragmentation", async || {
             let mut client = MaintenanceClient::new(member.connect().await?);
             client.defragment(pb::DefragmentRequest {}).await
@@ -184,10 +184,10 @@ impl Source {
         let dir = scratch();
         let snapshot = dir.path().join("snapshot.db");
         self.group.save_snapshot(&snapshot).await;
-        let mut group = Group::new(self.release.etcd(), self.chance.pick(&[1, 3]));
+        let mut group = Group::new(self.release.etcd(), self.rng.pick(&[1, 3]));
         group.flags.clone_from(&self.group.flags);
         self.group = group;
-        let bumps = self.chance.permille(300) && self.release.0 > 4;
+        let bumps = self.rng.permille(300) && self.release.0 > 4;
         self.has_bump_record |= bumps;
         let flags: &[&str] =
             if bumps { &["--bump-revision=1000", "--mark-compacted"] } else { &[] };
@@ -198,7 +198,7 @@ impl Source {
     async fn force_new_cluster(&mut self) {
         // etcd 3.4 does not remove the learners that are in its snapshot.
         self.remove_learner().await;
-        let survivor = self.chance.pick(&self.group.voters());
+        let survivor = self.rng.pick(&self.group.voters());
         self.kill_all_when_settled().await;
         self.group.members = vec![self.group.members.swap_remove(survivor)];
         self.group.start(0, &["--force-new-cluster"]);
@@ -245,7 +245,7 @@ impl Source {
         eventually("the promotion", async || {
             let request = pb::MemberPromoteRequest { id };
             let promoted = self.cluster_client().await.member_promote(request).await;
-            // The error for a learner that lags has more words.
+            // The error for a lagging learner starts with the same text, so match exactly.
             promoted.map(drop).or_else(|status| match status.message() {
                 "etcdserver: can only promote a learner member" => Ok(()),
                 _ => Err(status),

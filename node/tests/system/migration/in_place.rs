@@ -1,4 +1,4 @@
-//! Migration by starting revd on etcd's data directories.
+//! The in-place migration scenario: starts revd on etcd's data directories.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -26,12 +26,12 @@ pub enum Mistake {
     SmallQuota,
 }
 
-/// Returns the error that the operator has seen. The mistake is corrected then, and all members
-/// must have etcd's data.
+/// Migrates, and returns the error that the operator saw, if any. Once the mistake is corrected,
+/// all members must have etcd's data.
 pub async fn migrate(source: &mut Source, mistake: Option<Mistake>) -> Option<String> {
     let needs_majority = matches!(mistake, Some(Mistake::WrongDataDir | Mistake::ForgottenMember));
     source.grow_to(if needs_majority { 3 } else { 1 }).await;
-    if source.chance.permille(300) && source.group.voters().len() > 2 {
+    if source.rng.permille(300) && source.group.voters().len() > 2 {
         let n = source.follower().await;
         step(format!("{} misses the last writes", source.group.members[n].name));
         source.group.members[n].kill();
@@ -40,9 +40,8 @@ pub async fn migrate(source: &mut Source, mistake: Option<Mistake>) -> Option<St
     let expected_members = members(&source.group).await;
     let (expected, last_keys) = stop_etcd(source).await;
 
-    let Source { group, chance, .. } = source;
-    let (etcd, victim) =
-        (std::mem::replace(&mut group.program, revd()), chance.pick(&group.voters()));
+    let Source { group, rng, .. } = source;
+    let (etcd, victim) = (std::mem::replace(&mut group.program, revd()), rng.pick(&group.voters()));
     step(format!("revd starts; a mistake would affect {}", group.members[victim].name));
     let empty = scratch();
     match mistake {
@@ -50,7 +49,7 @@ pub async fn migrate(source: &mut Source, mistake: Option<Mistake>) -> Option<St
         Some(Mistake::Interrupted) => {
             for _ in 0..3 {
                 group.start_rest();
-                sleep(Duration::from_millis(chance.below(250))).await;
+                sleep(Duration::from_millis(rng.below(250))).await;
                 group.kill_all();
             }
         }
@@ -97,7 +96,7 @@ pub async fn migrate(source: &mut Source, mistake: Option<Mistake>) -> Option<St
 
 /// Returns the last state that was read, and the keys of the acknowledged puts after it.
 async fn stop_etcd(source: &mut Source) -> (State, Vec<String>) {
-    let how = source.chance.pick(&["stopped", "killed", "killed under load"]);
+    let how = source.rng.pick(&["stopped", "killed", "killed under load"]);
     step(format!("etcd is {how}"));
     if how != "killed under load" {
         let state = source.state().await;

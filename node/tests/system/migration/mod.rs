@@ -1,11 +1,12 @@
-//! Moving data between real etcd clusters and revd.
+//! Tests migration between real etcd clusters and revd: in place, by snapshot restore, live, and
+//! back to etcd with a backup.
 
 mod backups;
 mod differential;
-mod following;
 mod group;
 mod history;
 mod in_place;
-mod restoring;
+mod live;
+mod restore;
 mod state;
 mod workload;

@@ -1,4 +1,4 @@
-//! Everything that a migration must preserve, as a client reads it from one member.
+//! Reads and compares everything that a migration must preserve, as a client sees it on one member.
 
 use std::collections::BTreeSet;
 

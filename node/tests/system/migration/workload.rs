@@ -1,4 +1,4 @@
-//! Random writes of clients and administrators.
+//! A random workload of key, lease and user changes for the migration tests.
 //!
 //! Many of the requests are rejected, and some time out. Neither matters: the expected state is
 //! read from etcd afterwards. No random choice depends on a response, so a seed has the same
@@ -25,7 +25,7 @@ const ROLES: [&str; 2] = ["reader", "writer"];
 pub const PASSWORDS: [&str; 2] = ["first", "second"];
 
 pub struct Workload {
-    chance: Chance,
+    rng: Chance,
     /// IDs are not reused: etcd 3.4 would replay a rejected put with a lease that came later.
     last_lease: i64,
 }
@@ -46,8 +46,8 @@ pub async fn put(connection: &Connection, key: &str) -> Result<i64, Status> {
 }
 
 impl Workload {
-    pub const fn new(chance: Chance) -> Self {
-        Self { chance, last_lease: 0 }
+    pub const fn new(rng: Chance) -> Self {
+        Self { rng, last_lease: 0 }
     }
 
     /// Creates `root`, and a key that is never deleted.
@@ -67,12 +67,12 @@ impl Workload {
         .await;
     }
 
-    /// Sends `count` requests, and returns when all that will ever take effect have.
+    /// Sends `count` requests, and waits until none of them can still take effect.
     pub async fn write(&mut self, group: &Group, count: usize) {
         let mut connection = group.connect_to_leader().await;
         for _ in 0..count {
-            let chance = Chance::new(self.chance.next());
-            let request = self.request(chance, connection.clone());
+            let rng = Chance::new(self.rng.next());
+            let request = self.request(rng, connection.clone());
             let result = timeout(REQUEST_TIMEOUT, request).await;
             if result
                 .unwrap_or(Err(Status::unavailable("")))
@@ -100,78 +100,78 @@ impl Workload {
         pb::LeaseGrantRequest { id: self.last_lease, ttl: 3_600 + self.last_lease }
     }
 
-    async fn request(&mut self, mut chance: Chance, connection: Connection) -> Result<(), Status> {
+    async fn request(&mut self, mut rng: Chance, connection: Connection) -> Result<(), Status> {
         let mut kv = KvClient::new(connection.clone());
         let mut leases = LeaseClient::new(connection.clone());
-        let lease = (self.last_lease - chance.below(4) as i64).max(0);
-        match chance.below(100) {
-            0..35 => kv.put(random_put(&mut chance, lease)).await.map(drop),
-            35..43 => kv.delete_range(random_delete(&mut chance)).await.map(drop),
-            43..58 => kv.txn(random_txn(&mut chance, lease)).await.map(drop),
+        let lease = (self.last_lease - rng.below(4) as i64).max(0);
+        match rng.below(100) {
+            0..35 => kv.put(random_put(&mut rng, lease)).await.map(drop),
+            35..43 => kv.delete_range(random_delete(&mut rng)).await.map(drop),
+            43..58 => kv.txn(random_txn(&mut rng, lease)).await.map(drop),
             58..64 => leases.lease_grant(self.grant()).await.map(drop),
             64..69 => leases.lease_revoke(pb::LeaseRevokeRequest { id: lease }).await.map(drop),
             69..72 => {
                 let range = pb::RangeRequest { key: "any".into(), ..Default::default() };
                 let now = kv.range(range).await?.into_inner().header.unwrap().revision;
-                let revision = (now - chance.pick(&[0, 1, 5, 20])).max(1);
-                let physical = chance.permille(500);
+                let revision = (now - rng.pick(&[0, 1, 5, 20])).max(1);
+                let physical = rng.permille(500);
                 kv.compact(pb::CompactionRequest { revision, physical }).await.map(drop)
             }
-            _ => change_users(&mut chance, AuthClient::new(connection)).await,
+            _ => change_users(&mut rng, AuthClient::new(connection)).await,
         }
     }
 }
 
-fn random_key(chance: &mut Chance) -> bytes::Bytes {
-    format!("k{}{}", chance.below(4), chance.below(4)).into()
+fn random_key(rng: &mut Chance) -> bytes::Bytes {
+    format!("k{}{}", rng.below(4), rng.below(4)).into()
 }
 
-fn random_put(chance: &mut Chance, lease: i64) -> pb::PutRequest {
-    let longest = chance.pick(&[0, 20, 20, 500, 9_000]);
-    let value = vec![chance.next() as u8; chance.size(0, longest)].into();
-    let lease = if chance.permille(400) { lease } else { 0 };
-    let put = pb::PutRequest { key: random_key(chance), ..Default::default() };
-    match chance.below(10) {
+fn random_put(rng: &mut Chance, lease: i64) -> pb::PutRequest {
+    let longest = rng.pick(&[0, 20, 20, 500, 9_000]);
+    let value = vec![rng.next() as u8; rng.size(0, longest)].into();
+    let lease = if rng.permille(400) { lease } else { 0 };
+    let put = pb::PutRequest { key: random_key(rng), ..Default::default() };
+    match rng.below(10) {
         0 => pb::PutRequest { ignore_value: true, lease, ..put },
         1 => pb::PutRequest { ignore_lease: true, value, ..put },
         _ => pb::PutRequest { value, lease, ..put },
     }
 }
 
-fn random_delete(chance: &mut Chance) -> pb::DeleteRangeRequest {
-    let range_end = if chance.permille(300) { random_key(chance) } else { "".into() };
-    pb::DeleteRangeRequest { key: random_key(chance), range_end, ..Default::default() }
+fn random_delete(rng: &mut Chance) -> pb::DeleteRangeRequest {
+    let range_end = if rng.permille(300) { random_key(rng) } else { "".into() };
+    pb::DeleteRangeRequest { key: random_key(rng), range_end, ..Default::default() }
 }
 
-fn random_txn(chance: &mut Chance, lease: i64) -> pb::TxnRequest {
+fn random_txn(rng: &mut Chance, lease: i64) -> pb::TxnRequest {
     let compare = pb::Compare {
         result: CompareResult::Greater.into(),
         target: CompareTarget::Version.into(),
-        key: random_key(chance),
-        target_union: Some(TargetUnion::Version(chance.below(2) as i64)),
+        key: random_key(rng),
+        target_union: Some(TargetUnion::Version(rng.below(2) as i64)),
         ..Default::default()
     };
     let [success, failure] = [(); 2].map(|()| {
-        let requests = (0..chance.below(4)).map(|_| match chance.below(4) {
-            0 => Request::RequestDeleteRange(random_delete(chance)),
+        let requests = (0..rng.below(4)).map(|_| match rng.below(4) {
+            0 => Request::RequestDeleteRange(random_delete(rng)),
             1 => Request::RequestRange(pb::RangeRequest {
-                key: random_key(chance),
+                key: random_key(rng),
                 ..Default::default()
             }),
-            _ => Request::RequestPut(random_put(chance, lease)),
+            _ => Request::RequestPut(random_put(rng, lease)),
         });
         requests.map(|request| pb::RequestOp { request: Some(request) }).collect()
     });
     pb::TxnRequest { compare: vec![compare], success, failure }
 }
 
-async fn change_users(chance: &mut Chance, mut auth: AuthClient<Connection>) -> Result<(), Status> {
-    let [name, role, password] = [USERS, ROLES, PASSWORDS].map(|all| chance.pick(&all).to_owned());
-    let (key, range_end) = chance.pick(&[("k0", "k2"), ("k11", ""), ("k3", "\0")]);
+async fn change_users(rng: &mut Chance, mut auth: AuthClient<Connection>) -> Result<(), Status> {
+    let [name, role, password] = [USERS, ROLES, PASSWORDS].map(|all| rng.pick(&all).to_owned());
+    let (key, range_end) = rng.pick(&[("k0", "k2"), ("k11", ""), ("k3", "\0")]);
     let (key, range_end) = (key.into(), range_end.into());
-    match chance.below(20) {
+    match rng.below(20) {
         0..3 => {
-            let options = Some(UserAddOptions { no_password: chance.permille(200) });
+            let options = Some(UserAddOptions { no_password: rng.permille(200) });
             let user = pb::AuthUserAddRequest { name, password, options, ..Default::default() };
             auth.user_add(user).await.map(drop)
         }
@@ -187,7 +187,7 @@ async fn change_users(chance: &mut Chance, mut auth: AuthClient<Connection>) -> 
         }
         12 => auth.user_revoke_role(pb::AuthUserRevokeRoleRequest { name, role }).await.map(drop),
         13..16 => {
-            let perm = Some(Permission { perm_type: chance.below(3) as i32, key, range_end });
+            let perm = Some(Permission { perm_type: rng.below(3) as i32, key, range_end });
             let grant = pb::AuthRoleGrantPermissionRequest { name: role, perm };
             auth.role_grant_permission(grant).await.map(drop)
         }

@@ -1,4 +1,4 @@
-//! The audit log of a running member.
+//! Tests the audit log of a running member.
 
 use std::path::Path;
 use std::process::Command;
@@ -80,7 +80,7 @@ async fn floods_of_denials_and_failed_logins_are_counted_exactly() {
         if total(denials(&lines, "Put")) == 500 {
             break;
         }
-        assert!(server.is_alive() && begun.elapsed() < crate::monitoring::PATIENCE, "{text}");
+        assert!(server.is_alive() && begun.elapsed() < crate::monitoring::WAIT_TIMEOUT, "{text}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     // The shutdown writes the total of these.

@@ -1,4 +1,4 @@
-//! What the log output tells an operator, and when it warns.
+//! Tests what the log output tells an operator, and when it warns.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,13 +9,13 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use serde_json::{Value, json};
 
 use super::get;
-use crate::support::cluster::{self, Cluster, PATIENCE, put, put_at_last};
+use crate::support::cluster::{self, Cluster, WAIT_TIMEOUT, put, put_with_retry};
 use crate::support::disk::{Kind, SmallDisk};
 use crate::support::{Server, scratch};
 
 const READY: &str = "ready to serve client requests";
 
-/// Warnings that a busy machine causes, and rightly so.
+/// Legitimate warnings on a busy machine, which the tests ignore.
 const OVERLOAD: [&str; 3] = ["slow fdatasync", "took too long", "request stats"];
 
 /// The complete lines whose message has this text.
@@ -37,7 +37,7 @@ fn warnings(server: &Server, text: &str) -> Vec<Value> {
 async fn wait_for(count: usize, found: impl Fn() -> Vec<Value>) -> Vec<Value> {
     let start = Instant::now();
     while found().len() < count {
-        assert!(start.elapsed() < PATIENCE, "fewer than {count}: {:#?}", found());
+        assert!(start.elapsed() < WAIT_TIMEOUT, "fewer than {count}: {:#?}", found());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     found()
@@ -47,7 +47,7 @@ fn pid(server: &Server) -> Pid {
     Pid::from_raw(server.id().try_into().unwrap()).unwrap()
 }
 
-/// Checks the log of a member that has started this often without any failure.
+/// Checks the log output of a member that has started `starts` times without a failure.
 async fn assert_normal(server: &Server, starts: usize) {
     wait_for(starts, || lines(server, READY)).await;
     assert_eq!(warnings(server, ""), [] as [Value; 0]);
@@ -64,8 +64,8 @@ async fn assert_normal(server: &Server, starts: usize) {
 
 #[tokio::test]
 async fn a_staggered_start_and_a_rolling_restart_log_no_warnings() {
-    let mut cluster = Cluster::found(3, "http", &[]);
-    cluster.bring_up(0);
+    let mut cluster = Cluster::configure(3, "http", &[]);
+    cluster.start_member(0);
     let alone = cluster.server(0).logs("too few members are running").await;
     assert!(alone.contains(r#""m1""#) && alone.contains(r#""m2""#), "{alone}");
     assert!(cluster.server(0).logs("peer became inactive").await.contains(r#"-name":"m"#));
@@ -73,7 +73,7 @@ async fn a_staggered_start_and_a_rolling_restart_log_no_warnings() {
         assert_eq!(get(cluster.members[0].ports.0, path).0, 503);
     }
     for n in 1..3 {
-        cluster.bring_up(n);
+        cluster.start_member(n);
         cluster.server(n).logs(READY).await;
     }
     for n in 0..3 {
@@ -81,7 +81,7 @@ async fn a_staggered_start_and_a_rolling_restart_log_no_warnings() {
     }
     for n in 0..3 {
         cluster.members[n].server.take().unwrap().terminate();
-        cluster.bring_up(n);
+        cluster.start_member(n);
         assert_normal(cluster.server(n), 2).await;
     }
     for n in 0..3 {
@@ -95,11 +95,11 @@ async fn a_member_that_starts_with_a_snapshot_logs_the_usual_lines_and_no_warnin
     let mut cluster = Cluster::start_with(1, &flags);
     let (mut kv, start) = (cluster.kv(0).await, Instant::now());
     while lines(cluster.server(0), "compacted Raft logs").len() < 3 {
-        assert!(start.elapsed() < PATIENCE, "the log keeps its entries");
-        put_at_last(&mut kv, "k", "v").await;
+        assert!(start.elapsed() < WAIT_TIMEOUT, "the log keeps its entries");
+        put_with_retry(&mut kv, "k", "v").await;
     }
     let (joined, _) = cluster.add(0, true).await.unwrap();
-    cluster.bring_up(joined);
+    cluster.start_member(joined);
     assert!(cluster.server(joined).logs("saved database snapshot").await.contains(r#":"m0""#));
     cluster.server(joined).logs("applied snapshot").await;
     for n in [joined, 0] {
@@ -108,7 +108,7 @@ async fn a_member_that_starts_with_a_snapshot_logs_the_usual_lines_and_no_warnin
 }
 
 #[tokio::test]
-async fn a_lost_quorum_is_repeated_with_the_missing_members_until_it_ends() {
+async fn quorum_loss_is_logged_with_the_missing_members_until_it_ends() {
     let mut cluster = Cluster::start(3);
     for n in 0..3 {
         cluster.server(n).logs(READY).await;
@@ -146,7 +146,7 @@ async fn fill(server: &mut Server) -> Value {
 }
 
 #[tokio::test]
-async fn a_full_quota_is_called_a_full_quota() {
+async fn a_full_quota_is_logged_as_such() {
     let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
     let mut server = Server::start_with(command, dir.path(), &["--quota-backend-bytes=3000000"]);
     assert_eq!(fill(&mut server).await["msg"], "message exceeded backend quota; raising alarm");
@@ -161,7 +161,7 @@ async fn a_full_quota_is_called_a_full_quota() {
 
 #[requires(mounts)]
 #[tokio::test]
-async fn a_full_disk_is_called_a_full_disk_with_its_path() {
+async fn a_full_disk_is_logged_with_its_path() {
     for flag in ["--data-dir", "--wal-dir"] {
         let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
         let disk = SmallDisk::of(Kind::Tmpfs, dir.path(), 300);
@@ -190,12 +190,13 @@ async fn a_full_disk_is_called_a_full_disk_with_its_path() {
 }
 
 #[tokio::test]
-async fn a_lack_of_address_space_is_called_that_and_does_not_end_the_member() {
+async fn exhausted_address_space_is_logged_and_does_not_stop_the_member() {
     let (dir, mut command) = (scratch(), Command::new("sh"));
     command.args(["-c", r#"ulimit -v 16000000 && exec "$0" "$@""#, env!("CARGO_BIN_EXE_revd")]);
     let mut server = Server::start_with(command, dir.path(), &["--unsafe-no-fsync"]);
-    put_at_last(&mut KvClient::new(server.connect().await), "k", "v").await;
-    // What the process needs depends on the number of CPUs. 300 MiB more allow no second mapping.
+    put_with_retry(&mut KvClient::new(server.connect().await), "k", "v").await;
+    // The process's needs depend on the number of CPUs. 300 MiB more are too few for a second
+    // mapping.
     let statm = std::fs::read_to_string(format!("/proc/{}/statm", server.id())).unwrap();
     let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
     let bytes = Some(pages * rustix::param::page_size() as u64 + (300 << 20));
@@ -206,7 +207,7 @@ async fn a_lack_of_address_space_is_called_that_and_does_not_end_the_member() {
 }
 
 #[tokio::test]
-async fn errors_of_a_start_name_flags() {
+async fn startup_errors_name_flags() {
     let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
     let occupied = format!("--wal-dir={}", dir.path().display());
     let (_, log) = Server::start_with(command, dir.path(), &[&occupied]).ended().await;

@@ -1,4 +1,4 @@
-//! Metrics about the members of a cluster: their versions, and promotions of learners.
+//! Tests the metrics for member versions and learner promotions.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use revd_requires::requires;
 
 use super::get;
 use crate::support::Server;
-use crate::support::cluster::{Cluster, PATIENCE, put_at_last, wait_or_fail};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
 use crate::support::etcds::{Release, last_release};
 use crate::support::users::add_users;
 
@@ -22,7 +22,7 @@ fn start_other(cluster: &mut Cluster, n: usize, program: impl AsRef<std::ffi::Os
     member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
 }
 
-/// The samples of a member that start like this and are not 0.
+/// A member's nonzero samples with this prefix.
 fn samples(cluster: &Cluster, n: usize, start: &str) -> Vec<String> {
     let (_, page) = get(cluster.members[n].ports.0, "/metrics");
     let lines = page.lines().filter(|line| line.starts_with(start) && !line.ends_with(" 0"));
@@ -36,7 +36,7 @@ async fn wait_for_version(cluster: &Cluster, name: &str, version: &str) {
         if samples.iter().any(|sample| sample.ends_with(&end)) {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "{end} is not in {samples:#?}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "{end} is not in {samples:#?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -44,11 +44,11 @@ async fn wait_for_version(cluster: &Cluster, name: &str, version: &str) {
 #[requires(last_release)]
 #[tokio::test]
 async fn the_version_of_each_member_is_visible_during_an_upgrade() {
-    let mut cluster = Cluster::found(3, "http", &[]);
-    (0..2).for_each(|n| cluster.bring_up(n));
+    let mut cluster = Cluster::configure(3, "http", &[]);
+    (0..2).for_each(|n| cluster.start_member(n));
     start_other(&mut cluster, 2, last_release());
     for n in 0..3 {
-        put_at_last(&mut cluster.kv(n).await, "k", "v").await;
+        put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
     }
     let build = format!(r#"revd_build_info{{version="{VERSION}",etcd_version="3.7.0"}} 1"#);
     assert_eq!(samples(&cluster, 0, "revd_build_info"), [build]);
@@ -59,15 +59,15 @@ async fn the_version_of_each_member_is_visible_during_an_upgrade() {
     cluster.server(0).logs(logged).await;
     cluster.kill(2);
     wait_for_version(&cluster, "m2", "unknown").await;
-    cluster.bring_up(2);
+    cluster.start_member(2);
     wait_for_version(&cluster, "m2", VERSION).await;
 }
 
-/// Lets promotions through a follower fail in four ways. Returns the samples of the leader and of
+/// Makes promotions through a follower fail in four ways. Returns the samples of the leader and of
 /// that follower.
 async fn fail_promotions(mut cluster: Cluster) -> [Vec<String>; 2] {
     for n in 0..2 {
-        put_at_last(&mut cluster.kv(n).await, "k", "v").await;
+        put_with_retry(&mut cluster.kv(n).await, "k", "v").await;
     }
     let start = Instant::now();
     let learner = loop {
@@ -81,7 +81,7 @@ async fn fail_promotions(mut cluster: Cluster) -> [Vec<String>; 2] {
     for id in [learner, learner, voter, 1] {
         cluster.promote(follower, id).await.unwrap_err();
     }
-    cluster.remove_at_last(follower, learner).await;
+    cluster.remove_with_retry(follower, learner).await;
     add_users(cluster.connect(follower).await, "ada", "a").await.unwrap();
     let mut anonymous = ClusterClient::new(cluster.connect(follower).await);
     anonymous.member_promote(MemberPromoteRequest { id: learner }).await.unwrap_err();
@@ -93,7 +93,7 @@ async fn fail_promotions(mut cluster: Cluster) -> [Vec<String>; 2] {
 async fn failed_promotions_are_counted_as_in_etcd() {
     // With a long election timeout, the leader stays the same.
     let found = || {
-        let mut cluster = Cluster::found(2, "http", &[]);
+        let mut cluster = Cluster::configure(2, "http", &[]);
         let flags = ["--strict-reconfig-check=false", "--election-timeout=3000", "--bcrypt-cost=4"];
         cluster.members.iter_mut().for_each(|member| member.flags.extend(flags.map(str::to_owned)));
         cluster
@@ -101,7 +101,7 @@ async fn failed_promotions_are_counted_as_in_etcd() {
     let (mut etcd, mut revd) = (found(), found());
     for n in 0..2 {
         start_other(&mut etcd, n, Release::Newest.program("etcd"));
-        revd.bring_up(n);
+        revd.start_member(n);
     }
     let (theirs, ours) = tokio::join!(fail_promotions(etcd), fail_promotions(revd));
     assert_eq!(ours, theirs);

@@ -1,4 +1,4 @@
-//! `/metrics` beside etcd's, and under load.
+//! Tests `/metrics`: its names and types compared with etcd's, and its values under load.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -13,12 +13,12 @@ use revd_api::etcdserverpb::watch_request::RequestUnion;
 use revd_requires::requires;
 use tonic::transport::Channel;
 
-use super::{PATIENCE, get};
+use super::{WAIT_TIMEOUT, get};
 use crate::support::etcds::Release;
 use crate::support::{Server, scratch};
 
-/// Names of etcd that mean nothing here, by their beginnings, and why.
-const MEANINGLESS: &[(&str, &str)] = &[
+/// Prefixes of the etcd metrics that do not apply to revd, with the reasons.
+const NOT_APPLICABLE: &[(&str, &str)] = &[
     ("go_", "numbers of Go's runtime"),
     ("promhttp_", "numbers of Go's library for metrics"),
     ("etcd_server_go_version", "there is no Go"),
@@ -28,12 +28,12 @@ const MEANINGLESS: &[(&str, &str)] = &[
     ("etcd_snap_", "a received snapshot is written as it comes, see etcd_network_snapshot_"),
     ("etcd_debugging_disk_backend_commit_", "the steps in which bbolt commits"),
     ("etcd_debugging_mvcc_index_compaction_", "the index is compacted with the tree"),
-    ("etcd_debugging_server_watch_send_loop_", "no loop sends: connections ask for responses"),
+    ("etcd_debugging_server_watch_send_loop_", "no loop sends: connections poll for responses"),
     ("etcd_mvcc_db_open_read_transactions", "readers keep no transaction open"),
 ];
 
-/// What must move when clients work, for the alert rules and the dashboards of etcd's mixin, and
-/// for others that look at more.
+/// The metrics that must change under load: those in the alerts and dashboards of etcd's monitoring
+/// mixin, and some more.
 const MOVING: &[&str] = &[
     "etcd_server_leader_changes_seen_total",
     "etcd_server_proposals_committed_total",
@@ -106,7 +106,7 @@ impl Scraped {
         let start = Instant::now();
         // The first call may come before the election.
         while let Err(status) = kv.put(put.clone()).await {
-            assert!(start.elapsed() < PATIENCE, "{status}");
+            assert!(start.elapsed() < WAIT_TIMEOUT, "{status}");
         }
     }
 
@@ -123,19 +123,19 @@ async fn the_names_and_types_are_those_of_the_newest_etcd() {
     let etcd = start(Release::Newest.program("etcd"), dirs[0].path()).await;
     let revd = start(env!("CARGO_BIN_EXE_revd"), dirs[1].path()).await;
     for server in [&etcd, &revd] {
-        // Some numbers appear when there is something to count.
+        // Some metrics appear only after their first event.
         server.put("k").await;
         server.range().await;
     }
     let (theirs, ours) = (etcd.types(), revd.types());
-    let reason = |name: &str| MEANINGLESS.iter().find(|(start, _)| name.starts_with(start));
+    let reason = |name: &str| NOT_APPLICABLE.iter().find(|(start, _)| name.starts_with(start));
     let missing: Vec<_> = theirs
         .iter()
         .filter(|(name, kind)| reason(name).is_none() && ours.get(*name) != Some(kind))
         .map(|(name, kind)| format!("{name}: {kind} there, {:?} here", ours.get(name)))
         .collect();
     assert!(missing.is_empty(), "{missing:#?}");
-    for (start, why) in MEANINGLESS {
+    for (start, why) in NOT_APPLICABLE {
         let is_theirs = theirs.keys().any(|name| name.starts_with(start));
         assert!(is_theirs, "etcd has no {start} any more ({why})");
         let is_ours = ours.keys().any(|name| name.starts_with(start));
@@ -143,7 +143,7 @@ async fn the_names_and_types_are_those_of_the_newest_etcd() {
     }
 }
 
-/// Uses everything that the numbers are about. Returns the open stream of a watcher.
+/// Exercises everything that these metrics count. Returns an open watch stream.
 async fn work(server: &Scraped) -> tonic::Streaming<pb::WatchResponse> {
     let channel = || server.channel.clone();
     let watch = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
@@ -180,7 +180,7 @@ async fn work(server: &Scraped) -> tonic::Streaming<pb::WatchResponse> {
 }
 
 #[tokio::test]
-async fn the_numbers_of_alerts_and_dashboards_move() {
+async fn the_metrics_for_alerts_and_dashboards_change_under_load() {
     let dir = scratch();
     let server = start(env!("CARGO_BIN_EXE_revd"), dir.path()).await;
     let before = server.numbers();
@@ -197,7 +197,7 @@ async fn the_numbers_of_alerts_and_dashboards_move() {
         let still: Vec<String> = MOVING
             .iter()
             .map(|name| name.replace("PUT", &put).replace("WATCH", &watch))
-            // The election may be over before the first look.
+            // The election may be over before the first scrape, so only require a positive value.
             .filter(|name| of(&now, name).is_none_or(|n| n <= 0.0))
             .chain(MOVING[1..5].iter().map(|name| name.replace("PUT", &put)).filter(|name| {
                 of(&now, name).unwrap_or_default() <= of(&before, name).unwrap_or_default()
@@ -210,7 +210,7 @@ async fn the_numbers_of_alerts_and_dashboards_move() {
             return;
         }
         // A checkpoint follows a write after a moment.
-        assert!(start.elapsed() < PATIENCE, "these stand still: {still:#?}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "these stand still: {still:#?}");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
 }

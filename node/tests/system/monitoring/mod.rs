@@ -1,5 +1,5 @@
-//! A member that gets its settings from a file, and is monitored by probes, by metrics and by its
-//! log.
+//! Tests monitoring: health probes, metrics and log output. The tests in this file also cover
+//! starting from a configuration file.
 
 mod audit;
 mod logs;
@@ -18,8 +18,8 @@ use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 
 use crate::support::{Server, free_port, scratch};
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout for any wait in a test.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Ports {
     client: u16,
@@ -62,27 +62,27 @@ fn start(ports: &Ports, dir: &Path, more: &str) -> Server {
     server
 }
 
-/// The status and the body of the answer to a GET.
+/// Sends a GET request, and returns the status and the body.
 fn get(port: u16, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     (status, body.to_owned())
 }
 
 #[tokio::test]
-async fn rule_9_39_9_40_both_ports_answer_probes() {
+async fn rule_9_39_9_40_both_ports_serve_probes() {
     let (dir, ports) = (scratch(), Ports::new());
     let mut server = start(&ports, dir.path(), "");
     server.connect().await;
     for port in [ports.client, ports.metrics] {
         let start = Instant::now();
         while get(port, "/health").0 != 200 {
-            assert!(start.elapsed() < PATIENCE, "{:?}", get(port, "/readyz"));
+            assert!(start.elapsed() < WAIT_TIMEOUT, "{:?}", get(port, "/readyz"));
         }
         assert_eq!(get(port, "/livez"), (200, "ok\n".to_owned()));
         let lines = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n\
@@ -111,15 +111,15 @@ fn a_member_that_waits_for_the_others_can_be_monitored() {
     let mut server = Server::start_on((client, peer), command, dir.path(), &flags);
     let start = Instant::now();
     while TcpStream::connect(("127.0.0.1", metrics)).is_err() {
-        assert!(server.is_alive() && start.elapsed() < PATIENCE, "no port for monitoring");
+        assert!(server.is_alive() && start.elapsed() < WAIT_TIMEOUT, "no port for monitoring");
         std::thread::sleep(Duration::from_millis(2));
     }
-    // Until its files are open, the member says that it is starting.
+    // Until its files are open, the member reports that it is starting.
     let (status, body) = loop {
-        let answer = get(metrics, "/health");
-        assert!(start.elapsed() < PATIENCE, "{answer:?}");
-        if !answer.1.contains("STARTING") {
-            break answer;
+        let response = get(metrics, "/health");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "{response:?}");
+        if !response.1.contains("STARTING") {
+            break response;
         }
     };
     assert_eq!((status, body.contains("RAFT NO LEADER")), (503, true), "{body}");

@@ -1,4 +1,4 @@
-//! Passwords stay out of all output, and files with keys or hashes are private.
+//! Tests that passwords appear in no output, and that files with keys or hashes are private.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -13,14 +13,14 @@ use crate::support::{Server, free_port, scratch};
 
 const PASSWORD: &str = "s3cret";
 
-/// `revd` under a umask that protects nothing.
+/// `revd` with umask 0.
 fn revd() -> Command {
     let mut command = Command::new("sh");
     command.args(["-c", r#"umask 0; exec "$0" "$@""#, env!("CARGO_BIN_EXE_revd")]);
     command
 }
 
-/// Runs a command that ends by itself, and checks that it prints `expected` and no password.
+/// Runs a command to completion, and checks that it prints `expected` and no password.
 fn check_output(command: &mut Command, expected: &str) {
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -119,7 +119,7 @@ async fn a_running_member_shows_no_password_in_its_log_or_debug_pages() {
     let mut texts = vec![std::fs::read(&server.log).unwrap()];
     for path in ["/debug/vars", "/debug/pprof/cmdline"] {
         let request = Request { method: "GET".into(), body: None, ..Request::post(path, "") };
-        texts.push(Client::new(&server.client_url).ask(&request).await.unwrap().1);
+        texts.push(Client::new(&server.client_url).send(&request).await.unwrap().1);
     }
     for text in texts {
         let text = String::from_utf8(text).unwrap();

@@ -1,4 +1,5 @@
-//! Certificates for tests, and openssl's client, which shows them.
+//! A certificate authority for tests, and TLS clients (tonic and `openssl s_client`) that present
+//! its certificates.
 
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -14,16 +15,16 @@ use rcgen::{
     SerialNumber,
 };
 use revd_server::member::connection::Connection;
-use revd_server::member::tls::{Dialler, Protocol, Settings, Side, Towards};
+use revd_server::member::tls::{Dialler, Protocol, Settings, TlsContext, TlsRole};
 use tonic::transport::{Channel, Endpoint};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Issues certificates, as files in a directory.
+/// A CA that issues certificates as files in a directory.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: PathBuf,
-    /// The file with its own certificate.
+    /// The path of the CA certificate.
     pub file: String,
     next_serial: AtomicU64,
 }
@@ -50,12 +51,13 @@ impl Authority {
         Self { issuer, dir: dir.to_owned(), file: file.display().to_string(), next_serial }
     }
 
-    /// A certificate with this common name for 127.0.0.1 and localhost, for both directions.
+    /// Issues a server and client certificate for 127.0.0.1 and localhost, with this common name.
     pub fn issue(&self, name: &str) -> Pair {
         self.issue_with(name, |_| {})
     }
 
-    /// As [`Authority::issue`], after a change. The files are named like the certificate.
+    /// Like [`Authority::issue`], but lets `change` edit the parameters. The files are named after
+    /// `name`.
     pub fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Pair {
         let serial = self.next_serial.fetch_add(1, Ordering::Relaxed);
         let hosts = ["127.0.0.1", "localhost"].map(str::to_owned);
@@ -76,7 +78,7 @@ impl Authority {
         Pair { cert, key: key_file, serial }
     }
 
-    /// Writes a list of revoked certificates, in PEM or DER form.
+    /// Writes a certificate revocation list, as PEM or DER.
     pub fn revoke(&self, file: &str, revoked: &[&Pair], is_pem: bool) -> String {
         let now = SystemTime::now();
         let entry = |pair: &&Pair| RevokedCertParams {
@@ -105,7 +107,7 @@ impl Authority {
 }
 
 impl Pair {
-    /// Dials with this certificate, as other members do.
+    /// A dialler that presents this certificate, as a peer does.
     pub fn dialler(&self, authority: &str) -> Dialler {
         let settings = Settings {
             cert_file: self.cert.clone(),
@@ -113,14 +115,14 @@ impl Pair {
             trusted_ca_file: authority.to_owned(),
             ..Settings::default()
         };
-        let side = Side::open(Towards::Members, settings, &Protocol::default());
+        let side = TlsContext::open(TlsRole::Members, settings, &Protocol::default());
         side.expect("the files are good").dialler()
     }
 }
 
-/// Connects a client of gRPC.
+/// Opens a gRPC channel through `dialler`.
 pub async fn channel(dialler: &Dialler, url: &str) -> Result<Channel, tonic::transport::Error> {
-    // The connector knows better.
+    // The connector ignores this URL.
     let endpoint = Endpoint::from_static("http://localhost");
     let connector = Connector { dialler: dialler.clone(), url: url.to_owned() };
     endpoint.timeout(Duration::from_secs(5)).connect_with_connector(connector).await
@@ -146,14 +148,13 @@ impl tower_service::Service<http::Uri> for Connector {
     }
 }
 
-/// Dates in the past, as a change for [`Authority::issue_with`].
+/// Sets a validity period in the past. Pass it to [`Authority::issue_with`].
 pub fn expired(about: &mut CertificateParams) {
     let now = SystemTime::now();
     (about.not_before, about.not_after) = ((now - 9 * DAY).into(), (now - DAY).into());
 }
 
-/// Asks a port for a path with openssl's client. Returns all that the client has said, with the
-/// answer.
+/// Requests a path with `openssl s_client`. Returns all its output, including the response.
 pub fn openssl(port: u16, more: &[&str], path: &str) -> String {
     use std::io::Write;
     let child = Command::new("timeout")
@@ -165,14 +166,14 @@ pub fn openssl(port: u16, more: &[&str], path: &str) -> String {
         .spawn();
     let mut child = child.expect("openssl runs");
     let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-    // The port may refuse the client before it reads the request.
+    // The server may reject the client before it reads the request.
     let _ = child.stdin.take().expect("it is ours").write_all(request.as_bytes());
     let output = child.wait_with_output().expect("it ends");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     text(&output.stdout) + &text(&output.stderr)
 }
 
-/// The arguments with which openssl's client shows a certificate.
-pub fn showing(pair: &Pair) -> [&str; 4] {
+/// The `openssl s_client` arguments that present a client certificate.
+pub fn presenting(pair: &Pair) -> [&str; 4] {
     ["-cert", &pair.cert, "-key", &pair.key]
 }

@@ -1,4 +1,4 @@
-//! Several real servers that form one cluster, and the calls that tests make to them.
+//! A cluster of server processes, with client calls for keys and membership changes.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -12,12 +12,12 @@ use tonic::transport::Channel;
 
 use super::Server;
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for any wait in a test.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One of the servers.
+/// One member of the cluster.
 pub struct Member {
-    /// The ports for clients and for other members.
+    /// The client port and the peer port.
     pub ports: (u16, u16),
     pub dir: tempfile::TempDir,
     /// The flags of the server, without ports and directory.
@@ -27,7 +27,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// A member that does not run yet.
+    /// Configures a member without starting it.
     fn new(name: &str) -> Self {
         let ports = (super::free_port(), super::free_port());
         let flags = vec!["--name".to_owned(), name.to_owned()];
@@ -44,7 +44,7 @@ impl Member {
     }
 }
 
-/// The members by number. The name of member 1 is `m1`.
+/// A cluster. Members are addressed by index: member 1 is named `m1`.
 pub struct Cluster {
     pub members: Vec<Member>,
     /// Flags for all members.
@@ -52,20 +52,20 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster with this many founders.
+    /// Starts a cluster with `size` initial members.
     pub fn start(size: usize) -> Self {
         Self::start_with(size, &[])
     }
 
-    /// Starts a cluster with further flags for all members, also for those that join later.
+    /// Starts a cluster with extra flags for all members, including those that join later.
     pub fn start_with(size: usize, more: &[&str]) -> Self {
-        let mut cluster = Self::found(size, "http", more);
-        (0..size).for_each(|n| cluster.bring_up(n));
+        let mut cluster = Self::configure(size, "http", more);
+        (0..size).for_each(|n| cluster.start_member(n));
         cluster
     }
 
-    /// The founders of a cluster whose peer URLs have this scheme. None of them runs yet.
-    pub fn found(size: usize, scheme: &str, more: &[&str]) -> Self {
+    /// Configures the initial members, with peer URLs of the given scheme, without starting them.
+    pub fn configure(size: usize, scheme: &str, more: &[&str]) -> Self {
         let mut members: Vec<Member> = (0..size).map(|n| Member::new(&format!("m{n}"))).collect();
         let entry =
             |(n, member): (usize, &Member)| format!("m{n}={scheme}://127.0.0.1:{}", member.ports.1);
@@ -78,12 +78,12 @@ impl Cluster {
     }
 
     /// Starts a member that is down.
-    pub fn bring_up(&mut self, n: usize) {
-        self.bring_up_with(n, &[]);
+    pub fn start_member(&mut self, n: usize) {
+        self.start_member_with(n, &[]);
     }
 
-    /// Starts a member that is down, with further flags for this run.
-    pub fn bring_up_with(&mut self, n: usize, more: &[&str]) {
+    /// Starts a member that is down, with extra flags for this run only.
+    pub fn start_member_with(&mut self, n: usize, more: &[&str]) {
         let member = &mut self.members[n];
         let flags = member.flags.iter().chain(&self.more).map(String::as_str);
         let flags: Vec<&str> = flags.chain(more.iter().copied()).collect();
@@ -113,7 +113,7 @@ impl Cluster {
         servers.map(|server| server.client_url.clone()).collect()
     }
 
-    /// The Status of a member.
+    /// Calls `Status` on a member.
     pub async fn status(&mut self, n: usize) -> pb::StatusResponse {
         let mut client = MaintenanceClient::new(self.connect(n).await);
         client.status(pb::StatusRequest {}).await.expect("a status").into_inner()
@@ -124,10 +124,10 @@ impl Cluster {
         self.status(n).await.header.expect("a header").member_id
     }
 
-    /// Waits until a running member says that it leads, and returns its number.
+    /// Waits until a running member reports itself as the leader, and returns its index.
     pub async fn leader(&mut self) -> usize {
         let start = Instant::now();
-        while start.elapsed() < PATIENCE {
+        while start.elapsed() < WAIT_TIMEOUT {
             for n in 0..self.members.len() {
                 if !self.members[n].server.as_mut().is_some_and(Server::is_alive) {
                     continue;
@@ -142,16 +142,16 @@ impl Cluster {
                 }
             }
         }
-        panic!("no leader within {PATIENCE:?}");
+        panic!("no leader within {WAIT_TIMEOUT:?}");
     }
 
-    /// The members after all changes that were made so far.
+    /// Lists the members with a linearizable read.
     pub async fn list(&mut self, through: usize) -> Vec<pb::Member> {
         self.list_as(through, true).await
     }
 
-    /// The members as one of them knows them. This needs no quorum.
-    pub async fn list_there(&mut self, through: usize) -> Vec<pb::Member> {
+    /// Lists the members from one member's local state. This needs no quorum.
+    pub async fn list_local(&mut self, through: usize) -> Vec<pb::Member> {
         self.list_as(through, false).await
     }
 
@@ -166,7 +166,7 @@ impl Cluster {
         }
     }
 
-    /// Adds a member that does not run yet. Returns its number and its id.
+    /// Adds a member without starting it. Returns its index and its id.
     pub async fn add(&mut self, through: usize, is_learner: bool) -> Result<(usize, u64), Status> {
         let n = self.members.len();
         let mut member = Member::new(&format!("m{n}"));
@@ -187,8 +187,8 @@ impl Cluster {
         Ok((n, id))
     }
 
-    /// Adds a voter as soon as the cluster is healthy enough.
-    pub async fn add_at_last(&mut self, through: usize) -> (usize, u64) {
+    /// Adds a voter, retrying until the cluster is healthy enough.
+    pub async fn add_with_retry(&mut self, through: usize) -> (usize, u64) {
         let start = Instant::now();
         loop {
             match self.add(through, false).await {
@@ -205,8 +205,8 @@ impl Cluster {
         Ok(removed.into_inner().members)
     }
 
-    /// Removes a member as soon as the cluster is healthy enough.
-    pub async fn remove_at_last(&mut self, through: usize, id: u64) -> Vec<pb::Member> {
+    /// Removes a member, retrying until the cluster is healthy enough.
+    pub async fn remove_with_retry(&mut self, through: usize, id: u64) -> Vec<pb::Member> {
         let start = Instant::now();
         loop {
             match self.remove(through, id).await {
@@ -224,10 +224,11 @@ impl Cluster {
     }
 }
 
-/// Waits before the next attempt, if the call failed because the cluster has just changed.
+/// Sleeps before a retry if the call failed with `Unavailable`. Panics on any other error, or after
+/// the timeout.
 pub async fn wait_or_fail(start: Instant, status: &Status) {
     let passes = status.code() == tonic::Code::Unavailable;
-    assert!(passes && start.elapsed() < PATIENCE, "{status}");
+    assert!(passes && start.elapsed() < WAIT_TIMEOUT, "{status}");
     tokio::time::sleep(Duration::from_millis(50)).await;
 }
 
@@ -236,25 +237,25 @@ pub async fn put(kv: &mut KvClient<Channel>, key: &str, value: &str) -> Result<(
     kv.put(pb::PutRequest { key, value, ..pb::PutRequest::default() }).await.map(drop)
 }
 
-/// Reads a key. Tries again if the leader has just changed.
+/// Reads a key, retrying during a leader change.
 pub async fn get(kv: &mut KvClient<Channel>, key: &str, serializable: bool) -> Option<String> {
     let key = key.to_owned().into();
     let range = pb::RangeRequest { key, serializable, ..pb::RangeRequest::default() };
     let start = Instant::now();
-    let answer = loop {
+    let response = loop {
         match kv.range(range.clone()).await {
-            Ok(answer) => break answer.into_inner(),
+            Ok(response) => break response.into_inner(),
             Err(status) => wait_or_fail(start, &status).await,
         }
     };
-    let kv = answer.kvs.into_iter().next()?.expect("a record");
+    let kv = response.kvs.into_iter().next()?.expect("a record");
     Some(String::from_utf8(kv.value.to_vec()).expect("text"))
 }
 
-/// Tries to put a key until the put is acknowledged.
-pub async fn put_at_last(kv: &mut KvClient<Channel>, key: &str, value: &str) {
+/// Puts a key, retrying until the put is acknowledged.
+pub async fn put_with_retry(kv: &mut KvClient<Channel>, key: &str, value: &str) {
     let start = Instant::now();
     while let Err(status) = put(kv, key, value).await {
-        assert!(start.elapsed() < PATIENCE, "{status}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "{status}");
     }
 }

@@ -19,10 +19,10 @@ pub enum Kind {
     Overlay,
 }
 
-/// A file system of its own, inside a file or in memory. Dropping it unmounts it.
+/// A private file system, in an image file or in memory. Dropping it unmounts it.
 pub struct SmallDisk {
     mount: PathBuf,
-    /// What lies below an overlay.
+    /// The file system that holds an overlay's upper layer.
     _below: Option<Box<SmallDisk>>,
 }
 
@@ -35,7 +35,7 @@ impl SmallDisk {
     /// A file system of any kind.
     pub fn of(kind: Kind, dir: &Path, megabytes: u64) -> Self {
         let (image, mount) = (dir.join("image"), dir.join("mount"));
-        std::fs::create_dir(&mount).expect("a folder to mount on");
+        std::fs::create_dir(&mount).expect("a directory to mount on");
         let [from, to] = [&image, &mount].map(|path| path.to_str().expect("a path of text"));
         let mut below = None;
         match kind {
@@ -45,11 +45,11 @@ impl SmallDisk {
             Kind::Overlay => {
                 let [lower, on] = ["lower", "on"].map(|name| dir.join(name));
                 std::fs::create_dir(&lower).expect("a lower layer");
-                std::fs::create_dir(&on).expect("a folder for the upper layer");
+                std::fs::create_dir(&on).expect("a directory for the upper layer");
                 let disk = Self::of(Kind::Ext4, &on, megabytes);
                 let [upper, work] = ["upper", "work"].map(|name| disk.mount.join(name));
                 std::fs::create_dir(&upper).expect("an upper layer");
-                std::fs::create_dir(&work).expect("a folder for the overlay");
+                std::fs::create_dir(&work).expect("a directory for the overlay");
                 let layers = [("lowerdir", lower), ("upperdir", upper), ("workdir", work)];
                 let layers = layers.map(|(name, path)| format!("{name}={}", path.display()));
                 run("mount", &["-t", "overlay", "-o", &layers.join(","), "overlay", to]);
@@ -84,7 +84,7 @@ impl SmallDisk {
         self.mount.join("filler")
     }
 
-    /// Takes all the room that is left.
+    /// Uses up all free space with a filler file.
     pub fn fill(&self) {
         let mut file = std::fs::File::create(self.filler()).expect("a file to fill with");
         let mut size = 1 << 20;
@@ -95,7 +95,7 @@ impl SmallDisk {
         }
     }
 
-    /// Gives the room back.
+    /// Removes the filler file.
     pub fn empty(&self) {
         std::fs::remove_file(self.filler()).expect("the filler is there");
     }

@@ -1,8 +1,9 @@
-//! Other programs that revd is tested with: releases of etcd, and the last release of revd.
+//! Locates the binaries that revd is tested against: etcd releases, and revd's last release.
 //!
-//! Debian's packages have etcd 3.4, which old installations run. `tests/etcds/build-newest` builds
-//! the current release, and `cargo xtask last-release` that of revd, into the target directory.
-//! `tests/etcds/build-older` builds the releases in between, for the long tier.
+//! Debian packages etcd 3.4, which old installations run. `tests/etcds/build-newest` builds the
+//! current etcd release into the target directory, and `cargo xtask last-release` builds revd's
+//! last release there. `tests/etcds/build-older` builds the etcd releases in between, for the tests
+//! that `cargo xtask long` runs.
 
 use std::path::{Path, PathBuf};
 
@@ -13,14 +14,14 @@ pub const LONG_TIMEOUTS: [&str; 2] = ["--dial-timeout=20s", "--command-timeout=2
 /// A release of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
-    /// Debian's, from the path. A test that uses it requires `etcd`.
+    /// Debian's package, found in `PATH`. A test that uses it requires `etcd`.
     Debian,
     /// The current one. A test that uses it requires `newest_etcd`.
     Newest,
 }
 
 impl Release {
-    /// Where a program of this release is: `etcd` or `etcdctl`.
+    /// The path of this release's `etcd` or `etcdctl`.
     pub fn program(self, name: &str) -> PathBuf {
         match self {
             Self::Debian => name.into(),
@@ -40,7 +41,7 @@ impl Minor {
         self.program("etcd")
     }
 
-    /// The program that has the command `snapshot restore`.
+    /// The binary that has the `snapshot restore` command.
     pub fn etcdutl(self) -> PathBuf {
         self.program(if self.0 == 4 { "etcdctl" } else { "etcdutl" })
     }

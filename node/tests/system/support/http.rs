@@ -1,5 +1,5 @@
-//! HTTP/1.1 as it is on the wire, from the client's side: chunks of a response and messages of a
-//! websocket stay as the server has cut them.
+//! A low-level HTTP/1.1 and websocket client that preserves the server's chunk and message
+//! boundaries.
 
 use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind, Result};
@@ -12,18 +12,18 @@ use tokio::net::TcpStream;
 /// Names and values, in the order in which they are sent.
 pub type Headers = Vec<(String, String)>;
 
-/// How a response begins.
+/// The status and headers of a response.
 #[derive(Clone, Debug)]
 pub struct Head {
     pub status: u16,
     /// Whether the connection stays open after the response.
     pub stays_open: bool,
-    /// By their names in lower case.
+    /// Keyed by lower-case name.
     pub headers: BTreeMap<String, String>,
 }
 
 impl Head {
-    /// Whether the response comes in chunks.
+    /// Whether the response uses chunked encoding.
     pub fn has_chunks(&self) -> bool {
         self.header("transfer-encoding") == "chunked"
     }
@@ -33,7 +33,7 @@ impl Head {
     }
 }
 
-/// What to ask.
+/// An HTTP request.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub method: String,
@@ -54,7 +54,7 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
 
-/// A connection, which does one thing at a time.
+/// An HTTP/1.1 connection, without pipelining.
 pub struct Connection {
     stream: BufReader<Box<dyn Stream>>,
 }
@@ -95,7 +95,7 @@ impl Connection {
         line.ok_or_else(|| Error::from(ErrorKind::UnexpectedEof))
     }
 
-    /// Receives the beginning of a response.
+    /// Reads the status line and the headers.
     pub async fn head(&mut self) -> Result<Head> {
         let first = self.line().await?;
         let status = first.split(' ').nth(1).and_then(|status| status.parse().ok());
@@ -119,7 +119,7 @@ impl Connection {
         Ok(bytes)
     }
 
-    /// Receives the next chunk of a response that has chunks. There is none after the last one.
+    /// Reads the next chunk of a chunked response. Returns `None` after the last one.
     pub async fn chunk(&mut self) -> Result<Option<Vec<u8>>> {
         let line = self.line().await?;
         let length = usize::from_str_radix(&line, 16).map_err(|_| malformed(&line))?;
@@ -128,7 +128,7 @@ impl Connection {
         if end.is_empty() { Ok((length > 0).then_some(chunk)) } else { Err(malformed(&end)) }
     }
 
-    /// Receives the rest of a response.
+    /// Reads the rest of the body.
     pub async fn body(&mut self, head: &Head) -> Result<Vec<u8>> {
         let mut body = Vec::new();
         if !head.has_chunks() {
@@ -150,7 +150,7 @@ fn malformed(what: &str) -> Error {
     Error::new(ErrorKind::InvalidData, format!("`{what}` is not HTTP/1.1"))
 }
 
-/// A client that uses its connections again.
+/// A client with a connection pool.
 #[derive(Clone)]
 pub struct Client {
     pub address: String,
@@ -164,7 +164,7 @@ impl Client {
     }
 
     /// Sends a request and receives the whole response.
-    pub async fn ask(&self, request: &Request) -> Result<(Head, Vec<u8>)> {
+    pub async fn send(&self, request: &Request) -> Result<(Head, Vec<u8>)> {
         let idle = self.idle.lock().pop();
         let mut connection = match idle {
             Some(connection) => connection,
@@ -181,14 +181,14 @@ impl Client {
     }
 }
 
-/// A websocket. Its messages are texts that come in one frame each.
+/// A websocket that carries unfragmented text messages.
 pub struct Socket(Connection);
 
 const TEXT: u8 = 0x81;
 const CLOSE: u8 = 0x88;
 
 impl Socket {
-    /// Asks for a websocket. Without one, only the beginning of the refusal comes back.
+    /// Opens a websocket. If the server rejects the upgrade, returns only the response head.
     pub async fn open(address: &str, path: &str, more: &Headers) -> Result<(Head, Option<Self>)> {
         Self::upgrade(Connection::open(address).await?, path, more).await
     }
@@ -199,7 +199,7 @@ impl Socket {
         path: &str,
         more: &Headers,
     ) -> Result<(Head, Option<Self>)> {
-        // The key and its answer are the example of RFC 6455.
+        // The key and its accept value are the example from RFC 6455.
         let key = "dGhlIHNhbXBsZSBub25jZQ==";
         let own = [
             ("Upgrade", "websocket"),
@@ -241,12 +241,12 @@ impl Socket {
         self.0.stream.write_all(&bytes).await
     }
 
-    /// Waits until something has come, or the end. This can be given up at any time.
+    /// Waits for data or the end of the stream. Cancellation safe.
     pub async fn ready(&mut self) -> Result<()> {
         self.0.stream.fill_buf().await.map(drop)
     }
 
-    /// Receives the next message. There is none after the server has closed the websocket.
+    /// Reads the next message. Returns `None` once the server has closed the websocket.
     pub async fn next(&mut self) -> Result<Option<String>> {
         let [kind, length] = match self.0.exactly(2).await {
             Ok(bytes) => [bytes[0], bytes[1]],

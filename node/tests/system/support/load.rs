@@ -1,4 +1,4 @@
-//! A client that writes while the test does something else, and checks its writes afterwards.
+//! Background write load, with a final check that no acknowledged write was lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use super::cluster::{put, wait_or_fail};
 /// The prefix of all keys.
 const PREFIX: &str = "load/";
 
-/// The pause after a write that failed. A member that is down refuses at once.
+/// The delay after a failed write, because a member that is down fails immediately.
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// A client that puts one key after another, each only once, at any of the endpoints.
+/// A client that puts unique keys one at a time, rotating through the endpoints.
 pub struct Load {
     endpoints: Arc<Mutex<Vec<String>>>,
     acknowledged: Arc<Mutex<BTreeSet<String>>>,
@@ -28,7 +28,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Begins to write.
+    /// Starts writing.
     pub fn start(endpoints: Vec<String>) -> Self {
         let endpoints = Arc::new(Mutex::new(endpoints));
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
@@ -54,7 +54,7 @@ impl Load {
         Self { endpoints, acknowledged, stop, task }
     }
 
-    /// From now on, writes to these endpoints.
+    /// Switches to these endpoints.
     pub fn move_to(&self, endpoints: Vec<String>) {
         *self.endpoints.lock() = endpoints;
     }
@@ -69,12 +69,15 @@ impl Load {
         let until = self.count() + count;
         let start = std::time::Instant::now();
         while self.count() < until {
-            assert!(start.elapsed() < super::cluster::PATIENCE, "the cluster takes no writes");
+            assert!(
+                start.elapsed() < super::cluster::WAIT_TIMEOUT,
+                "the cluster accepts no writes"
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Ends the load, and asserts that no acknowledged write is lost.
+    /// Stops the load, and asserts that no acknowledged write was lost.
     pub async fn finish(self, mut kv: KvClient<Channel>) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.expect("the load does not panic");

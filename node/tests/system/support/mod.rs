@@ -1,5 +1,5 @@
-//! A real server for tests: on the loopback address, in a directory of its own on a real disk, and
-//! ended by its own process id.
+//! Shared test support. [`Server`] runs a server process on the loopback address, with its own
+//! directory on a real disk, and stops it by process id.
 
 pub mod certificates;
 pub mod cluster;
@@ -21,13 +21,13 @@ use std::time::{Duration, Instant};
 
 use tonic::transport::{Channel, Endpoint};
 
-/// How long a server may take to answer its first call.
+/// How long a server may take to accept its first connection.
 const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// A directory for one test, on the disk of the build directory. Dropping it removes it.
 pub fn scratch() -> tempfile::TempDir {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let dir = tempfile::tempdir_in(base).expect("a scratch directory beside the build");
+    let dir = tempfile::tempdir_in(base).expect("a scratch directory in the build directory");
     assert!(
         !is_in_memory(dir.path()),
         "{} is in memory: a sync there shows nothing",
@@ -36,7 +36,7 @@ pub fn scratch() -> tempfile::TempDir {
     dir
 }
 
-/// Whether a path lies on a file system without a disk.
+/// Whether a path is on an in-memory file system.
 pub fn is_in_memory(path: &Path) -> bool {
     const TMPFS_MAGIC: u64 = 0x0102_1994;
     const RAMFS_MAGIC: u64 = 0x8584_58f6;
@@ -44,14 +44,13 @@ pub fn is_in_memory(path: &Path) -> bool {
     [TMPFS_MAGIC, RAMFS_MAGIC].contains(&(kind & 0xffff_ffff))
 }
 
-/// A port that nobody listens on. It is below the ports that the system gives to outgoing
-/// connections, and no other test of this process gets it. So nobody takes it before the server
-/// starts, or while the server is down.
+/// Returns an unused port. It is below the ephemeral port range, and no other test in this process
+/// gets it, so it stays free before the server starts and while the server is down.
 pub fn free_port() -> u16 {
     const FIRST: u32 = 12_000;
     const COUNT: u32 = 20_000;
     static TAKEN: AtomicU32 = AtomicU32::new(0);
-    // Test processes that run side by side begin at ports that are far apart.
+    // Concurrent test processes start at ports that are far apart.
     let start = std::process::id().wrapping_mul(7919);
     for _ in 0..COUNT {
         let turn = TAKEN.fetch_add(1, Ordering::Relaxed);
@@ -85,19 +84,19 @@ impl Server {
         Self::start_with(Command::new(env!("CARGO_BIN_EXE_revd")), dir, &[])
     }
 
-    /// Starts a program that takes etcd's flags, or a command that runs one.
+    /// Starts a binary that accepts etcd's flags, or a wrapper command that runs one.
     pub fn start_with(command: Command, dir: &Path, more: &[&str]) -> Self {
         Self::start_on((free_port(), free_port()), command, dir, more)
     }
 
-    /// As [`Server::start_with`], on given ports for clients and peers, so that a server can return
-    /// to them.
+    /// Like [`Server::start_with`], but on fixed client and peer ports, so that a server can
+    /// restart on them.
     pub fn start_on(ports: (u16, u16), mut command: Command, dir: &Path, more: &[&str]) -> Self {
         let client_url = format!("http://127.0.0.1:{}", ports.0);
         let peer_url = format!("http://127.0.0.1:{}", ports.1);
         let log = dir.join("server.log");
         let output = std::fs::OpenOptions::new().create(true).append(true).open(&log);
-        let output = output.expect("a log file beside the data");
+        let output = output.expect("a log file next to the data");
         let child = command
             .args(["--name", "m0", "--data-dir"])
             .arg(dir.join("data"))
@@ -123,7 +122,7 @@ impl Server {
         self.child.try_wait().expect("the child is ours").is_none()
     }
 
-    /// A connection, once the server answers.
+    /// Connects, retrying until the server listens.
     pub async fn connect(&mut self) -> Channel {
         let endpoint = Endpoint::from_shared(self.client_url.clone()).expect("a valid URL");
         let start = Instant::now();
@@ -141,7 +140,7 @@ impl Server {
         }
     }
 
-    /// Waits until the log has a text, and returns the line that has it.
+    /// Waits until the log output contains `text`, and returns the last matching line.
     pub async fn logs(&mut self, text: &str) -> String {
         let start = Instant::now();
         loop {
@@ -149,13 +148,13 @@ impl Server {
             if let Some(line) = log.lines().rev().find(|line| line.contains(text)) {
                 return line.to_owned();
             }
-            let goes_on = self.is_alive() && start.elapsed() < cluster::PATIENCE;
-            assert!(goes_on, "{text:?} is not in the log:\n{log}");
+            let is_running = self.is_alive() && start.elapsed() < cluster::WAIT_TIMEOUT;
+            assert!(is_running, "{text:?} is not in the log:\n{log}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// Waits until the process ends by itself, and returns its status and its log.
+    /// Waits until the process exits, and returns its status and log output.
     pub async fn ended(&mut self) -> (ExitStatus, String) {
         let start = Instant::now();
         loop {
@@ -163,18 +162,18 @@ impl Server {
             if let Some(status) = self.child.try_wait().expect("the child can be asked") {
                 return (status, log());
             }
-            assert!(start.elapsed() < cluster::PATIENCE, "it still runs; its log:\n{}", log());
+            assert!(start.elapsed() < cluster::WAIT_TIMEOUT, "it still runs; its log:\n{}", log());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
-    /// Ends the process at once, as a power failure would.
+    /// Kills the process with SIGKILL.
     pub fn kill(mut self) {
         self.child.kill().expect("the child is ours");
         self.child.wait().expect("the child is ours");
     }
 
-    /// Ends the process as an operator would, and waits for it.
+    /// Sends SIGTERM, and waits for the process to exit.
     pub fn terminate(mut self) -> ExitStatus {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");

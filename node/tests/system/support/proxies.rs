@@ -1,11 +1,11 @@
-//! Proxies as processes of their own.
+//! Runs `revd gateway` or `revd grpc-proxy` as a child process.
 
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::{cluster::PATIENCE, free_port};
+use super::{cluster::WAIT_TIMEOUT, free_port};
 
 /// A running proxy.
 pub struct Proxy {
@@ -15,17 +15,17 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts `revd KIND start` with these flags, and returns when it takes connections.
+    /// Starts `revd KIND start` with these flags, and waits until it accepts connections.
     pub fn start(kind: &str, dir: &Path, flags: &[&str]) -> Self {
         Self::start_with(Command::new(env!("CARGO_BIN_EXE_revd")), kind, dir, flags)
     }
 
-    /// As [`Proxy::start`], with a command that runs the program.
+    /// Like [`Proxy::start`], with a custom command for the binary.
     pub fn start_with(command: Command, kind: &str, dir: &Path, flags: &[&str]) -> Self {
         Self::start_on("127.0.0.1", command, kind, dir, flags)
     }
 
-    /// As [`Proxy::start_with`], on a host that has the address 127.0.0.1.
+    /// Like [`Proxy::start_with`], but listens on `host`, which must resolve to 127.0.0.1.
     pub fn start_on(
         host: &str,
         mut command: Command,
@@ -45,12 +45,16 @@ impl Proxy {
             .stdout(Stdio::null())
             .stderr(output)
             .spawn();
-        let mut proxy = Self { child: child.expect("the program runs"), address };
+        let mut proxy = Self { child: child.expect("the binary runs"), address };
         let start = Instant::now();
         while TcpStream::connect(&proxy.address).is_err() {
             let ended = proxy.child.try_wait().expect("the child is ours");
             let log = || std::fs::read_to_string(&log).unwrap_or_default();
-            assert!(ended.is_none() && start.elapsed() < PATIENCE, "it does not listen: {}", log());
+            assert!(
+                ended.is_none() && start.elapsed() < WAIT_TIMEOUT,
+                "it does not listen: {}",
+                log()
+            );
             std::thread::sleep(Duration::from_millis(2));
         }
         proxy

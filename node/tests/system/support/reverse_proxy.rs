@@ -1,11 +1,11 @@
-//! nginx and HAProxy in front of a server.
+//! Runs nginx or HAProxy as a reverse proxy in front of a server.
 
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::cluster::PATIENCE;
+use super::cluster::WAIT_TIMEOUT;
 
 /// A running reverse proxy.
 pub struct ReverseProxy(Child);
@@ -24,7 +24,7 @@ impl ReverseProxy {
         Self::start(nginx, dir, port, &text)
     }
 
-    /// Starts HAProxy, which takes HTTP/1.1 or HTTP/2 at `port` and uses HTTP/2 towards `server`.
+    /// Starts HAProxy, which accepts HTTP/1.1 or HTTP/2 on `port` and uses HTTP/2 to `server`.
     pub fn haproxy(dir: &Path, port: u16, server: &str) -> Self {
         let text = include_str!("../clients/haproxy.cfg")
             .replace("LISTEN proto h2", &format!("127.0.0.1:{port}"))
@@ -41,7 +41,8 @@ impl ReverseProxy {
         let mut proxy = Self(command.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap());
         let start = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            let is_starting = proxy.0.try_wait().unwrap().is_none() && start.elapsed() < PATIENCE;
+            let is_starting =
+                proxy.0.try_wait().unwrap().is_none() && start.elapsed() < WAIT_TIMEOUT;
             assert!(is_starting, "{command:?}: {}", std::fs::read_to_string(&log).unwrap());
             std::thread::sleep(Duration::from_millis(5));
         }

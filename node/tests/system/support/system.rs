@@ -1,8 +1,8 @@
-//! Programs of the operating system.
+//! Runs system commands, and isolates a test in its own mount namespace.
 
 use std::process::Command;
 
-/// Runs a program to its end. It must succeed.
+/// Runs a command, and asserts that it succeeds.
 pub fn run(program: &str, words: &[&str]) {
     let output = Command::new(program).args(words).output();
     let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
@@ -10,8 +10,8 @@ pub fn run(program: &str, words: &[&str]) {
     assert!(output.status.success(), "{program} {}: {}", words.join(" "), stderr.trim());
 }
 
-/// Runs the current test again in a process with a private mount namespace, whose mounts end with
-/// it however it ends. Returns true in that process, which has to go on with the test.
+/// Reruns the current test in a child process with a private mount namespace, so that its mounts
+/// disappear however it exits. Returns true in the child, which must run the test body.
 pub fn has_own_mounts() -> bool {
     const MARK: &str = "REVD_TEST_OWN_MOUNTS";
     if std::env::var_os(MARK).is_some() {
@@ -26,7 +26,11 @@ pub fn has_own_mounts() -> bool {
         .env(MARK, "yes")
         .output()
         .expect("the test runs again");
-    let said = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text)).concat();
-    assert!(output.status.success() && said.contains(" 1 passed;"), "{name} has failed:\n{said}");
+    let printed =
+        [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text)).concat();
+    assert!(
+        output.status.success() && printed.contains(" 1 passed;"),
+        "{name} has failed:\n{printed}"
+    );
     false
 }

@@ -1,4 +1,4 @@
-//! Users of a server, for tests of authentication.
+//! Creates users and enables authentication on a test server.
 
 use revd_api::authpb::Permission;
 use revd_api::authpb::permission::Type;
@@ -9,8 +9,8 @@ use tonic::transport::Channel;
 /// The password of all users.
 pub const PASSWORD: &str = "wonder";
 
-/// Creates `root`, and a user who may read and write what begins with `prefix`. Then turns
-/// authentication on.
+/// Creates `root`, and a user who may read and write the keys with `prefix`. Then enables
+/// authentication.
 pub async fn add_users(channel: Channel, user: &str, prefix: &str) -> Result<(), tonic::Status> {
     let mut auth = AuthClient::new(channel);
     for (user, role) in [("root", "root"), (user, "role")] {

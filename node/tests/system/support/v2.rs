@@ -1,4 +1,4 @@
-//! Requests to the v2 API, written and read byte by byte.
+//! A minimal blocking HTTP/1.1 client for the v2 API.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -7,29 +7,29 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// The longest wait for an answer.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout for a response.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Waits until a server that was just started answers requests to the v2 API.
+/// Waits until a newly started server serves the v2 API.
 pub fn wait_for_v2(url: &str) {
     let begun = Instant::now();
-    while ask(url, "GET /v2/keys?quorum=true").status != 200 {
-        assert!(begun.elapsed() < PATIENCE, "the v2 API at {url} does not answer");
+    while send(url, "GET /v2/keys?quorum=true").status != 200 {
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "the v2 API at {url} does not respond");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// An answer whose body is still to be read.
-pub struct Answer {
+/// A response whose body has not been read yet.
+pub struct Response {
     pub status: u16,
     head: Vec<(String, String)>,
     body: BufReader<TcpStream>,
     is_head: bool,
 }
 
-/// Sends a request on a connection of its own. The line has a method, a path, and maybe the body of
-/// a form. A body of another type has its type in brackets before it.
-pub fn ask(url: &str, line: &str) -> Answer {
+/// Sends a request on a new connection. `line` has a method, a path and an optional form body. For
+/// another content type, prefix the body with `[type]`.
+pub fn send(url: &str, line: &str) -> Response {
     let mut words = line.splitn(3, ' ');
     let (method, path) = (words.next().unwrap(), words.next().unwrap());
     let body = words.next().unwrap_or_default();
@@ -39,7 +39,7 @@ pub fn ask(url: &str, line: &str) -> Answer {
     };
     let address = url.strip_prefix("http://").unwrap();
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let mut request =
         format!("{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n");
     if !body.is_empty() {
@@ -59,10 +59,10 @@ pub fn ask(url: &str, line: &str) -> Answer {
         (name.to_lowercase(), value.trim().to_owned())
     };
     let head = fields.map(field).collect();
-    Answer { status, head, body, is_head: method == "HEAD" }
+    Response { status, head, body, is_head: method == "HEAD" }
 }
 
-impl Answer {
+impl Response {
     pub fn field(&self, name: &str) -> Option<&str> {
         self.head.iter().find(|(known, _)| known == name).map(|(_, value)| &**value)
     }

@@ -1,4 +1,4 @@
-//! Clients that write until they are told to stop.
+//! Concurrent writer tasks that run until the test stops them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-/// What the writers and their test tell each other.
+/// The stop flag and the put counter that the writers share with their test.
 #[derive(Default)]
 pub struct Work {
     has_ended: AtomicBool,
@@ -15,24 +15,24 @@ pub struct Work {
 }
 
 impl Work {
-    pub fn goes_on(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         !self.has_ended.load(Ordering::Relaxed)
     }
 
     /// Counts a put that was acknowledged.
-    pub fn has_put(&self) {
+    pub fn record_put(&self) {
         self.done.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// Running writers. `T` is what each of them returns in the end.
+/// Running writers. `T` is the result of each task.
 pub struct Writers<T> {
     work: Arc<Work>,
     tasks: Vec<JoinHandle<T>>,
 }
 
 impl<T: Send + 'static> Writers<T> {
-    /// Starts `count` of them. `write` gets the number of each.
+    /// Starts `count` writers. `write` receives each writer's index.
     pub fn start<F>(count: usize, write: impl Fn(usize, Arc<Work>) -> F) -> Self
     where
         F: Future<Output = T> + Send + 'static,
@@ -42,7 +42,7 @@ impl<T: Send + 'static> Writers<T> {
         Self { work, tasks }
     }
 
-    /// Waits until there were so many puts since the start.
+    /// Waits until a total of `puts` puts have been acknowledged.
     pub async fn until(&self, puts: usize) {
         while self.work.done.load(Ordering::Relaxed) < puts {
             assert!(!self.tasks.iter().any(JoinHandle::is_finished), "a writer has failed");
@@ -50,7 +50,7 @@ impl<T: Send + 'static> Writers<T> {
         }
     }
 
-    /// Waits until there are so many more puts than now.
+    /// Waits for `puts` more acknowledged puts.
     pub async fn until_more(&self, puts: usize) {
         self.until(self.work.done.load(Ordering::Relaxed) + puts).await;
     }

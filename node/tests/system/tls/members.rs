@@ -1,5 +1,5 @@
-//! TLS between members, who have it from the start, get it one after the other, or make their own
-//! certificates.
+//! Tests TLS between members: from the first start, enabled by a rolling restart, with self-signed
+//! certificates, and through a CA rotation.
 
 use std::time::{Duration, Instant};
 
@@ -8,22 +8,22 @@ use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 use revd_requires::requires;
 use tokio::io::AsyncReadExt;
 
-use crate::support::certificates::{Authority, channel, openssl, showing};
-use crate::support::cluster::{Cluster, PATIENCE, wait_or_fail};
+use crate::support::certificates::{Authority, channel, openssl, presenting};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, wait_or_fail};
 use crate::support::scratch;
 
-/// The flags of a member whose port for members is at https alone.
+/// The flags that make a member's peer URL https only.
 fn secure(cluster: &Cluster, n: usize) -> [String; 2] {
     let url = format!("https://127.0.0.1:{}", cluster.members[n].ports.1);
     ["listen-peer-urls", "initial-advertise-peer-urls"].map(|name| format!("--{name}={url}"))
 }
 
-fn bring_up(cluster: &mut Cluster, n: usize, more: &[String]) {
+fn start_member(cluster: &mut Cluster, n: usize, more: &[String]) {
     let more: Vec<&str> = more.iter().map(String::as_str).collect();
-    cluster.bring_up_with(n, &more);
+    cluster.start_member_with(n, &more);
 }
 
-/// The flags for certificates of members from one authority, which are demanded.
+/// The flags for mutual TLS between members, with certificates from one CA.
 fn certified(authority: &Authority) -> Vec<String> {
     let pair = authority.issue("member");
     vec![
@@ -34,7 +34,7 @@ fn certified(authority: &Authority) -> Vec<String> {
     ]
 }
 
-/// Puts a value through a member, as soon as that works.
+/// Puts a value through a member, retrying while it is unavailable.
 async fn put(cluster: &mut Cluster, n: usize, value: &str) {
     let start = Instant::now();
     let mut kv = cluster.kv(n).await;
@@ -45,7 +45,7 @@ async fn put(cluster: &mut Cluster, n: usize, value: &str) {
     }
 }
 
-/// Waits until a member has the value itself.
+/// Waits until a member has the value in its local state.
 async fn has(cluster: &mut Cluster, n: usize, value: &str) {
     let start = Instant::now();
     let mut kv = cluster.kv(n).await;
@@ -55,27 +55,27 @@ async fn has(cluster: &mut Cluster, n: usize, value: &str) {
         if found.first().is_some_and(|kv| kv.value == value.as_bytes()) {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "member {n} has {found:?}, not {value:?}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "member {n} has {found:?}, not {value:?}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 #[requires(openssl)]
 #[tokio::test]
-async fn members_work_over_tls_and_keep_strangers_out() {
+async fn members_work_over_tls_and_reject_untrusted_peers() {
     let dir = scratch();
     let authority = Authority::new(dir.path(), "ca");
-    let mut cluster = Cluster::found(3, "https", &[]);
+    let mut cluster = Cluster::configure(3, "https", &[]);
     let more = certified(&authority);
     for n in 0..3 {
         let flags = [&more[..], &secure(&cluster, n)].concat();
-        bring_up(&mut cluster, n, &flags);
+        start_member(&mut cluster, n, &flags);
     }
     put(&mut cluster, 0, "a").await;
     for n in 0..3 {
         has(&mut cluster, n, "a").await;
     }
-    // More than a stream takes at once, and from whoever leads now.
+    // After a leader change, replicate a value that is too large for one write to the stream.
     let leader = cluster.leader().await;
     cluster.kill(leader);
     let large = "x".repeat(1 << 20);
@@ -86,32 +86,32 @@ async fn members_work_over_tls_and_keep_strangers_out() {
     let other = dir.path().join("other");
     std::fs::create_dir(&other).unwrap();
     let stranger = Authority::new(&other, "other").issue("stranger");
-    let said = openssl(port, &showing(&stranger), "/members");
-    assert!(!said.contains("peerURLs"), "{said}");
+    let printed = openssl(port, &presenting(&stranger), "/members");
+    assert!(!printed.contains("peerURLs"), "{printed}");
     let elsewhere = authority.issue_with("elsewhere", |about| {
         about.subject_alt_names =
             vec![rcgen::SanType::IpAddress(std::net::IpAddr::from([10, 9, 9, 9]))];
     });
-    let said = openssl(port, &showing(&elsewhere), "/members");
-    assert!(!said.contains("peerURLs"), "{said}");
-    assert!(openssl(port, &showing(&authority.issue("known")), "/members").contains("peerURLs"));
+    let printed = openssl(port, &presenting(&elsewhere), "/members");
+    assert!(!printed.contains("peerURLs"), "{printed}");
+    assert!(openssl(port, &presenting(&authority.issue("known")), "/members").contains("peerURLs"));
     for why in ["signed by unknown authority", "certificate is valid for 10.9.9.9, not 127.0.0.1"] {
         let line = cluster.server(rest[0]).logs(why).await;
         assert!(line.contains("rejected connection on peer endpoint"), "{line}");
     }
 }
 
-/// Restarts a member with other URLs for clients, and with TLS between members.
+/// Restarts a member with new client URLs, and with peer TLS.
 fn restart(cluster: &mut Cluster, n: usize, more: &[String], clients: &str) {
     cluster.members[n].server.take().unwrap().terminate();
     let port = cluster.members[n].ports.0;
     let listen = format!("--listen-client-urls={}", clients.replace("PORT", &port.to_string()));
     let flags = [more, &secure(cluster, n), &[listen]].concat();
-    bring_up(cluster, n, &flags);
+    start_member(cluster, n, &flags);
 }
 
 #[tokio::test]
-async fn a_running_cluster_gets_tls_one_member_after_the_other() {
+async fn a_rolling_restart_enables_tls_in_a_running_cluster() {
     let dir = scratch();
     let authority = Authority::new(dir.path(), "ca");
     let client = authority.issue("client");
@@ -134,7 +134,7 @@ async fn a_running_cluster_gets_tls_one_member_after_the_other() {
         let request = RangeRequest { key: "k".into(), ..Default::default() };
         assert_eq!(KvClient::new(channel).range(request).await.unwrap().into_inner().count, 1);
     }
-    // The cluster learns the new URLs by itself.
+    // The peer URLs are updated automatically.
     let start = Instant::now();
     loop {
         let members = cluster.list(0).await;
@@ -142,17 +142,17 @@ async fn a_running_cluster_gets_tls_one_member_after_the_other() {
         if urls.len() == 3 && urls.iter().all(|url| url.starts_with("https://")) {
             return;
         }
-        assert!(start.elapsed() < PATIENCE, "{urls:?}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "{urls:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test]
-async fn rule_19_16_members_encrypt_with_certificates_of_their_own() {
-    let mut cluster = Cluster::found(3, "https", &["--peer-auto-tls"]);
+async fn rule_19_16_members_encrypt_with_self_signed_certificates() {
+    let mut cluster = Cluster::configure(3, "https", &["--peer-auto-tls"]);
     for n in 0..3 {
         let flags = secure(&cluster, n);
-        bring_up(&mut cluster, n, &flags);
+        start_member(&mut cluster, n, &flags);
     }
     put(&mut cluster, 0, "a").await;
     for n in 0..3 {
@@ -162,8 +162,8 @@ async fn rule_19_16_members_encrypt_with_certificates_of_their_own() {
     }
 }
 
-/// The steps of docs/tls.md. After each one, a restarted member has to make new connections to the
-/// two members that only reloaded their files.
+/// The steps of docs/guides/tls.md. After each one, a restarted member has to make new connections
+/// to the two members that only reloaded their files.
 #[tokio::test]
 async fn a_ca_is_rotated_without_restarting_the_other_members() {
     let dirs = [scratch(), scratch(), scratch()];
@@ -177,7 +177,7 @@ async fn a_ca_is_rotated_without_restarting_the_other_members() {
         std::fs::rename(path("next"), path(name)).unwrap();
     };
     let names = ["cert-file", "key-file", "trusted-ca-file"];
-    let mut cluster = Cluster::found(3, "https", &[]);
+    let mut cluster = Cluster::configure(3, "https", &[]);
     let flags = |cluster: &Cluster, n| {
         [&names.map(|name| format!("--peer-{name}={}", path(name)))[..], &secure(cluster, n)]
             .concat()
@@ -197,7 +197,7 @@ async fn a_ca_is_rotated_without_restarting_the_other_members() {
         }
         for n in if step == 0 { 0..3 } else { 2..3 } {
             let flags = flags(&cluster, n);
-            bring_up(&mut cluster, n, &flags);
+            start_member(&mut cluster, n, &flags);
         }
         put(&mut cluster, 2, &step.to_string()).await;
         has(&mut cluster, 0, &step.to_string()).await;
@@ -211,7 +211,7 @@ async fn a_ca_is_rotated_without_restarting_the_other_members() {
         let read = tokio::time::timeout(Duration::from_millis(200), stream.read_u8()).await;
         match read {
             Ok(Err(error)) if error.to_string().contains("unknown certificate authority") => break,
-            other => assert!(start.elapsed() < PATIENCE, "{other:?}"),
+            other => assert!(start.elapsed() < WAIT_TIMEOUT, "{other:?}"),
         }
     }
 }
@@ -220,13 +220,13 @@ async fn a_ca_is_rotated_without_restarting_the_other_members() {
 async fn a_member_whose_certificate_is_rejected_logs_why() {
     let dir = scratch();
     let authority = Authority::new(dir.path(), "ca");
-    let mut cluster = Cluster::found(2, "https", &[]);
+    let mut cluster = Cluster::configure(2, "https", &[]);
     let flags = [certified(&authority), secure(&cluster, 0).to_vec()].concat();
-    bring_up(&mut cluster, 0, &flags);
+    start_member(&mut cluster, 0, &flags);
     let pair = authority.issue_with("server-only", |about| about.extended_key_usages.truncate(1));
     let own = [format!("--peer-cert-file={}", pair.cert), format!("--peer-key-file={}", pair.key)];
     let flags = [&own[..], &flags[2..4], &secure(&cluster, 1)].concat();
-    bring_up(&mut cluster, 1, &flags);
+    start_member(&mut cluster, 1, &flags);
     cluster.server(0).logs("lacks clientAuth").await;
     let line = cluster.server(1).logs("remote error: tls: bad certificate").await;
     assert!(line.contains("\"warn\""), "{line}");

@@ -1,5 +1,5 @@
-//! During a live migration no caller acts with the credentials of `--follow-user` or
-//! `--follow-cert`, whichever server the source is.
+//! Tests that during a live migration no caller acts with the credentials of `--follow-user` or
+//! `--follow-cert`, with either etcd or revd as the source.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use revd_api::revdpb::TakeOverRequest;
 use revd_api::revdpb::follow_client::FollowClient;
 use revd_requires::requires;
-use revd_server::member::tls::{Protocol, Settings, Side, Towards};
+use revd_server::member::tls::{Protocol, Settings, TlsContext, TlsRole};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
@@ -27,7 +27,7 @@ fn revd() -> Command {
     Command::new(env!("CARGO_BIN_EXE_revd"))
 }
 
-/// A server whose only client URL demands certificates and takes their names for users.
+/// A server whose only client URL requires certificates, and uses their common names as users.
 struct Secure {
     server: Server,
     url: String,
@@ -56,7 +56,7 @@ impl Secure {
         });
         let (cert_file, key_file, trusted_ca_file) = (pair.cert, pair.key, authority.file.clone());
         let settings = Settings { cert_file, key_file, trusted_ca_file, ..Settings::default() };
-        let side = Side::open(Towards::Servers, settings, &Protocol::default()).unwrap();
+        let side = TlsContext::open(TlsRole::Servers, settings, &Protocol::default()).unwrap();
         channel(&side.dialler(), &self.url).await.unwrap()
     }
 }
@@ -117,7 +117,7 @@ async fn migrating(
     }
     let mut member = Secure::start(revd(), authority, &flags);
     member.server.logs("copied the state of the other cluster").await;
-    // A certificate without a name is no more than a user without permissions.
+    // A certificate without a common name acts as a user without permissions.
     let channel = member.connect(authority, "").await;
     (member, channel)
 }
@@ -130,7 +130,7 @@ async fn callers_keep_their_identity(command: Command) {
     let put = pb::PutRequest { key: "secret".into(), ..Default::default() };
     KvClient::new(admin.clone()).put(put).await.unwrap();
 
-    // While authentication is off everyone has access, and no longer once the source turns it on.
+    // Anonymous callers have access only until the source enables authentication.
     let (early, anonymous) = migrating(&source, &authority, None).await;
     assert_eq!(outcomes(&anonymous, None).await, ["ok"; 5]);
     add_users(admin.clone(), "ada", "a").await.unwrap();

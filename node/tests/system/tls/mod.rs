@@ -1,4 +1,5 @@
-//! TLS on the ports of a real server, with openssl's client, etcdctl, and members among each other.
+//! Tests TLS and mutual TLS on all ports of a real server, with openssl, curl, etcdctl and other
+//! members as clients.
 
 mod clients;
 

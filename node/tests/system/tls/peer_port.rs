@@ -1,4 +1,5 @@
-//! While authentication is on, the peer port changes the membership only for another member.
+//! Tests that with authentication enabled, the peer port accepts membership changes only from other
+//! members.
 
 use std::process::Command;
 use std::time::Instant;
@@ -37,7 +38,7 @@ async fn post_as(cluster: &Cluster, n: usize, user: &str, path: &str, body: &str
     let revision = if user.is_empty() { u64::MAX } else { 1 };
     request.headers.push(("x-revd-user".to_owned(), format!("{user:?}")));
     request.headers.push(("x-revd-auth-revision".to_owned(), revision.to_string()));
-    let (head, body) = Client::new(&cluster.members[n].peer_url()).ask(&request).await.unwrap();
+    let (head, body) = Client::new(&cluster.members[n].peer_url()).send(&request).await.unwrap();
     (head.status, String::from_utf8(body).unwrap())
 }
 
@@ -82,13 +83,13 @@ async fn headers_that_name_root_change_nothing_unless_a_member_confirms_them() {
 #[requires(last_release)]
 #[tokio::test]
 async fn members_of_two_releases_forward_membership_changes_to_each_other() {
-    let mut cluster = Cluster::found(3, "http", &FLAGS);
+    let mut cluster = Cluster::configure(3, "http", &FLAGS);
     let flags: Vec<&str> =
         cluster.members[0].flags.iter().map(String::as_str).chain(FLAGS).collect();
     let (ports, dir) = (cluster.members[0].ports, cluster.members[0].dir.path());
     cluster.members[0].server =
         Some(Server::start_on(ports, Command::new(last_release()), dir, &flags));
-    [1, 2].into_iter().for_each(|n| cluster.bring_up(n));
+    [1, 2].into_iter().for_each(|n| cluster.start_member(n));
     let mut leader = cluster.leader().await;
     let ids = [cluster.id(0).await, cluster.id(1).await];
     add_users(cluster.connect(leader).await, "ada", "a").await.unwrap();

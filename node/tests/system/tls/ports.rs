@@ -1,4 +1,5 @@
-//! The other ports, and certificates that a server makes itself.
+//! Tests TLS on the HTTP and metrics ports and on Unix sockets, self-signed certificates, and
+//! warnings about weak settings.
 
 use std::io::Read;
 use std::net::TcpStream;
@@ -13,12 +14,12 @@ use revd_server::member::connection::Connection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::clients::{Secure, start};
-use crate::support::certificates::{Authority, channel, openssl, showing};
-use crate::support::cluster::PATIENCE;
+use crate::support::certificates::{Authority, channel, openssl, presenting};
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
 use crate::support::{Server, free_port, scratch};
 
-/// What curl says to a URL, with the version of HTTP.
+/// curl's output for a URL, followed by the HTTP version.
 fn curl(url: &str, ca: &str, more: &[&str]) -> String {
     let output = Command::new("curl")
         .args(["-sS", "--max-time", "20", "-w", "HTTP/%{http_version}", "--cacert", ca])
@@ -44,19 +45,19 @@ async fn rule_19_10_browsers_get_pages_by_http2_on_every_port() {
         (metrics, "health", "\"true\""),
         (metrics, "metrics", "revd_certificate_days_left{file="),
         (metrics, "version", "404"),
-        (secure.port, "health", "serves gRPC alone"),
+        (secure.port, "health", "serves only gRPC"),
     ] {
         let url = format!("https://127.0.0.1:{port}/{path}");
-        let said = curl(&url, &secure.authority.file, &[]);
-        assert!(said.contains(expected) && said.ends_with("HTTP/2"), "{url}: {said}");
-        let said = curl(&url, &secure.authority.file, &["--http1.1"]);
-        assert!(said.contains(expected) && said.ends_with("HTTP/1.1"), "{url}: {said}");
+        let printed = curl(&url, &secure.authority.file, &[]);
+        assert!(printed.contains(expected) && printed.ends_with("HTTP/2"), "{url}: {printed}");
+        let printed = curl(&url, &secure.authority.file, &["--http1.1"]);
+        assert!(printed.contains(expected) && printed.ends_with("HTTP/1.1"), "{url}: {printed}");
     }
 }
 
 #[requires(openssl)]
 #[tokio::test]
-async fn rule_19_1_monitoring_alone_compares_a_clients_address_with_its_certificate() {
+async fn rule_19_1_only_the_metrics_port_checks_the_client_address() {
     let metrics = free_port();
     let listen = format!("--listen-metrics-urls=https://127.0.0.1:{metrics}");
     let mut secure = start(&["--trusted-ca-file=DIR/ca.pem", &listen]).await;
@@ -64,17 +65,17 @@ async fn rule_19_1_monitoring_alone_compares_a_clients_address_with_its_certific
         let address = std::net::IpAddr::from([10, 9, 9, 9]);
         about.subject_alt_names = vec![rcgen::SanType::IpAddress(address)];
     });
-    assert!(secure.answers(&showing(&elsewhere)));
-    let said = openssl(metrics, &showing(&elsewhere), "/health");
-    assert!(!said.contains("\"true\""), "{said}");
+    assert!(secure.responds(&presenting(&elsewhere)));
+    let printed = openssl(metrics, &presenting(&elsewhere), "/health");
+    assert!(!printed.contains("\"true\""), "{printed}");
     secure.server.logs("certificate is valid for 10.9.9.9, not 127.0.0.1").await;
     let here = secure.authority.issue("here");
-    assert!(openssl(metrics, &showing(&here), "/health").contains("\"true\""));
+    assert!(openssl(metrics, &presenting(&here), "/health").contains("\"true\""));
 }
 
 #[requires(curl)]
 #[tokio::test]
-async fn rules_19_1_and_24_4_some_bounds_are_for_clients_without_tls() {
+async fn rules_19_1_and_24_4_some_limits_apply_only_without_tls() {
     let both = "--listen-client-urls=http://127.0.0.1:PORT,https://127.0.0.1:PORT";
     let secure = start(&[both, "--host-whitelist=a.example"]).await;
     let url = |scheme| format!("{scheme}://127.0.0.1:{}/health", secure.port);
@@ -88,23 +89,24 @@ async fn rules_19_1_and_24_4_some_bounds_are_for_clients_without_tls() {
     }
 }
 
-/// Sends many pings at once by HTTP/2. Returns whether the server leaves before it has answered all
-/// of them.
+/// Sends many HTTP/2 pings at once. Returns whether the server sends GOAWAY before it has
+/// acknowledged all of them.
 async fn closes_for_pings(mut stream: Connection) -> bool {
     const PINGS: usize = 20;
     let ping = b"\0\0\x08\x06\0\0\0\0\0revdrevd";
     let settings = b"\0\0\0\x04\0\0\0\0\0";
-    let said = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &settings[..], &ping.repeat(PINGS)].concat();
-    stream.write_all(&said).await.unwrap();
+    let printed =
+        [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &settings[..], &ping.repeat(PINGS)].concat();
+    stream.write_all(&printed).await.unwrap();
     stream.flush().await.unwrap();
-    let mut answers = 0;
-    while answers < PINGS {
+    let mut responses = 0;
+    while responses < PINGS {
         let mut head = [0; 9];
         stream.read_exact(&mut head).await.unwrap();
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
         stream.read_exact(&mut vec![0; length as usize]).await.unwrap();
         match head[3] {
-            6 => answers += 1,
+            6 => responses += 1,
             7 => return true,
             _ => {}
         }
@@ -113,7 +115,7 @@ async fn closes_for_pings(mut stream: Connection) -> bool {
 }
 
 #[tokio::test]
-async fn a_unix_socket_has_tls_too_and_a_certificate_that_ends_soon_is_told() {
+async fn a_unix_socket_has_tls_and_a_certificate_near_expiry_is_logged() {
     let (dir, port) = (scratch(), free_port());
     let authority = Authority::new(dir.path(), "ca");
     let pair = authority.issue_with("server", |about| {
@@ -127,7 +129,7 @@ async fn a_unix_socket_has_tls_too_and_a_certificate_that_ends_soon_is_told() {
     let command = Command::new(env!("CARGO_BIN_EXE_revd"));
     let mut server = Server::start_with(command, dir.path(), &flags);
     server.logs("serving client traffic securely").await;
-    let line = server.logs("a certificate ends soon").await;
+    let line = server.logs("a certificate expires soon").await;
     assert!(line.contains("server.crt") && line.contains("\"days-left\":9"), "{line}");
     server.logs("ignoring key and cert files").await;
     let channel = channel(&pair.dialler(&authority.file), &url).await.unwrap();
@@ -135,8 +137,8 @@ async fn a_unix_socket_has_tls_too_and_a_certificate_that_ends_soon_is_told() {
     KvClient::new(channel).put(request).await.unwrap();
 }
 
-/// Starts a server that makes its certificate itself.
-async fn self_made(dir: &Path) -> (Server, u16) {
+/// Starts a server with `--auto-tls`.
+async fn self_signed(dir: &Path) -> (Server, u16) {
     let port = free_port();
     let listen = format!("--listen-client-urls=https://127.0.0.1:{port}");
     let command = Command::new(env!("CARGO_BIN_EXE_revd"));
@@ -147,13 +149,13 @@ async fn self_made(dir: &Path) -> (Server, u16) {
 
 #[requires(curl)]
 #[tokio::test]
-async fn rule_19_16_a_server_makes_a_certificate() {
+async fn rule_19_16_a_server_generates_a_self_signed_certificate() {
     let dir = scratch();
     let fixtures = dir.path().join("data/fixtures/client");
     let ca = fixtures.join("cert.pem").display().to_string();
-    let (_server, port) = self_made(dir.path()).await;
-    let said = curl(&format!("https://127.0.0.1:{port}/health"), &ca, &[]);
-    assert!(said.contains("\"true\""), "{said}");
+    let (_server, port) = self_signed(dir.path()).await;
+    let printed = curl(&format!("https://127.0.0.1:{port}/health"), &ca, &[]);
+    assert!(printed.contains("\"true\""), "{printed}");
 }
 
 #[requires(etcd, openssl)]
@@ -175,15 +177,15 @@ async fn rule_19_16_a_server_continues_with_the_certificate_that_etcd_made() {
         .unwrap();
     let start = Instant::now();
     while !std::fs::read(fixtures.join("key.pem")).is_ok_and(|key| key.ends_with(b"-----\n")) {
-        assert!(start.elapsed() < PATIENCE, "etcd has made no certificate");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "etcd has made no certificate");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     etcd.kill().unwrap();
     etcd.wait().unwrap();
-    // Only what it has made itself stays: revd cannot read its data.
+    // Keep only the generated certificates: etcd was killed during its first start.
     std::fs::remove_dir_all(dir.path().join("data/member")).ok();
     let made = std::fs::read_to_string(fixtures.join("cert.pem")).unwrap();
-    let (_server, port) = self_made(dir.path()).await;
+    let (_server, port) = self_signed(dir.path()).await;
     let shown = openssl(port, &[], "/health");
     assert!(shown.contains(made.trim()) && shown.contains("\"true\""), "{shown}");
 }
@@ -205,7 +207,7 @@ async fn cve_2026_73500_silent_connections_are_closed_on_every_port() {
     let silent: Vec<TcpStream> =
         silent.map(|port| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
     for mut stream in silent {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         assert_eq!(stream.read(&mut [0]).unwrap(), 0, "{:?} says something", stream.peer_addr());
     }
 }
@@ -220,14 +222,14 @@ async fn cve_2020_15113_directories_that_others_can_read_are_named() {
     for path in &open {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
     }
-    let (mut server, _) = self_made(dir.path()).await;
+    let (mut server, _) = self_signed(dir.path()).await;
     for path in open {
         let line = server.logs(&format!("{}\",\"permission\":\"755\"", path.display())).await;
-        assert!(line.contains("700 keeps them out"), "{line}");
+        assert!(line.contains("set its mode to 700"), "{line}");
     }
 }
 
-/// The files below a directory that have a text.
+/// Collects the files in a directory tree that contain `text`.
 fn having(text: &str, directory: &Path, found: &mut Vec<String>) {
     for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
         let path = entry.path();
@@ -244,16 +246,16 @@ fn tob_17_one_place_decides_about_certificates() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     for text in ["ClientCertVerifier for", "ServerCertVerifier for", ".dangerous()"] {
         let mut found = Vec::new();
-        for room in ["net", "client", "member", "server", "proxy", "node"] {
-            having(text, &root.join(room).join("src"), &mut found);
+        for package in ["net", "client", "member", "server", "proxy", "node"] {
+            having(text, &root.join(package).join("src"), &mut found);
         }
-        let expected = if text == ".dangerous()" { "side.rs" } else { "verifier.rs" };
+        let expected = if text == ".dangerous()" { "context.rs" } else { "verifier.rs" };
         assert_eq!(found, [expected], "{text}");
     }
 }
 
 #[tokio::test]
-async fn members_of_a_new_cluster_meet_in_one_with_tls() {
+async fn discovery_works_over_mutual_tls() {
     let secure = start(&["--client-cert-auth", "--trusted-ca-file=DIR/ca.pem"]).await;
     let (client, url) =
         (secure.authority.issue("client"), format!("https://127.0.0.1:{}", secure.port));
@@ -292,8 +294,8 @@ async fn settings_that_protect_nothing_are_warned_about() {
     let mut server = Server::start_with(command, dir.path(), &flags.each_ref().map(String::as_str));
     for text in [
         "a certificate has expired",
-        "others will reject",
-        "keep out no client",
+        "clients and peers will reject",
+        "do not restrict clients",
         "ignoring the trusted CA file",
     ] {
         assert!(server.logs(text).await.contains("\"warn\""));

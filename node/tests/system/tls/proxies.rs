@@ -1,4 +1,4 @@
-//! etcdctl through both proxies, which stand before revd and before the newest etcd.
+//! Tests etcdctl through the gateway and the gRPC proxy, in front of revd and of the newest etcd.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -12,12 +12,12 @@ use crate::support::proxies::Proxy;
 use crate::support::{Server, scratch};
 use rcgen::DistinguishedName;
 
-/// A program that etcdctl talks to, and what it is told for that.
-struct Way {
+/// Runs etcdctl against one endpoint, with the flags that the endpoint needs.
+struct Etcdctl {
     flags: Vec<String>,
 }
 
-impl Way {
+impl Etcdctl {
     fn new(address: &str, more: &[&str]) -> Self {
         let flags = ["--endpoints", address].into_iter().chain(more.iter().copied());
         Self { flags: flags.map(str::to_owned).collect() }
@@ -30,7 +30,7 @@ impl Way {
         command
     }
 
-    /// What a command prints on both streams.
+    /// Runs a command, and returns its stdout and stderr.
     fn run(&self, line: &str, input: &str) -> String {
         let mut child = self.command(line).spawn().expect("etcdctl runs");
         let mut stdin = child.stdin.take().expect("it is ours");
@@ -44,7 +44,7 @@ impl Way {
         )
     }
 
-    /// The first lines of a command that does not end.
+    /// The first lines of a command that does not exit.
     fn first_lines(&self, line: &str, count: usize) -> String {
         let mut child = self.command(line).spawn().expect("etcdctl runs");
         let stdout = BufReader::new(child.stdout.take().expect("it is ours"));
@@ -54,16 +54,16 @@ impl Way {
         format!("{line}: {}", lines.join("\n"))
     }
 
-    /// What a user does in an hour.
+    /// Runs a typical series of commands, and returns their output.
     fn session(&self) -> Vec<String> {
-        // What another session has left.
+        // Remove what an earlier session has left.
         self.run("del --prefix a", "");
-        let mut said = Vec::new();
+        let mut printed = Vec::new();
         for line in ["put a 1", "put a/b 2", "get --prefix a", "get --from-key a/"] {
-            said.push(self.run(line, ""));
+            printed.push(self.run(line, ""));
         }
         let txn = "value(\"a\") = \"1\"\n\nput a 3\nget a/b\n\nget a\n\n";
-        said.push(self.run("txn", txn));
+        printed.push(self.run("txn", txn));
         let grant = self.run("lease grant 100", "");
         let lease = grant.split(' ').nth(4).expect("the id of a lease").to_owned();
         for line in [
@@ -73,17 +73,17 @@ impl Way {
             "get a/c".to_owned(),
             "lock a/lock echo locked".to_owned(),
         ] {
-            said.push(self.run(&line, "").replace(&lease, "LEASE"));
+            printed.push(self.run(&line, "").replace(&lease, "LEASE"));
         }
         let revision = self.run("get a -w fields", "");
         let revision = revision.lines().find_map(|line| line.strip_prefix("\"ModRevision\" : "));
         let watch = format!("watch --prev-kv --rev {} a", revision.expect("it has a revision"));
-        said.push(self.first_lines(&watch, 5).replace(&watch, "watch"));
-        said
+        printed.push(self.first_lines(&watch, 5).replace(&watch, "watch"));
+        printed
     }
 }
 
-/// The servers to stand before: revd, and the newest etcd.
+/// The servers behind the proxies: revd and the newest etcd.
 fn commands() -> [Command; 2] {
     [Command::new(env!("CARGO_BIN_EXE_revd")), Command::new(Release::Newest.program("etcd"))]
 }
@@ -99,16 +99,16 @@ async fn etcdctl_sees_no_difference_between_a_proxy_and_its_server() {
         let gateway = Proxy::start("gateway", dir.path(), &["--endpoints", &endpoint]);
         let advertised = ["--endpoints", &endpoint, "--advertise-client-url="];
         let grpc = Proxy::start("grpc-proxy", dir.path(), &advertised);
-        let direct = Way::new(&endpoint, &[]).session();
+        let direct = Etcdctl::new(&endpoint, &[]).session();
         for proxy in [&gateway, &grpc] {
-            assert_eq!(Way::new(&proxy.address, &[]).session(), direct);
+            assert_eq!(Etcdctl::new(&proxy.address, &[]).session(), direct);
         }
-        assert!(direct.iter().any(|said| said.contains("locked")), "{direct:?}");
+        assert!(direct.iter().any(|printed| printed.contains("locked")), "{direct:?}");
     }
 }
 
-/// The flags of a server, or of a proxy towards its clients, that shows this certificate.
-fn showing(pair: &Pair) -> [&str; 4] {
+/// The flags that make a server or a proxy present this certificate to its clients.
+fn presenting(pair: &Pair) -> [&str; 4] {
     ["--cert-file", &pair.cert, "--key-file", &pair.key]
 }
 
@@ -116,10 +116,10 @@ fn nameless(authority: &Authority) -> Pair {
     authority.issue_with("nameless", |about| about.distinguished_name = DistinguishedName::new())
 }
 
-fn refused(dir: &Path, flags: &[&str]) -> String {
+fn rejected(dir: &Path, flags: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
     command.current_dir(dir).args(["grpc-proxy", "start", "--listen-addr=127.0.0.1:0"]).args(flags);
-    let output = command.output().expect("the program runs");
+    let output = command.output().expect("the binary runs");
     assert_eq!(output.status.code(), Some(1));
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -135,42 +135,42 @@ async fn users_reach_their_namespace_with_tls_on_both_sides() {
         let port = crate::support::free_port();
         let url = format!("https://127.0.0.1:{port}");
         let mut flags = vec!["--listen-client-urls", &url, "--advertise-client-urls", &url];
-        flags.extend(showing(&server_pair));
+        flags.extend(presenting(&server_pair));
         flags.extend(["--trusted-ca-file", &inner.file]);
         let mut server = Server::start_with(command, dir.path(), &flags);
         server.logs("serving client traffic").await;
 
         let mut flags = vec!["--endpoints", &url, "--namespace=app/", "--cacert", &inner.file];
         flags.extend(["--cert", &own.cert, "--key", &own.key]);
-        flags.extend(showing(&shown));
+        flags.extend(presenting(&shown));
         let proxy = Proxy::start("grpc-proxy", dir.path(), &flags);
         let tls = ["--cacert", outer.file.as_str()];
-        let nobody = Way::new(&proxy.address, &tls);
+        let nobody = Etcdctl::new(&proxy.address, &tls);
         for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
             nobody.run(line, "");
         }
-        // CVE-2018-16886: no certificate of the proxy's makes its callers somebody.
+        // CVE-2018-16886: the proxy's certificate must not give its callers an identity.
         assert!(nobody.run("get a", "").contains("user name is empty"));
-        let root = Way::new(&proxy.address, &[&tls[..], &["--user=root:secret"]].concat());
+        let root = Etcdctl::new(&proxy.address, &[&tls[..], &["--user=root:secret"]].concat());
         let seen = root.session();
-        assert!(seen.iter().any(|said| said.contains("locked")), "{seen:?}");
+        assert!(seen.iter().any(|printed| printed.contains("locked")), "{seen:?}");
         let inside = ["--cacert", &inner.file, "--cert", &own.cert, "--key", &own.key];
-        let direct = Way::new(&url, &[&inside[..], &["--user=root:secret"]].concat());
+        let direct = Etcdctl::new(&url, &[&inside[..], &["--user=root:secret"]].concat());
         let keys = direct.run("get --from-key --keys-only a", "");
         assert!(keys.contains("app/a\n") && !keys.contains("\na\n"), "{keys}");
     }
 }
 
 #[test]
-fn cve_2018_16886_a_certificate_that_names_a_user_is_refused() {
+fn cve_2018_16886_a_proxy_certificate_that_names_a_user_is_rejected() {
     let dir = scratch();
     let authority = Authority::new(dir.path(), "ca");
     let named = authority.issue("root");
-    let said = refused(
+    let printed = rejected(
         dir.path(),
         &["--endpoints=127.0.0.1:1", "--cert", &named.cert, "--key", &named.key],
     );
-    assert!(said.contains("has the common name") && said.contains("root"), "{said}");
-    let said = refused(dir.path(), &["--endpoints=127.0.0.1:1", "--cert", &named.cert]);
-    assert!(said.contains("--cert is set, but --key is not"), "{said}");
+    assert!(printed.contains("has the common name") && printed.contains("root"), "{printed}");
+    let printed = rejected(dir.path(), &["--endpoints=127.0.0.1:1", "--cert", &named.cert]);
+    assert!(printed.contains("--cert is set, but --key is not"), "{printed}");
 }

@@ -1,4 +1,4 @@
-//! How far a certificate in the CA file is trusted, compared with etcd.
+//! Tests that the validity and constraints of certificates in the CA file are enforced as in etcd.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,7 +11,7 @@ use rcgen::{
 };
 use revd_requires::requires;
 use revd_server::member::connection::Connection;
-use revd_server::member::tls::{Protocol, Settings, Side, Towards};
+use revd_server::member::tls::{Protocol, Settings, TlsContext, TlsRole};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::certificates::{Authority, Pair, expired};
@@ -140,7 +140,7 @@ impl Case {
     }
 }
 
-/// A leaf of a CA whose certificates `roots` makes from its parameters and key.
+/// A leaf certificate. `roots` builds the content of the CA file from the CA's parameters and key.
 fn special(
     dir: &Path,
     name: &'static str,
@@ -242,7 +242,7 @@ async fn etcd_accepts_the_same_client_certificates() {
 async fn handshake(pair: &Pair, client: impl AsyncFnOnce(String)) -> bool {
     let (cert_file, key_file) = (pair.cert.clone(), pair.key.clone());
     let settings = Settings { cert_file, key_file, ..Settings::default() };
-    let side = Side::open(Towards::Clients, settings, &Protocol::default()).unwrap();
+    let side = TlsContext::open(TlsRole::Clients, settings, &Protocol::default()).unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
     let server = async {
@@ -256,10 +256,10 @@ async fn handshake(pair: &Pair, client: impl AsyncFnOnce(String)) -> bool {
     let outcome = async {
         tokio::select! { accepted = server => accepted, never = client => never }
     };
-    tokio::time::timeout(crate::support::cluster::PATIENCE, outcome).await.unwrap()
+    tokio::time::timeout(crate::support::cluster::WAIT_TIMEOUT, outcome).await.unwrap()
 }
 
-/// Runs a command until it is dropped.
+/// A child process that is killed on drop.
 struct Running(std::process::Child);
 
 impl Drop for Running {
@@ -269,7 +269,7 @@ impl Drop for Running {
     }
 }
 
-/// Has a command with etcdctl's flags dial a port with every chain.
+/// Runs a command with etcdctl's flags against a port that presents each chain in turn.
 async fn check_command(program: &Path, command: &[&str]) {
     let dir = scratch();
     for Chain { name, roots, pair, accepted } in chains(dir.path()) {
@@ -351,7 +351,7 @@ async fn a_command_names_the_tls_mistake() {
         (&url, &ca.file, Some(&stranger), "does not trust the issuer of our certificate"),
         (&url, &ca.file, Some(&old), "expired certificate"),
         (&url, &other.file, Some(&good), "is not in --cacert"),
-        (&url.replace("https", "http"), &ca.file, Some(&good), "write https://"),
+        (&url.replace("https", "http"), &ca.file, Some(&good), "use https://"),
         (&plain_url.replace("http", "https"), &ca.file, Some(&good), "http://"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));

@@ -1,4 +1,4 @@
-//! Users who are named by their certificates.
+//! Tests authentication by the common name of a client certificate.
 
 use rcgen::DistinguishedName;
 use revd_api::etcdserverpb::auth_client::AuthClient;
@@ -23,13 +23,13 @@ async fn users(channel: &Channel) -> [String; 2] {
     let mut tokens = [const { String::new() }; 2];
     for (name, token) in ["root", "u"].into_iter().zip(&mut tokens) {
         let (name, password) = (name.to_owned(), PASSWORD.to_owned());
-        let answer = auth.authenticate(AuthenticateRequest { name, password }).await.unwrap();
-        *token = answer.into_inner().token;
+        let response = auth.authenticate(AuthenticateRequest { name, password }).await.unwrap();
+        *token = response.into_inner().token;
     }
     tokens
 }
 
-/// What comes of reading `a`, listing the users, and listing the members.
+/// The outcomes of reading `a`, listing the users, and listing the members.
 async fn outcomes(channel: &Channel, token: Option<&str>) -> [Result<(), String>; 3] {
     fn shown<T>(message: T, token: Option<&str>) -> Request<T> {
         let mut request = Request::new(message);
@@ -49,7 +49,7 @@ async fn outcomes(channel: &Channel, token: Option<&str>) -> [Result<(), String>
 }
 
 #[tokio::test]
-async fn rule_14_4_and_14_6_a_token_counts_before_the_name_of_a_certificate() {
+async fn rule_14_4_and_14_6_a_token_takes_precedence_over_a_certificate() {
     let secure = start(&["--client-cert-auth", "--trusted-ca-file=DIR/ca.pem"]).await;
     let url = format!("https://127.0.0.1:{}", secure.port);
     let authority = &secure.authority;
@@ -61,12 +61,12 @@ async fn rule_14_4_and_14_6_a_token_counts_before_the_name_of_a_certificate() {
         channels.push(channel(&pair.dialler(&authority.file), &url).await.unwrap());
     }
     let [root, u] = users(&channels[0]).await;
-    let refused = |text: &str| Err(text.to_owned());
-    let (denied, invalid) = (refused("permission denied"), refused("invalid auth token"));
+    let rejected = |text: &str| Err(text.to_owned());
+    let (denied, invalid) = (rejected("permission denied"), rejected("invalid auth token"));
     let as_root = [Ok(()), Ok(()), Ok(())];
     let as_u = [Ok(()), denied.clone(), Ok(())];
-    let unknown = [denied.clone(), refused("user name not found"), Ok(())];
-    let unnamed = [denied, refused("user name is empty"), Ok(())];
+    let unknown = [denied.clone(), rejected("user name not found"), Ok(())];
+    let unnamed = [denied, rejected("user name is empty"), Ok(())];
     let bad = [invalid.clone(), invalid.clone(), invalid];
     for (of, without) in [as_root.clone(), as_u.clone(), unknown, unnamed].iter().enumerate() {
         let channel = &channels[of];
@@ -78,7 +78,7 @@ async fn rule_14_4_and_14_6_a_token_counts_before_the_name_of_a_certificate() {
 }
 
 #[tokio::test]
-async fn rule_14_5_a_certificate_names_nobody_unless_that_is_asked_for() {
+async fn rule_14_5_a_certificate_names_no_user_without_client_cert_auth() {
     let secure = start(&["--trusted-ca-file=DIR/ca.pem"]).await;
     let url = format!("https://127.0.0.1:{}", secure.port);
     let root = secure.authority.issue("root");
@@ -88,18 +88,18 @@ async fn rule_14_5_a_certificate_names_nobody_unless_that_is_asked_for() {
     assert_eq!(outcomes(&channel, None).await, [empty(), empty(), empty()]);
 }
 
-/// Asks over HTTP/1.1 with a certificate, and returns the whole answer.
-async fn ask(dialler: &Dialler, url: &str, request: &str) -> String {
+/// Sends an HTTP/1.1 request with a client certificate, and returns the whole response.
+async fn send(dialler: &Dialler, url: &str, request: &str) -> String {
     let mut stream = dialler.dial(url).await.unwrap();
     let request = format!("{request}\r\nhost: here\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 #[tokio::test]
-async fn cve_2018_16886_and_rule_14_9_over_http_a_token_alone_tells_who_asks() {
+async fn cve_2018_16886_and_rule_14_9_over_http_only_a_token_identifies_the_caller() {
     let secure = start(&["--client-cert-auth", "--trusted-ca-file=DIR/ca.pem"]).await;
     let url = format!("https://127.0.0.1:{}", secure.port);
     let authority = &secure.authority;
@@ -110,14 +110,14 @@ async fn cve_2018_16886_and_rule_14_9_over_http_a_token_alone_tells_who_asks() {
     let [root, _] = users(&channel(&named, &url).await.unwrap()).await;
 
     let list = "POST /v3/auth/user/list HTTP/1.1";
-    let answer = ask(&nameless, &url, list).await;
-    assert!(answer.contains("etcdserver: user name is empty"), "{answer}");
-    let answer = ask(&nameless, &url, &format!("{list}\r\nauthorization: {root}")).await;
-    assert!(answer.contains("\"users\":[\"root\",\"u\"]"), "{answer}");
+    let response = send(&nameless, &url, list).await;
+    assert!(response.contains("etcdserver: user name is empty"), "{response}");
+    let response = send(&nameless, &url, &format!("{list}\r\nauthorization: {root}")).await;
+    assert!(response.contains("\"users\":[\"root\",\"u\"]"), "{response}");
     for request in [list, "GET /v3/nope HTTP/1.1"] {
-        let answer = ask(&named, &url, request).await;
-        assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
-        assert!(answer.contains("CommonName of client sending a request against gateway"));
+        let response = send(&named, &url, request).await;
+        assert!(response.starts_with("HTTP/1.1 400"), "{response}");
+        assert!(response.contains("CommonName of client sending a request against gateway"));
     }
-    assert!(ask(&named, &url, "GET /health HTTP/1.1").await.starts_with("HTTP/1.1 200"));
+    assert!(send(&named, &url, "GET /health HTTP/1.1").await.starts_with("HTTP/1.1 200"));
 }

@@ -1,4 +1,5 @@
-//! Events on their way to many clients. Each form in which somebody wants them is encoded once.
+//! Encodes a batch of watch events once per distinct set of watcher options, and shares the bytes
+//! between watchers.
 
 use std::collections::HashMap;
 
@@ -8,13 +9,12 @@ use revd_api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchResponse, watch_create_request,
 };
 use revd_api::mvccpb::{Event, event::EventType};
+use revd_http2::grpc::{PREFIX_BYTES, encode_prefix};
 
-use super::super::messages::head;
-
-/// The number of the field `watch_id`.
+/// The protobuf field number of `WatchResponse.watch_id`.
 const WATCH_ID: u32 = 2;
 
-/// A message for one watch of one client. Its larger part may belong to many.
+/// An encoded response for one watcher. All but the watch ID may be shared with other watchers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Message {
     watch_id: i64,
@@ -23,42 +23,42 @@ pub(super) struct Message {
 }
 
 impl Message {
-    /// A message that has no other fields than these.
+    /// Encodes a response that is not shared.
     pub(super) fn of(response: &WatchResponse) -> Self {
         let watch_id = response.watch_id;
         let rest = WatchResponse { watch_id: 0, ..response.clone() };
         Self { watch_id, rest: rest.encode_to_vec().into() }
     }
 
-    /// How many bytes it keeps, if it is the only one.
+    /// The size of the encoded response, regardless of sharing.
     pub(super) const fn len(&self) -> usize {
         self.rest.len()
     }
 
-    /// The message as it stands in a body, in two parts.
+    /// The gRPC frame in two parts: the length prefix with the watch ID, and the shared rest.
     pub(super) fn parts(self) -> (Bytes, Bytes) {
         let mut id = BytesMut::with_capacity(16);
-        id.put_bytes(0, 5);
+        id.put_bytes(0, PREFIX_BYTES);
         if self.watch_id != 0 {
             prost::encoding::int64::encode(WATCH_ID, &self.watch_id, &mut id);
         }
-        let length = id.len() - 5 + self.rest.len();
-        id[..5].copy_from_slice(&head(length));
+        let length = id.len() - PREFIX_BYTES + self.rest.len();
+        id[..PREFIX_BYTES].copy_from_slice(&encode_prefix(length));
         (id.freeze(), self.rest)
     }
 }
 
-/// What a client wants to see of events.
+/// A watcher's event filters and options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Wishes {
+pub(super) struct EventOptions {
     without_puts: bool,
     without_deletes: bool,
     prev_kv: bool,
-    /// Whether the client wants to hear from time to time how far it is.
+    /// Whether the watcher gets periodic progress notifications.
     pub(super) progress: bool,
 }
 
-impl Wishes {
+impl EventOptions {
     pub(super) fn of(request: &WatchCreateRequest) -> Self {
         use watch_create_request::FilterType;
         Self {
@@ -69,7 +69,7 @@ impl Wishes {
         }
     }
 
-    fn show(self, event: &Event) -> Option<Bytes> {
+    fn encode(self, event: &Event) -> Option<Bytes> {
         let is_hidden = match event.r#type() {
             EventType::Put => self.without_puts,
             EventType::Delete => self.without_deletes,
@@ -79,12 +79,13 @@ impl Wishes {
     }
 }
 
-/// The events of one response of the servers, in order of revision.
+/// The events of one server response, in revision order.
 pub(super) struct Batch {
     header: Option<ResponseHeader>,
     events: Vec<Event>,
-    /// What was encoded, by the wishes and the first event.
-    encoded: HashMap<(Wishes, usize), Option<Bytes>>,
+    /// The cached encodings, by options and index of the first event. `None` if no event passes the
+    /// filters.
+    encoded: HashMap<(EventOptions, usize), Option<Bytes>>,
 }
 
 fn revision(event: &Event) -> i64 {
@@ -105,13 +106,18 @@ impl Batch {
         Some((revision(self.events.first()?), revision(self.events.last()?)))
     }
 
-    /// What a client gets to see that wants the events from this revision on.
-    pub(super) fn message(&mut self, watch_id: i64, from: i64, wishes: Wishes) -> Option<Message> {
+    /// The message for a watcher that starts at revision `from`; `None` if no event matches.
+    pub(super) fn message(
+        &mut self,
+        watch_id: i64,
+        from: i64,
+        options: EventOptions,
+    ) -> Option<Message> {
         let first = self.events.partition_point(|event| revision(event) < from);
-        let wishes = Wishes { progress: false, ..wishes };
-        let rest = self.encoded.entry((wishes, first)).or_insert_with(|| {
+        let options = EventOptions { progress: false, ..options };
+        let rest = self.encoded.entry((options, first)).or_insert_with(|| {
             let events: Vec<Bytes> =
-                self.events[first..].iter().filter_map(|event| wishes.show(event)).collect();
+                self.events[first..].iter().filter_map(|event| options.encode(event)).collect();
             let response = WatchResponse { header: self.header, events, ..Default::default() };
             (!response.events.is_empty()).then(|| response.encode_to_vec().into())
         });
@@ -119,7 +125,7 @@ impl Batch {
     }
 }
 
-/// Takes the events of the last revision away. More of them may follow in the next response.
+/// Splits off the events of the last revision, which may continue in the next fragment.
 pub(super) fn split_last_revision(events: &mut Vec<Event>) -> Vec<Event> {
     let last = events.last().map_or(0, revision);
     let first = events.partition_point(|event| revision(event) < last);
@@ -147,36 +153,37 @@ mod tests {
     fn read(message: Message) -> WatchResponse {
         let (first, second) = message.parts();
         let whole = [&first[..], &second[..]].concat();
-        assert_eq!(whole[..5], head(whole.len() - 5));
+        assert_eq!(whole[..5], encode_prefix(whole.len() - 5));
         WatchResponse::decode(&whole[5..]).unwrap()
     }
 
     #[test]
-    fn each_client_sees_what_it_has_asked_for() {
+    fn each_watcher_gets_events_according_to_its_options() {
         let mut batch = batch();
         assert_eq!(batch.revisions(), Some((4, 5)));
-        let all = read(batch.message(7, 0, Wishes::default()).unwrap());
+        let all = read(batch.message(7, 0, EventOptions::default()).unwrap());
         assert_eq!((all.watch_id, all.header.unwrap().revision, all.events.len()), (7, 5, 3));
         assert!(all.decode_events().unwrap().iter().all(|event| event.prev_kv.is_none()));
 
-        let wishes = Wishes { prev_kv: true, without_puts: true, ..Wishes::default() };
-        let deleted = read(batch.message(-1, 0, wishes).unwrap()).decode_events().unwrap();
+        let options = EventOptions { prev_kv: true, without_puts: true, ..EventOptions::default() };
+        let deleted = read(batch.message(-1, 0, options).unwrap()).decode_events().unwrap();
         assert_eq!(deleted, [event(EventType::Delete, 5)]);
-        assert_eq!(read(batch.message(0, 5, Wishes::default()).unwrap()).events.len(), 2);
-        assert_eq!(batch.message(0, 6, Wishes::default()), None);
-        let nothing = Wishes { without_puts: true, without_deletes: true, ..Wishes::default() };
+        assert_eq!(read(batch.message(0, 5, EventOptions::default()).unwrap()).events.len(), 2);
+        assert_eq!(batch.message(0, 6, EventOptions::default()), None);
+        let nothing =
+            EventOptions { without_puts: true, without_deletes: true, ..EventOptions::default() };
         assert_eq!(batch.message(0, 0, nothing), None);
     }
 
     #[test]
-    fn clients_with_the_same_wishes_share_the_bytes() {
+    fn watchers_with_the_same_options_share_the_encoding() {
         let mut batch = batch();
-        let [one, other] = [1, 2].map(|id| batch.message(id, 0, Wishes::default()).unwrap());
+        let [one, other] = [1, 2].map(|id| batch.message(id, 0, EventOptions::default()).unwrap());
         assert_eq!(one.rest.as_ptr(), other.rest.as_ptr());
     }
 
     #[test]
-    fn a_revision_is_told_as_a_whole() {
+    fn events_are_split_at_revision_boundaries() {
         let mut events = batch().events;
         assert_eq!(split_last_revision(&mut events).len(), 2);
         assert_eq!(split_last_revision(&mut events).len(), 1);

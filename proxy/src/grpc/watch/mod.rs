@@ -1,25 +1,25 @@
-//! Watches of many clients on the same keys, which are one watch at the servers.
+//! Watch coalescing: all client watches on the same keys share one watch on the servers.
 //!
 //! ```text
-//! client ─ Call ─ Outlet ◄─┐
-//! client ─ Call ─ Outlet ◄─┼─ Feed ◄─ one watch at the servers
-//! client ─ Call ─ Outlet ◄─┘
+//! client ◄─ WatchStream ◄─┐
+//! client ◄─ WatchStream ◄─┼─ Broadcast ◄─ one server watch
+//! client ◄─ WatchStream ◄─┘
 //! ```
 //!
-//! A client sees what it would see at a server: its own ids, start, filters and progress. Before
-//! its watch begins, the servers are asked whether it may read the keys; the answer also says at
-//! which revision it begins. If a server ends, its feeds go on at another one, and no client
-//! notices.
+//! Each client keeps its own watch IDs, start revisions, filters and progress notifications, as it
+//! would on a server. Before it creates a watcher, the proxy sends a count-only range request with
+//! the client's token. This checks the read permission and yields the current revision. If a server
+//! fails, the shared watches (broadcasts) resume on another server, transparently to the clients.
 //!
-//! | what | bound | at the bound |
+//! | resource | limit | at the limit |
 //! | --- | --- | --- |
-//! | messages and bytes that a client does not take | [`MESSAGES`], [`BYTES`] | its watches go on later, with the history |
-//! | watches of one call | [`WATCHES`] | a further one is refused |
+//! | responses queued for a stream | [`MESSAGES`], [`BYTES`] | the stream's watchers get the missed events from the servers later |
+//! | watchers per stream | [`WATCHES`] | further create requests are rejected |
 
 mod batch;
-mod feeds;
-mod following;
-mod outlet;
+mod broadcast;
+mod server_watch;
+mod stream;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,15 +37,15 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::identity::Identity;
-use super::messages::{Messages, respond};
-use batch::{Message, Wishes};
-use feeds::Watcher;
-use outlet::{Held, Next, NoPlace, Outlet};
+use super::messages::{Messages, grpc_response};
+use batch::{EventOptions, Message};
+use broadcast::Watcher;
+use stream::{Next, RegisterError, WatchHandle, WatchStream};
 
-pub(super) use feeds::Feeds;
-pub use outlet::{BYTES, MESSAGES, WATCHES};
+pub(super) use broadcast::Broadcasts;
+pub use stream::{BYTES, MESSAGES, WATCHES};
 
-/// What a watch is about, as the servers know it.
+/// What watchers must have in common to share a broadcast. The keys include the namespace prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Topic {
     key: Bytes,
@@ -55,43 +55,49 @@ struct Topic {
     identity: Identity,
 }
 
-/// Answers a call of a client that watches.
-pub(super) fn serve(feeds: &Feeds, request: Request<Body>) -> Response<Body> {
+/// Serves a client's `Watch` call.
+pub(super) fn serve(broadcasts: &Broadcasts, request: Request<Body>) -> Response<Body> {
     let identity = Identity::of(request.headers());
-    let outlet = Arc::new(Outlet::default());
-    let call = Call { feeds: feeds.clone(), outlet: Arc::clone(&outlet), identity };
+    let stream = Arc::new(WatchStream::default());
+    let handler =
+        RequestHandler { broadcasts: broadcasts.clone(), stream: Arc::clone(&stream), identity };
     let (head, body) = request.into_parts();
-    let messages = Messages::of_client(body, &head);
-    let listening = Some(Box::pin(call.listen(messages)) as Listening);
-    respond(Body::new(Answer { feeds: feeds.clone(), outlet, listening, rest: Bytes::new() }))
+    let messages = Messages::from_client(body, &head);
+    let request_loop = Some(Box::pin(handler.run(messages)) as RequestLoop);
+    grpc_response(Body::new(ResponseBody {
+        broadcasts: broadcasts.clone(),
+        stream,
+        request_loop,
+        rest: Bytes::new(),
+    }))
 }
 
-type Listening = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
+type RequestLoop = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
 
-/// What a client gets.
-struct Answer {
-    feeds: Feeds,
-    outlet: Arc<Outlet>,
-    /// Takes the client's requests, until it has no more.
-    listening: Option<Listening>,
-    /// The second part of a message.
+/// The response body of a `Watch` call. Polling it also handles the client's requests.
+struct ResponseBody {
+    broadcasts: Broadcasts,
+    stream: Arc<WatchStream>,
+    /// Handles the client's requests; `None` once the request stream has ended.
+    request_loop: Option<RequestLoop>,
+    /// The second part of the message that is being sent.
     rest: Bytes,
 }
 
-impl Drop for Answer {
+impl Drop for ResponseBody {
     fn drop(&mut self) {
-        // Its requests may have one more watch under way.
-        self.listening = None;
-        for Held { number, topic } in self.outlet.held() {
-            self.feeds.leave(number, &topic);
-            self.feeds.meters().watches.sub(1);
+        // Stop the request loop first: it may be about to create another watcher.
+        self.request_loop = None;
+        for WatchHandle { serial, topic } in self.stream.watches() {
+            self.broadcasts.leave(serial, &topic);
+            self.broadcasts.metrics().watches.sub(1);
         }
-        // Only now does no feed pass them anything.
-        self.outlet.forget_behind();
+        // This comes last, because a broadcast can add lagging watchers until they have all left.
+        self.stream.clear_lagging();
     }
 }
 
-impl http_body::Body for Answer {
+impl http_body::Body for ResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -102,25 +108,25 @@ impl http_body::Body for Answer {
         if !self.rest.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.rest)))));
         }
-        if let Some(listening) = &mut self.listening
-            && let Poll::Ready(heard) = listening.as_mut().poll(cx)
+        if let Some(request_loop) = &mut self.request_loop
+            && let Poll::Ready(result) = request_loop.as_mut().poll(cx)
         {
-            self.listening = None;
-            // A client that has no more to say still gets its events.
-            if let Err(status) = heard {
-                self.outlet.end(status);
+            self.request_loop = None;
+            // A client that half-closes the stream still receives its events.
+            if let Err(status) = result {
+                self.stream.end(status);
             }
         }
         loop {
-            match self.outlet.poll_next(cx) {
+            match self.stream.poll_next(cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Next::Message(message)) => {
                     let (first, rest) = message.parts();
                     self.rest = rest;
                     return Poll::Ready(Some(Ok(Frame::data(first))));
                 }
-                Poll::Ready(Next::GoOn(behind)) => {
-                    behind.into_iter().for_each(|watcher| self.feeds.join(watcher));
+                Poll::Ready(Next::Resume(lagging)) => {
+                    lagging.into_iter().for_each(|watcher| self.broadcasts.join(watcher));
                 }
                 Poll::Ready(Next::End(status)) => return Poll::Ready(Some(Err(status))),
             }
@@ -128,20 +134,22 @@ impl http_body::Body for Answer {
     }
 }
 
-/// The requests of one call.
-struct Call {
-    feeds: Feeds,
-    outlet: Arc<Outlet>,
+/// Handles the requests of one `Watch` call.
+struct RequestHandler {
+    broadcasts: Broadcasts,
+    stream: Arc<WatchStream>,
     identity: Identity,
 }
 
-impl Call {
-    async fn listen(self, mut messages: Messages) -> Result<(), Status> {
+impl RequestHandler {
+    async fn run(self, mut messages: Messages) -> Result<(), Status> {
         while let Some(request) = messages.decode::<WatchRequest>().await? {
             match request.request_union {
                 Some(RequestUnion::CreateRequest(create)) => self.create(create).await?,
                 Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id),
-                Some(RequestUnion::ProgressRequest(_)) => self.feeds.ask(&self.outlet),
+                Some(RequestUnion::ProgressRequest(_)) => {
+                    self.broadcasts.request_progress(&self.stream)
+                }
                 None => {}
             }
         }
@@ -156,61 +164,65 @@ impl Call {
             && create.range_end != b"\0"[..]
             && create.key >= create.range_end;
         let (mut key, mut range_end) = (create.key.clone(), create.range_end.clone());
-        self.feeds.namespace().enter_range(&mut key, &mut range_end);
+        self.broadcasts.namespace().prefix_range(&mut key, &mut range_end);
         let topic = Topic { key, range_end, identity: self.identity.clone() };
-        let header = match self.may_read(&topic).await {
+        let header = match self.authorize(&topic).await {
             Ok(header) => header,
-            Err(status) => return self.refuse(refusal(status)?),
+            Err(status) => return self.reject(cancel_reason(status)?),
         };
-        self.feeds.newest(Some(header));
+        self.broadcasts.latest_header(Some(header));
         let reason = match create.start_revision {
             ..0 => "etcdserver: mvcc: required revision has been compacted",
             _ if is_empty => "mvcc: watcher range is empty",
-            _ => return self.begin(&create, topic, header),
+            _ => return self.add_watcher(&create, topic, header),
         };
-        self.refuse(reason.to_owned())
+        self.reject(reason.to_owned())
     }
 
-    fn begin(
+    fn add_watcher(
         &self,
         create: &WatchCreateRequest,
         topic: Topic,
         header: ResponseHeader,
     ) -> Result<(), Status> {
-        let (number, topic) = (self.feeds.number(), Arc::new(topic));
-        let held = Held { number, topic: Arc::clone(&topic) };
-        let id = match self.outlet.hold(create.watch_id, held) {
+        let (serial, topic) = (self.broadcasts.next_serial(), Arc::new(topic));
+        let handle = WatchHandle { serial, topic: Arc::clone(&topic) };
+        let id = match self.stream.register(create.watch_id, handle) {
             Ok(id) => id,
             Err(why) => {
-                return self.refuse(match why {
-                    NoPlace::Taken => "mvcc: duplicate watch ID provided on the WatchStream".into(),
-                    NoPlace::TooMany => {
-                        format!("a call has at most {WATCHES} watches: open another")
+                return self.reject(match why {
+                    RegisterError::DuplicateId => {
+                        "mvcc: duplicate watch ID provided on the WatchStream".into()
+                    }
+                    RegisterError::TooMany => {
+                        format!(
+                            "a watch stream is limited to {WATCHES} watchers; open another stream"
+                        )
                     }
                 });
             }
         };
-        self.feeds.meters().watches.add(1);
+        self.broadcasts.metrics().watches.add(1);
         let created = WatchResponse {
             header: Some(header),
             watch_id: id,
             created: true,
             ..Default::default()
         };
-        self.outlet.reply(Message::of(&created));
+        self.stream.reply(Message::of(&created));
         let from = match create.start_revision {
             0 => header.revision + 1,
             from => from,
         };
-        let (outlet, wishes) = (Arc::clone(&self.outlet), Wishes::of(create));
-        self.feeds.join(Watcher { number, outlet, id, topic, from, wishes });
+        let (stream, options) = (Arc::clone(&self.stream), EventOptions::of(create));
+        self.broadcasts.join(Watcher { serial, stream, id, topic, from, options });
         Ok(())
     }
 
-    /// Tells the client that it gets no watch.
-    fn refuse(&self, cancel_reason: String) -> Result<(), Status> {
-        self.outlet.reply(Message::of(&WatchResponse {
-            header: Some(self.feeds.newest(None)),
+    /// Responds that the watcher was not created.
+    fn reject(&self, cancel_reason: String) -> Result<(), Status> {
+        self.stream.reply(Message::of(&WatchResponse {
+            header: Some(self.broadcasts.latest_header(None)),
             watch_id: -1,
             created: true,
             canceled: true,
@@ -220,9 +232,9 @@ impl Call {
         Ok(())
     }
 
-    /// Asks the servers whether the client may read the keys, without reading any. Returns what
-    /// they say of themselves.
-    async fn may_read(&self, topic: &Topic) -> Result<ResponseHeader, Status> {
+    /// Checks with a count-only range request that the client may read the keys. Returns the
+    /// response header.
+    async fn authorize(&self, topic: &Topic) -> Result<ResponseHeader, Status> {
         let range = RangeRequest {
             key: topic.key.clone(),
             range_end: topic.range_end.clone(),
@@ -231,27 +243,29 @@ impl Call {
             count_only: true,
             ..Default::default()
         };
-        let answer = KvClient::new(self.feeds.servers()).range(self.identity.ask(range)).await?;
-        let no_header = || Status::internal("the servers' answer has no header");
-        answer.into_inner().header.ok_or_else(no_header)
+        let response =
+            KvClient::new(self.broadcasts.servers()).range(self.identity.unary(range)).await?;
+        let no_header = || Status::internal("the server's range response has no header");
+        response.into_inner().header.ok_or_else(no_header)
     }
 
     fn cancel(&self, id: i64) {
-        let Some(Held { number, topic }) = self.outlet.find(id) else { return };
-        let was_there = self.feeds.leave(number, &topic);
-        let was_behind = self.outlet.let_go(id);
-        self.feeds.meters().watches.sub(1);
-        // One that the servers have ended was answered then.
-        if was_there || was_behind {
-            let header = Some(self.feeds.newest(None));
-            let told = WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
-            self.outlet.reply(Message::of(&told));
+        let Some(WatchHandle { serial, topic }) = self.stream.find(id) else { return };
+        let was_active = self.broadcasts.leave(serial, &topic);
+        let was_lagging = self.stream.unregister(id);
+        self.broadcasts.metrics().watches.sub(1);
+        // If the server cancelled the watcher, the client has already been notified.
+        if was_active || was_lagging {
+            let header = Some(self.broadcasts.latest_header(None));
+            let reply =
+                WatchResponse { header, watch_id: id, canceled: true, ..Default::default() };
+            self.stream.reply(Message::of(&reply));
         }
     }
 }
 
-/// The words in which etcd says that a client may not watch. Any other failure ends the call.
-fn refusal(status: Status) -> Result<String, Status> {
+/// Converts an auth error to etcd's `cancel_reason` text. Any other error ends the call.
+fn cancel_reason(status: Status) -> Result<String, Status> {
     let code = match status.code() {
         Code::PermissionDenied => "PermissionDenied",
         Code::Unauthenticated => "Unauthenticated",

@@ -1,5 +1,5 @@
-//! Messages, entries, changes and hard states in bytes. What was encoded is decoded as it was, the
-//! bytes are those of earlier releases, and damaged bytes are an error or another valid value.
+//! Encoding tests for messages, entries, changes and hard states: round trips, compatibility with
+//! earlier releases, and corrupt input, which must fail or decode to another valid value.
 
 mod values;
 
@@ -7,9 +7,9 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use revd_raft::*;
-use values::Chance;
+use values::Rng;
 
-/// Any of the values that have bytes.
+/// A value of any encodable type.
 #[derive(Clone, Debug, PartialEq)]
 enum Value {
     Message(Message),
@@ -18,20 +18,20 @@ enum Value {
     HardState(HardState),
 }
 
-/// The index of every entry here that is not in a message.
-const PLACE: Index = Index(7);
+/// The index used for entries that are not part of a message.
+const INDEX: Index = Index(7);
 
 impl Value {
-    /// Each kind of message as often as each of the other values.
-    fn random(chance: &mut Chance, turn: u64) -> Value {
+    /// Generates each message type as often as each of the other types.
+    fn random(rng: &mut Rng, turn: u64) -> Value {
         match turn % 17 {
-            14 => Value::Entry(chance.entry(PLACE)),
-            15 => Value::Change(chance.change()),
+            14 => Value::Entry(rng.entry(INDEX)),
+            15 => Value::Change(rng.change()),
             16 => {
-                let vote = chance.flag().then(|| NodeId(chance.next().max(1)));
-                Value::HardState(HardState { term: Term(chance.next()), vote })
+                let vote = rng.flag().then(|| NodeId(rng.next().max(1)));
+                Value::HardState(HardState { term: Term(rng.next()), vote })
             }
-            kind => Value::Message(chance.message(kind)),
+            kind => Value::Message(rng.message(kind)),
         }
     }
 
@@ -49,7 +49,7 @@ impl Value {
         let shared = Bytes::copy_from_slice(bytes);
         match self {
             Value::Message(_) => Message::decode(shared).map(Value::Message),
-            Value::Entry(_) => Entry::decode(PLACE, shared).map(Value::Entry),
+            Value::Entry(_) => Entry::decode(INDEX, shared).map(Value::Entry),
             Value::Change(_) => Change::decode(bytes).map(Value::Change),
             Value::HardState(_) => HardState::decode(bytes).map(Value::HardState),
         }
@@ -58,18 +58,18 @@ impl Value {
 
 #[test]
 fn every_value_is_decoded_as_it_was_encoded() {
-    let mut chance = Chance(1);
+    let mut rng = Rng(1);
     for turn in 0..20_000 {
-        let value = Value::random(&mut chance, turn);
+        let value = Value::random(&mut rng, turn);
         assert_eq!(value.decode(&value.encode()), Ok(value.clone()), "turn {turn}");
     }
 }
 
 #[test]
-fn values_that_are_cut_short_or_followed_by_anything_are_refused() {
-    let mut chance = Chance(2);
+fn truncated_input_and_trailing_bytes_are_rejected() {
+    let mut rng = Rng(2);
     for turn in 0..4_000 {
-        let value = Value::random(&mut chance, turn);
+        let value = Value::random(&mut rng, turn);
         let mut bytes = value.encode();
         // All that follows the header of an entry is its data.
         let is_entry = matches!(value, Value::Entry(_));
@@ -88,57 +88,57 @@ fn values_that_are_cut_short_or_followed_by_anything_are_refused() {
     }
 }
 
-/// The bytes of a value, a few of them changed, and perhaps cut short.
-fn damaged(chance: &mut Chance, value: &Value) -> Vec<u8> {
+/// Encodes a value, changes a few bytes, and sometimes truncates the result.
+fn damaged(rng: &mut Rng, value: &Value) -> Vec<u8> {
     let mut bytes = value.encode();
-    for _ in 0..=chance.below(3) {
-        let at = chance.below(bytes.len() as u64) as usize;
-        // Small numbers, and the highest, are the most likely to mean something.
-        bytes[at] = [chance.next() as u8, chance.below(4) as u8, 0xff][chance.below(3) as usize];
+    for _ in 0..=rng.below(3) {
+        let at = rng.below(bytes.len() as u64) as usize;
+        // Small values and 0xff are the most likely to be meaningful.
+        bytes[at] = [rng.next() as u8, rng.below(4) as u8, 0xff][rng.below(3) as usize];
     }
-    if chance.below(8) == 0 {
-        bytes.truncate(chance.below(bytes.len() as u64) as usize);
+    if rng.below(8) == 0 {
+        bytes.truncate(rng.below(bytes.len() as u64) as usize);
     }
     bytes
 }
 
 #[test]
-fn damaged_bytes_are_refused_or_another_valid_value() {
-    let mut chance = Chance(3);
-    let (mut read, mut refused) = (0, 0);
+fn corrupt_input_is_rejected_or_decodes_to_another_valid_value() {
+    let mut rng = Rng(3);
+    let (mut read, mut rejected) = (0, 0);
     for turn in 0..300_000 {
-        let value = Value::random(&mut chance, turn);
-        let bytes = damaged(&mut chance, &value);
+        let value = Value::random(&mut rng, turn);
+        let bytes = damaged(&mut rng, &value);
         match value.decode(&bytes) {
             Ok(other) => {
                 assert_eq!(other.encode(), bytes, "turn {turn}: {other:?}");
                 read += 1;
             }
-            Err(_) => refused += 1,
+            Err(_) => rejected += 1,
         }
     }
-    assert!(read > 10_000 && refused > 10_000, "{read} read, {refused} refused");
+    assert!(read > 10_000 && rejected > 10_000, "{read} read, {rejected} rejected");
 }
 
-/// The smallest item of a list has 5 bytes, and takes 72 in memory. A list that grows has room for
-/// twice its items, and its old place is still there while it moves.
+/// The smallest list item is 5 bytes encoded and 72 bytes in memory. A growing vector has capacity
+/// for twice its items, and its old buffer is still allocated during reallocation.
 #[test]
-fn no_bytes_make_the_decoder_take_more_memory_than_their_length_justifies() {
-    let mut chance = Chance(4);
+fn decoder_memory_is_proportional_to_input_length() {
+    let mut rng = Rng(4);
     for turn in 0..100_000 {
-        let value = Value::random(&mut chance, turn);
-        let bytes = damaged(&mut chance, &value);
+        let value = Value::random(&mut rng, turn);
+        let bytes = damaged(&mut rng, &value);
         let limit = 512 + 50 * bytes.len() as u64;
         let seen = allocation_counter::measure(|| drop(value.decode(&bytes)));
         assert!(seen.bytes_max <= limit, "{} for {} bytes: {value:?}", seen.bytes_max, bytes.len());
     }
 }
 
-/// Each line of the file has the type of a value, its bytes, and the value as `Debug` shows it. The
-/// bytes are stable: members of two releases exchange them, and logs keep them. A new kind of value
-/// gets a new line.
+/// Each line of the golden file has a type, the encoded bytes, and the value's `Debug` output. The
+/// encodings must not change: members of different releases exchange them, and logs store them. Add
+/// a line for each new variant.
 #[test]
-fn the_bytes_are_those_of_earlier_releases() {
+fn encodings_match_the_golden_file() {
     let mut types = std::collections::BTreeMap::new();
     for line in include_str!("golden.txt").lines() {
         let (name, rest) = line.split_once(' ').unwrap();
@@ -148,8 +148,8 @@ fn the_bytes_are_those_of_earlier_releases() {
             .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap())
             .collect();
         let model = match name {
-            "message" => Value::Message(Chance(0).message(0)),
-            "entry" => Value::Entry(Chance(0).entry(PLACE)),
+            "message" => Value::Message(Rng(0).message(0)),
+            "entry" => Value::Entry(Rng(0).entry(INDEX)),
             "change" => Value::Change(Change::Keep),
             _ => Value::HardState(HardState::default()),
         };

@@ -1,15 +1,15 @@
-//! Random messages and changes.
+//! Generators of random messages, entries and configuration changes.
 
 use bytes::Bytes;
 use revd_raft::*;
 
-/// How many kinds of messages there are.
+/// The number of message types.
 const KINDS: u64 = 14;
 
-/// Random numbers that the seed determines (SplitMix64).
-pub(crate) struct Chance(pub(crate) u64);
+/// A seeded random number generator (SplitMix64).
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Chance {
+impl Rng {
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -74,14 +74,14 @@ impl Chance {
     fn append(&mut self) -> Body {
         let previous = self.position();
         let mut index = previous.index;
-        let entries = self.list(|chance| {
+        let entries = self.list(|rng| {
             index = index.next();
-            chance.entry(index)
+            rng.entry(index)
         });
         Body::Append { previous, entries, commit: Index(self.next()) }
     }
 
-    /// A message of one of the [`KINDS`], by turns.
+    /// Generates a message. `turn` selects one of the [`KINDS`] types, round robin.
     pub(crate) fn message(&mut self, turn: u64) -> Message {
         let (from, to) = (NodeId(self.next()), NodeId(self.next()));
         Message { from, to, term: Term(self.next()), body: self.body(turn % KINDS) }
@@ -110,12 +110,10 @@ impl Chance {
             6 => Body::AppendRefused { previous: Index(self.next()), hint: self.position() },
             7 => Body::Heartbeat { commit: Index(self.next()), round: self.next() },
             8 => Body::HeartbeatAnswer { round: self.next() },
-            9 => Body::Read { ids: self.list(|chance| ReadId(chance.next())) },
+            9 => Body::Read { ids: self.list(|rng| ReadId(rng.next())) },
             10 => Body::ReadAnswer {
-                reads: self.list(|chance| ReadReady {
-                    id: ReadId(chance.next()),
-                    index: Index(chance.next()),
-                }),
+                reads: self
+                    .list(|rng| ReadReady { id: ReadId(rng.next()), index: Index(rng.next()) }),
             },
             11 => Body::Propose { proposals: self.list(Self::proposal) },
             12 => Body::TimeoutNow,

@@ -1,102 +1,102 @@
-//! The commands of the scripts. README.md lists them.
+//! The commands of scenario scripts. README.md lists them.
 
 use bytes::Bytes;
 use revd_raft::*;
 
-use crate::scripts::stage::{Slow, Stage};
-use crate::scripts::tell;
-use crate::scripts::wires::{Many, Which};
-use crate::scripts::words::Words;
+use crate::scripts::network::{Filter, Selection};
+use crate::scripts::runner::{Runner, Slow};
+use crate::scripts::tokens::Tokens;
+use crate::scripts::transcript;
 use crate::support::State;
 
-type Done = Result<(), String>;
+type CommandResult = Result<(), String>;
 
-/// Every election clock rings within this number of ticks, whatever a script's settings.
+/// An upper bound on the election timeout of any script, in ticks.
 const TICKS_MAX: u32 = 100;
 
-pub(crate) fn execute(stage: &mut Stage, line: &str) -> Done {
-    stage.quiet = false;
-    let mut words = Words::of(line);
-    match words.next("command")? {
-        "cluster" => cluster(stage, words),
-        "join" => join(stage, words),
-        "disk" => stage.set_disk(words),
-        "campaign" => input(stage, words, |_| Ok(Input::Campaign)),
-        "tick" => tick(stage, words),
-        "timeout" => timeout(stage, words),
-        "pass" => pass(stage, words),
-        "propose" => propose(stage, words),
-        "change" => propose_change(stage, words),
-        "transfer" => input(stage, words, |words| Ok(Input::Transfer(words.node()?))),
-        "read" => read(stage, words),
-        "lost-leader" => input(stage, words, |words| Ok(Input::LeaderLost(words.node()?))),
-        "unreachable" => input(stage, words, |words| Ok(Input::Unreachable(words.node()?))),
-        "deliver" => messages(stage, words, Stage::deliver),
-        "drop" => messages(stage, words, Stage::lose),
-        "repeat" => messages(stage, words, Stage::repeat),
-        "hold" => hold(stage, words),
-        "release" => release(stage, words),
-        "run" => words.end().and_then(|()| stage.run()),
-        "part" => part(stage, words),
-        "cut" => cut(stage, words),
-        "heal" => words.end().map(|()| stage.cluster.heal()),
-        "slow" => slow(stage, words, true),
-        "fast" => slow(stage, words, false),
-        "persist" => one(stage, words, Stage::finish_persist),
-        "fetch" => one(stage, words, Stage::finish_fetch),
-        "apply" => one(stage, words, Stage::apply),
-        "install" => one(stage, words, |stage, node| stage.install(node, true)),
-        "fail-install" => one(stage, words, |stage, node| stage.install(node, false)),
-        "checkpoint" => checkpoint(stage, words),
-        "crash" => crash(stage, words),
-        "damage" => damage(stage, words),
-        "restart" => restart(stage, words),
-        "state" => state(stage, words),
-        "peers" => peers(stage, words),
-        "log" => log(stage, words),
-        "wires" => words.end().map(|()| wires(stage)),
-        command => Err(format!("{command} is no command")),
+pub(crate) fn execute(runner: &mut Runner, line: &str) -> CommandResult {
+    runner.quiet = false;
+    let mut tokens = Tokens::of(line);
+    match tokens.next("command")? {
+        "cluster" => cluster(runner, tokens),
+        "join" => join(runner, tokens),
+        "disk" => runner.set_disk(tokens),
+        "campaign" => input(runner, tokens, |_| Ok(Input::Campaign)),
+        "tick" => tick(runner, tokens),
+        "timeout" => timeout(runner, tokens),
+        "pass" => pass(runner, tokens),
+        "propose" => propose(runner, tokens),
+        "change" => propose_change(runner, tokens),
+        "transfer" => input(runner, tokens, |tokens| Ok(Input::Transfer(tokens.node()?))),
+        "read" => read(runner, tokens),
+        "lost-leader" => input(runner, tokens, |tokens| Ok(Input::LeaderLost(tokens.node()?))),
+        "unreachable" => input(runner, tokens, |tokens| Ok(Input::Unreachable(tokens.node()?))),
+        "deliver" => messages(runner, tokens, Runner::deliver),
+        "drop" => messages(runner, tokens, Runner::lose),
+        "repeat" => messages(runner, tokens, Runner::repeat),
+        "hold" => hold(runner, tokens),
+        "release" => release(runner, tokens),
+        "run" => tokens.end().and_then(|()| runner.run()),
+        "part" => part(runner, tokens),
+        "cut" => cut(runner, tokens),
+        "heal" => tokens.end().map(|()| runner.cluster.heal()),
+        "slow" => slow(runner, tokens, true),
+        "fast" => slow(runner, tokens, false),
+        "persist" => one(runner, tokens, Runner::finish_persist),
+        "fetch" => one(runner, tokens, Runner::finish_fetch),
+        "apply" => one(runner, tokens, Runner::apply),
+        "install" => one(runner, tokens, |runner, node| runner.install(node, true)),
+        "fail-install" => one(runner, tokens, |runner, node| runner.install(node, false)),
+        "checkpoint" => checkpoint(runner, tokens),
+        "crash" => crash(runner, tokens),
+        "damage" => damage(runner, tokens),
+        "restart" => restart(runner, tokens),
+        "state" => state(runner, tokens),
+        "peers" => peers(runner, tokens),
+        "log" => log(runner, tokens),
+        "wires" => tokens.end().map(|()| in_flight(runner)),
+        command => Err(format!("{command} is not a command")),
     }
 }
 
 /// `VOTERS… [learners …] [with NAME=VALUE…]`: new members with empty logs.
-fn cluster(stage: &mut Stage, mut words: Words) -> Done {
-    let voters = words.nodes()?;
-    let learners = if words.comes("learners") { words.nodes()? } else { Vec::new() };
-    if words.comes("with") {
-        for setting in words.rest() {
+fn cluster(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let voters = tokens.nodes()?;
+    let learners = if tokens.accept("learners") { tokens.nodes()? } else { Vec::new() };
+    if tokens.accept("with") {
+        for setting in tokens.rest() {
             let (name, value) = setting.split_once('=').ok_or("a setting has no =")?;
-            let value = value.parse().map_err(|_| format!("{value} is no number"))?;
-            stage.settings.push((name.to_owned(), value));
+            let value = value.parse().map_err(|_| format!("{value} is not a number"))?;
+            runner.settings.push((name.to_owned(), value));
         }
     } else {
-        words.end()?;
+        tokens.end()?;
     }
     let members: Vec<NodeId> = voters.iter().chain(&learners).copied().collect();
     let configuration = Configuration::new(voters, learners).map_err(|what| what.to_string())?;
-    stage.founders = configuration.clone();
+    runner.founders = configuration.clone();
     let born = State { configuration, ..State::default() };
-    members.into_iter().try_for_each(|node| add(stage, node, born.clone()))
+    members.into_iter().try_for_each(|node| add(runner, node, born.clone()))
 }
 
-/// `N [knowing nobody]`: a member that has yet to be added. The log does not name the founders, so
-/// the member is told who they are, or needs a snapshot.
-fn join(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    let mut born = State { configuration: stage.founders.clone(), ..State::default() };
-    if words.comes("knowing") {
-        words.skip("nobody")?;
+/// `N [knowing nobody]`: starts a member that has yet to be added. The log does not list the
+/// initial members, so the member is either given that configuration or needs a snapshot.
+fn join(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    let mut born = State { configuration: runner.founders.clone(), ..State::default() };
+    if tokens.accept("knowing") {
+        tokens.skip("nobody")?;
         born = State::default();
     }
-    words.end()?;
-    add(stage, node, born)?;
-    stage.started(node)
+    tokens.end()?;
+    add(runner, node, born)?;
+    runner.started(node)
 }
 
-fn add(stage: &mut Stage, node: NodeId, born: State) -> Done {
-    stage.cluster.add(node.0, born);
-    let settings = stage.settings.clone();
-    let member = stage.member(node)?;
+fn add(runner: &mut Runner, node: NodeId, born: State) -> CommandResult {
+    runner.cluster.add(node.0, born);
+    let settings = runner.settings.clone();
+    let member = runner.member(node)?;
     for (name, value) in settings {
         set(&mut member.config, &name, value)?;
     }
@@ -105,7 +105,7 @@ fn add(stage: &mut Stage, node: NodeId, born: State) -> Done {
     Ok(())
 }
 
-fn set(config: &mut Config, name: &str, value: u64) -> Done {
+fn set(config: &mut Config, name: &str, value: u64) -> CommandResult {
     let size = value as usize;
     match name {
         "election_ticks" => config.election_ticks = value as u32,
@@ -119,306 +119,318 @@ fn set(config: &mut Config, name: &str, value: u64) -> Done {
         "max_committed_bytes" => config.max_committed_bytes = size,
         "tail_bytes" => config.tail_bytes = size,
         "max_reads" => config.max_reads = size,
-        _ => return Err(format!("{name} is no setting")),
+        _ => return Err(format!("{name} is not a setting")),
     }
     Ok(())
 }
 
 /// `N …`: an input for a running member.
 fn input(
-    stage: &mut Stage,
-    mut words: Words,
-    read: impl FnOnce(&mut Words) -> Result<Input, String>,
-) -> Done {
-    let node = words.node()?;
-    let input = read(&mut words)?;
-    words.end()?;
-    stage.raft(node)?;
-    stage.input(node, input);
+    runner: &mut Runner,
+    mut tokens: Tokens,
+    read: impl FnOnce(&mut Tokens) -> Result<Input, String>,
+) -> CommandResult {
+    let node = tokens.node()?;
+    let input = read(&mut tokens)?;
+    tokens.end()?;
+    runner.raft(node)?;
+    runner.input(node, input);
     Ok(())
 }
 
 /// `N [TICKS]`: one member's clock ticks.
-fn tick(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    let ticks = if words.peek().is_some() { words.number("count")? } else { 1 };
-    words.end()?;
-    stage.raft(node)?;
+fn tick(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    let ticks = if tokens.peek().is_some() { tokens.number("count")? } else { 1 };
+    tokens.end()?;
+    runner.raft(node)?;
     for _ in 0..ticks {
-        stage.input(node, Input::Tick);
+        runner.input(node, Input::Tick);
     }
     Ok(())
 }
 
-/// `N`: the member's clock ticks until its election timeout is over. The member then campaigns, or
-/// no longer leads.
-fn timeout(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    words.end()?;
-    let mark = |stage: &Stage| -> Result<_, String> {
-        let status = stage.raft(node)?.status();
+/// `N`: ticks the member's clock until its election timeout expires. The member then campaigns or
+/// steps down.
+fn timeout(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    tokens.end()?;
+    let mark = |runner: &Runner| -> Result<_, String> {
+        let status = runner.raft(node)?.status();
         let asks = |message: &&Message| {
-            message.from == node && ["pre-vote", "vote"].contains(&tell::kind(&message.body))
+            message.from == node && ["pre-vote", "vote"].contains(&transcript::kind(&message.body))
         };
-        Ok((status.role, status.term, stage.sent.iter().filter(asks).count()))
+        Ok((status.role, status.term, runner.sent.iter().filter(asks).count()))
     };
-    let before = mark(stage)?;
+    let before = mark(runner)?;
     for _ in 0..TICKS_MAX {
-        stage.input(node, Input::Tick);
-        if mark(stage)? != before {
+        runner.input(node, Input::Tick);
+        if mark(runner)? != before {
             return Ok(());
         }
     }
-    stage.tell("nothing happens");
+    runner.record("nothing happens");
     Ok(())
 }
 
 /// `TICKS`: the clocks of all members tick, and all messages arrive. The transcript leaves out
 /// heartbeats.
-fn pass(stage: &mut Stage, mut words: Words) -> Done {
-    let ticks = words.number("count")?;
-    words.end()?;
-    stage.quiet = true;
+fn pass(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let ticks = tokens.number("count")?;
+    tokens.end()?;
+    runner.quiet = true;
     for _ in 0..ticks {
-        for node in stage.cluster.ups() {
-            stage.input(node, Input::Tick);
+        for node in runner.cluster.ups() {
+            runner.input(node, Input::Tick);
         }
-        stage.run()?;
+        runner.run()?;
     }
     Ok(())
 }
 
 /// `N WORD…`: proposes one entry for each word, all at once. `WORD:BYTES` is padded to that length.
-fn propose(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    let leads = stage.raft(node)?.status().role == Role::Leader;
-    for word in words.rest() {
+fn propose(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    let leads = runner.raft(node)?.status().role == Role::Leader;
+    for word in tokens.rest() {
         let (stem, bytes) = word.split_once(':').unwrap_or((word, "0"));
-        let bytes: usize = bytes.parse().map_err(|_| format!("{bytes} is no length"))?;
+        let bytes: usize = bytes.parse().map_err(|_| format!("{bytes} is not a length"))?;
         let data = Bytes::from(format!("{stem:.<bytes$}"));
-        let raft = stage.cluster.raft(node.0);
+        let raft = runner.cluster.raft(node.0);
         let taken =
             if leads { raft.propose(data).map(drop) } else { raft.step(Input::Propose(data)) };
-        stage.judge(taken);
+        runner.record_rejection(taken);
     }
-    stage.attend(node);
+    runner.process(node);
     Ok(())
 }
 
-/// `N CHANGE`: proposes a change of configuration, or forwards it.
-fn propose_change(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    stage.raft(node)?;
-    let change = change(words)?;
-    let data = stage.cluster.change_data(&change);
-    stage.input(node, Input::ProposeConfiguration { change, data });
+/// `N CHANGE`: proposes or forwards a configuration change.
+fn propose_change(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    runner.raft(node)?;
+    let change = change(tokens)?;
+    let data = runner.cluster.change_data(&change);
+    runner.input(node, Input::ProposeConfiguration { change, data });
     Ok(())
 }
 
 /// `add N`, `learn N`, `remove N`, `joint STEP… [stay]`, `leave` or `keep`.
-pub(crate) fn change(mut words: Words) -> Result<Change, String> {
-    let change = match words.peek().unwrap_or_default() {
-        "leave" if words.comes("leave") => Change::Leave,
-        "keep" if words.comes("keep") => Change::Keep,
-        "joint" if words.comes("joint") => {
+pub(crate) fn change(mut tokens: Tokens) -> Result<Change, String> {
+    let change = match tokens.peek().unwrap_or_default() {
+        "leave" if tokens.accept("leave") => Change::Leave,
+        "keep" if tokens.accept("keep") => Change::Keep,
+        "joint" if tokens.accept("joint") => {
             let mut steps = Vec::new();
-            while words.peek().is_some_and(|word| word != "stay") {
-                steps.push(step(&mut words)?);
+            while tokens.peek().is_some_and(|word| word != "stay") {
+                steps.push(step(&mut tokens)?);
             }
-            Change::Joint { steps, leaves_by_itself: !words.comes("stay") }
+            Change::Joint { steps, leaves_by_itself: !tokens.accept("stay") }
         }
-        _ => Change::Simple(step(&mut words)?),
+        _ => Change::Simple(step(&mut tokens)?),
     };
-    words.end()?;
+    tokens.end()?;
     Ok(change)
 }
 
-fn step(words: &mut Words) -> Result<ChangeStep, String> {
-    match words.next("step")? {
-        "add" => words.node().map(ChangeStep::AddVoter),
-        "learn" => words.node().map(ChangeStep::AddLearner),
-        "remove" => words.node().map(ChangeStep::Remove),
-        step => Err(format!("{step} is no step of a change")),
+fn step(tokens: &mut Tokens) -> Result<ChangeStep, String> {
+    match tokens.next("step")? {
+        "add" => tokens.node().map(ChangeStep::AddVoter),
+        "learn" => tokens.node().map(ChangeStep::AddLearner),
+        "remove" => tokens.node().map(ChangeStep::Remove),
+        step => Err(format!("{step} is not a change step")),
     }
 }
 
 /// `N ID…`: starts reads at the same time.
-fn read(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    stage.raft(node)?;
-    while words.peek().is_some() {
-        let read = ReadId(words.number("read")?);
-        let taken = stage.cluster.raft(node.0).step(Input::Read(read));
-        stage.judge(taken);
+fn read(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    runner.raft(node)?;
+    while tokens.peek().is_some() {
+        let read = ReadId(tokens.number("read")?);
+        let taken = runner.cluster.raft(node.0).step(Input::Read(read));
+        runner.record_rejection(taken);
     }
-    stage.attend(node);
+    runner.process(node);
     Ok(())
 }
 
 fn messages(
-    stage: &mut Stage,
-    mut words: Words,
-    act: impl FnOnce(&mut Stage, &Which, Many) -> Done,
-) -> Done {
-    let which = Which::parse(&mut words)?;
-    let many = Many::parse(&mut words);
-    words.end()?;
-    act(stage, &which, many)
+    runner: &mut Runner,
+    mut tokens: Tokens,
+    act: impl FnOnce(&mut Runner, &Filter, Selection) -> CommandResult,
+) -> CommandResult {
+    let filter = Filter::parse(&mut tokens)?;
+    let selection = Selection::parse(&mut tokens);
+    tokens.end()?;
+    act(runner, &filter, selection)
 }
 
-/// `FROM TO [KIND]`: such messages wait until a command names them.
-fn hold(stage: &mut Stage, mut words: Words) -> Done {
-    stage.held.push(Which::parse(&mut words)?);
-    words.end()
+/// `FROM TO [KIND]`: holds matching messages back until a command selects them explicitly.
+fn hold(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    runner.held.push(Filter::parse(&mut tokens)?);
+    tokens.end()
 }
 
-/// `[FROM TO [KIND]]`: no longer holds such messages, or any at all if none are named.
-fn release(stage: &mut Stage, mut words: Words) -> Done {
-    if words.peek().is_none() {
-        stage.held.clear();
+/// `[FROM TO [KIND]]`: stops holding matching messages, or all messages if there is no filter.
+fn release(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    if tokens.peek().is_none() {
+        runner.held.clear();
         return Ok(());
     }
-    let which = Which::parse(&mut words)?;
-    words.end()?;
-    stage.held.retain(|held| *held != which);
+    let filter = Filter::parse(&mut tokens)?;
+    tokens.end()?;
+    runner.held.retain(|held| *held != filter);
     Ok(())
 }
 
-/// `N… | N…`: cuts all connections between the two groups.
-fn part(stage: &mut Stage, mut words: Words) -> Done {
-    let one = words.nodes()?;
-    words.skip("|")?;
-    let other = words.nodes()?;
-    words.end()?;
+/// `N… | N…`: partitions the two groups from each other.
+fn part(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let one = tokens.nodes()?;
+    tokens.skip("|")?;
+    let other = tokens.nodes()?;
+    tokens.end()?;
     let numbers = |nodes: Vec<NodeId>| nodes.into_iter().map(|node| node.0).collect::<Vec<_>>();
-    stage.cluster.part(&numbers(one), &numbers(other));
+    runner.cluster.part(&numbers(one), &numbers(other));
     Ok(())
 }
 
-/// `FROM TO`: no message arrives in this direction.
-fn cut(stage: &mut Stage, mut words: Words) -> Done {
-    let way = (words.node()?, words.node()?);
-    words.end()?;
-    stage.cluster.cut.insert(way);
+/// `FROM TO`: drops all messages in this direction.
+fn cut(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let way = (tokens.node()?, tokens.node()?);
+    tokens.end()?;
+    runner.cluster.cut.insert(way);
     Ok(())
 }
 
-/// `N disk|apply|fetch|install`: from now on this work is done only by command, or without one
-/// again.
-fn slow(stage: &mut Stage, mut words: Words, slow: bool) -> Done {
-    let node = words.node()?;
-    let what = match words.next("part")? {
+/// `N disk|apply|fetch|install`: `slow` makes this work wait for an explicit command, and `fast`
+/// makes it automatic again.
+fn slow(runner: &mut Runner, mut tokens: Tokens, slow: bool) -> CommandResult {
+    let node = tokens.node()?;
+    let what = match tokens.next("part")? {
         "disk" => Slow::Disk,
         "apply" => Slow::Apply,
         "fetch" => Slow::Fetch,
         "install" => Slow::Install,
         part => return Err(format!("{part} is never slow")),
     };
-    words.end()?;
+    tokens.end()?;
     if slow {
-        stage.slow.insert((node, what));
+        runner.slow.insert((node, what));
     } else {
-        stage.slow.remove(&(node, what));
-        stage.attend(node);
+        runner.slow.remove(&(node, what));
+        runner.process(node);
     }
     Ok(())
 }
 
 /// `N`: finishes one piece of slow work of the member.
-fn one(stage: &mut Stage, mut words: Words, act: impl FnOnce(&mut Stage, NodeId) -> bool) -> Done {
-    let node = words.node()?;
-    words.end()?;
-    stage.raft(node)?;
-    if !act(stage, node) {
-        return Err("no work of that kind is under way".to_owned());
+fn one(
+    runner: &mut Runner,
+    mut tokens: Tokens,
+    act: impl FnOnce(&mut Runner, NodeId) -> bool,
+) -> CommandResult {
+    let node = tokens.node()?;
+    tokens.end()?;
+    runner.raft(node)?;
+    if !act(runner, node) {
+        return Err("no work of that kind is pending".to_owned());
     }
-    stage.attend(node);
+    runner.process(node);
     Ok(())
 }
 
-/// `N [keep COUNT]`: makes the applied state durable, and releases the log up to there.
-fn checkpoint(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    let keep = if words.comes("keep") { words.number("count")? } else { 0 };
-    words.end()?;
-    stage.raft(node)?;
-    let member = stage.member(node)?;
+/// `N [keep COUNT]`: makes the applied state durable, and compacts the log up to it.
+fn checkpoint(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    let keep = if tokens.accept("keep") { tokens.number("count")? } else { 0 };
+    tokens.end()?;
+    runner.raft(node)?;
+    let member = runner.member(node)?;
     member.checkpoint(keep);
     let (applied, first) = (member.checkpoint.applied, member.log_first);
-    stage.tell(&format!("{node} has a checkpoint at {applied}; its log begins at {first}"));
-    stage.attend(node);
+    runner.record(&format!("{node} has a checkpoint at {applied}; its log begins at {first}"));
+    runner.process(node);
     Ok(())
 }
 
-/// `N [keep STEPS]`: the member loses everything that is not on its disk. Of the current write, so
-/// many steps survive: first the hard state, then entries.
-fn crash(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    let keep = if words.comes("keep") { words.number("count")? } else { 0 };
-    words.end()?;
-    stage.raft(node)?;
-    stage.member(node)?.crash(keep as usize);
-    stage.slow.retain(|(slow, _)| *slow != node);
+/// `N [keep STEPS]`: the member loses everything that is not on its disk. The first STEPS steps of
+/// the current write survive: the hard state, then the entries.
+fn crash(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    let keep = if tokens.accept("keep") { tokens.number("count")? } else { 0 };
+    tokens.end()?;
+    runner.raft(node)?;
+    runner.member(node)?.crash(keep as usize);
+    runner.slow.retain(|(slow, _)| *slow != node);
     Ok(())
 }
 
-/// `N after INDEX`: the log of a member that is down loses its later entries.
-fn damage(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    words.skip("after")?;
-    let last = Index(words.number("index")?);
-    words.end()?;
-    if stage.raft(node).is_ok() {
+/// `N after INDEX`: corrupts a stopped member's log, which loses its entries after INDEX.
+fn damage(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    tokens.skip("after")?;
+    let last = Index(tokens.number("index")?);
+    tokens.end()?;
+    if runner.raft(node).is_ok() {
         return Err(format!("{node} is up"));
     }
-    stage.member(node)?.damage(last);
+    runner.member(node)?.damage(last);
     Ok(())
 }
 
-fn restart(stage: &mut Stage, mut words: Words) -> Done {
-    let node = words.node()?;
-    words.end()?;
-    if stage.raft(node).is_ok() {
+fn restart(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
+    let node = tokens.node()?;
+    tokens.end()?;
+    if runner.raft(node).is_ok() {
         return Err(format!("{node} is up"));
     }
-    stage.member(node)?.start();
-    stage.started(node)
+    runner.member(node)?.start();
+    runner.started(node)
 }
 
 /// `[N…]`: shows the status of members.
-fn state(stage: &mut Stage, words: Words) -> Done {
-    of_each(stage, words, |raft| vec![tell::status(raft)])
+fn state(runner: &mut Runner, tokens: Tokens) -> CommandResult {
+    of_each(runner, tokens, |raft| vec![transcript::status(raft)])
 }
 
 /// `N…`: shows what leaders know about the other members.
-fn peers(stage: &mut Stage, words: Words) -> Done {
-    of_each(stage, words, |raft| raft.peers().map(|peer| tell::peer(&peer)).collect())
+fn peers(runner: &mut Runner, tokens: Tokens) -> CommandResult {
+    of_each(runner, tokens, |raft| raft.peers().map(|peer| transcript::peer(&peer)).collect())
 }
 
-/// `[N…]`: shows the terms along the logs.
-fn log(stage: &mut Stage, words: Words) -> Done {
-    of_each(stage, words, |raft| {
+/// `[N…]`: shows the term of each log entry.
+fn log(runner: &mut Runner, tokens: Tokens) -> CommandResult {
+    of_each(runner, tokens, |raft| {
         let Status { id, first, .. } = raft.status();
-        vec![format!("{id} from {first}: {}", tell::terms(raft))]
+        vec![format!("{id} from {first}: {}", transcript::terms(raft))]
     })
 }
 
-fn of_each(stage: &mut Stage, mut words: Words, line: impl Fn(&Raft) -> Vec<String>) -> Done {
-    let nodes = if words.peek().is_some() { words.nodes()? } else { stage.cluster.ups() };
-    words.end()?;
+fn of_each(
+    runner: &mut Runner,
+    mut tokens: Tokens,
+    line: impl Fn(&Raft) -> Vec<String>,
+) -> CommandResult {
+    let nodes = if tokens.peek().is_some() { tokens.nodes()? } else { runner.cluster.ups() };
+    tokens.end()?;
     for node in nodes {
-        for line in line(stage.raft(node)?) {
-            stage.tell(&line);
+        for line in line(runner.raft(node)?) {
+            runner.record(&line);
         }
     }
     Ok(())
 }
 
-/// Shows the messages that have not arrived yet.
-fn wires(stage: &mut Stage) {
-    let lines: Vec<String> =
-        stage.cluster.wires.iter().map(|message| tell::message(&stage.cluster, message)).collect();
+/// Shows the messages in flight.
+fn in_flight(runner: &mut Runner) {
+    let lines: Vec<String> = runner
+        .cluster
+        .in_flight
+        .iter()
+        .map(|message| transcript::message(&runner.cluster, message))
+        .collect();
     for line in lines {
-        stage.tell(&line);
+        runner.record(&line);
     }
 }

@@ -1,24 +1,24 @@
-//! The disk with which a member starts, for scripts that begin in the middle of a story.
+//! The `disk` command, which starts a member from a given hard state and log.
 
 use revd_raft::*;
 
 use crate::scripts::command;
-use crate::scripts::stage::Stage;
-use crate::scripts::words::Words;
+use crate::scripts::runner::Runner;
+use crate::scripts::tokens::Tokens;
 use crate::support::change_of;
 
-impl Stage {
-    /// `N term T [vote V] [applied I] [log TERM[:CHANGE]…]`: the member starts with this hard state
-    /// and this log. A change has `-` instead of blanks, and `empty` is the first entry of a
-    /// leader. All other payloads are an `x`.
-    pub(crate) fn set_disk(&mut self, mut words: Words) -> Result<(), String> {
-        let node = words.node()?;
-        words.skip("term")?;
-        let term = words.term()?;
-        let vote = if words.comes("vote") { Some(words.node()?) } else { None };
-        let applied = if words.comes("applied") { words.number("index")? } else { 0 };
+impl Runner {
+    /// `N term T [vote V] [applied I] [log TERM[:CHANGE]…]`: starts the member with this hard state
+    /// and log. A change is written with `-` instead of spaces, and `empty` is a leader's first
+    /// entry. All other entries have the payload `x`.
+    pub(crate) fn set_disk(&mut self, mut tokens: Tokens) -> Result<(), String> {
+        let node = tokens.node()?;
+        tokens.skip("term")?;
+        let term = tokens.term()?;
+        let vote = if tokens.accept("vote") { Some(tokens.node()?) } else { None };
+        let applied = if tokens.accept("applied") { tokens.number("index")? } else { 0 };
         let tokens =
-            if words.comes("log") { words.rest() } else { words.end().map(|()| vec![])? };
+            if tokens.accept("log") { tokens.rest() } else { tokens.end().map(|()| vec![])? };
         let mut entries = Vec::new();
         for (index, token) in (1..).zip(tokens) {
             entries.push(self.entry(Index(index), token)?);
@@ -46,13 +46,13 @@ impl Stage {
 
     fn entry(&mut self, index: Index, token: &str) -> Result<Entry, String> {
         let (term, what) = token.split_once(':').unwrap_or((token, ""));
-        let term = Words::of(term).term()?;
+        let term = Tokens::of(term).term()?;
         let (kind, data) = match what {
             "" => (EntryKind::Normal, "x".into()),
             "empty" => (EntryKind::Empty, bytes::Bytes::new()),
             "leave" => (EntryKind::Configuration, bytes::Bytes::new()),
             change => {
-                let change = command::change(Words::of(&change.replace('-', " ")))?;
+                let change = command::change(Tokens::of(&change.replace('-', " ")))?;
                 (EntryKind::Configuration, self.cluster.change_data(&change))
             }
         };

@@ -1,37 +1,37 @@
-//! One script: its opening, its commands, and how it is played.
+//! Parses and runs one scenario script.
 
-use crate::scripts::claim;
+use crate::scripts::assertion;
 use crate::scripts::command;
-use crate::scripts::stage::Stage;
+use crate::scripts::runner::Runner;
 
-/// The chapters of the dissertation that a script may name; `own` is for rules beyond it.
+/// The dissertation chapters that a script may cite. `own` marks behaviour that it does not cover.
 const SECTIONS: [&str; 7] = ["3.", "4.", "5.", "6.", "9.", "10.", "own"];
 
 pub(crate) struct Script {
     /// The lines before the first command.
-    opening: String,
-    claims: Vec<Claim>,
+    header: String,
+    assertions: Vec<Assertion>,
     /// Each command, with the comments above it.
     commands: Vec<(Vec<String>, String)>,
 }
 
-/// A claim that must hold at a named moment or at the end of the script.
-struct Claim {
+/// An assertion that must hold at a named moment, or at the end of the script.
+struct Assertion {
     at: Option<String>,
     text: String,
 }
 
-/// The result of playing a script.
+/// The result of running a script.
 pub(crate) struct Played {
     /// The script with the transcript of this run.
     pub(crate) text: String,
-    /// The claims that do not hold.
+    /// The failed assertions.
     pub(crate) broken: Option<String>,
 }
 
 impl Script {
     pub(crate) fn parse(text: &str) -> Result<Script, String> {
-        let mut script = Script { opening: String::new(), claims: vec![], commands: vec![] };
+        let mut script = Script { header: String::new(), assertions: vec![], commands: vec![] };
         let (mut section, mut comments) = (None, Vec::new());
         for line in text.lines() {
             if let Some(command) = line.strip_prefix("> ") {
@@ -41,30 +41,30 @@ impl Script {
                     comments.push(line.to_owned());
                 }
             } else {
-                script.opening += &format!("{line}\n");
+                script.header += &format!("{line}\n");
                 if let Some(text) = line.strip_prefix("section: ") {
                     section = Some(text);
-                } else if let Some(claim) = line.strip_prefix("must") {
-                    script.claims.push(Claim::parse(claim)?);
+                } else if let Some(assertion) = line.strip_prefix("must") {
+                    script.assertions.push(Assertion::parse(assertion)?);
                 } else if !line.is_empty() && !line.starts_with("# ") {
-                    return Err(format!("the opening holds {line:?}"));
+                    return Err(format!("unexpected header line {line:?}"));
                 }
             }
         }
         let known = |text: &str| SECTIONS.iter().any(|section| text.starts_with(section));
-        if !script.opening.starts_with("# ") || !section.is_some_and(known) {
+        if !script.header.starts_with("# ") || !section.is_some_and(known) {
             return Err("a script begins with a line about what it shows, and a section".to_owned());
         }
-        if script.claims.is_empty() || !comments.is_empty() {
-            return Err("the script has no outcome, or ends with a comment".to_owned());
+        if script.assertions.is_empty() || !comments.is_empty() {
+            return Err("the script has no assertion, or ends with a comment".to_owned());
         }
         Ok(script)
     }
 
-    /// Plays the script from beginning to end.
+    /// Runs the script.
     pub(crate) fn play(&self) -> Result<Played, String> {
-        let mut stage = Stage::default();
-        let mut text = format!("{}\n", self.opening.trim_end());
+        let mut runner = Runner::default();
+        let mut text = format!("{}\n", self.header.trim_end());
         let mut broken = Vec::new();
         let mut moments = Vec::new();
         for (comments, line) in &self.commands {
@@ -75,43 +75,47 @@ impl Script {
             text += &format!("> {line}\n");
             if let Some(moment) = line.strip_prefix("moment ") {
                 moments.push(moment);
-                broken.extend(self.check(&stage, Some(moment)));
+                broken.extend(self.check(&runner, Some(moment)));
             } else {
-                command::execute(&mut stage, line).map_err(|what| format!("> {line}: {what}"))?;
+                command::execute(&mut runner, line).map_err(|what| format!("> {line}: {what}"))?;
             }
-            for line in stage.told.drain(..) {
+            for line in runner.recorded.drain(..) {
                 text += &format!("{line}\n");
             }
         }
-        broken.extend(self.check(&stage, None));
-        let passed = |claim: &&Claim| claim.at.as_deref().is_some_and(|at| !moments.contains(&at));
-        let missing = self.claims.iter().filter(passed);
-        broken.extend(missing.map(|claim| format!("the moment of {:?} never comes", claim.text)));
+        broken.extend(self.check(&runner, None));
+        let passed = |assertion: &&Assertion| {
+            assertion.at.as_deref().is_some_and(|at| !moments.contains(&at))
+        };
+        let missing = self.assertions.iter().filter(passed);
+        broken.extend(
+            missing.map(|assertion| format!("the moment of {:?} never comes", assertion.text)),
+        );
         let broken = (!broken.is_empty()).then(|| broken.join("\n  "));
         Ok(Played { text, broken })
     }
 
-    /// The claims of `moment` that do not hold.
-    fn check(&self, stage: &Stage, moment: Option<&str>) -> Vec<String> {
-        let due = self.claims.iter().filter(|claim| claim.at.as_deref() == moment);
-        due.filter_map(|claim| {
-            let found = claim::check(stage, &claim.text);
-            found.err().map(|found| format!("must {}: but {found}", claim.text))
+    /// Returns the assertions for `moment` that fail.
+    fn check(&self, runner: &Runner, moment: Option<&str>) -> Vec<String> {
+        let due = self.assertions.iter().filter(|assertion| assertion.at.as_deref() == moment);
+        due.filter_map(|assertion| {
+            let found = assertion::check(runner, &assertion.text);
+            found.err().map(|found| format!("must {}: but {found}", assertion.text))
         })
         .collect()
     }
 }
 
-impl Claim {
-    /// `: claim`, or ` at moment: claim`.
-    fn parse(text: &str) -> Result<Claim, String> {
+impl Assertion {
+    /// Parses `: ASSERTION` or ` at MOMENT: ASSERTION`.
+    fn parse(text: &str) -> Result<Assertion, String> {
         let (at, text) = text.split_once(": ").ok_or(format!("must{text} has no colon"))?;
         let at = match at.strip_prefix(" at ") {
             Some(at) => Some(at.to_owned()),
             None if at.is_empty() => None,
             None => return Err(format!("must{at} is not understood")),
         };
-        Ok(Claim { at, text: text.trim().to_owned() })
+        Ok(Assertion { at, text: text.trim().to_owned() })
     }
 }
 
@@ -119,11 +123,11 @@ impl Claim {
 mod tests {
     use super::*;
 
-    const STORY: &str = "> cluster 1 2 3\n> campaign 1\n> run\n> propose 1 a\n> run\n\
+    const COMMANDS: &str = "> cluster 1 2 3\n> campaign 1\n> run\n> propose 1 a\n> run\n\
         > read 1 7\n> run\n> transfer 2 1\n";
 
-    /// Pairs of claims. At the end of the story the first one holds, and the second one does not.
-    const CLAIMS: [(&str, &str); 24] = [
+    /// Pairs of assertions. After `COMMANDS`, the first of each pair holds and the second does not.
+    const ASSERTIONS: [(&str, &str); 24] = [
         ("leader 1", "leader 2"),
         ("leader 1 in term 1", "leader 1 in term 2"),
         ("never leader 2", "no leader"),
@@ -151,13 +155,13 @@ mod tests {
     ];
 
     fn broken(must: &str) -> Option<String> {
-        let text = format!("# A story.\nsection: 3.4\nmust{must}\n\n{STORY}");
+        let text = format!("# A story.\nsection: 3.4\nmust{must}\n\n{COMMANDS}");
         Script::parse(&text).unwrap().play().unwrap().broken
     }
 
     #[test]
     fn outcomes_are_checked_apart_from_the_transcript() {
-        for (holds, fails) in CLAIMS {
+        for (holds, fails) in ASSERTIONS {
             assert_eq!(broken(&format!(": {holds}")), None, "{holds}");
             assert!(broken(&format!(": {fails}")).is_some(), "{fails}");
         }
@@ -166,9 +170,9 @@ mod tests {
 
     #[test]
     fn a_script_needs_a_section_and_an_outcome() {
-        assert!(Script::parse(&format!("# A story.\nsection: 3.4\n\n{STORY}")).is_err());
-        assert!(Script::parse(&format!("# A story.\nmust: leader 1\n\n{STORY}")).is_err());
-        assert!(Script::parse(&format!("section: 3.4\nmust: leader 1\n\n{STORY}")).is_err());
-        assert!(Script::parse(&format!("# A story.\nsection: 8.1\nmust: x\n{STORY}")).is_err());
+        assert!(Script::parse(&format!("# A story.\nsection: 3.4\n\n{COMMANDS}")).is_err());
+        assert!(Script::parse(&format!("# A story.\nmust: leader 1\n\n{COMMANDS}")).is_err());
+        assert!(Script::parse(&format!("section: 3.4\nmust: leader 1\n\n{COMMANDS}")).is_err());
+        assert!(Script::parse(&format!("# A story.\nsection: 8.1\nmust: x\n{COMMANDS}")).is_err());
     }
 }

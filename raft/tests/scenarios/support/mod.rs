@@ -1,9 +1,9 @@
-//! A small cluster in memory: members with disks and state machines, and connections that a test
-//! can cut. Two things are checked all the time: all members apply the same entry at an index, and
+//! An in-memory test cluster: members with disks and state machines, and links that a test can
+//! partition. It continuously checks that all members apply the same entry at each index, and that
 //! no term has two leaders.
 
 // Each test uses only some of this module. Its functions may unwrap, like the tests.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -39,7 +39,7 @@ pub(crate) struct Member {
     pub reads_failed: Vec<ReadId>,
     /// The disk finishes a write only when the test says so.
     pub slow_disk: bool,
-    /// The log was damaged and has not recovered yet. Survives restarts.
+    /// The log was corrupted and has not been recovered yet. Survives restarts.
     pub damaged: bool,
     pub starts: u64,
 }
@@ -47,8 +47,8 @@ pub(crate) struct Member {
 #[derive(Default)]
 pub(crate) struct Cluster {
     pub members: BTreeMap<NodeId, Member>,
-    pub wires: VecDeque<Message>,
-    /// Pairs of sender and receiver between which no message arrives.
+    pub in_flight: VecDeque<Message>,
+    /// The (sender, receiver) pairs whose messages are dropped.
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// All proposed changes. The data of a change's entry is an index into this list.
     pub changes: Vec<Change>,
@@ -62,9 +62,9 @@ pub(crate) struct Cluster {
     pub messages: u64,
 }
 
-/// The position at which a cluster is founded. No log has that entry, so a member that joins later
-/// needs a snapshot.
-pub(crate) const FOUNDED: Position = Position::new(Index(1), Term(1));
+/// The position at which a cluster is bootstrapped. No log has that entry, so a member that joins
+/// later needs a snapshot.
+pub(crate) const BOOTSTRAP: Position = Position::new(Index(1), Term(1));
 
 pub(crate) fn id(number: u64) -> NodeId {
     NodeId(number)
@@ -208,7 +208,7 @@ impl Member {
         true
     }
 
-    /// Makes the applied state durable, and releases the log up to there except for `keep` entries.
+    /// Makes the applied state durable, and compacts the log up to it, except for `keep` entries.
     pub(crate) fn checkpoint(&mut self, keep: u64) {
         // A checkpoint does not get ahead of the durable log.
         let persisted = self.raft().status().persisted;
@@ -238,14 +238,14 @@ impl Cluster {
     ) -> Cluster {
         let mut cluster = Cluster { settings, ..Cluster::default() };
         let configuration = Configuration::new(ids(voters), ids(learners)).unwrap();
-        let founded = State { applied: FOUNDED, configuration, words: Vec::new() };
+        let founded = State { applied: BOOTSTRAP, configuration, words: Vec::new() };
         for &number in voters.iter().chain(learners) {
             cluster.add(number, founded.clone());
         }
         cluster
     }
 
-    /// Adds a member that starts for the first time, with the founders' state or with none.
+    /// Adds a new member, with the initial members' state or an empty one.
     pub(crate) fn add(&mut self, number: u64, state: State) {
         let mut config = Config::new(id(number));
         config.election_ticks = 10;
@@ -293,7 +293,7 @@ impl Cluster {
     pub(crate) fn take(&mut self, id: NodeId) -> bool {
         let Some(output) = self.output(id) else { return false };
         let busy = !output.is_empty();
-        self.carry_out(id, output);
+        self.process_output(id, output);
         busy
     }
 
@@ -307,7 +307,7 @@ impl Cluster {
     }
 
     /// Starts the work of `output`. Work that takes no time is finished at once.
-    pub(crate) fn carry_out(&mut self, id: NodeId, output: Output) {
+    pub(crate) fn process_output(&mut self, id: NodeId, output: Output) {
         let member = self.members.get_mut(&id).expect("outputs come from members");
         if let Some(persist) = output.persist {
             assert!(member.persist.is_none(), "two persists at once");
@@ -327,7 +327,7 @@ impl Cluster {
         }
         for message in output.messages {
             self.messages += 1;
-            self.wires.push_back(message);
+            self.in_flight.push_back(message);
         }
         for request in output.snapshots {
             self.send_snapshot(id, request);
@@ -340,12 +340,12 @@ impl Cluster {
         assert!(position.index >= request.after);
         let body = Body::Snapshot { position, configuration: state.configuration.clone() };
         self.snapshots.insert(position.index, state);
-        self.wires.push_back(Message { from, to: request.to, term: request.term, body });
+        self.in_flight.push_back(Message { from, to: request.to, term: request.term, body });
     }
 
     /// Delivers the first message, unless its connection is cut.
     pub(crate) fn deliver(&mut self) -> bool {
-        let Some(message) = self.wires.pop_front() else { return false };
+        let Some(message) = self.in_flight.pop_front() else { return false };
         self.arrive(message);
         true
     }
@@ -440,7 +440,7 @@ impl Cluster {
                 return;
             }
         }
-        panic!("no rest");
+        panic!("the cluster does not settle");
     }
 
     /// Passes `ticks` ticks at every member, and does all work that follows.
@@ -486,7 +486,7 @@ impl Cluster {
         self.raft(number).propose(Bytes::from(word.to_owned())).unwrap()
     }
 
-    /// Notes a change, and returns the data for its entry.
+    /// Registers a change, and returns the payload for its entry.
     pub(crate) fn change_data(&mut self, change: &Change) -> Bytes {
         self.changes.push(change.clone());
         Bytes::from((self.changes.len() - 1).to_string())
@@ -497,7 +497,7 @@ impl Cluster {
         self.raft(number).propose_configuration(change, data)
     }
 
-    /// Cuts all connections between two groups of members.
+    /// Partitions two groups of members from each other.
     pub(crate) fn part(&mut self, one: &[u64], other: &[u64]) {
         for &a in one {
             for &b in other {
@@ -520,7 +520,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Starts a read. Returns its read index if the answer needs no tick.
+    /// Starts a read. Returns its read index if it is confirmed without a tick.
     pub(crate) fn read(&mut self, number: u64, read: u64) -> Option<Index> {
         self.raft(number).step(Input::Read(ReadId(read))).unwrap();
         self.settle();

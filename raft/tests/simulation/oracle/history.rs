@@ -1,4 +1,5 @@
-//! Every entry that any leader made, which of them are committed, and the states after them.
+//! The history that the safety checker (the *oracle*) keeps: every entry that a leader has created,
+//! which entries are committed, and the state machine's state after each committed entry.
 
 use revd_raft::*;
 use revd_sim::{Checked, ensure};
@@ -6,22 +7,22 @@ use revd_sim::{Checked, ensure};
 use crate::machine::content;
 
 pub(crate) struct History {
-    born: Position,
-    /// For each index after the founding, the entries that leaders made there. There is rarely more
+    initial: Position,
+    /// For each index after bootstrap, the entries that leaders created there. There is rarely more
     /// than one.
-    made: Vec<Vec<Made>>,
+    made: Vec<Vec<Created>>,
     /// The terms of all entries that are known to be committed.
     committed: Vec<Term>,
     /// The digest of the state after each applied entry.
     states: Vec<u64>,
-    /// For each leader that committed entries before all others, its term and the last such index;
-    /// ascending by index. The terms may decrease, because a leader may learn late of a commit by
-    /// an earlier quorum.
+    /// For each leader that was the first to commit some entries: its term and the last such index,
+    /// in index order. Terms may decrease, because a leader may learn late that a quorum has
+    /// acknowledged an entry.
     firsts: Vec<(Term, Index)>,
 }
 
 /// An entry with its term, and the term of the entry before it.
-struct Made {
+struct Created {
     term: Term,
     previous: Term,
     content: u64,
@@ -30,9 +31,9 @@ struct Made {
 }
 
 impl History {
-    pub(crate) fn new(born: Position) -> History {
+    pub(crate) fn new(initial: Position) -> History {
         History {
-            born,
+            initial,
             made: Vec::new(),
             committed: Vec::new(),
             states: Vec::new(),
@@ -40,45 +41,50 @@ impl History {
         }
     }
 
-    fn place(&self, index: Index) -> Option<usize> {
-        index.0.checked_sub(self.born.index.0 + 1).map(|place| place as usize)
+    fn slot(&self, index: Index) -> Option<usize> {
+        index.0.checked_sub(self.initial.index.0 + 1).map(|slot| slot as usize)
     }
 
-    fn made(&self, index: Index, term: Term) -> Option<&Made> {
-        self.made.get(self.place(index)?)?.iter().find(|made| made.term == term)
+    fn made(&self, index: Index, term: Term) -> Option<&Created> {
+        self.made.get(self.slot(index)?)?.iter().find(|made| made.term == term)
     }
 
-    /// Checks an entry that follows on an entry of term `previous`. If the entry is new, its sender
-    /// must be the leader that made it, and `made_by` is that leader's applied index.
-    pub(crate) fn saw(&mut self, entry: &Entry, previous: Term, made_by: Option<Index>) -> Checked {
+    /// Checks an entry whose predecessor has term `previous`. A new entry must come from the leader
+    /// that created it, and `created_by` is then that leader's applied index.
+    pub(crate) fn saw(
+        &mut self,
+        entry: &Entry,
+        previous: Term,
+        created_by: Option<Index>,
+    ) -> Checked {
         let (position, content) = (entry.position(), content(entry));
         if let Some(made) = self.made(entry.index, entry.term) {
             ensure!(made.content == content, "there are two entries {position}");
             ensure!(
                 made.previous == previous,
-                "{position} stands behind terms {} and {previous}",
+                "{position} follows terms {} and {previous}",
                 made.previous
             );
             return Ok(());
         }
-        let Some(applied) = made_by else {
-            ensure!(false, "{position} was made by nobody");
+        let Some(applied) = created_by else {
+            ensure!(false, "{position} was not created by a leader");
             return Ok(());
         };
-        ensure!(previous <= entry.term, "{position} stands behind term {previous}");
-        let Some(place) = self.place(entry.index) else {
+        ensure!(previous <= entry.term, "{position} follows term {previous}");
+        let Some(slot) = self.slot(entry.index) else {
             ensure!(false, "{position} is older than the cluster");
             return Ok(());
         };
-        if self.made.len() <= place {
-            self.made.resize_with(place + 1, Vec::new);
+        if self.made.len() <= slot {
+            self.made.resize_with(slot + 1, Vec::new);
         }
-        self.made[place].push(Made { term: entry.term, previous, content, applied });
+        self.made[slot].push(Created { term: entry.term, previous, content, applied });
         Ok(())
     }
 
-    /// Checks a change of configuration that follows on an earlier one. Its leader must have
-    /// applied the earlier change before.
+    /// Checks that a leader had applied the previous configuration change before it proposed this
+    /// one.
     pub(crate) fn check_change(&self, change: Position, earlier: Index) -> Checked {
         let made = self.made(change.index, change.term);
         ensure!(
@@ -90,15 +96,15 @@ impl History {
 
     /// The highest index that is known to be committed.
     pub(crate) fn committed(&self) -> Index {
-        Index(self.born.index.0 + self.committed.len() as u64)
+        Index(self.initial.index.0 + self.committed.len() as u64)
     }
 
     /// The term of the entry at `index`, if it is committed.
     pub(crate) fn committed_term(&self, index: Index) -> Option<Term> {
-        if index == self.born.index {
-            return Some(self.born.term);
+        if index == self.initial.index {
+            return Some(self.initial.term);
         }
-        self.committed.get(self.place(index)?).copied()
+        self.committed.get(self.slot(index)?).copied()
     }
 
     /// The leader of `position.term` is the first to commit up to `position`.
@@ -122,22 +128,22 @@ impl History {
     /// The last position that was committed in a term before `term`.
     pub(crate) fn committed_before(&self, term: Term) -> Position {
         let first = self.firsts.iter().rev().find(|(by, _)| *by < term);
-        let index = first.map_or(self.born.index, |&(_, index)| index);
+        let index = first.map_or(self.initial.index, |&(_, index)| index);
         Position::new(index, self.committed_term(index).unwrap_or_default())
     }
 
-    /// Checks that an entry that is handed out is the committed one.
+    /// Checks that an entry returned for applying is the one that was committed.
     pub(crate) fn check_committed(&self, entry: &Entry) -> Checked {
         let term = self.committed_term(entry.index);
         ensure!(
             term == Some(entry.term),
-            "hands out {}, committed there is term {term:?}",
+            "delivers {}, committed there is term {term:?}",
             entry.position()
         );
         let made = self.made(entry.index, entry.term);
         ensure!(
             made.is_some_and(|made| made.content == content(entry)),
-            "hands out {} with other content",
+            "delivers {} with other content",
             entry.position()
         );
         Ok(())
@@ -146,14 +152,14 @@ impl History {
     /// Checks the state after the entry at `index`. Returns whether it was applied for the first
     /// time.
     pub(crate) fn applied(&mut self, index: Index, state: u64) -> Checked<bool> {
-        let place = self.place(index).unwrap_or_default();
-        if place == self.states.len() {
+        let slot = self.slot(index).unwrap_or_default();
+        if slot == self.states.len() {
             self.states.push(state);
             return Ok(true);
         }
         ensure!(
-            self.states.get(place) == Some(&state),
-            "is in another state than others behind {index}"
+            self.states.get(slot) == Some(&state),
+            "has a different state than other members after {index}"
         );
         Ok(false)
     }

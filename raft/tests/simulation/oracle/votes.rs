@@ -1,4 +1,4 @@
-//! All durable votes and all leaders.
+//! All durable votes and all elected leaders, as recorded by the safety checker (the *oracle*).
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use revd_sim::{Checked, ensure};
 
 #[derive(Default)]
 pub(crate) struct Votes {
-    /// For each term and voter, the candidate. A durable vote stays here for good.
+    /// The candidate chosen by each voter in each term. Votes are never removed.
     given: BTreeMap<(Term, usize), usize>,
     /// The leader of each term.
     leaders: Vec<Option<usize>>,
 }
 
 impl Votes {
-    /// Notes a vote, and checks that it is the only one of this voter in the term.
+    /// Records a vote, and checks that it is the voter's only one in this term.
     pub(crate) fn give(&mut self, term: Term, voter: usize, candidate: usize) -> Checked {
         let earlier = *self.given.entry((term, voter)).or_insert(candidate);
         ensure!(
@@ -37,14 +37,14 @@ impl Votes {
         votes.map(|(&(_, voter), &candidate)| (voter + 1, candidate + 1)).collect()
     }
 
-    /// Notes a leader, and checks that the term had none before. A leader that restarts must not
+    /// Records a leader, and checks that the term has had no other. A restarted leader must not
     /// lead the same term again.
-    pub(crate) fn elected(&mut self, term: Term, place: usize) -> Checked {
+    pub(crate) fn elected(&mut self, term: Term, slot: usize) -> Checked {
         let number = term.0 as usize;
         if self.leaders.len() <= number {
             self.leaders.resize(number + 1, None);
         }
-        let earlier = self.leaders[number].replace(place);
+        let earlier = self.leaders[number].replace(slot);
         ensure!(
             earlier.is_none(),
             "leads in term {term}, which member {} led already",

@@ -1,5 +1,5 @@
-//! Lets the power fail at every operation of the disk, from the first chunk of a snapshot to the
-//! first checkpoint of the installed state.
+//! Tests that installing a snapshot is crash-safe. It simulates a power loss at each disk
+//! operation, from receiving the first chunk to the first checkpoint of the installed state.
 
 use revd_disk::{Disk as _, Sim};
 use revd_mvcc::Put;
@@ -19,10 +19,10 @@ struct Delivery {
 
 /// Receives and installs the snapshot, applies later entries, and writes a checkpoint. An error
 /// means that the power has failed.
-fn take_in(member: &mut Replica, delivery: &Delivery) -> Result<(), String> {
+fn install(member: &mut Replica, delivery: &Delivery) -> Result<(), String> {
     member.receive(&delivery.chunks).map_err(|error| error.to_string())?;
     for message in &delivery.messages {
-        // The leader repeats its heartbeat until it gets an answer.
+        // The leader repeats its heartbeat until it gets a response.
         let fatal = |error: revd_replica::Fatal| error.to_string();
         member.step(Input::Message(message.clone())).map_err(fatal)?;
     }
@@ -31,7 +31,7 @@ fn take_in(member: &mut Replica, delivery: &Delivery) -> Result<(), String> {
 
 /// A leader with a snapshot for the third member, and the third member's disk. If `is_forked` is
 /// true, the third member's log ends with uncommitted entries from its own time as leader.
-fn scene(is_forked: bool) -> (Sim, Delivery, State, State) {
+fn set_up(is_forked: bool) -> (Sim, Delivery, State, State) {
     let mut trio = Trio::new();
     trio.work(8);
     trio.third().checkpoint().unwrap();
@@ -54,13 +54,13 @@ fn scene(is_forked: bool) -> (Sim, Delivery, State, State) {
     trio.third().step(Input::Message(first.clone())).unwrap();
     let outcome = revd_raft::SnapshotOutcome::Delivered(snapshot);
     trio.leader().consensus.sent(NodeId(3), outcome);
-    trio.heard_by_third.clear();
+    trio.received_by_third.clear();
     for _ in 0..3 {
         trio.work(2);
         trio.heartbeat();
     }
     let after = trio.third().state();
-    let messages = [vec![first], trio.heard_by_third].concat();
+    let messages = [vec![first], trio.received_by_third].concat();
     (disk, Delivery { chunks, snapshot, messages }, before, after)
 }
 
@@ -74,7 +74,7 @@ fn fork(trio: &mut Trio) {
         let key = format!("nobody's {n}").into();
         trio.third().propose(Command::Put(Put { key, ..Put::default() }));
     }
-    trio.third().turn().unwrap();
+    trio.third().drive().unwrap();
     // Wait until the other members would vote for another leader.
     for _ in 0..100 {
         trio.members[..2].iter_mut().for_each(|member| member.step(Input::Tick).unwrap());
@@ -85,17 +85,17 @@ fn fork(trio: &mut Trio) {
 }
 
 #[test]
-fn the_old_state_or_the_new_one_and_nothing_in_between() {
+fn power_loss_leaves_the_old_state_or_the_new_one() {
     cut_power_at_each_operation(false);
 }
 
 #[test]
-fn a_log_that_reaches_beyond_the_snapshot_does_not_come_back() {
+fn a_log_that_extends_beyond_the_snapshot_is_discarded() {
     cut_power_at_each_operation(true);
 }
 
 fn cut_power_at_each_operation(is_forked: bool) {
-    let (disk, delivery, before, after) = scene(is_forked);
+    let (disk, delivery, before, after) = set_up(is_forked);
     let start = |seed| {
         let disk = disk.fork();
         disk.crash(seed);
@@ -104,38 +104,38 @@ fn cut_power_at_each_operation(is_forked: bool) {
     };
     let (calm, mut member) = start(0);
     let from = calm.operations();
-    take_in(&mut member, &delivery).unwrap();
+    install(&mut member, &delivery).unwrap();
     assert_eq!(member.state(), after);
     let to = calm.operations();
     let (mut old, mut new) = (0, 0);
     for moment in from..to {
         let (disk, mut member) = start(moment);
         disk.crash_at(moment);
-        let failure = take_in(&mut member, &delivery).expect_err("the power fails");
+        let failure = install(&mut member, &delivery).expect_err("the power fails");
         assert!(disk.crashed_in().is_some(), "{moment}: {failure}");
         drop(member);
         disk.recover(moment);
         let mut member = Replica::open(&disk, 3);
         let found = member.state();
-        let place = format!("SEED={moment} of {from}..{to}, in {:?}", disk.crashed_in());
+        let context = format!("SEED={moment} of {from}..{to}, in {:?}", disk.crashed_in());
         let held = member.report.last;
         if found.applied < delivery.snapshot.index {
             old += 1;
-            assert!(held >= before.applied, "{place}: acknowledged entries up to {held}");
-            assert!(found.applied <= before.applied, "{place}");
+            assert!(held >= before.applied, "{context}: acknowledged entries up to {held}");
+            assert!(found.applied <= before.applied, "{context}");
         } else {
             new += 1;
-            assert!(found.applied <= after.applied && held >= found.applied, "{place}");
+            assert!(found.applied <= after.applied && held >= found.applied, "{context}");
         }
-        assert!(!disk.exists(std::path::Path::new("data/tree.import")).unwrap(), "{place}");
+        assert!(!disk.exists(std::path::Path::new("data/tree.import")).unwrap(), "{context}");
         if found.applied < delivery.snapshot.index {
-            take_in(&mut member, &delivery).unwrap_or_else(|error| panic!("{place}: {error}"));
+            install(&mut member, &delivery).unwrap_or_else(|error| panic!("{context}: {error}"));
         } else {
             for message in &delivery.messages {
                 member.step(Input::Message(message.clone())).unwrap();
             }
         }
-        assert_eq!(member.state(), after, "{place}");
+        assert_eq!(member.state(), after, "{context}");
     }
     assert!(old > 20 && new > 3, "{old} old, {new} new");
 }

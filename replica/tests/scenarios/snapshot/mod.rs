@@ -1,7 +1,7 @@
-//! A member that needs entries which have left the log gets a snapshot instead.
+//! Tests snapshots, which catch up a member that needs entries no longer in the log.
 
+mod catch_up;
 mod crash;
-mod refill;
 mod replica;
 
 use revd_disk::Sim;
@@ -11,19 +11,19 @@ use revd_replica::{AlarmAction, AlarmType, Command, Outgoing};
 
 use replica::Replica;
 
-/// A cluster of three members. The first one leads.
+/// A cluster of three members. The first one is the leader.
 struct Trio {
     members: Vec<Replica>,
     /// The disconnected member: its messages, and those to it, are dropped.
     cut_off: Option<usize>,
     /// All messages that the third member has received.
-    heard_by_third: Vec<Message>,
+    received_by_third: Vec<Message>,
 }
 
 impl Trio {
     fn new() -> Self {
         let members = (1..=3).map(|id| Replica::open(&Sim::new(id), id)).collect();
-        let mut trio = Self { members, cut_off: None, heard_by_third: Vec::new() };
+        let mut trio = Self { members, cut_off: None, received_by_third: Vec::new() };
         trio.leader().step(Input::Campaign).unwrap();
         trio.deliver();
         assert_eq!(trio.leader().consensus.status().role, Role::Leader);
@@ -62,7 +62,7 @@ impl Trio {
             }
             for message in sent {
                 if self.is_reached(&message) {
-                    self.heard_by_third.extend((message.to.0 == 3).then(|| message.clone()));
+                    self.received_by_third.extend((message.to.0 == 3).then(|| message.clone()));
                     let to = message.to.0 as usize - 1;
                     self.members[to].step(Input::Message(message)).unwrap();
                 }
@@ -80,7 +80,7 @@ impl Trio {
 
     fn propose(&mut self, command: Command) {
         self.leader().propose(command);
-        self.leader().turn().unwrap();
+        self.leader().drive().unwrap();
         self.deliver();
     }
 
@@ -111,8 +111,8 @@ impl Trio {
         self.propose(Command::Alarm { action, member, alarm: AlarmType::NoSpace });
     }
 
-    /// Removes the entries that the third member needs from the leader's log, and starts the
-    /// snapshot for which that member then asks.
+    /// Releases the entries that the third member needs from the leader's log, and starts the
+    /// snapshot that Raft then requests for it.
     fn outgoing(&mut self) -> Outgoing {
         self.leader().release();
         self.cut_off = None;

@@ -1,4 +1,4 @@
-//! A member on one thread that runs each job at once.
+//! A single-threaded test member that runs each job (blocking disk work) immediately.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,9 +6,10 @@ use std::sync::Arc;
 use revd_disk::Sim;
 use revd_mvcc::Lease;
 use revd_raft::{Body, Config, Configuration, Index, Input, Message, NodeId, SnapshotRequest};
+use revd_replica::recovery::from_peers;
 use revd_replica::{
     Alarm, Author, Command, Consensus, Decoded, Fatal, Identity, Incoming, Job, JobDone, Machine,
-    Member, Received, Report, RequestId, Retention, Settings, entry, recover, refill,
+    Member, Received, Report, RequestId, Retention, Settings, entry, recover,
 };
 
 pub(crate) const DIR: &str = "data";
@@ -18,7 +19,7 @@ pub(crate) struct Replica {
     pub(crate) consensus: Consensus,
     pub(crate) machine: Machine,
     pub(crate) report: Report,
-    /// The received snapshot, until consensus asks for its installation.
+    /// The received snapshot, until Raft requests its installation.
     pub(crate) received: Option<Received>,
     /// Messages to other members, and members that need a snapshot.
     pub(crate) sent: Vec<Message>,
@@ -42,7 +43,7 @@ pub(crate) struct State {
 
 fn settings(id: u64) -> Settings {
     let identity = Identity { cluster: 7, member: id };
-    let founder = |id| Member { id, name: format!("m{id}"), ..Member::default() };
+    let initial_member = |id| Member { id, name: format!("m{id}"), ..Member::default() };
     let mut log = revd_wal::Options::default();
     log.segment_bytes = 64 << 10;
     let mut store = revd_mvcc::Options::new(identity.owner());
@@ -50,12 +51,11 @@ fn settings(id: u64) -> Settings {
     store.reserve_bytes = 1 << 20;
     store.import_bytes = 4 << 10;
     let mut raft = Config::new(NodeId(id));
-    // Entries in memory are sent from there, even if the log has released them. So keep almost
-    // none.
+    // Raft sends cached entries even if the WAL has released them, so cache almost none.
     raft.tail_bytes = 1;
     Settings {
         identity,
-        founders: (1..=3).map(founder).collect(),
+        founders: (1..=3).map(initial_member).collect(),
         raft,
         log,
         store,
@@ -87,11 +87,11 @@ impl Replica {
 
     pub(crate) fn step(&mut self, input: Input) -> Result<(), Fatal> {
         self.consensus.step(input).unwrap();
-        self.turn()
+        self.drive()
     }
 
-    /// Carries out everything that consensus returns.
-    pub(crate) fn turn(&mut self) -> Result<(), Fatal> {
+    /// Handles all output of consensus.
+    pub(crate) fn drive(&mut self) -> Result<(), Fatal> {
         loop {
             let output = self.consensus.take();
             let idle = output.persist.is_none()
@@ -105,8 +105,8 @@ impl Replica {
             };
             assert!(
                 !output.messages.iter().any(decides)
-                    || !refill::is_under_way(&self.disk, Path::new(DIR)).unwrap(),
-                "a member that is being refilled votes or acknowledges"
+                    || !from_peers::is_under_way(&self.disk, Path::new(DIR)).unwrap(),
+                "a recovering member votes or acknowledges"
             );
             self.sent.extend(output.messages);
             self.wanted.extend(output.snapshots);
@@ -122,10 +122,10 @@ impl Replica {
                 self.consensus.applied(applied, application.reconfigured)?;
             }
             if let Some(install) = output.install {
-                let received = self.received.take().expect("consensus was told of it");
+                let received = self.received.take().expect("a snapshot was received");
                 assert_eq!(received.position(), install.position);
                 self.machine.install(received, self.consensus.log());
-                let job = self.machine.installation().expect("nothing is under way");
+                let job = self.machine.installation().expect("no job is in flight");
                 self.run(job)?;
             }
             if idle {
@@ -162,7 +162,7 @@ impl Replica {
             self.machine.renew_checkpoint().unwrap();
             self.checkpoint().unwrap();
         }
-        self.turn().unwrap();
+        self.drive().unwrap();
     }
 
     /// Receives a whole stream, unless the disk fails.

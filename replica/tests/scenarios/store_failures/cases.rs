@@ -1,13 +1,15 @@
-//! The commands under test, and the states to which they are applied.
+//! The cases of the full-disk fault injection test: each command, and the state to which it is
+//! applied.
 //!
-//! A write fails only if it needs more blocks than the write before it. So names and values are
-//! [`long`]: each of their rows takes a block of its own.
+//! The test can make a database write fail only if that write needs more disk blocks than the
+//! previous one. Names and values are therefore [`long`], so that each of their rows takes its own
+//! block.
 
 use revd_api::authpb::Permission;
 use revd_disk::Sim;
 use revd_mvcc::{Compare, DeleteRange, Interval, KeyValue, LeaseId, Put, Range, Txn};
 use revd_replica::auth::{Change, KeyChange, PasswordHash, ROOT, Secret, TokenKey};
-use revd_replica::follow::Batch;
+use revd_replica::migration::step::Batch;
 use revd_replica::v2::{self, Operation, Rule};
 use revd_replica::{AlarmAction, AlarmType, Command, Follow, Membership};
 
@@ -46,7 +48,7 @@ fn after(disk: &Sim, steps: &[Step]) -> Sim {
 }
 
 pub(super) fn all() -> Vec<Case> {
-    let mut nodes = v2::Heritage::new(9);
+    let mut nodes = v2::V2Import::new(9);
     nodes.add(path("/old"), Some("value".into()), None, (8, 9));
     let imported = member::imported((1..=4).map(peer).collect(), &nodes);
     let change = v2::Change { at: NOW, operation: write("/new/file", Rule::Any, None) };
@@ -66,7 +68,7 @@ pub(super) fn all() -> Vec<Case> {
     groups.into_iter().flatten().collect()
 }
 
-/// Entries that leave something in every part of the state.
+/// Entries that populate every part of the state.
 fn history() -> Vec<Step> {
     let mut steps = vec![NewTerm];
     steps.extend([1, 2].map(lease));
@@ -243,7 +245,7 @@ fn v2(rich: &Sim) -> Vec<Case> {
 fn migration(rich: &Sim) -> Vec<Case> {
     let machine = Member::open(rich).machine;
     let (revision, auth_revision) =
-        (machine.view().revision().0, machine.rights().auth().revision());
+        (machine.view().revision().0, machine.permissions().auth().revision());
     let changed = |sub, key: String, version| {
         let (key, mod_revision) = (key.into(), revision + 1);
         let create_revision = version * mod_revision;

@@ -1,10 +1,10 @@
-//! The kinds of entries, and how each of them meets a full disk.
+//! The kinds of Raft log entries, and how each is expected to fail on a full disk.
 
 use revd_replica::auth::Change;
 use revd_replica::v2::{self, Operation, Rule, Write};
 use revd_replica::{AlarmAction, Command, Follow, Membership};
 
-/// A log entry. The commands that [`Command`] boxes are unboxed, so that patterns reach into them.
+/// A log entry. The commands that [`Command`] boxes are unboxed, so that patterns can match them.
 #[derive(Clone)]
 pub(super) enum Step {
     /// The empty entry of a new leader.
@@ -31,11 +31,11 @@ impl Step {
 /// Which store writes of a command can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failures {
-    /// Each write checks the space for itself. The test must see each of them fail.
+    /// Each write checks for space itself. The test must see each of them fail.
     EachWrite,
     /// The command first reserves the space for all its writes. The test must see that fail.
     Reservation,
-    /// The command only reads or deletes rows. It must not ask for space.
+    /// The command only reads or deletes rows. It must not allocate space.
     Never,
 }
 

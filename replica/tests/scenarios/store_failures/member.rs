@@ -1,4 +1,4 @@
-//! A follower on a simulated disk. The test is its leader, so it can commit any entry.
+//! A follower on a simulated disk. The test acts as its leader, so it can commit any entry.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) struct Member {
     pub(super) disk: Sim,
     pub(super) machine: Machine,
     consensus: Consensus,
-    /// The disk operations during the last apply. Applying does nothing but allocate space.
+    /// The number of disk operations during the last apply, all of which are allocations.
     pub(super) allocations: u64,
 }
 
@@ -37,7 +37,7 @@ fn log_options() -> revd_wal::Options {
 }
 
 /// The disk of a member that was imported from etcd, with these members and v2 nodes.
-pub(super) fn imported(members: Vec<revd_replica::Member>, nodes: &v2::Heritage) -> Sim {
+pub(super) fn imported(members: Vec<revd_replica::Member>, nodes: &v2::V2Import) -> Sim {
     let disk = Sim::new(1);
     let mut new = NewMember::begin(Arc::new(disk.clone()), Path::new(DIR), IDENTITY).unwrap();
     new.v2_nodes(nodes).unwrap();
@@ -45,7 +45,7 @@ pub(super) fn imported(members: Vec<revd_replica::Member>, nodes: &v2::Heritage)
     let log = new.log(Beginning { applied, members, ..Beginning::default() }).unwrap();
     log.finish(HardState::default()).unwrap();
     // Each start would read the import's 64 MiB WAL segment.
-    let wal = Path::new(DIR).join(revd_replica::log_store::FOLDER);
+    let wal = Path::new(DIR).join(revd_replica::raft_log::store::FOLDER);
     disk.list(&wal).unwrap().iter().for_each(|name| disk.remove(&wal.join(name)).unwrap());
     revd_wal::Wal::open(Arc::new(disk.clone()), &wal, log_options()).unwrap();
     disk
@@ -74,7 +74,8 @@ impl Member {
 
     /// Lets the tree allocate at least `blocks` blocks, and fails all later allocations.
     ///
-    /// A capacity would not do: the file has far more space left from before the start.
+    /// Limiting the disk's capacity would not work: the file has much more free space from before
+    /// the restart.
     pub(super) fn fill_disk(&mut self, blocks: u64) {
         let full = Fault::new(Operation::Allocate, Effect::Full).on(recover::TREE_FILE).forever();
         let demand = Demand { cost: 0, growth: Growth { bytes: 1 << 30, ..Growth::default() } };
@@ -82,7 +83,7 @@ impl Member {
         let mut allowed = 0;
         loop {
             self.disk.inject(full.clone().after(allowed));
-            assert!(!self.machine.has_room(demand, None).unwrap());
+            assert!(!self.machine.has_space(demand, None).unwrap());
             if self.machine.store().stats().tree.free_bytes >= blocks * BLOCK as u64 {
                 return;
             }
@@ -111,7 +112,7 @@ impl Member {
         last
     }
 
-    /// Retries the entry that waits.
+    /// Retries the stalled entry.
     pub(super) fn retry(&mut self) -> Application {
         self.apply(Vec::new())
     }

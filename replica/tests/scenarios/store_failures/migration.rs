@@ -1,4 +1,5 @@
-//! The rules of the replicated migration state, on the member that the other tests here use.
+//! Tests the transitions of the replicated live migration state, using the simulated follower from
+//! the `member` module.
 
 use revd_replica::{Follow, MigrationState, v2};
 
@@ -8,7 +9,7 @@ use super::kinds::Step;
 use super::member::{self, Member};
 
 fn empty() -> Member {
-    Member::open(&member::imported(vec![peer(1)], &v2::Heritage::new(9)))
+    Member::open(&member::imported(vec![peer(1)], &v2::V2Import::new(9)))
 }
 
 fn state(sequence: u64) -> Step {

@@ -1,12 +1,15 @@
-//! Fails each store write of each kind of command with a full disk, and compares the member with
-//! an undisturbed one: while the command waits, after a retry, and after a restart.
+//! Fault injection for the state machine: for each kind of command, makes each of its writes to the
+//! store fail because the disk is full. The member is compared with a member that had no failure at
+//! three points: while the command waits for space, after a retry, and after a restart.
 //!
-//! A store write does not touch the disk. It checks that the tree has allocated enough blocks for
-//! the next checkpoint, and otherwise tries to allocate more. So the test applies a command with
-//! no free block, then with one, and so on, which moves the failure from write to write. Near the
-//! limit each write tries to allocate once, so the failed allocations tell which write has failed.
+//! A store write changes only memory; the next checkpoint writes the data to disk. The write checks
+//! that the database file has allocated enough blocks for that checkpoint, and otherwise tries to
+//! allocate more. The test therefore applies a command with no free block, then with one, and so
+//! on, which moves the failure from write to write. When the disk is nearly full, each write tries
+//! to allocate once, so the number of failed allocations tells the test which write has failed.
 //!
-//! `--nocapture` prints the failures of each case. `planted` has bugs that the test must find.
+//! `--nocapture` prints the failures of each case. The `planted` module injects deliberate bugs
+//! that the test must find.
 
 mod cases;
 mod kinds;
@@ -48,8 +51,8 @@ struct Trial<'a> {
 }
 
 impl<'a> Trial<'a> {
-    /// The trials of a case, from no free space on. The tree allocates 16 blocks at a time, so
-    /// padding makes the steps between.
+    /// The trials of a case, starting with no free space. The tree allocates 16 blocks at a time,
+    /// so padding provides the steps in between.
     fn all(case: &'a Case) -> Vec<Self> {
         let mut member = Self { case, free_blocks: FREE_BLOCKS, padding: 0 }.member(true);
         let start = member.machine.applied().index;
@@ -140,15 +143,15 @@ fn fail_each_write(case: &Case) -> Result<usize, String> {
     Err(format!("it does not succeed with {FREE_BLOCKS} free blocks"))
 }
 
-/// The command has made `attempts` allocations when it succeeded, and stopped at those in `failed`
-/// when it did not.
+/// Checks that the expected writes were made to fail. The successful run made `attempts`
+/// allocations, and the failed runs stopped at those in `failed`.
 fn check_coverage(case: &Case, failed: &BTreeSet<u64>, attempts: u64) -> Result<(), String> {
     let expected = KINDS.iter().find(|kind| (kind.matches)(&case.step)).unwrap().failures;
     let is_covered = match (expected, failed.first()) {
         (Failures::Never, first) => first.is_none() && attempts == 0,
         (_, None | Some(0)) => false,
         (Failures::Reservation, Some(_)) => true,
-        // Earlier allocations are optional: they decide whether an auth row may be written late.
+        // Earlier allocations are optional: they decide whether an auth row may be deferred.
         (Failures::EachWrite, Some(&first)) => failed.iter().copied().eq(first..=attempts),
     };
     is_covered.then_some(()).ok_or_else(|| {

@@ -1,4 +1,5 @@
-//! Bugs that show only when a store write fails. The test must find each of them.
+//! Injects deliberate bugs that have an effect only when a write to the store fails, and checks
+//! that the full-disk test detects each of them.
 
 use revd_mvcc::Bug::{FloorBeforeWrite, RevokeBeforeReserve};
 use revd_replica::Bug::*;

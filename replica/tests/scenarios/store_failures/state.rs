@@ -1,4 +1,4 @@
-//! Everything that can be observed of a member, as text, so that differences are readable.
+//! A member's observable state as text, so that differences are readable.
 
 use std::fmt::Debug;
 use std::task::{Context, Poll, Waker};
@@ -31,8 +31,8 @@ impl State {
         state
     }
 
-    /// As [`State::of`], with the raw rows. These may differ before a checkpoint: a command that
-    /// waits leaves rows that do not count, and long auth rows are written late.
+    /// Like [`State::of`], plus the raw rows. These may differ before a checkpoint: a stalled
+    /// command leaves rows that are ignored, and long auth rows are deferred.
     pub(super) fn stored(machine: &Machine) -> Self {
         machine.store().verify().unwrap();
         let mut state = Self::of(machine, Application::default());
@@ -62,7 +62,7 @@ impl State {
     }
 
     fn add_auth(&mut self, machine: &Machine) {
-        let auth = machine.rights().auth();
+        let auth = machine.permissions().auth();
         self.add("auth", &(auth.is_enabled(), auth.revision(), auth.secret().0, auth.token_keys()));
         for (name, user) in auth.users().map(|name| (name, auth.user(name).unwrap())) {
             self.add("users", &(name, &user.hash().0, user));
@@ -86,7 +86,7 @@ impl State {
         }
     }
 
-    /// An error describes the first difference.
+    /// Compares two states. The error describes the first difference.
     pub(super) fn compare(&self, expected: &Self, when: &str) -> Result<(), String> {
         let end = ("length", String::new());
         let mut pairs = self.0.iter().chain([&end]).zip(expected.0.iter().chain([&end]));

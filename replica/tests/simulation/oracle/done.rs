@@ -1,4 +1,5 @@
-//! The results of commands, in a form that the model can predict.
+//! A simplified form of a command's result, so that a member's actual result can be compared with
+//! the one that the reference model predicts.
 
 use revd_api::etcdserverpb::RangeResponse;
 use revd_mvcc::{Deleted, KeyValue, OpDone, PutDone, Ranged, TxnDone};
@@ -6,7 +7,7 @@ use revd_replica::{Alarm, Answer};
 
 use prost::Message;
 
-use super::v2::Answered;
+use super::v2::ModelResult;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Done {
@@ -18,18 +19,18 @@ pub(crate) enum Done {
     Txn(bool, Vec<Done>),
     /// The records in the range.
     Range(Vec<KeyValue>),
-    /// The lease and its seconds.
+    /// The lease and its TTL.
     Granted(i64, i64),
     /// The alarms that were listed, raised or cleared.
     Alarms(Vec<Alarm>),
     /// The result of a change of the v2 store.
-    V2(Answered),
+    V2(ModelResult),
     /// The command has no result.
     Nothing,
 }
 
 impl Done {
-    /// Converts the answer of a member.
+    /// Converts a member's result.
     pub(crate) fn of(answer: &Answer) -> Done {
         match answer {
             Answer::Put(done) => put(done),
@@ -37,7 +38,7 @@ impl Done {
             Answer::Txn(done) => txn(done),
             Answer::Granted { id, ttl } => Done::Granted(*id, *ttl),
             Answer::Alarms(alarms) => Done::Alarms(alarms.clone()),
-            Answer::V2(answer) => Done::V2(Answered::of(answer)),
+            Answer::V2(answer) => Done::V2(ModelResult::of(answer)),
             Answer::Compacted | Answer::Revoked | Answer::Done => Done::Nothing,
         }
     }
@@ -61,14 +62,14 @@ fn txn(done: &TxnDone) -> Done {
     Done::Txn(done.succeeded, responses.collect())
 }
 
-/// Decodes the records of an answer, which are encoded as a part of a response.
+/// Decodes a range's records, which are encoded as part of a response.
 pub(crate) fn records(ranged: &Ranged) -> Vec<KeyValue> {
     let response = RangeResponse::decode(ranged.kvs.clone()).expect("records decode");
     let kvs = response.kvs.decode().expect("records decode");
     kvs.into_iter().map(record).collect()
 }
 
-/// Converts a record of etcd's interface.
+/// Converts a protobuf record.
 pub(crate) fn record(kv: revd_api::mvccpb::KeyValue) -> KeyValue {
     KeyValue {
         key: kv.key,

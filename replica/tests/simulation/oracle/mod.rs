@@ -1,14 +1,16 @@
-//! The rules that must hold, checked from outside by committed entries and by answers to clients.
+//! The oracle: checks linearizability and the other invariants from outside the cluster, using the
+//! committed entries and the responses to clients.
 //!
-//! The first time that a member hands out a committed entry, the oracle carries it out on a simple
-//! model (`model`), in log order. No member may ever hand out another entry at that index. So each
-//! write has a place in this history, and a call that its client has given up is either in the
-//! history or not. Each answer is compared with the model: that of a write at its place, that of a
-//! read at its revision. Neither may be older than any answer that a client received before the
-//! call began. The cost is linear in the number of calls.
+//! The first time that any member reports a committed entry, the oracle applies it to a simple
+//! model (`model`), in log order. No member may ever report a different entry at that index. Each
+//! write therefore has a position in this history, and a call that timed out either appears in the
+//! history or had no effect. The response to a write is compared with the model at the write's log
+//! index, and the response to a read with the model at the read's revision. No response may be
+//! older than any response that a client received before the call began. The cost is linear in the
+//! number of calls.
 
 pub(crate) mod done;
-mod follow;
+mod migration;
 mod model;
 mod users;
 pub(crate) mod v2;
@@ -19,17 +21,17 @@ use bytes::Bytes;
 use revd_mvcc::{Range, Ranged, ReadError, Rejected as Refused};
 use revd_raft::{EntryKind, Position, Term};
 use revd_replica::auth;
-use revd_replica::comparison::HashAt;
-use revd_replica::follow::Follow;
+use revd_replica::maintenance::corruption_check::HashAt;
+use revd_replica::migration::step::Follow;
 use revd_replica::{Applied, Caller, Command, Member, Membership, Rejected, RequestId, entry};
 use revd_sim::{Checked, Time, Violation, ensure};
 
 use self::done::Done;
 pub(crate) use self::model::{Lease, Model};
 pub(crate) use self::users::{History, Users};
-pub(crate) use self::v2::{Known, Told, V2};
+pub(crate) use self::v2::{ModelEvent, ModelNode, V2};
 use crate::event::SECOND;
-use crate::glance::Seen;
+use crate::publish_probe::Seen;
 
 /// The newest state that any client had seen before a call began. The call must not see an older
 /// one.
@@ -47,7 +49,7 @@ struct Entry {
     data: Bytes,
 }
 
-/// The expected answer to a command.
+/// The expected result of a command.
 struct Expected {
     index: u64,
     revision: i64,
@@ -59,7 +61,7 @@ pub(crate) struct Oracle {
     pub(crate) model: Model,
     pub(crate) users: History,
     founders: Vec<Member>,
-    /// The committed entries after the founding entry.
+    /// The committed entries after the bootstrap entry.
     entries: Vec<Entry>,
     expected: BTreeMap<RequestId, Expected>,
     /// The number of requests so far.
@@ -76,7 +78,7 @@ pub(crate) struct Oracle {
     state_hashes: BTreeMap<u64, u64>,
     /// The number of leases that have expired.
     pub(crate) expired: u64,
-    /// True if the last change of voters is sealed.
+    /// True if the last change of voters is sealed by a committed empty configuration entry.
     is_sealed: bool,
 }
 
@@ -86,8 +88,8 @@ struct Promise {
     granted: u64,
 }
 
-/// The index of the founding entry. The model and the founders begin behind it.
-const FOUNDING: u64 = 1;
+/// The index of the bootstrap entry. The model and the initial members start after it.
+const BOOTSTRAP_INDEX: u64 = 1;
 
 impl Oracle {
     pub(crate) fn new(model: Model, skew: u64) -> Oracle {
@@ -126,18 +128,18 @@ impl Oracle {
 
     /// The last entry that is known to be committed.
     pub(crate) fn committed(&self) -> u64 {
-        FOUNDING + self.entries.len() as u64
+        BOOTSTRAP_INDEX + self.entries.len() as u64
     }
 
     /// The term of a committed entry.
     pub(crate) fn term_of(&self, index: u64) -> Option<Term> {
-        match index.checked_sub(FOUNDING + 1) {
+        match index.checked_sub(BOOTSTRAP_INDEX + 1) {
             None => Some(Term(index)),
-            Some(place) => self.entries.get(place as usize).map(|seen| seen.term),
+            Some(idx) => self.entries.get(idx as usize).map(|seen| seen.term),
         }
     }
 
-    /// Checks an entry that a member hands out to be applied.
+    /// Checks an entry that a member reports as committed.
     pub(crate) fn committed_entry(
         &mut self,
         at: Position,
@@ -145,19 +147,19 @@ impl Oracle {
         data: &Bytes,
         now: Time,
     ) -> Checked {
-        let Some(place) = at.index.0.checked_sub(FOUNDING + 1) else {
-            return self.founded(at, data);
+        let Some(idx) = at.index.0.checked_sub(BOOTSTRAP_INDEX + 1) else {
+            return self.check_bootstrap(at, data);
         };
-        let place = place as usize;
-        if let Some(seen) = self.entries.get(place) {
+        let idx = idx as usize;
+        if let Some(seen) = self.entries.get(idx) {
             ensure!(
                 (seen.term, seen.kind, &seen.data) == (at.term, kind, data),
-                "hands out {at}, committed there is another entry of term {}",
+                "commits {at}, but another entry of term {} is committed there",
                 seen.term
             );
             return Ok(());
         }
-        ensure!(place == self.entries.len(), "hands out {at}, but not the entries before it");
+        ensure!(idx == self.entries.len(), "commits {at}, but not the entries before it");
         self.entries.push(Entry { term: at.term, kind, data: data.clone() });
         match kind {
             EntryKind::Empty => return Ok(()),
@@ -169,22 +171,22 @@ impl Oracle {
             EntryKind::Normal | EntryKind::Configuration => {}
         }
         let decoded = entry::decode(data)
-            .map_err(|error| Violation(format!("hands out {at}, unreadable: {error}")))?;
+            .map_err(|error| Violation(format!("commits {at}, unreadable: {error}")))?;
         let caller = Caller::from(&decoded.author);
-        self.carry_out(at, decoded.request, (&decoded.command, &caller), now)
+        self.execute(at, decoded.request, (&decoded.command, &caller), now)
     }
 
-    /// Checks the founding entry, which a new member gets like any other entry.
-    fn founded(&self, at: Position, data: &Bytes) -> Checked {
+    /// Checks the bootstrap entry, which a new member receives like any other entry.
+    fn check_bootstrap(&self, at: Position, data: &Bytes) -> Checked {
         let found = entry::decode(data).map(|decoded| decoded.command);
         let Ok(Command::Membership(Membership::Found(founders))) = found else {
-            return Err(Violation(format!("hands out {at}, which is not the founding: {found:?}")));
+            return Err(Violation(format!("commits {at}, not a bootstrap entry: {found:?}")));
         };
-        ensure!(founders == self.founders, "hands out the founding with {founders:?}");
+        ensure!(founders == self.founders, "commits a bootstrap entry with {founders:?}");
         Ok(())
     }
 
-    fn carry_out(
+    fn execute(
         &mut self,
         at: Position,
         request: RequestId,
@@ -220,34 +222,34 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks the answer to a command.
-    pub(crate) fn answered(
+    /// Checks the result of a command.
+    pub(crate) fn on_response(
         &mut self,
         request: RequestId,
         result: &Result<Applied, Rejected>,
         floor: Floor,
     ) -> Checked {
         let Some(expected) = self.expected.get(&request) else {
-            ensure!(false, "answers {request:?}, which is not committed");
+            ensure!(false, "completes {request:?}, which is not committed");
             return Ok(());
         };
         ensure!(
             expected.index > floor.index,
-            "answers {request:?} at {}, {} was answered before it began",
+            "completes {request:?} at {}, {} had completed before it began",
             expected.index,
             floor.index
         );
         let done = result.as_ref().map(|applied| Done::of(&applied.answer)).map_err(|r| *r);
         ensure!(
             done == expected.done,
-            "answers {request:?} at {} with {done:?}, it should be {:?}",
+            "completes {request:?} at {} with {done:?}, it should be {:?}",
             expected.index,
             expected.done
         );
         if let Ok(applied) = result {
             ensure!(
                 (applied.revision, applied.term) == (expected.revision, expected.term),
-                "answers {request:?} at {} with revision {} in term {}, it should be {} in {}",
+                "completes {request:?} at {} with revision {} in term {}, it should be {} in {}",
                 expected.index,
                 applied.revision,
                 applied.term,
@@ -260,12 +262,12 @@ impl Oracle {
         Ok(())
     }
 
-    /// Records that a client was told of a compaction up to this revision.
+    /// Records that a compaction up to this revision was acknowledged to a client.
     pub(crate) fn compacted(&mut self, revision: i64) {
         self.told.compacted = self.told.compacted.max(revision);
     }
 
-    /// Checks the answer to a range request. `floor` is given for a linearizable read.
+    /// Checks the response to a range request. `floor` is given for a linearizable read.
     pub(crate) fn read(
         &mut self,
         range: &Range,
@@ -321,24 +323,24 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks whether a member that has applied entry `index` lets a caller read a range.
-    pub(crate) fn judged(
+    /// Checks the authorization of a read by a member that has applied entry `index`.
+    pub(crate) fn authorized(
         &self,
         index: u64,
         (caller, range): (&Caller, &Range),
-        verdict: Result<(), auth::Refused>,
+        decision: Result<(), auth::Refused>,
     ) -> Checked {
-        let expected = self.users.after(index).judge_read(caller, range);
+        let expected = self.users.after(index).authorize_read(caller, range);
         ensure!(
-            verdict == expected,
-            "judges after entry {index} that {caller:?} may read {range:?}: {verdict:?}, it should \
+            decision == expected,
+            "authorizes {caller:?} for {range:?} after entry {index}: {decision:?}, it should \
              be {expected:?}"
         );
         Ok(())
     }
 
-    /// Checks that a caller may be told what a read has found. It must have been allowed to read it
-    /// while `revision`, which was read, was the newest, and still be allowed to after entry
+    /// Checks that a read's result may be returned to the caller. The caller must have had
+    /// permission at some point while `revision` was the newest, and must still have it after entry
     /// `index`, the last one that the member has applied.
     pub(crate) fn told(
         &self,
@@ -346,42 +348,42 @@ impl Oracle {
         (caller, range): (&Caller, &Range),
         revision: i64,
     ) -> Checked {
-        let may_read = |users: &Users| users.judge_read(caller, range).is_ok();
+        let may_read = |users: &Users| users.authorize_read(caller, range).is_ok();
         ensure!(
             self.users.during(revision).any(may_read),
-            "tells {caller:?} about {range:?} at revision {revision}, which was out of its reach"
+            "returns {range:?} at revision {revision} to {caller:?}, without permission"
         );
         ensure!(
             may_read(self.users.after(index)),
-            "tells {caller:?} about {range:?} after entry {index}, which put it out of its reach"
+            "returns {range:?} to {caller:?} after entry {index} revoked the permission"
         );
         Ok(())
     }
 
-    /// Checks that a member has shown rights only with keys to which they belong.
+    /// Checks that a member has published an auth state only together with a matching revision.
     pub(crate) fn shown(&self, seen: Seen) -> Checked {
         let is_seen = |users: &Users| {
             (users.is_enabled, users.revision) == (seen.is_enabled, seen.auth_revision)
         };
         ensure!(
             self.users.during(seen.revision).any(is_seen),
-            "shows rights with keys to which they never belonged: {seen:?}"
+            "publishes an auth state with a revision that does not match: {seen:?}"
         );
         Ok(())
     }
 
-    /// Records that a client was promised a lease for this many seconds, by a call that began at
+    /// Records that a lease was granted or renewed for `ttl` seconds, by a call that began at
     /// `begun`.
     pub(crate) fn promised(&mut self, id: i64, ttl: i64, begun: Time) {
-        // A fast clock ends a lease earlier in the world's time. With a slow clock, a leader that
-        // was cut off can renew leases for longer.
+        // A fast clock expires a lease earlier in world time. With a slow clock, a partitioned
+        // leader can renew leases for longer.
         let until = begun + ttl as u64 * SECOND * 1_000 / (1_000 + self.skew);
         let granted = self.told.index;
         let promise = self.promises.entry(id).or_insert(Promise { until, granted });
         promise.until = promise.until.max(until);
     }
 
-    /// Checks the answer that a lease does not exist.
+    /// Checks a response saying that a lease does not exist.
     pub(crate) fn unknown_lease(&self, id: i64, floor: Floor) -> Checked {
         let granted = self.promises.get(&id).map(|promise| promise.granted);
         ensure!(
@@ -393,8 +395,8 @@ impl Oracle {
 
     fn check_expiry(&mut self, command: &Command, term: u64, now: Time) -> Checked {
         let Command::LeaseExpire { id, term: at } = command else { return Ok(()) };
-        // While the cluster follows another one, the source alone ends leases.
-        let is_refused = *at != term || self.model.is_of_source(command);
+        // During a live migration, only the source cluster expires leases.
+        let is_refused = *at != term || self.model.is_owned_by_source(command);
         if is_refused || !self.model.leases.contains_key(id) {
             return Ok(());
         }
@@ -402,7 +404,7 @@ impl Oracle {
         let until = self.promises.get(id).map_or(0, |promise| promise.until);
         ensure!(
             now >= until,
-            "lease {id} runs out {} ms before the time that was promised",
+            "lease {id} expires {} ms before its TTL is over",
             (until - now) / crate::event::MS
         );
         Ok(())
@@ -420,7 +422,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Checks a member's hash of the history. At the same revision and floor it must be the same on
+    /// Checks a member's HashKV. At the same revision and compaction floor it must be the same on
     /// all members.
     pub(crate) fn hashed(&mut self, hashed: revd_mvcc::Hashed) -> Checked {
         let key = (hashed.hash_revision, hashed.compact_revision);

@@ -1,4 +1,4 @@
-//! A simple model of the key space. It carries out every committed command on maps that keep all
+//! A simple model of the key space. It applies every committed command to maps that keep all
 //! versions forever.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,15 +43,15 @@ pub(crate) struct Model {
     pub(crate) configuration: Configuration,
     pub(crate) users: Users,
     pub(crate) v2: V2,
-    /// The source that the cluster follows.
+    /// The source cluster of a running live migration.
     pub(crate) source: Option<String>,
-    /// The changes of a revision that is not complete, and how many parts have brought them.
+    /// The changes of an incomplete revision, and the number of parts that delivered them.
     pub(crate) parts: Vec<Change>,
     pub(crate) part_count: u64,
 }
 
 impl Model {
-    /// The state after the founding entry.
+    /// The state after the bootstrap entry.
     pub(crate) fn new(founders: &[Member], configuration: Configuration) -> Model {
         Model {
             revision: 1,
@@ -104,20 +104,20 @@ impl Model {
         self.get(&event.key, event.mod_revision - 1)
     }
 
-    /// Carries out a command from an entry of `term`, if its caller may have it carried out.
+    /// Applies a command from an entry of `term`, if its caller is authorized.
     pub(crate) fn apply(
         &mut self,
         command: &Command,
         caller: &Caller,
         term: u64,
     ) -> Result<Done, Rejected> {
-        if self.is_of_source(command) {
+        if self.is_owned_by_source(command) {
             return Err(Rejected::Following);
         }
         if cost(command) > 0 && self.has_no_space() {
             return Err(Rejected::NoSpace);
         }
-        self.users.judge(caller, command, &self.leases)?;
+        self.users.authorize(caller, command, &self.leases)?;
         match command {
             Command::Put(put) => self.change(|model| model.put(put)),
             Command::DeleteRange(delete) => self.change(|model| Ok(model.delete(delete))),
@@ -147,7 +147,7 @@ impl Model {
             }
             Command::V2(change) => Ok(Done::V2(self.v2.apply(change))),
             Command::Follow(step) => self.follow(step, term),
-            other => panic!("nobody proposes {other:?}"),
+            other => panic!("no client proposes {other:?}"),
         }
     }
 
@@ -162,7 +162,7 @@ impl Model {
         self.alarms.iter().any(|standing| standing.alarm == AlarmType::NoSpace)
     }
 
-    /// Runs a change, which takes a new revision if it changes anything.
+    /// Runs a change, which gets a new revision if it changes anything.
     fn change(
         &mut self,
         change: impl FnOnce(&mut Self) -> Result<Done, Refused>,
@@ -239,7 +239,7 @@ impl Model {
                     Done::Range(self.range(&range.key, &range.range_end, self.revision))
                 }
                 Op::Txn(txn) => self.txn(txn)?,
-                Op::Empty => panic!("no client asks for an empty operation"),
+                Op::Empty => panic!("no client sends an empty operation"),
             });
         }
         Ok(Done::Txn(holds, done))
@@ -299,7 +299,9 @@ impl Model {
 
     fn membership(&mut self, change: &Membership) -> Result<Done, Rejected> {
         match change {
-            Membership::Found(_) | Membership::Survive(_) => panic!("nobody proposes {change:?}"),
+            Membership::Found(_) | Membership::Survive(_) => {
+                panic!("no client proposes {change:?}")
+            }
             Membership::Add(member) if self.removed.contains(&member.id) => {
                 return Err(Rejected::MemberNotFound);
             }
@@ -325,7 +327,7 @@ impl Model {
             Membership::Promote(id) => {
                 self.members.get_mut(id).expect("checked above").is_learner = false;
             }
-            Membership::Found(_) | Membership::Survive(_) => unreachable!("refused above"),
+            Membership::Found(_) | Membership::Survive(_) => unreachable!("rejected above"),
         }
         Ok(Done::Nothing)
     }

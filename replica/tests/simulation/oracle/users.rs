@@ -1,5 +1,5 @@
-//! A simple model of users and roles. Instead of joining intervals, it tries keys one by one: each
-//! key that a client uses, and one key behind each of them.
+//! A simple model of users and roles. Instead of merging ranges, it checks keys one by one: each
+//! key that clients use, and one key after each of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -13,8 +13,8 @@ use revd_replica::{AlarmAction, Caller, Command};
 use super::model::{Lease, is_within};
 use crate::plan::KEYS_MAX;
 
-/// The keys to try, the first possible one included. No permission begins or ends between two of
-/// them.
+/// The keys to check, including the smallest possible key. No permission starts or ends between two
+/// of them.
 static TRIED: LazyLock<Vec<Bytes>> = LazyLock::new(|| {
     let keys = (0..KEYS_MAX).flat_map(|n| [format!("key {n:02}"), format!("key {n:02}, behind")]);
     std::iter::once("\0".to_owned()).chain(keys).map(Bytes::from).collect()
@@ -52,12 +52,12 @@ impl Users {
     }
 
     /// Whether a caller may read a range of keys.
-    pub(crate) fn judge_read(&self, caller: &Caller, range: &Range) -> Result<(), Refused> {
-        self.judge_keys(caller, &[read(&range.key, &range.range_end)])
+    pub(crate) fn authorize_read(&self, caller: &Caller, range: &Range) -> Result<(), Refused> {
+        self.authorize_keys(caller, &[read(&range.key, &range.range_end)])
     }
 
-    /// Whether a caller may have a command carried out.
-    pub(super) fn judge(
+    /// Whether a caller may run a command.
+    pub(super) fn authorize(
         &self,
         caller: &Caller,
         command: &Command,
@@ -74,12 +74,12 @@ impl Users {
                 return if is_nobody { Err(Refused::Anonymous) } else { Ok(()) };
             }
             Command::LeaseExpire { .. } | Command::LeaseCheckpoint { .. } => return Ok(()),
-            _ => return self.judge_admin(caller),
+            _ => return self.authorize_admin(caller),
         }
-        self.judge_keys(caller, &needs)
+        self.authorize_keys(caller, &needs)
     }
 
-    fn judge_admin(&self, caller: &Caller) -> Result<(), Refused> {
+    fn authorize_admin(&self, caller: &Caller) -> Result<(), Refused> {
         match caller {
             _ if !self.is_enabled => Ok(()),
             Caller::Internal => Ok(()),
@@ -90,7 +90,7 @@ impl Users {
         }
     }
 
-    fn judge_keys(&self, caller: &Caller, needs: &[Need]) -> Result<(), Refused> {
+    fn authorize_keys(&self, caller: &Caller, needs: &[Need]) -> Result<(), Refused> {
         if !self.is_enabled || needs.is_empty() {
             return Ok(());
         }
@@ -114,7 +114,7 @@ impl Users {
                 [*access, Type::Readwrite].contains(granted) && is_within(key, end, tried)
             })
         };
-        // A range that ends before it begins counts as its first key.
+        // An inverted range is checked as its first key only.
         let is_range = end[..] == *b"\0" || end > key;
         match is_range {
             true => TRIED.iter().filter(|tried| is_within(key, end, tried)).all(may_key),
@@ -122,7 +122,7 @@ impl Users {
         }
     }
 
-    /// Carries out a change.
+    /// Applies a change.
     pub(super) fn change(&mut self, change: &Change) -> Result<(), Refused> {
         let before = self.clone();
         match change {
@@ -175,7 +175,7 @@ impl Users {
         Ok(())
     }
 
-    /// Changes the permissions of a role. The auth revision rises even if they stay the same.
+    /// Changes a role's permissions. The auth revision is incremented even if they stay the same.
     fn change_role(&mut self, change: &Change) -> Result<(), Refused> {
         match change {
             Change::Grant { role, permission } => {
@@ -264,17 +264,18 @@ impl History {
         &self.0[behind - 1].users
     }
 
-    /// How often authentication was turned on.
+    /// How often authentication was enabled.
     pub(crate) fn enabled(&self) -> u64 {
         let is_on = |version: &Version| version.users.is_enabled;
         self.0.windows(2).filter(|pair| !is_on(&pair[0]) && is_on(&pair[1])).count() as u64
     }
 
-    /// All users and roles that there were while this revision of the key space was the newest.
+    /// All auth states that existed while this key space revision was the newest.
     pub(super) fn during(&self, revision: i64) -> impl Iterator<Item = &Users> {
         let last = self.0.partition_point(|version| version.since <= revision);
         let first = self.0.partition_point(|version| version.since < revision);
-        // The version before the first change at this revision was there when the revision began.
+        // The version before the first change at this revision was in effect when the revision
+        // began.
         self.0[first.saturating_sub(1)..last].iter().map(|version| &version.users)
     }
 }

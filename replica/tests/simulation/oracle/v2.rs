@@ -1,4 +1,4 @@
-//! A simple model of the store of the v2 API: a map of texts that is searched from end to end.
+//! A simple model of the v2 store: a map of path strings that is searched linearly.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use revd_replica::v2::{
     Action, Change, Delete, Done, Event, Expected, Node, Operation, Reason, Refused, Rule, Write,
 };
 
-/// How many nodes run out in one change.
+/// The maximum number of nodes that one change expires.
 const EXPIRED_MAX: usize = 400;
 
 /// A node as clients see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct ModelNode {
     /// `None` for a directory, and after a removal.
     value: Option<String>,
     is_dir: bool,
@@ -22,24 +22,24 @@ pub(crate) struct Known {
 
 /// An event as clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ModelEvent {
     action: Action,
     path: String,
-    after: Known,
-    before: Option<Known>,
+    after: ModelNode,
+    before: Option<ModelNode>,
 }
 
-/// The result of a change: the event, or the reason and the details of a refusal; with the index.
+/// The result of a change (the event, or an error code with details), and the index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answered(Result<Option<Told>, (Reason, String)>, u64);
+pub(crate) struct ModelResult(Result<Option<ModelEvent>, (Reason, String)>, u64);
 
 #[derive(Clone, Debug)]
 pub(crate) struct V2 {
     pub(crate) index: u64,
     /// By path; the root has none.
-    pub(crate) nodes: BTreeMap<String, Known>,
-    /// All events that watchers are told of.
-    pub(crate) events: Vec<Told>,
+    pub(crate) nodes: BTreeMap<String, ModelNode>,
+    /// All events that watchers receive.
+    pub(crate) events: Vec<ModelEvent>,
 }
 
 impl Default for V2 {
@@ -52,26 +52,26 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).expect("clients write text")
 }
 
-impl Known {
+impl ModelNode {
     /// The value and the index of the last change.
     pub(crate) fn facts(&self) -> (String, u64) {
         (self.value.clone().unwrap_or_default(), self.modified)
     }
 
-    pub(crate) fn of(node: &Node) -> Known {
+    pub(crate) fn of(node: &Node) -> ModelNode {
         let Node { value, is_dir, expires, created, modified, .. } = node.clone();
         let (value, expires) = (value.map(|value| text(&value)), expires.map(|at| at.0));
-        Known { value, is_dir, expires, created, modified }
+        ModelNode { value, is_dir, expires, created, modified }
     }
 }
 
-impl Told {
-    pub(crate) fn of(event: &Event) -> Told {
-        Told {
+impl ModelEvent {
+    pub(crate) fn of(event: &Event) -> ModelEvent {
+        ModelEvent {
             action: event.action,
             path: text(event.node.path.as_bytes()),
-            after: Known::of(&event.node),
-            before: event.previous.as_ref().map(Known::of),
+            after: ModelNode::of(&event.node),
+            before: event.previous.as_ref().map(ModelNode::of),
         }
     }
 
@@ -79,33 +79,33 @@ impl Told {
         self.after.modified
     }
 
-    /// Whether a watcher of the root is not told.
+    /// Whether the event is hidden from a watcher of the root.
     pub(crate) fn is_hidden(&self) -> bool {
         self.path.contains("/_")
     }
 }
 
-impl Answered {
-    pub(crate) fn of(answer: &Result<Done, Refused>) -> Answered {
+impl ModelResult {
+    pub(crate) fn of(answer: &Result<Done, Refused>) -> ModelResult {
         match answer {
-            Ok(done) => Answered(Ok(done.event.as_deref().map(Told::of)), done.index),
-            Err(refused) => Answered(Err((refused.reason, text(&refused.cause))), refused.index),
+            Ok(done) => ModelResult(Ok(done.event.as_deref().map(ModelEvent::of)), done.index),
+            Err(refused) => ModelResult(Err((refused.reason, text(&refused.cause))), refused.index),
         }
     }
 }
 
 impl V2 {
-    pub(super) fn apply(&mut self, change: &Change) -> Answered {
+    pub(super) fn apply(&mut self, change: &Change) -> ModelResult {
         let done = match &change.operation {
             Operation::Write(write) => self.write(write, change.operation.action()).map(Some),
             Operation::Delete(delete) => self.delete(delete).map(Some),
             Operation::Expire => Ok(self.expire(change.at.0)),
-            Operation::Inherit(_) => panic!("nobody proposes this"),
+            Operation::Inherit(_) => panic!("no client proposes this"),
         };
-        Answered(done, self.index)
+        ModelResult(done, self.index)
     }
 
-    /// The first part of a path that is missing or a file, if there is one before its end.
+    /// The first ancestor of a path that is missing or a file, if any.
     fn obstacle(&self, path: &str) -> Option<(Reason, String)> {
         let ends = path.match_indices('/').map(|(at, _)| at).filter(|at| *at > 0);
         ends.map(|end| &path[..end]).find_map(|step| match self.nodes.get(step) {
@@ -115,14 +115,14 @@ impl V2 {
         })
     }
 
-    fn find(&self, path: &str) -> Result<Known, (Reason, String)> {
+    fn find(&self, path: &str) -> Result<ModelNode, (Reason, String)> {
         match self.obstacle(path) {
             Some(obstacle) => Err(obstacle),
             None => self.nodes.get(path).cloned().ok_or((Reason::NotFound, path.to_owned())),
         }
     }
 
-    fn write(&mut self, write: &Write, action: Action) -> Result<Told, (Reason, String)> {
+    fn write(&mut self, write: &Write, action: Action) -> Result<ModelEvent, (Reason, String)> {
         let mut path = text(write.path.as_bytes());
         let index = self.index + 1;
         if write.rule == Rule::InOrder {
@@ -165,24 +165,25 @@ impl V2 {
         };
         let created = before.as_ref().filter(|_| !is_new).map_or(index, |before| before.created);
         let expires = write.expires.map(|at| at.0);
-        let after = Known { value, is_dir, expires, created, modified: index };
+        let after = ModelNode { value, is_dir, expires, created, modified: index };
         while let Some((_, missing)) = self.obstacle(&path) {
-            let made = Known { is_dir: true, created: index, modified: index, ..Known::default() };
+            let made =
+                ModelNode { is_dir: true, created: index, modified: index, ..ModelNode::default() };
             self.nodes.insert(missing, made);
         }
-        // A directory keeps its index, though the answer shows another one.
+        // A directory keeps its index, although the response shows a new one.
         let kept = before.as_ref().filter(|_| !is_new && is_dir).map(|before| before.modified);
-        let stored = Known { modified: kept.unwrap_or(index), ..after.clone() };
+        let stored = ModelNode { modified: kept.unwrap_or(index), ..after.clone() };
         self.nodes.insert(path.clone(), stored);
         self.index = index;
-        let told = Told { action, path, after, before };
+        let told = ModelEvent { action, path, after, before };
         if !is_kept {
             self.events.push(told.clone());
         }
         Ok(told)
     }
 
-    fn delete(&mut self, delete: &Delete) -> Result<Told, (Reason, String)> {
+    fn delete(&mut self, delete: &Delete) -> Result<ModelEvent, (Reason, String)> {
         let path = text(delete.path.as_bytes());
         if path.is_empty() {
             return Err(match delete.expected {
@@ -209,21 +210,21 @@ impl V2 {
         Ok(self.remove(&path, action))
     }
 
-    fn remove(&mut self, path: &str, action: Action) -> Told {
+    fn remove(&mut self, path: &str, action: Action) -> ModelEvent {
         let before = self.nodes.remove(path).expect("it is there");
         let inside = format!("{path}/");
         self.nodes.retain(|other, _| !other.starts_with(&inside));
         self.index += 1;
-        let Known { is_dir, created, .. } = before;
-        let after = Known { is_dir, created, modified: self.index, ..Known::default() };
-        let told = Told { action, path: path.to_owned(), after, before: Some(before) };
+        let ModelNode { is_dir, created, .. } = before;
+        let after = ModelNode { is_dir, created, modified: self.index, ..ModelNode::default() };
+        let told = ModelEvent { action, path: path.to_owned(), after, before: Some(before) };
         self.events.push(told.clone());
         told
     }
 
-    /// Removes what is due, the oldest first. Returns the last event.
-    fn expire(&mut self, at: u64) -> Option<Told> {
-        let due = |(path, node): (&String, &Known)| {
+    /// Removes expired nodes, oldest first. Returns the last event.
+    fn expire(&mut self, at: u64) -> Option<ModelEvent> {
+        let due = |(path, node): (&String, &ModelNode)| {
             node.expires.filter(|due| *due <= at).map(|due| (due, path.clone()))
         };
         let mut due: Vec<(u64, String)> = self.nodes.iter().filter_map(due).collect();
@@ -239,18 +240,18 @@ impl V2 {
         last
     }
 
-    /// How many nodes have run out.
+    /// The number of nodes that have expired.
     pub(crate) fn expired(&self) -> u64 {
         self.events.iter().filter(|event| event.action == Action::Expire).count() as u64
     }
 
-    /// Whether something is still to run out.
+    /// Whether any node has a TTL.
     pub(crate) fn is_expiring(&self) -> bool {
         self.nodes.values().any(|node| node.expires.is_some())
     }
 }
 
-/// A value as the text of an error shows it.
+/// A value as it appears in an error message.
 fn truncated(value: &str) -> String {
     match value.split_at_checked(4096) {
         Some((shown, rest)) if !rest.is_empty() => format!("{shown}..."),
@@ -258,7 +259,7 @@ fn truncated(value: &str) -> String {
     }
 }
 
-fn check(node: &Known, expected: &Expected) -> Result<(), (Reason, String)> {
+fn check(node: &ModelNode, expected: &Expected) -> Result<(), (Reason, String)> {
     let (wanted, value) = (text(&expected.value), node.value.clone().unwrap_or_default());
     let mut different = Vec::new();
     if !wanted.is_empty() && wanted != value {

@@ -1,16 +1,16 @@
-//! Random commands.
+//! The random workload of the power loss test.
 
 use bytes::Bytes;
 use revd_mvcc::{Compare, DeleteRange, Op, Operand, Put, Txn};
 use revd_replica::Command;
 
-/// Stands for the term in which the command is proposed.
+/// A placeholder for the term in which the command is proposed.
 pub(super) const THIS_TERM: u64 = u64::MAX;
 
 /// A small random number generator (SplitMix64). A seed gives the same numbers in every version.
-pub(super) struct Chance(u64);
+pub(super) struct Rng(u64);
 
-impl Chance {
+impl Rng {
     pub(super) fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
@@ -28,47 +28,47 @@ impl Chance {
     }
 }
 
-fn key(chance: &mut Chance) -> Bytes {
-    format!("key-{:02}", chance.below(30)).into()
+fn key(rng: &mut Rng) -> Bytes {
+    format!("key-{:02}", rng.below(30)).into()
 }
 
-fn value(chance: &mut Chance) -> Bytes {
+fn value(rng: &mut Rng) -> Bytes {
     // Most values are short. Some take several pages, so that extents are written, too.
-    let length = match chance.below(20) {
-        0 => 9_000 + chance.below(30_000),
-        1..3 => 600 + chance.below(3_000),
-        _ => chance.below(200),
+    let length = match rng.below(20) {
+        0 => 9_000 + rng.below(30_000),
+        1..3 => 600 + rng.below(3_000),
+        _ => rng.below(200),
     };
-    let seed = chance.next();
+    let seed = rng.next();
     (0..length).map(|n| (seed >> (n % 57)) as u8).collect::<Vec<u8>>().into()
 }
 
-fn put(chance: &mut Chance) -> Put {
-    let lease = if chance.below(6) == 0 { 1 + chance.below(5) as i64 } else { 0 };
-    Put { key: key(chance), value: value(chance), lease, ..Put::default() }
+fn put(rng: &mut Rng) -> Put {
+    let lease = if rng.below(6) == 0 { 1 + rng.below(5) as i64 } else { 0 };
+    Put { key: key(rng), value: value(rng), lease, ..Put::default() }
 }
 
-fn delete(chance: &mut Chance) -> DeleteRange {
-    let (a, b) = (key(chance), key(chance));
-    let range_end = if chance.below(2) == 0 { Bytes::new() } else { b };
+fn delete(rng: &mut Rng) -> DeleteRange {
+    let (a, b) = (key(rng), key(rng));
+    let range_end = if rng.below(2) == 0 { Bytes::new() } else { b };
     DeleteRange { key: a, range_end, prev_kv: false }
 }
 
-fn txn(chance: &mut Chance) -> Txn {
+fn txn(rng: &mut Rng) -> Txn {
     let mut txn = Txn {
         compare: vec![Compare {
-            result: chance.below(4) as i32,
-            key: key(chance),
-            operand: Operand::Version(chance.below(3) as i64),
+            result: rng.below(4) as i32,
+            key: key(rng),
+            operand: Operand::Version(rng.below(3) as i64),
             ..Compare::default()
         }],
         ..Txn::default()
     };
     for branch in [&mut txn.success, &mut txn.failure] {
-        for _ in 0..chance.below(4) {
-            branch.push(match chance.below(3) {
-                0 => Op::DeleteRange(delete(chance)),
-                _ => Op::Put(put(chance)),
+        for _ in 0..rng.below(4) {
+            branch.push(match rng.below(3) {
+                0 => Op::DeleteRange(delete(rng)),
+                _ => Op::Put(put(rng)),
             });
         }
     }
@@ -76,32 +76,32 @@ fn txn(chance: &mut Chance) -> Txn {
 }
 
 /// The term in a leader's own command: [`THIS_TERM`], or an earlier one.
-fn term(chance: &mut Chance) -> u64 {
-    if chance.below(4) == 0 { 0 } else { THIS_TERM }
+fn term(rng: &mut Rng) -> u64 {
+    if rng.below(4) == 0 { 0 } else { THIS_TERM }
 }
 
-/// A command that the door would admit, or that a leader proposes itself.
-pub(super) fn command(chance: &mut Chance, revision: i64) -> Command {
+/// A command that the API layer would accept, or that a leader proposes itself.
+pub(super) fn command(rng: &mut Rng, revision: i64) -> Command {
     loop {
-        let command = match chance.below(42) {
-            0..22 => Command::Put(put(chance)),
-            22..26 => Command::DeleteRange(delete(chance)),
-            26..31 => Command::Txn(txn(chance)),
-            31..34 => Command::LeaseGrant { id: 1 + chance.below(5) as i64, ttl: 60 },
-            34..36 => Command::LeaseRevoke { id: 1 + chance.below(5) as i64 },
+        let command = match rng.below(42) {
+            0..22 => Command::Put(put(rng)),
+            22..26 => Command::DeleteRange(delete(rng)),
+            26..31 => Command::Txn(txn(rng)),
+            31..34 => Command::LeaseGrant { id: 1 + rng.below(5) as i64, ttl: 60 },
+            34..36 => Command::LeaseRevoke { id: 1 + rng.below(5) as i64 },
             36..38 => {
-                Command::Compact { revision: revision - chance.below(8) as i64, physical: false }
+                Command::Compact { revision: revision - rng.below(8) as i64, physical: false }
             }
             38..40 => Command::LeaseCheckpoint {
-                remaining: (0..chance.below(4))
-                    .map(|_| (1 + chance.below(5) as i64, chance.below(60) as i64))
+                remaining: (0..rng.below(4))
+                    .map(|_| (1 + rng.below(5) as i64, rng.below(60) as i64))
                     .collect(),
-                term: term(chance),
+                term: term(rng),
             },
-            40 => Command::LeaseExpire { id: 1 + chance.below(5) as i64, term: term(chance) },
+            40 => Command::LeaseExpire { id: 1 + rng.below(5) as i64, term: term(rng) },
             _ => Command::Attributes {
                 member: super::member::ID,
-                name: format!("name-{}", chance.below(9)),
+                name: format!("name-{}", rng.below(9)),
                 client_urls: vec!["http://127.0.0.1:1".to_owned()],
             },
         };

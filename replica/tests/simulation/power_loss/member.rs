@@ -1,4 +1,4 @@
-//! A member on one thread. The seed chooses when its jobs finish.
+//! A single-threaded test member. The random seed determines when its disk jobs finish.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use revd_replica::{
     RequestId, Retention, Settings, entry, recover,
 };
 
-use super::load::{self, Chance, THIS_TERM};
+use super::load::{self, Rng, THIS_TERM};
 use super::model::{Keys, Model, Record, Snapshot};
 
 pub(super) const ID: u64 = 0x8e9e;
@@ -47,12 +47,12 @@ pub(super) struct Member {
 }
 
 impl Member {
-    /// Opens the member and applies its whole log. An error tells the stage, and whether the power
+    /// Opens the member and applies its whole log. The error has the stage, and whether the power
     /// had failed.
-    pub(super) fn open(disk: &Sim, chance: &mut Chance) -> Result<Self, (Stage, bool)> {
+    pub(super) fn open(disk: &Sim, rng: &mut Rng) -> Result<Self, (Stage, bool)> {
         let is_new = !disk.exists(&Path::new(DIR).join("vote")).unwrap_or(false);
         let stage = if is_new { Stage::Bootstrap } else { Stage::Recovery };
-        let settings = settings(chance);
+        let settings = settings(rng);
         let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings);
         let opened = opened.map_err(|error| (stage, report(disk, &error)))?;
         let mut member = Self {
@@ -63,9 +63,9 @@ impl Member {
             next_request: 1,
             sweeps: 0,
         };
-        member.consensus.step(Input::Campaign).expect("a lone voter stands for election");
+        member.consensus.step(Input::Campaign).expect("a single voter can campaign");
         let mut model = Model::default();
-        match member.turn(&mut model) {
+        match member.drive(&mut model) {
             Ok(()) => {
                 assert_eq!(member.consensus.status().role, Role::Leader);
                 Ok(member)
@@ -74,20 +74,20 @@ impl Member {
         }
     }
 
-    /// Works until the power fails.
-    pub(super) fn work(&mut self, model: &mut Model, chance: &mut Chance) -> Stage {
+    /// Runs the workload until the power fails.
+    pub(super) fn work(&mut self, model: &mut Model, rng: &mut Rng) -> Stage {
         for _ in 0..400 {
-            for _ in 0..1 + chance.below(5) {
-                let command = load::command(chance, model.newest().revision);
+            for _ in 0..1 + rng.below(5) {
+                let command = load::command(rng, model.newest().revision);
                 self.propose(command, model);
             }
-            if let Err(fatal) = self.turn(model) {
+            if let Err(fatal) = self.drive(model) {
                 assert!(report_fatal(&self.disk, &fatal), "{fatal}");
                 return Stage::Persist;
             }
-            if chance.below(4) == 0 {
+            if rng.below(4) == 0 {
                 let persisted = self.consensus.status().persisted;
-                // Beginning a checkpoint may make the file longer.
+                // Starting a checkpoint may grow the file.
                 match self.machine.checkpoint(persisted) {
                     Ok(checkpoint) => self.jobs.extend(checkpoint),
                     Err(fatal) => {
@@ -97,8 +97,8 @@ impl Member {
                 }
             }
             self.jobs.extend(self.machine.sweep().expect("planning touches no disk"));
-            while !self.jobs.is_empty() && chance.below(3) > 0 {
-                let at = chance.below(self.jobs.len() as u64) as usize;
+            while !self.jobs.is_empty() && rng.below(3) > 0 {
+                let at = rng.below(self.jobs.len() as u64) as usize;
                 let job = self.jobs.swap_remove(at);
                 let stage = stage_of(&job);
                 self.sweeps += usize::from(stage == Stage::Sweep);
@@ -125,11 +125,11 @@ impl Member {
         }
         let bytes = entry::encode(&command, request, &author);
         let decoded = Decoded { request, author, command };
-        self.consensus.propose(bytes, decoded).expect("the leader takes proposals");
+        self.consensus.propose(bytes, decoded).expect("the leader accepts proposals");
     }
 
-    /// Carries out everything that consensus returns.
-    fn turn(&mut self, model: &mut Model) -> Result<(), Fatal> {
+    /// Handles all output of consensus.
+    fn drive(&mut self, model: &mut Model) -> Result<(), Fatal> {
         loop {
             let output = self.consensus.take();
             self.jobs.extend(output.jobs);
@@ -160,7 +160,7 @@ impl Member {
                 Some(index) => self.consensus.checkpointed(index),
                 None => Ok(()),
             },
-            JobDone::Installed(_) => unreachable!("nobody sends a snapshot to a lone member"),
+            JobDone::Installed(_) => unreachable!("a single member receives no snapshots"),
         }
     }
 
@@ -170,7 +170,7 @@ impl Member {
         let leases =
             self.machine.store().leases().map(|(id, lease)| (id.0, (lease.ttl, lease.remaining)));
         let leases = leases.collect();
-        let member = self.machine.members().get(ID).expect("the founding member");
+        let member = self.machine.members().get(ID).expect("the initial member");
         Snapshot {
             revision: view.revision().0,
             compacted: view.compacted(),
@@ -189,7 +189,7 @@ impl Member {
             ..Range::default()
         };
         let ranged = self.machine.view().range(&all).expect("the revision is readable");
-        // The records are encoded as a part of a response, so they decode as one.
+        // The records are encoded as part of a response, so they decode as one.
         let response = RangeResponse::decode(ranged.kvs).expect("records decode");
         let kvs = response.kvs.decode().expect("records decode");
         let keys: BTreeMap<_, _> = kvs
@@ -211,16 +211,16 @@ impl Member {
 
     /// Checks the whole tree and the whole log.
     pub(super) fn verify(&self) {
-        self.machine.store().verify().expect("the tree is whole");
-        self.consensus.log().wal().verify().expect("the log is whole");
+        self.machine.store().verify().expect("the tree is intact");
+        self.consensus.log().wal().verify().expect("the log is intact");
     }
 }
 
-fn settings(chance: &mut Chance) -> Settings {
+fn settings(rng: &mut Rng) -> Settings {
     let identity = Identity { cluster: 0xc1, member: ID };
     let mut log = revd_wal::Options::default();
     log.segment_bytes = 64 << 10;
-    log.salt_seed = chance.next();
+    log.salt_seed = rng.next();
     let mut store = revd_mvcc::Options::new(identity.owner());
     store.reserve_bytes = 1 << 20;
     Settings {
@@ -232,10 +232,10 @@ fn settings(chance: &mut Chance) -> Settings {
         retention: Retention {
             entries: 20,
             upkeep_bytes: 16 << 10,
-            decode_again: chance.below(2) == 0,
+            decode_again: rng.below(2) == 0,
             ..Retention::default()
         },
-        seed: chance.next(),
+        seed: rng.next(),
     }
 }
 
@@ -248,7 +248,7 @@ fn stage_of(job: &Job) -> Stage {
         Job::Checkpoint(_) => Stage::Checkpoint,
         Job::Sweep(_) | Job::Scrub(_) => Stage::Sweep,
         Job::Install(_) | Job::EndRefill(_) => {
-            unreachable!("nobody sends a snapshot to a lone member")
+            unreachable!("a single member receives no snapshots")
         }
     }
 }

@@ -1,10 +1,10 @@
-//! A whole member on a simulated disk, under random load, loses power at random operations.
+//! Crash consistency test: a member under random load loses power at random disk operations.
 //!
-//! Consensus, machine, tree, log and vote file run on one thread. The seed chooses when jobs
-//! finish. The power fails at a random operation of the disk. Of the unsynced writes, an arbitrary
-//! subset survives, torn at sector boundaries. The member is then opened again; sometimes the power
-//! fails during that, too. Its state must be the one after exactly the first `n` commands, and
-//! these must include all acknowledged ones.
+//! Consensus, state machine, database, WAL and vote file run on one thread, and the seed chooses
+//! when jobs finish. At a power loss, an arbitrary subset of the unsynced writes survives, torn at
+//! sector boundaries. The member is then reopened, and sometimes loses power again while reopening.
+//! Its recovered state must equal the result of applying the first `n` commands, for some `n` that
+//! includes every acknowledged command.
 //!
 //! `SEED=…` repeats one run.
 
@@ -15,7 +15,7 @@ mod model;
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-use load::Chance;
+use load::Rng;
 use member::{Member, Stage};
 use model::Model;
 use revd_disk::Sim;
@@ -48,11 +48,11 @@ impl AddAssign for Tally {
 
 fn run(seed: u64) -> Tally {
     let mut tally = Tally::default();
-    let mut chance = Chance::new(seed);
+    let mut rng = Rng::new(seed);
     let disk = Sim::new(seed);
     let mut model = Model::default();
     for failure in 0..=FAILURES {
-        let mut member = start(&disk, &mut chance, &mut tally, seed);
+        let mut member = start(&disk, &mut rng, &mut tally, seed);
         let snapshot = member.snapshot();
         let found = model.find(&snapshot).unwrap_or_else(|| {
             panic!(
@@ -70,7 +70,7 @@ fn run(seed: u64) -> Tally {
         model.continue_from(found);
         for _ in 0..3 {
             let oldest = snapshot.compacted.max(1);
-            let revision = oldest + chance.below((snapshot.revision - oldest + 1) as u64) as i64;
+            let revision = oldest + rng.below((snapshot.revision - oldest + 1) as u64) as i64;
             assert!(
                 &member.keys(revision) == model.at(revision),
                 "SEED={seed}: revision {revision} of {} has changed",
@@ -82,39 +82,38 @@ fn run(seed: u64) -> Tally {
             break;
         }
         // Late enough for a few checkpoints, and early enough to hit every part of one.
-        disk.crash_at(disk.operations() + chance.below(160));
-        let stage = member.work(&mut model, &mut chance);
+        disk.crash_at(disk.operations() + rng.below(160));
+        let stage = member.work(&mut model, &mut rng);
         *tally.failures.entry(stage).or_default() += 1;
         tally.sweeps += member.sweeps;
         drop(member);
-        disk.recover(chance.next());
+        disk.recover(rng.next());
     }
     tally.acknowledged += model.acknowledged();
     tally
 }
 
 /// Opens the member. Sometimes the power fails meanwhile.
-fn start(disk: &Sim, chance: &mut Chance, tally: &mut Tally, seed: u64) -> Member {
+fn start(disk: &Sim, rng: &mut Rng, tally: &mut Tally, seed: u64) -> Member {
     loop {
-        let fails = chance.below(3) == 0;
+        let fails = rng.below(3) == 0;
         if fails {
-            disk.crash_at(disk.operations() + chance.below(40));
+            disk.crash_at(disk.operations() + rng.below(40));
         }
-        match Member::open(disk, chance) {
-            // Preparing space in the log is optional, so the start succeeds even if the power fails
-            // then.
+        match Member::open(disk, rng) {
+            // WAL preallocation is optional, so startup succeeds even if the power fails during it.
             Ok(member) if disk.crashed_in().is_none() => {
                 disk.heal();
                 return member;
             }
             Ok(_) => {
                 *tally.failures.entry(Stage::Recovery).or_default() += 1;
-                disk.recover(chance.next());
+                disk.recover(rng.next());
             }
             Err((stage, crashed)) => {
                 assert!(crashed, "SEED={seed}: the member cannot be opened: {stage:?}");
                 *tally.failures.entry(stage).or_default() += 1;
-                disk.recover(chance.next());
+                disk.recover(rng.next());
             }
         }
     }

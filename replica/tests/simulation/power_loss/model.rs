@@ -25,7 +25,7 @@ pub(super) struct Snapshot {
     pub revision: i64,
     pub compacted: i64,
     pub keys: Keys,
-    /// Granted seconds and checkpointed seconds of each lease.
+    /// The granted and the checkpointed TTL of each lease.
     pub leases: BTreeMap<i64, (i64, i64)>,
     /// The name that the member has published.
     pub name: String,
@@ -206,7 +206,7 @@ impl Model {
 
     pub(super) fn acknowledge(&mut self, commands: usize) {
         self.acknowledged += commands;
-        assert!(self.acknowledged <= self.proposed(), "more answers than proposals");
+        assert!(self.acknowledged <= self.proposed(), "more results than proposals");
     }
 
     /// The keys at a revision.

@@ -1,4 +1,4 @@
-//! The files of the keys.
+//! Loads the JWT key files, and detects changes to them.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -10,10 +10,10 @@ use zeroize::Zeroizing;
 use super::JwtError;
 use super::keys::{Keys, Method};
 
-/// The longest key file that is read, in bytes. The largest keys have about 7,000.
-const BYTES_MAX: usize = 64 << 10;
+/// The maximum size of a key file. The largest supported keys take about 7,000 bytes.
+const KEY_FILE_BYTES_MAX: usize = 64 << 10;
 
-/// Where the keys are, and for what.
+/// The paths of the key files, and the signing method that they are for.
 pub(super) struct KeyFiles {
     method: &'static Method,
     public: Option<KeyFile>,
@@ -26,19 +26,19 @@ struct KeyFile {
     path: PathBuf,
 }
 
-/// What a key file held. Cleared from memory when it is dropped.
+/// The content of a key file. It is zeroed when dropped.
 type Text = Zeroizing<Vec<u8>>;
 
-/// What a key file held, or why it could not be read.
+/// The result of reading a key file.
 type Content = io::Result<Text>;
 
-/// What the key files held at one time.
+/// The results of reading both key files.
 pub(super) struct Contents {
     public: Option<Content>,
     private: Option<Content>,
 }
 
-/// Tells whether the key files still hold the same.
+/// A hash of both key files, for detecting changes.
 #[derive(PartialEq, Eq)]
 pub(super) struct Fingerprint([u8; 32]);
 
@@ -48,8 +48,8 @@ impl KeyFiles {
         public: Option<PathBuf>,
         private: Option<PathBuf>,
     ) -> Self {
-        // As at etcd, pub-key means nothing to a method with one secret.
-        let public = public.filter(|_| !method.has_one_secret());
+        // As in etcd, HMAC methods ignore `pub-key`.
+        let public = public.filter(|_| !method.is_symmetric());
         Self {
             method,
             public: public.map(|path| KeyFile { option: "pub-key", path }),
@@ -57,7 +57,7 @@ impl KeyFiles {
         }
     }
 
-    /// The name of the method in tokens.
+    /// The name of the signing method, as in the `alg` header.
     pub(super) fn method_name(&self) -> &'static str {
         self.method.name()
     }
@@ -69,33 +69,33 @@ impl KeyFiles {
         Contents { public, private }
     }
 
-    /// The keys that the files held.
+    /// Parses the keys, and checks that they form a pair.
     pub(super) fn keys(&self, contents: Contents) -> Result<Keys, JwtError> {
         let method = self.method;
-        let none = || JwtError::NoKeys { method: method.name(), needed: method.needed() };
+        let none = || JwtError::NoKeys { method: method.name(), needed: method.required_key() };
         let private = readable(self.private.as_ref(), contents.private)?;
-        if method.has_one_secret() {
-            // The secret is the whole file, with the line break at its end.
+        if method.is_symmetric() {
+            // The secret is the whole file, including a trailing newline.
             let secret = private.filter(|(_, secret)| !secret.is_empty());
-            return secret.and_then(|(_, secret)| method.of_secret(&secret)).ok_or_else(none);
+            return secret.and_then(|(_, secret)| method.hmac_keys(&secret)).ok_or_else(none);
         }
         let public = readable(self.public.as_ref(), contents.public)?;
         let signing = match &private {
             Some((file, text)) => {
-                Some(method.private_key(text).ok_or_else(|| file.refused(method))?)
+                Some(method.private_key(text).ok_or_else(|| file.unusable(method))?)
             }
             None => None,
         };
         let verifying = match (&public, &signing) {
             (Some((file, text)), _) => {
-                method.public_key(text).ok_or_else(|| file.refused(method))?
+                method.public_key(text).ok_or_else(|| file.unusable(method))?
             }
-            (None, Some(signing)) => method.public_half(signing).ok_or_else(none)?,
+            (None, Some(signing)) => method.derive_public_key(signing).ok_or_else(none)?,
             (None, None) => return Err(none()),
         };
         let keys = Keys { signing, verifying };
         if let (Some((public, _)), Some((private, _))) = (public, private)
-            && !keys.match_each_other()
+            && !keys.are_a_pair()
         {
             let (public, private) = (public.path.clone(), private.path.clone());
             return Err(JwtError::Mismatch { public, private });
@@ -104,7 +104,7 @@ impl KeyFiles {
     }
 }
 
-/// A file with its content, if an option names one.
+/// Pairs a configured file with its content, or returns its read error.
 fn readable(
     file: Option<&KeyFile>,
     content: Option<Content>,
@@ -120,18 +120,18 @@ fn readable(
 
 impl KeyFile {
     fn read(&self) -> Content {
-        // Large enough for most keys, so that no copies stay behind while it grows.
-        let mut content = Zeroizing::new(Vec::with_capacity(BYTES_MAX / 8));
-        File::open(&self.path)?.take(BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
-        if content.len() > BYTES_MAX {
-            return Err(io::Error::other("it is longer than any key, which has 64 KiB at most"));
+        // Large enough for most keys, so that reallocation leaves no copy in memory.
+        let mut content = Zeroizing::new(Vec::with_capacity(KEY_FILE_BYTES_MAX / 8));
+        File::open(&self.path)?.take(KEY_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
+        if content.len() > KEY_FILE_BYTES_MAX {
+            return Err(io::Error::other("the file exceeds the 64 KiB limit for keys"));
         }
         Ok(content)
     }
 
-    fn refused(&self, method: &Method) -> JwtError {
+    fn unusable(&self, method: &Method) -> JwtError {
         let (option, path) = (self.option, self.path.clone());
-        JwtError::NoKey { option, path, method: method.name(), needed: method.needed() }
+        JwtError::NoKey { option, path, method: method.name(), needed: method.required_key() }
     }
 }
 

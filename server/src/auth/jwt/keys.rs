@@ -1,4 +1,4 @@
-//! The methods of signing, and the keys that they need.
+//! The JWT signing methods (HMAC, RSA, ECDSA and EdDSA) and their keys.
 
 use aws_lc_rs::error::Unspecified;
 use aws_lc_rs::hmac;
@@ -16,16 +16,16 @@ use aws_lc_rs::signature::{
 
 use super::{SignError, pem};
 
-/// The sizes of RSA keys that are taken, in bytes of the modulus.
+/// The accepted RSA modulus sizes: 2,048 to 8,192 bits.
 const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 
-/// A method of signing, as `sign-method` and tokens name it.
+/// A signing method, named as in the `sign-method` option and the `alg` header.
 pub(super) struct Method {
     name: &'static str,
     family: Family,
 }
 
-/// The kinds of methods, with what the library needs to verify and to sign.
+/// The algorithm family, with the aws-lc parameters for verifying and signing.
 enum Family {
     Hmac(hmac::Algorithm),
     Rsa(&'static RsaParameters, &'static RsaSignatureEncoding),
@@ -58,20 +58,20 @@ impl Method {
         METHODS.iter().find(|method| method.name == name)
     }
 
-    /// The name that tokens have for it.
+    /// The name in the `alg` header.
     pub(super) fn name(&self) -> &'static str {
         self.name
     }
 
     /// Whether one secret both signs and verifies.
-    pub(super) fn has_one_secret(&self) -> bool {
+    pub(super) fn is_symmetric(&self) -> bool {
         matches!(self.family, Family::Hmac(_))
     }
 
-    /// What an operator has to provide.
-    pub(super) fn needed(&self) -> &'static str {
+    /// Describes the key that this method needs, for error messages.
+    pub(super) fn required_key(&self) -> &'static str {
         match (&self.family, self.name) {
-            (Family::Hmac(_), _) => "a secret in the file of priv-key",
+            (Family::Hmac(_), _) => "a secret in the priv-key file",
             (Family::Rsa(..), _) => "an RSA key of 2048 to 8192 bits",
             (Family::Ecdsa(..), "ES256") => "a key on the curve P-256",
             (Family::Ecdsa(..), "ES384") => "a key on the curve P-384",
@@ -80,46 +80,45 @@ impl Method {
         }
     }
 
-    /// The keys that are made of one secret.
-    pub(super) fn of_secret(&self, secret: &[u8]) -> Option<Keys> {
+    /// Creates the keys from an HMAC secret; `None` for other methods.
+    pub(super) fn hmac_keys(&self, secret: &[u8]) -> Option<Keys> {
         let Family::Hmac(algorithm) = self.family else { return None };
         let key = hmac::Key::new(algorithm, secret);
-        let verifying = Verifying::Hmac(key.clone());
-        Some(Keys { signing: Some(Signing::Hmac(key)), verifying })
+        let verifying = VerifyingKey::Hmac(key.clone());
+        Some(Keys { signing: Some(SigningKey::Hmac(key)), verifying })
     }
 
-    /// Reads a private key, in any form that PEM files have.
-    pub(super) fn private_key(&self, text: &[u8]) -> Option<Signing> {
+    /// Parses a PEM private key in PKCS#8, PKCS#1 or SEC1 format.
+    pub(super) fn private_key(&self, text: &[u8]) -> Option<SigningKey> {
         let der = pem::private_key(text)?;
         match self.family {
             Family::Hmac(_) => None,
             Family::Rsa(_, encoding) => {
                 let pair = RsaKeyPair::from_pkcs8(&der).or_else(|_| RsaKeyPair::from_der(&der));
-                pair.ok().map(|pair| Signing::Rsa(pair, encoding))
+                pair.ok().map(|pair| SigningKey::Rsa(pair, encoding))
             }
             Family::Ecdsa(_, algorithm) => {
-                EcdsaKeyPair::from_private_key_der(algorithm, &der).ok().map(Signing::Ecdsa)
+                EcdsaKeyPair::from_private_key_der(algorithm, &der).ok().map(SigningKey::Ecdsa)
             }
-            Family::Ed25519 => Ed25519KeyPair::from_pkcs8(&der).ok().map(Signing::Ed25519),
+            Family::Ed25519 => Ed25519KeyPair::from_pkcs8(&der).ok().map(SigningKey::Ed25519),
         }
     }
 
-    /// Reads a public key, in any form that PEM files have.
-    pub(super) fn public_key(&self, text: &[u8]) -> Option<Verifying> {
+    /// Parses a PEM public key or certificate.
+    pub(super) fn public_key(&self, text: &[u8]) -> Option<VerifyingKey> {
         self.public_key_in(&pem::public_key(text)?)
     }
 
-    /// The public half of a private key.
-    pub(super) fn public_half(&self, private: &Signing) -> Option<Verifying> {
+    pub(super) fn derive_public_key(&self, private: &SigningKey) -> Option<VerifyingKey> {
         self.public_key_in(private.public_key())
     }
 
-    /// Reads a public key in DER, with or without the header that says what kind it is.
-    fn public_key_in(&self, der: &[u8]) -> Option<Verifying> {
+    /// Parses a DER public key, with or without its `SubjectPublicKeyInfo` wrapper.
+    fn public_key_in(&self, der: &[u8]) -> Option<VerifyingKey> {
         let key = match self.family {
             Family::Hmac(_) => return None,
             Family::Rsa(parameters, _) => {
-                // The library looks at the size only when a signature is verified.
+                // aws-lc checks the key size only when it verifies a signature, so check it early.
                 let size = RsaSubjectPublicKey::from_der(der).ok()?.modulus_len();
                 if !RSA_BYTES.contains(&size) {
                     return None;
@@ -129,19 +128,19 @@ impl Method {
             Family::Ecdsa(algorithm, _) => ParsedPublicKey::new(algorithm, der),
             Family::Ed25519 => ParsedPublicKey::new(&ED25519, der),
         };
-        key.ok().map(Verifying::Public)
+        key.ok().map(VerifyingKey::Public)
     }
 }
 
-/// The keys in use.
+/// The keys for signing and verifying tokens.
 pub(super) struct Keys {
-    /// `None` if the server has the public key alone.
-    pub(super) signing: Option<Signing>,
-    pub(super) verifying: Verifying,
+    /// `None` if the server has only the public key.
+    pub(super) signing: Option<SigningKey>,
+    pub(super) verifying: VerifyingKey,
 }
 
 /// A key to sign with.
-pub(super) enum Signing {
+pub(super) enum SigningKey {
     Hmac(hmac::Key),
     Rsa(RsaKeyPair, &'static RsaSignatureEncoding),
     Ecdsa(EcdsaKeyPair),
@@ -149,34 +148,33 @@ pub(super) enum Signing {
 }
 
 /// A key to verify signatures with.
-pub(super) enum Verifying {
+pub(super) enum VerifyingKey {
     Hmac(hmac::Key),
     Public(ParsedPublicKey),
 }
 
 impl Keys {
-    /// The signature of a message.
     pub(super) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, SignError> {
         let signing = self.signing.as_ref().ok_or(SignError::VerifyOnly)?;
         signing.sign(message).map_err(|Unspecified| SignError::Failed)
     }
 
-    /// Whether a signature is that of the message.
+    /// Whether `signature` is valid for `message`.
     pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         match &self.verifying {
-            Verifying::Hmac(key) => hmac::verify(key, message, signature).is_ok(),
-            Verifying::Public(key) => key.verify_sig(message, signature).is_ok(),
+            VerifyingKey::Hmac(key) => hmac::verify(key, message, signature).is_ok(),
+            VerifyingKey::Public(key) => key.verify_sig(message, signature).is_ok(),
         }
     }
 
-    /// Whether what the one key signs is good for the other one.
-    pub(super) fn match_each_other(&self) -> bool {
+    /// Whether the verifying key accepts a signature from the signing key.
+    pub(super) fn are_a_pair(&self) -> bool {
         let message = b"Do these keys belong together?";
         self.sign(message).is_ok_and(|signature| self.verify(message, &signature))
     }
 }
 
-impl Signing {
+impl SigningKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Unspecified> {
         let random = SystemRandom::new();
         Ok(match self {
@@ -191,7 +189,7 @@ impl Signing {
         })
     }
 
-    /// The public half of the key; an HMAC key has none.
+    /// The public key; empty for HMAC.
     fn public_key(&self) -> &[u8] {
         match self {
             Self::Hmac(_) => &[],

@@ -1,20 +1,20 @@
-//! The options behind `jwt,` in `--auth-token`.
+//! Parses the options after `jwt,` in `--auth-token`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use revd_member::auto_compaction::duration;
-use revd_member::fields;
+use revd_net::fields;
 
 use super::JwtError;
 use super::files::KeyFiles;
 use super::keys::Method;
 
-/// What the options ask for.
+/// The parsed JWT options.
 pub(super) struct Options {
     pub(super) files: KeyFiles,
-    /// How long a token lives.
+    /// The lifetime of issued tokens.
     pub(super) ttl: Duration,
 }
 
@@ -25,7 +25,7 @@ impl Options {
             let (name, value) =
                 item.split_once('=').ok_or_else(|| JwtError::NoValue(item.to_owned()))?;
             if given.insert(name, value).is_some() {
-                return Err(JwtError::Twice(name.to_owned()));
+                return Err(JwtError::Duplicate(name.to_owned()));
             }
         }
         let mut take = |name| given.remove(name).filter(|value| !value.is_empty());

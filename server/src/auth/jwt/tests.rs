@@ -1,5 +1,7 @@
-//! The keys and tokens in `examples/` were made for these tests, the keys with openssl and the
-//! tokens with PyJWT. The tokens say that alice bears them, as of revision 7, until 2100.
+//! Tests for JWT signing, verification and key loading.
+//!
+//! The keys in `examples/` were generated for these tests with openssl, and the tokens with PyJWT.
+//! The tokens are for the user alice at auth revision 7, and expire in 2100.
 
 use std::fs;
 
@@ -9,10 +11,10 @@ use super::*;
 
 const TTL: Duration = Duration::from_secs(300);
 
-/// A time in 2027, in seconds since 1970.
+/// A Unix time in 2027.
 const NOW: u64 = 1_800_000_000;
 
-/// Each method with its private key and its public one.
+/// Each signing method, with its private and public key files.
 const METHODS: [(&str, &str, &str); 13] = [
     ("HS256", "secret.txt", ""),
     ("HS384", "secret.txt", ""),
@@ -47,7 +49,7 @@ fn alice(revision: u64) -> Option<Claims> {
     Some(Claims { user: "alice".to_owned(), revision })
 }
 
-/// The tokens of another implementation, each with its method.
+/// The PyJWT tokens, each with its signing method.
 fn tokens() -> impl Iterator<Item = (&'static str, &'static str)> {
     include_str!("examples/tokens.txt").lines().map(|line| line.split_once(' ').unwrap())
 }
@@ -61,7 +63,7 @@ fn signed(jwt: &Jwt, header: &[u8], payload: &[u8]) -> String {
 }
 
 #[test]
-fn every_method_verifies_what_it_has_signed_itself_and_with_the_public_key_alone() {
+fn every_method_verifies_its_own_tokens_with_either_key() {
     for (method, private, public) in METHODS {
         let jwt = open(method, private, public).unwrap();
         let token = jwt.sign("alice", 3, at(NOW)).unwrap();
@@ -77,19 +79,19 @@ fn every_method_verifies_what_it_has_signed_itself_and_with_the_public_key_alone
 }
 
 #[test]
-fn rule_17_6_tokens_of_another_implementation_are_good_for_their_own_method_alone() {
+fn rule_17_6_pyjwt_tokens_are_valid_only_for_their_own_method() {
     assert_eq!(tokens().count(), METHODS.len());
     for (method, private, public) in METHODS {
         let jwt = open(method, private, public).unwrap();
-        for (of, token) in tokens() {
-            let expected = if of == method { alice(7) } else { None };
-            assert_eq!(jwt.verify(token, at(NOW)), expected, "{of} for {method}");
+        for (token_method, token) in tokens() {
+            let expected = if token_method == method { alice(7) } else { None };
+            assert_eq!(jwt.verify(token, at(NOW)), expected, "{token_method} for {method}");
         }
     }
 }
 
 #[test]
-fn rule_17_6_a_header_with_another_method_is_refused_however_it_was_signed() {
+fn rule_17_6_a_mismatched_alg_header_is_rejected() {
     let payload = br#"{"username":"root","revision":7}"#;
     let jwt = open("RS256", "rsa.pem", "").unwrap();
     for name in ["none", "None", "", "rs256", "RS512", "PS256", "HS256"] {
@@ -100,7 +102,7 @@ fn rule_17_6_a_header_with_another_method_is_refused_however_it_was_signed() {
         let token = signed(&jwt, header.as_bytes(), payload);
         assert_eq!(jwt.verify(&token, at(NOW)), None, "{header}");
     }
-    // The public key is known to everybody. It must not serve as a secret.
+    // Algorithm confusion: the public key must not be accepted as an HMAC secret.
     let secret =
         Jwt::open(&format!("sign-method=HS256,priv-key={}", example("rsa-public.pem")), TTL);
     let forged = secret.unwrap().sign("root", 7, at(NOW)).unwrap();
@@ -112,7 +114,7 @@ fn rule_17_6_a_header_with_another_method_is_refused_however_it_was_signed() {
 }
 
 #[test]
-fn rule_17_6_claims_have_their_types_and_their_time() {
+fn rule_17_6_claim_types_and_validity_period_are_checked() {
     let jwt = open("HS256", "secret.txt", "").unwrap();
     for (payload, revision) in [
         (json!({ "username": "alice", "revision": 7 }), Some(7)),
@@ -141,7 +143,7 @@ fn rule_17_6_claims_have_their_types_and_their_time() {
         (json!({ "username": "alice", "revision": 7, "iat": NOW + 1000 }), Some(7)),
     ] {
         let token = signed(&jwt, br#"{"alg":"HS256"}"#, payload.to_string().as_bytes());
-        // The second time, it is a token that was verified before.
+        // The second verification hits the cache.
         for _ in 0..2 {
             assert_eq!(jwt.verify(&token, at(NOW)), revision.and_then(alice), "{payload}");
         }
@@ -149,7 +151,7 @@ fn rule_17_6_claims_have_their_types_and_their_time() {
 }
 
 #[test]
-fn a_token_lives_for_its_ttl_even_when_it_is_remembered() {
+fn a_cached_token_still_expires_after_its_ttl() {
     let secret = example("secret.txt");
     for (ttl, seconds) in [("", 300), (",ttl=", 300), (",ttl=10m", 600), (",ttl=1h30m", 5400)] {
         let jwt = Jwt::open(&format!("sign-method=HS256,priv-key={secret}{ttl}"), TTL).unwrap();
@@ -160,21 +162,21 @@ fn a_token_lives_for_its_ttl_even_when_it_is_remembered() {
 }
 
 #[test]
-fn keys_are_read_in_all_their_forms() {
+fn all_pem_key_formats_are_supported() {
     for (method, private, public) in [
         ("RS256", "rsa-pkcs1.pem", "rsa-public-pkcs1.pem"),
         ("PS512", "rsa-pkcs1.pem", "rsa-certificate.pem"),
         ("ES256", "p256-sec1.pem", "p256-certificate.pem"),
     ] {
         let jwt = open(method, private, public).unwrap();
-        let (_, token) = tokens().find(|(of, _)| *of == method).unwrap();
+        let (_, token) = tokens().find(|(token_method, _)| *token_method == method).unwrap();
         assert_eq!(jwt.verify(token, at(NOW)), alice(7), "{method}");
         assert!(jwt.sign("alice", 1, at(NOW)).is_ok(), "{method}");
     }
 }
 
 #[test]
-fn rule_17_10_what_cannot_be_used_is_refused_with_its_place_and_a_way_out() {
+fn rule_17_10_errors_name_the_invalid_option_and_the_remedy() {
     let [secret, key] = ["secret.txt", "rsa.pem"].map(example);
     let (secret, key) = (format!("priv-key={secret}"), format!("priv-key={key}"));
     let invalid = "auth: invalid auth options: ";
@@ -185,7 +187,7 @@ fn rule_17_10_what_cannot_be_used_is_refused_with_its_place_and_a_way_out() {
         ("sign-method=hs256", invalid, "\"hs256\""),
         ("sign-method", invalid, "\"sign-method\" in --auth-token"),
         ("sign-method=HS256,", invalid, "\"\" in --auth-token"),
-        ("ttl=1m,ttl=1m", invalid, "ttl twice"),
+        ("ttl=1m,ttl=1m", invalid, "ttl is given twice"),
         (&format!("sign-method=HS256,{secret},ttl=soon"), invalid, "ttl=soon"),
         (&format!("sign-method=HS256,{secret},ttl=0s"), invalid, "ttl=0s"),
         (&format!("sign-method=HS256,{secret},ttl=-5m"), invalid, "ttl=-5m"),
@@ -214,14 +216,14 @@ fn rule_17_9_unknown_options_and_a_public_key_for_a_secret_are_ignored() {
 }
 
 #[test]
-fn changed_key_files_are_followed_within_a_second_and_broken_ones_are_not() {
+fn changed_key_files_are_reloaded_within_a_second_unless_invalid() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("key");
     let put = |bytes: &[u8]| fs::write(&path, bytes).unwrap();
     let bytes_of = |name: &str| fs::read(example(name)).unwrap();
     put(&bytes_of("p256-public.pem"));
     let jwt = Jwt::open(&format!("sign-method=ES256,pub-key={}", path.display()), TTL).unwrap();
-    let (_, token) = tokens().find(|(of, _)| *of == "ES256").unwrap();
+    let (_, token) = tokens().find(|(token_method, _)| *token_method == "ES256").unwrap();
     let mut time = NOW;
     let mut verify = |after: u64| {
         time += after;
@@ -235,15 +237,15 @@ fn changed_key_files_are_followed_within_a_second_and_broken_ones_are_not() {
     assert!(verify(1), "the old key stays");
 
     put(&bytes_of("p256-other-public.pem"));
-    assert!(verify(0), "nobody looks twice in the same second");
-    assert!(!verify(1), "the new key is in use, and what the old one verified is forgotten");
+    assert!(verify(0), "the files are read at most once per second");
+    assert!(!verify(1), "the new key is in use, and the token cache is cleared");
 
     put(&bytes_of("p256-public.pem"));
     assert!(verify(1));
 }
 
 #[test]
-fn cve_2025_30204_a_token_of_dots_is_refused_at_once() {
+fn cve_2025_30204_a_token_of_dots_is_rejected_immediately() {
     let jwt = open("HS256", "secret.txt", "").unwrap();
     let token = jwt.sign("alice", 1, at(NOW)).unwrap();
     for wrong in [
@@ -269,54 +271,54 @@ fn cve_2025_30204_a_token_of_dots_is_refused_at_once() {
 }
 
 #[test]
-fn no_token_is_good_after_any_change_of_one_character() {
+fn changing_any_character_invalidates_a_token() {
     for (method, private, public) in METHODS {
         let jwt = open(method, private, public).unwrap();
-        let (_, token) = tokens().find(|(of, _)| *of == method).unwrap();
-        for place in 0..token.len() {
-            let (before, rest) = token.split_at(place);
+        let (_, token) = tokens().find(|(token_method, _)| *token_method == method).unwrap();
+        for position in 0..token.len() {
+            let (before, rest) = token.split_at(position);
             let (old, after) = rest.split_at(1);
-            // The last one differs in a single bit, which may be one that says nothing.
+            // `near` differs in a single bit, which may be an unused trailing bit of the base64.
             let near = char::from(old.as_bytes()[0] ^ 1).to_string();
             for new in ["", "A", ".", "=", "é", &near].into_iter().filter(|new| *new != old) {
                 let changed = format!("{before}{new}{after}");
-                assert_eq!(jwt.verify(&changed, at(NOW)), None, "{method} {place} {new:?}");
+                assert_eq!(jwt.verify(&changed, at(NOW)), None, "{method} {position} {new:?}");
             }
         }
     }
 }
 
 #[test]
-fn whatever_is_signed_never_panics() {
+fn signed_malformed_claims_never_panic() {
     let jwt = open("HS256", "secret.txt", "").unwrap();
     let parts: [&[u8]; 2] = [
         br#"{"alg":"HS256","typ":"JWT"}"#,
         br#"{"username":"alice","revision":7,"exp":4102444800,"nbf":1.5e9}"#,
     ];
-    // A linear congruential generator: the same changes in each run.
+    // A linear congruential generator, so that every run makes the same mutations.
     let mut state = 1_u64;
     let mut draw = |below: usize| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) as usize % below
     };
-    let signs = br#"{}[]":,.-+0123456789eE\u null"#;
-    let mut good = 0;
+    let symbols = br#"{}[]":,.-+0123456789eE\u null"#;
+    let mut valid = 0;
     for _ in 0..50_000 {
         let mut changed = parts.map(<[u8]>::to_vec);
         for _ in 0..=draw(4) {
             let part = &mut changed[draw(5).min(1)];
-            let place = draw(part.len());
+            let position = draw(part.len());
             match draw(4) {
-                0 => drop(part.remove(place)),
-                1 => part.insert(place, signs[draw(signs.len())]),
-                2 => part[place] = signs[draw(signs.len())],
-                _ => part[place] = draw(256) as u8,
+                0 => drop(part.remove(position)),
+                1 => part.insert(position, symbols[draw(symbols.len())]),
+                2 => part[position] = symbols[draw(symbols.len())],
+                _ => part[position] = draw(256) as u8,
             }
         }
         let token = signed(&jwt, &changed[0], &changed[1]);
-        good += usize::from(jwt.verify(&token, at(NOW)).is_some());
+        valid += usize::from(jwt.verify(&token, at(NOW)).is_some());
     }
-    assert!((1..50_000).contains(&good), "some changes do not matter: {good}");
+    assert!((1..50_000).contains(&valid), "some changes do not matter: {valid}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The checks under way, and the right passwords that need no other check.
+//! Deduplicates concurrent password checks, and caches the successful ones.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,22 +9,22 @@ use tokio::sync::OnceCell;
 
 use super::Busy;
 
-/// How many right passwords are remembered, and for how long.
-const RIGHT_MAX: usize = 1_024;
-const RIGHT_FOR: Duration = Duration::from_secs(600);
+/// The capacity and the TTL of the cache of correct passwords.
+const CACHED_PASSWORDS_MAX: usize = 1_024;
+const CACHE_TTL: Duration = Duration::from_secs(600);
 
-/// A keyed hash of a user's name, password and stored hash. So it means nothing any more when the
-/// user gets another password.
-pub(super) type Proof = [u8; 32];
+/// A keyed hash of a user name, a password and the stored hash. Changing the password changes the
+/// stored hash, which invalidates the cache entry.
+pub(super) type Fingerprint = [u8; 32];
 
 #[derive(Default)]
 pub(super) struct Attempts {
-    /// Right passwords, and when they were checked. Wrong ones are never kept.
-    right: HashMap<Proof, Instant>,
-    under_way: HashMap<Proof, Check>,
+    /// Correct passwords, with the time of their check. Wrong passwords are never cached.
+    verified: HashMap<Fingerprint, Instant>,
+    in_flight: HashMap<Fingerprint, Check>,
 }
 
-/// One check, for all who ask for the same one.
+/// A check that all callers with the same fingerprint share.
 #[derive(Default)]
 struct Check {
     callers: usize,
@@ -32,41 +32,45 @@ struct Check {
 }
 
 impl Attempts {
-    /// Takes part in a check. `None` if the password is known to be right.
-    pub(super) fn join(this: &Mutex<Self>, proof: Proof, now: Instant) -> Option<Attempt<'_>> {
+    /// Joins or starts a check. Returns `None` if the password is cached as correct.
+    pub(super) fn join(
+        this: &Mutex<Self>,
+        fingerprint: Fingerprint,
+        now: Instant,
+    ) -> Option<Attempt<'_>> {
         let mut attempts = this.lock();
-        let checked = attempts.right.get(&proof);
-        if checked.is_some_and(|checked| now.duration_since(*checked) < RIGHT_FOR) {
+        let checked = attempts.verified.get(&fingerprint);
+        if checked.is_some_and(|checked| now.duration_since(*checked) < CACHE_TTL) {
             return None;
         }
-        let check = attempts.under_way.entry(proof).or_default();
+        let check = attempts.in_flight.entry(fingerprint).or_default();
         check.callers += 1;
         let outcome = Arc::clone(&check.outcome);
-        Some(Attempt { attempts: this, proof, outcome })
+        Some(Attempt { attempts: this, fingerprint, outcome })
     }
 
-    /// Remembers a right password.
-    pub(super) fn remember(&mut self, proof: Proof, now: Instant) {
-        self.right.retain(|_, checked| now.duration_since(*checked) < RIGHT_FOR);
-        if self.right.len() >= RIGHT_MAX {
-            let oldest = self.right.iter().min_by_key(|(_, checked)| **checked);
-            let oldest = *oldest.expect("the map is full").0;
-            self.right.remove(&oldest);
+    /// Caches a correct password. A full cache evicts its oldest entry.
+    pub(super) fn insert(&mut self, fingerprint: Fingerprint, now: Instant) {
+        self.verified.retain(|_, checked| now.duration_since(*checked) < CACHE_TTL);
+        if self.verified.len() >= CACHED_PASSWORDS_MAX {
+            let oldest = self.verified.iter().min_by_key(|(_, checked)| **checked);
+            let oldest = *oldest.expect("a full cache has an oldest entry").0;
+            self.verified.remove(&oldest);
         }
-        self.right.insert(proof, now);
+        self.verified.insert(fingerprint, now);
     }
 }
 
-/// The part of one caller in a check.
+/// One caller's handle to a shared check.
 pub(super) struct Attempt<'a> {
     attempts: &'a Mutex<Attempts>,
-    proof: Proof,
+    fingerprint: Fingerprint,
     outcome: Arc<OnceCell<bool>>,
 }
 
 impl Attempt<'_> {
-    /// The outcome of the check. Of all callers, only one runs theirs. If that one gives up or
-    /// fails, the next one runs its own.
+    /// Waits for the result. Only one caller runs its `check`. If that caller is canceled or fails,
+    /// the next one runs its own.
     pub(super) async fn outcome(
         &self,
         check: impl Future<Output = Result<bool, Busy>>,
@@ -78,11 +82,11 @@ impl Attempt<'_> {
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         let mut attempts = self.attempts.lock();
-        let check = attempts.under_way.get_mut(&self.proof);
-        let check = check.expect("a check stays until its last caller has left");
+        let check = attempts.in_flight.get_mut(&self.fingerprint);
+        let check = check.expect("a password check stays in `in_flight` while it has callers");
         check.callers -= 1;
         if check.callers == 0 {
-            attempts.under_way.remove(&self.proof);
+            attempts.in_flight.remove(&self.fingerprint);
         }
     }
 }
@@ -91,32 +95,33 @@ impl Drop for Attempt<'_> {
 mod tests {
     use super::*;
 
-    fn proof(number: usize) -> Proof {
-        let mut proof = [0; 32];
-        proof[..8].copy_from_slice(&number.to_le_bytes());
-        proof
+    fn fingerprint(number: usize) -> Fingerprint {
+        let mut fingerprint = [0; 32];
+        fingerprint[..8].copy_from_slice(&number.to_le_bytes());
+        fingerprint
     }
 
     #[test]
-    fn a_right_password_is_remembered_for_ten_minutes() {
+    fn a_correct_password_is_cached_for_ten_minutes() {
         let (attempts, start) = (Mutex::new(Attempts::default()), Instant::now());
-        attempts.lock().remember(proof(1), start);
-        let is_known = |number, time| Attempts::join(&attempts, proof(number), time).is_none();
+        attempts.lock().insert(fingerprint(1), start);
+        let is_known =
+            |number, time| Attempts::join(&attempts, fingerprint(number), time).is_none();
         assert!(is_known(1, start + Duration::from_secs(599)));
         assert!(!is_known(1, start + Duration::from_secs(600)));
         assert!(!is_known(2, start));
-        assert!(attempts.lock().under_way.is_empty(), "everybody has left");
+        assert!(attempts.lock().in_flight.is_empty(), "no check is in flight");
     }
 
     #[test]
-    fn the_oldest_of_1024_right_passwords_is_forgotten_for_the_next_one() {
+    fn a_full_cache_evicts_the_oldest_password() {
         let (attempts, start) = (Mutex::new(Attempts::default()), Instant::now());
-        for number in 0..=RIGHT_MAX {
+        for number in 0..=CACHED_PASSWORDS_MAX {
             let time = start + Duration::from_millis(number as u64);
-            attempts.lock().remember(proof(number), time);
+            attempts.lock().insert(fingerprint(number), time);
         }
-        let right = &attempts.lock().right;
-        assert_eq!(right.len(), RIGHT_MAX);
-        assert!(!right.contains_key(&proof(0)) && right.contains_key(&proof(1)));
+        let verified = &attempts.lock().verified;
+        assert_eq!(verified.len(), CACHED_PASSWORDS_MAX);
+        assert!(!verified.contains_key(&fingerprint(0)) && verified.contains_key(&fingerprint(1)));
     }
 }

@@ -1,4 +1,4 @@
-//! Where passwords are hashed: a few threads at a time, and a queue before them.
+//! Runs bcrypt on a limited number of low-priority threads, with a fair queue for waiting callers.
 
 use std::sync::Arc;
 use std::thread::Builder;
@@ -10,19 +10,19 @@ use tokio::sync::oneshot;
 use super::Busy;
 use super::queue::{FairQueue, Requester};
 
-/// How far the priority is below that of the threads that serve clients, in steps of niceness. If
-/// the processors are busy, a check gets about a third of what one such thread gets.
-const NICENESS: i32 = 5;
+/// How much higher the nice value of these threads is than that of the threads that serve clients.
+/// When the CPUs are saturated, a check gets about 33% of the CPU time of such a thread.
+const NICE_INCREMENT: i32 = 5;
 
-/// The lowest priority that there is.
-const NICEST: i32 = 19;
+/// The nice value of the lowest priority.
+const NICE_MAX: i32 = 19;
 
-/// Runs work that keeps a processor busy for long.
+/// Runs CPU-intensive work with bounded concurrency.
 pub(super) struct Pool {
     state: Arc<Mutex<State>>,
-    /// How much work has begun.
+    /// The number of jobs that have started.
     #[cfg(test)]
-    pub(super) begun: std::sync::atomic::AtomicUsize,
+    pub(super) started: std::sync::atomic::AtomicUsize,
 }
 
 struct State {
@@ -31,7 +31,7 @@ struct State {
     queue: FairQueue<oneshot::Sender<Permit>>,
 }
 
-/// The right to run one thread. Dropping it passes it on to the next waiting caller.
+/// A permit to run one thread. Dropping it passes it to the next waiting caller.
 struct Permit(Option<Arc<Mutex<State>>>);
 
 impl Drop for Permit {
@@ -51,22 +51,22 @@ impl Drop for Permit {
 }
 
 /// Removes a cancelled caller from the queue.
-struct Queued<'a>(&'a Mutex<State>, u64);
+struct QueueGuard<'a>(&'a Mutex<State>, u64);
 
-impl Drop for Queued<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         self.0.lock().queue.remove(self.1);
     }
 }
 
 impl Pool {
-    /// At most `running` at a time, with `waiting` before them.
+    /// Allows `running` concurrent jobs and `waiting` queued ones.
     pub(super) fn new(running: usize, waiting: usize) -> Self {
         let state = State { free_threads: running, queue: FairQueue::new(waiting) };
         Self {
             state: Arc::new(Mutex::new(state)),
             #[cfg(test)]
-            begun: Default::default(),
+            started: Default::default(),
         }
     }
 
@@ -78,14 +78,14 @@ impl Pool {
                 state.free_threads -= 1;
                 return Ok(Permit(Some(Arc::clone(&self.state))));
             }
-            Queued(&self.state, state.queue.push(requester, sender))
+            QueueGuard(&self.state, state.queue.push(requester, sender))
         };
         // A full queue rejects a caller by dropping its sender.
         permit.await.map_err(|_| Busy)
     }
 
-    /// Runs `work` when its turn has come, on a thread of its own: starting one costs nothing
-    /// beside a hash. A caller who gives up before leaves the queue.
+    /// Waits for a permit, and runs `work` on a new thread: spawning one is cheap compared with
+    /// bcrypt. A caller that is canceled while it waits leaves the queue.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         requester: Requester,
@@ -93,17 +93,17 @@ impl Pool {
     ) -> Result<T, Busy> {
         let permit = self.acquire(requester).await?;
         #[cfg(test)]
-        self.begun.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        self.started.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (sender, done) = oneshot::channel();
         let thread = Builder::new().name("revd-password".into()).spawn(move || {
-            // Declared first, so that a panic releases the permit before the caller is told.
+            // Declared first, so that a panic releases the permit before the caller wakes up.
             let sender = sender;
             // The thread keeps the permit, because it continues when its caller has cancelled.
             let permit = permit;
-            give_way();
+            lower_priority();
             let result = work();
             drop(permit);
-            // Sending fails if the caller has given up.
+            // Sending fails if the caller was canceled.
             let _ = sender.send(result);
         });
         if let Err(error) = thread {
@@ -115,11 +115,11 @@ impl Pool {
     }
 }
 
-/// Lowers the priority of the calling thread, which Linux means by "this process" here.
-fn give_way() {
-    // Errors do not matter: the work is done at any priority.
+/// Lowers the priority of the calling thread. On Linux, `PRIO_PROCESS` applies to one thread.
+fn lower_priority() {
+    // Errors are ignored, because the work succeeds at any priority.
     if let Ok(priority) = getpriority_process(None) {
-        let _ = setpriority_process(None, (priority + NICENESS).min(NICEST));
+        let _ = setpriority_process(None, (priority + NICE_INCREMENT).min(NICE_MAX));
     }
 }
 
@@ -133,36 +133,36 @@ mod tests {
 
     const CLIENT: Requester = Requester { connection: 1, name: 1 };
 
-    /// Lets a call run as far as it comes. It must not end.
-    fn begin(call: &mut Pin<Box<impl Future>>) {
+    /// Polls a call once, and asserts that it is still pending.
+    fn assert_pending(call: &mut Pin<Box<impl Future>>) {
         let mut context = Context::from_waker(Waker::noop());
-        assert!(call.as_mut().poll(&mut context).is_pending(), "the call has ended");
+        assert!(call.as_mut().poll(&mut context).is_pending(), "the call completed too early");
     }
 
     #[tokio::test]
-    async fn a_full_queue_refuses_until_somebody_has_left() {
+    async fn a_full_queue_rejects_until_a_waiter_cancels() {
         let pool = Pool::new(1, 1);
         let (release, held) = mpsc::channel();
         let mut running = Box::pin(pool.run(CLIENT, move || held.recv()));
-        begin(&mut running);
+        assert_pending(&mut running);
         let mut waiting = Box::pin(pool.run(CLIENT, || "waited"));
-        begin(&mut waiting);
-        assert_eq!(pool.run(CLIENT, || "refused").await, Err(Busy));
+        assert_pending(&mut waiting);
+        assert_eq!(pool.run(CLIENT, || "rejected").await, Err(Busy));
 
         drop(waiting);
         let mut next = Box::pin(pool.run(CLIENT, || "next"));
-        begin(&mut next);
+        assert_pending(&mut next);
         release.send("released").unwrap();
         assert_eq!(running.await, Ok(Ok("released")));
         assert_eq!(next.await, Ok("next"));
     }
 
     #[tokio::test]
-    async fn work_keeps_its_turn_when_its_caller_has_left() {
+    async fn running_work_keeps_its_permit_after_cancellation() {
         let pool = Pool::new(1, 0);
         let (release, held) = mpsc::channel::<()>();
         let mut running = Box::pin(pool.run(CLIENT, move || held.recv()));
-        begin(&mut running);
+        assert_pending(&mut running);
         drop(running);
         assert_eq!(pool.run(CLIENT, || ()).await, Err(Busy));
         drop(release);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_that_panics_frees_its_place() {
+    async fn work_that_panics_releases_its_permit() {
         let pool = Pool::new(1, 0);
         assert_eq!(pool.run(CLIENT, || panic!("as intended")).await, Err::<(), _>(Busy));
         assert_eq!(pool.run(CLIENT, || "next").await, Ok("next"));
@@ -183,6 +183,6 @@ mod tests {
     async fn work_has_a_lower_priority_than_its_caller() {
         let own = getpriority_process(None).unwrap();
         let its = Pool::new(1, 0).run(CLIENT, || getpriority_process(None).unwrap()).await;
-        assert_eq!(its, Ok((own + NICENESS).min(NICEST)));
+        assert_eq!(its, Ok((own + NICE_INCREMENT).min(NICE_MAX)));
     }
 }

@@ -1,13 +1,14 @@
-//! A bounded queue that is fair to connections and to user names.
+//! A bounded queue of password checks that is fair to connections and to user names.
 //!
-//! Two round-robins alternate: one over the connections with waiting checks, one over the user
-//! names. So a flood on one connection, or against one user name from many connections, delays
-//! another client by only a few checks. A full queue rejects a check of its heaviest user, which
-//! need not be the check that has just arrived.
+//! The queue picks the next check by alternating between two round-robin orders: one over the
+//! connections with waiting checks, and one over the user names. So a flood on one connection, or
+//! against one user name from many connections, delays another client by only a few checks. When
+//! the queue is full, it rejects a check of the requester that has the most checks waiting. That
+//! need not be the check that has just arrived, so a flood does not lock other clients out.
 
 use std::collections::{BTreeMap, HashMap};
 
-/// Who has requested a check.
+/// The connection and user name that a check is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Requester {
     pub(super) connection: u64,
@@ -19,7 +20,7 @@ pub(super) struct Requester {
 #[derive(Debug)]
 struct Flow {
     waiting: usize,
-    /// When the flow began or was last served. The flow with the lowest value is next.
+    /// When the flow was created or last served. The flow with the lowest value is next.
     since: u64,
 }
 
@@ -30,7 +31,7 @@ pub(super) struct FairQueue<T> {
     waiting: BTreeMap<u64, (Requester, T)>,
     connections: HashMap<u64, Flow>,
     names: HashMap<u64, Flow>,
-    /// Counts arrivals and departures.
+    /// A logical clock that ticks on each push and pop.
     clock: u64,
     is_by_name: bool,
 }
@@ -58,7 +59,7 @@ impl<T> FairQueue<T> {
         ticket
     }
 
-    /// Takes the next item. This visits all items, which costs little compared with one bcrypt.
+    /// Removes the next item. The linear scan is cheap compared with one bcrypt hash.
     pub(super) fn pop(&mut self) -> Option<T> {
         let order = self.flows().map(|(ticket, connection, name)| match self.is_by_name {
             true => (name.since, connection.since, ticket),
@@ -74,11 +75,13 @@ impl<T> FairQueue<T> {
         self.remove(ticket)
     }
 
-    /// Takes an item out, if it is still in the queue.
+    /// Removes an item, if it is still queued.
     pub(super) fn remove(&mut self, ticket: u64) -> Option<T> {
         let (requester, item) = self.waiting.remove(&ticket)?;
         for (flows, id) in self.flows_mut(requester) {
-            let flow = flows.get_mut(&id).expect("each waiting item has its flows");
+            let flow = flows
+                .get_mut(&id)
+                .expect("the connection and the user of a queued check both have an entry");
             flow.waiting -= 1;
             if flow.waiting == 0 {
                 flows.remove(&id);

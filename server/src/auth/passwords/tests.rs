@@ -8,7 +8,7 @@ use super::*;
 
 const LONG: &str = "abcdefghabcdefghabcdefghabcdefghabcdefghabcdefghabcdefghabcdefghabcdefgh";
 
-/// Passwords with hashes that Go's `golang.org/x/crypto/bcrypt` has made of them.
+/// Passwords and their hashes, generated with Go's `golang.org/x/crypto/bcrypt`.
 const FROM_GO: [(&str, &str); 6] = [
     ("", "$2a$04$f3PhQDKQJWsKP1R5rScREulaPLnG3oDN0NDzrj.7dy41N9T9SRUIy"),
     ("x", "$2a$04$Xja5qag6cAVOGNV0aTCKkey9M7h0E4RZqw7/0TJukyTk8.Mqg.4cW"),
@@ -18,19 +18,19 @@ const FROM_GO: [(&str, &str); 6] = [
     ("пароль 密码 🔑", "$2a$04$.WpTIgMVbWzZ0B7Wk.zRJeDGaac4uDXdKGi4JDFQjp2RUqQggFxcK"),
 ];
 
-/// One check at a time, and none may wait.
+/// Allows one check at a time, with no queue.
 fn strict() -> Passwords {
     Passwords::with_pool(4, Pool::new(1, 0))
 }
 
 impl Passwords {
     fn checks(&self) -> usize {
-        self.pool.begun.load(Relaxed)
+        self.pool.started.load(Relaxed)
     }
 }
 
 #[tokio::test]
-async fn rule_15_5_a_password_that_go_has_hashed_is_right_and_no_other_one() {
+async fn rule_15_5_hashes_from_go_match_only_their_own_password() {
     let passwords = strict();
     for (row, (password, hash)) in FROM_GO.into_iter().enumerate() {
         for version in ["$2a$", "$2b$", "$2y$"] {
@@ -42,8 +42,8 @@ async fn rule_15_5_a_password_that_go_has_hashed_is_right_and_no_other_one() {
             );
         }
         for (other, (wrong, _)) in FROM_GO.into_iter().enumerate().filter(|(at, _)| *at != row) {
-            let is_right = passwords.check(1, "u", wrong.as_bytes(), hash).await;
-            assert_eq!(is_right, Ok(false), "password {other} against hash {row}");
+            let is_correct = passwords.check(1, "u", wrong.as_bytes(), hash).await;
+            assert_eq!(is_correct, Ok(false), "password {other} against hash {row}");
         }
     }
 }
@@ -60,7 +60,7 @@ async fn rule_15_6_the_first_72_bytes_decide_and_zero_bytes_count() {
 }
 
 #[tokio::test]
-async fn a_new_password_has_72_bytes_at_most_and_its_hash_has_etcds_form() {
+async fn new_passwords_are_limited_to_72_bytes_and_hashed_in_etcds_format() {
     let passwords = strict();
     for password in ["", "a\0b", LONG] {
         let hash = passwords.hash(1, password.as_bytes()).await.unwrap();
@@ -72,17 +72,17 @@ async fn a_new_password_has_72_bytes_at_most_and_its_hash_has_etcds_form() {
 }
 
 #[test]
-fn rule_8_21_costs_from_4_to_31_are_taken_and_others_mean_10() {
+fn rule_8_21_costs_outside_4_to_31_default_to_10() {
     for (given, taken) in [(0, 10), (3, 10), (4, 4), (10, 10), (31, 31), (32, 10), (u32::MAX, 10)] {
         let passwords = Passwords::new(given);
         assert_eq!(passwords.cost, taken, "{given}");
-        let nobody: HashParts = passwords.nobody.parse().unwrap();
-        assert_eq!(nobody.get_cost(), taken, "{given}");
+        let dummy_hash: HashParts = passwords.dummy_hash.parse().unwrap();
+        assert_eq!(dummy_hash.get_cost(), taken, "{given}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_logins_at_once_cost_one_check() {
+async fn concurrent_logins_share_one_check() {
     let passwords = Arc::new(strict());
     let (password, hash) = FROM_GO[5];
     let mut logins = JoinSet::new();
@@ -93,11 +93,11 @@ async fn a_hundred_logins_at_once_cost_one_check() {
     assert_eq!(logins.join_all().await, vec![Ok(true); 100]);
     assert_eq!(passwords.checks(), 1);
     assert_eq!(passwords.check(1, "u", password.as_bytes(), hash).await, Ok(true));
-    assert_eq!(passwords.checks(), 1, "a right password is remembered");
+    assert_eq!(passwords.checks(), 1, "a correct password is cached");
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_never_remembered_and_a_right_one_only_with_its_hash() {
+async fn only_correct_passwords_are_cached_and_only_for_their_hash() {
     let passwords = strict();
     let [(password, hash), (_, other_hash), ..] = FROM_GO;
     for checks in 1..4 {
@@ -110,7 +110,7 @@ async fn a_wrong_password_is_never_remembered_and_a_right_one_only_with_its_hash
 }
 
 #[tokio::test]
-async fn a_login_goes_on_when_the_one_whose_check_it_shares_gives_up() {
+async fn a_shared_check_survives_cancellation_of_its_first_caller() {
     let passwords = Passwords::with_pool(4, Pool::new(1, 1));
     let (password, hash) = FROM_GO[1];
     let mut context = Context::from_waker(Waker::noop());
@@ -125,7 +125,7 @@ async fn a_login_goes_on_when_the_one_whose_check_it_shares_gives_up() {
 #[tokio::test]
 async fn rule_15_8_unknown_users_and_users_without_a_password_cost_a_check_too() {
     let passwords = strict();
-    assert_eq!(passwords.check_nobody(1, "u", b"secret").await, Ok(()));
+    assert_eq!(passwords.check_unknown_user(1, "u", b"secret").await, Ok(()));
     assert_eq!(passwords.checks(), 1);
     for hash in ["", "$2a$04$short", "not a hash", &"é".repeat(30)] {
         assert_eq!(passwords.check(1, "u", b"", hash).await, Ok(false), "{hash}");
@@ -134,10 +134,10 @@ async fn rule_15_8_unknown_users_and_users_without_a_password_cost_a_check_too()
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses_known_and_unknown_users_alike() {
+async fn a_full_queue_rejects_known_and_unknown_users_alike() {
     let passwords = Passwords::with_pool(4, Pool::new(0, 0));
     assert_eq!(passwords.check(1, "u", b"secret", FROM_GO[0].1).await, Err(Busy));
-    assert_eq!(passwords.check_nobody(1, "u", b"secret").await, Err(Busy));
+    assert_eq!(passwords.check_unknown_user(1, "u", b"secret").await, Err(Busy));
     assert!(matches!(passwords.hash(1, b"secret").await, Err(HashError::Busy(Busy))));
 }
 

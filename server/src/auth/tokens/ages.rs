@@ -1,12 +1,17 @@
-//! The ages of keys and tokens, without comparing the wall clocks of two members.
+//! Estimates the ages of signing keys and tokens, without comparing wall clocks across members.
 //!
-//! A token states how old its key was at the issue. Each member estimates on its own monotonic
-//! clock when a key was made: no later than it first saw the key, and no later than any token of
-//! the key implies. The estimate is never too early, so a token never expires early.
+//! A token records how old its signing key was when the token was issued. To turn that into the
+//! token's age, each member estimates the key's creation time on its own monotonic clock. The key
+//! must have existed when the member first saw it. And if a token says that the key was a minute
+//! old, the key must have existed a minute before the member saw that token. The estimate is the
+//! earliest of these times. It is never before the real creation time, so a token never looks older
+//! than it is, and never expires early.
 //!
-//! After a restart the estimate is too late. The error is bounded, because a key signs only for a
-//! short period, and the first member that finds its lifetime over removes it for all members. For
-//! its own keys a restarted member uses its own wall clock, which covers a restart of all members.
+//! A restart loses a member's estimates. Its new ones are later, so tokens look younger to it and
+//! live longer. The error is bounded, because a key signs only for a short period, and the first
+//! member that considers the key expired removes it for the whole cluster. Each key also records
+//! its creation time on the wall clock of the member that created it. That member uses this time
+//! after a restart, so keys expire even if all members restart.
 
 use std::collections::HashMap;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -14,7 +19,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use revd_replica::Auth;
 use revd_replica::auth::{KeyChange, TokenKey};
 
-/// The time on both clocks of this member.
+/// The current time on this member's monotonic and wall clocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now {
     pub(super) monotonic_ms: i64,
@@ -31,9 +36,9 @@ impl Now {
 #[derive(Debug)]
 pub(super) struct KeyAges {
     member: u64,
-    /// When each public key was made, at the latest.
+    /// The latest possible creation time of each public key.
     created_ms: HashMap<[u8; 32], i64>,
-    /// Since when the shared secret has not been used for signing.
+    /// When this member first saw that keys had replaced the shared secret for signing.
     secret_unused_since_ms: Option<i64>,
 }
 
@@ -61,7 +66,8 @@ impl KeyAges {
         latest - *created_ms
     }
 
-    /// Notes the keys that are new. Returns a change that removes something whose time is over.
+    /// Records new keys. Returns a change that removes an expired key or the shared secret, if one
+    /// is due.
     pub(super) fn observe(&mut self, auth: &Auth, ttl_ms: i64, now: Now) -> Option<KeyChange> {
         let keys = auth.token_keys();
         self.created_ms.retain(|public, _| keys.iter().any(|key| key.public == *public));

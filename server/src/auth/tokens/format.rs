@@ -1,4 +1,8 @@
-//! The two formats of simple tokens. Numbers are little-endian, sizes in bytes.
+//! The two formats of simple tokens. A token is signed either with a member's Ed25519 key or with
+//! the cluster's shared secret. Below, `|` joins fields, and the number after a field is its size
+//! in bytes. Integers are little-endian. `issued` is the age of the signing key in milliseconds or,
+//! with the secret, the Unix time in seconds. `password since` is the auth revision at which the
+//! user's password was last set.
 //!
 //! ```text
 //! claims      = issued, 8 | auth revision, 8 | password since, 8 | random, 4 | user name
@@ -15,17 +19,17 @@ use revd_replica::auth::{NAME_BYTES_MAX, Secret};
 
 const KEY_PREFIX: &str = "k.";
 
-/// The id of a key is the start of its public half.
+/// A key's ID is this prefix of its public key.
 const KEY_ID_BYTES: usize = 8;
 const NUMBERS_BYTES: usize = 28;
 const HMAC_BYTES: usize = 32;
 const SIGNATURE_BYTES: usize = 64;
 
-/// The longest token.
-const BYTES_MAX: usize =
+/// The maximum token length.
+const TOKEN_BYTES_MAX: usize =
     (KEY_ID_BYTES + NUMBERS_BYTES + NAME_BYTES_MAX + SIGNATURE_BYTES) * 4 / 3 + 8;
 
-/// What a token states.
+/// The signed content of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Claims {
     pub(super) user: String,
@@ -36,7 +40,7 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// For a user whose password was checked against `auth`.
+    /// The claims for a user whose password was checked against `auth`.
     pub(super) fn new(auth: &Auth, user: &str, issued: u64) -> Self {
         let password_since = auth.user(user).map_or(0, |user| user.password_since());
         Self { user: user.to_owned(), issued, auth_revision: auth.revision(), password_since }
@@ -56,7 +60,7 @@ impl Claims {
 
     fn encode(&self) -> Vec<u8> {
         let numbers = [self.issued, self.auth_revision, self.password_since].map(u64::to_le_bytes);
-        [numbers.as_flattened(), &crate::auth::chance::<4>(), self.user.as_bytes()].concat()
+        [numbers.as_flattened(), &crate::auth::random_bytes::<4>(), self.user.as_bytes()].concat()
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
@@ -76,7 +80,7 @@ pub(super) struct Envelope {
 
 impl Envelope {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        if text.len() > BYTES_MAX {
+        if text.len() > TOKEN_BYTES_MAX {
             return None;
         }
         let with_key = text.strip_prefix(KEY_PREFIX);
@@ -90,7 +94,7 @@ impl Envelope {
         Some(Self { has_key: with_key.is_some(), signed, signature })
     }
 
-    /// The id of the signing key; `None` for a token of the shared secret.
+    /// The ID of the signing key; `None` for a token signed with the shared secret.
     pub(super) fn key_id(&self) -> Option<&[u8]> {
         self.has_key.then(|| &self.signed[..KEY_ID_BYTES])
     }

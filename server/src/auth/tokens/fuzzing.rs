@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use revd_replica::Auth;
 
-use super::{Now, Verifier, Worth};
+use super::{Now, Verification, Verifier};
 
 /// The user of a simple token at a member that has just started, if the token is valid.
 ///
 /// # Panics
-/// The token cache changes the result.
+///
+/// If the cached result differs from the uncached one.
 #[must_use]
 pub fn simple_token_user(auth: &Auth, token: &str, unix_ms: u64) -> Option<String> {
     let (verifier, now) =
@@ -17,7 +18,7 @@ pub fn simple_token_user(auth: &Auth, token: &str, unix_ms: u64) -> Option<Strin
     let first = verifier.verify(auth, token, now);
     assert_eq!(first, verifier.verify(auth, token, now));
     match first {
-        Worth::Good(user) => Some(user),
-        Worth::Nothing | Worth::Later => None,
+        Verification::Valid(user) => Some(user),
+        Verification::Invalid | Verification::NotYetApplied => None,
     }
 }

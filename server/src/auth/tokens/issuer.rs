@@ -1,4 +1,5 @@
-//! Issues simple tokens, and maintains the keys in the replicated state.
+//! Issues simple tokens, and maintains the public halves of their signing keys in the replicated
+//! state.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -6,37 +7,38 @@ use std::time::{Duration, Instant};
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use revd_member::Handle;
-use revd_member::questions::entries::{self, Unready};
+use revd_member::peer_rpc::entries::{self, Unready};
 use revd_replica::auth::{Change, KeyChange, Secret, TokenKey};
 use revd_replica::{Auth, Caller, Command};
 use tokio::task::JoinSet;
 
 use super::ages::Now;
 use super::format::Claims;
-use super::{Verifier, Worth};
-use crate::rpc::errors::{self, Refusal};
+use super::{Verification, Verifier};
+use crate::errors::{self, EtcdError};
 use crate::status::{Code, Status};
 
-/// How often a member looks for new and expired keys. A token can outlive its TTL by this much.
+/// How often a member checks for new and expired keys. A token can outlive its TTL by this much.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The pause after background work that has failed, or has found a member of an earlier release.
+/// The backoff after background work fails, or finds a member that runs an older release.
 const RETRY_BACKOFF: Duration = Duration::from_secs(5);
 
-/// How long a client's request waits for the other members to say whether they support keys.
+/// How long a client's request waits for the other members to confirm that they support keys.
 const SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The shortest time for which a key signs, which limits the rate of registrations.
+/// The minimum period for which a key is used for signing, which limits the registration rate.
 const SIGNING_PERIOD_MS_MIN: i64 = 1_000;
 
-/// The simple tokens of one member.
-pub(crate) struct Tokens {
+/// Issues and verifies the simple tokens of one member.
+pub(crate) struct SimpleTokens {
     member: Handle,
     start: Instant,
     verifier: Verifier,
     /// Locked during a registration, so that concurrent logins share it.
     key: tokio::sync::Mutex<Option<SigningKey>>,
-    /// Set once a member has not confirmed support for keys. Only the background task asks again.
+    /// Set if a member has not confirmed support for keys. Logins then leave retries to the
+    /// background task.
     is_support_missing: AtomicBool,
 }
 
@@ -47,8 +49,8 @@ struct SigningKey {
     epoch: u64,
 }
 
-impl Tokens {
-    /// Must be called in a runtime, because it starts the task that maintains the keys.
+impl SimpleTokens {
+    /// Must be called in a tokio runtime, because it spawns the task that maintains the keys.
     pub(in crate::auth) fn start(member: &Handle, ttl: Duration) -> Arc<Self> {
         let tokens = Arc::new(Self {
             member: member.clone(),
@@ -61,11 +63,11 @@ impl Tokens {
         tokens
     }
 
-    pub(in crate::auth) fn verify(&self, auth: &Auth, text: &str) -> Worth {
+    pub(in crate::auth) fn verify(&self, auth: &Auth, text: &str) -> Verification {
         self.verifier.verify(auth, text, self.now())
     }
 
-    /// A token for a user whose password was checked against `auth`.
+    /// Issues a token for a user whose password was checked against `auth`.
     pub(in crate::auth) async fn issue(&self, auth: &Auth, user: &str) -> Result<String, Status> {
         let uses_keys = auth.token_keys().is_in_use()
             || (!self.is_support_missing.load(Relaxed) && self.check_support().await.is_ok());
@@ -81,7 +83,7 @@ impl Tokens {
         Ok(Claims::new(auth, user, issued).sign_with_key(&key.pair))
     }
 
-    /// The secret with which to turn authentication on: none, unless a member may need one.
+    /// The shared secret for `AuthEnable`. It is empty unless a member may lack support for keys.
     pub(crate) async fn initial_secret(&self) -> Secret {
         let auth = self.member.rights().auth();
         let is_needed = !auth.is_enabled()
@@ -90,21 +92,21 @@ impl Tokens {
                 Err(Some(Unready::Earlier(_))) => true,
                 Err(_) => !auth.token_keys().is_in_use(),
             };
-        if is_needed { Secret(crate::auth::chance()) } else { Secret::default() }
+        if is_needed { Secret(crate::auth::random_bytes()) } else { Secret::default() }
     }
 
     /// Revokes all keys and the shared secret. The caller must have been authorized.
     pub(crate) async fn rotate(&self) -> Result<(), Status> {
         let auth = self.member.rights().auth();
         if !auth.is_enabled() {
-            return Err(Refusal::AuthNotEnabled.into());
+            return Err(EtcdError::AuthNotEnabled.into());
         }
         match entries::check_token_keys(&self.member).await {
             Ok(()) => {}
             // A member that is down has confirmed its support before, and will apply the entry.
             Err(Unready::Silent { .. }) if auth.token_keys().is_in_use() => {}
             Err(unready) => {
-                let text = format!("{}: {unready}", Refusal::NotCapable.text());
+                let text = format!("{}: {unready}", EtcdError::NotCapable.text());
                 return Err(Status::new(Code::FailedPrecondition, text));
             }
         }
@@ -128,19 +130,19 @@ impl Tokens {
         result
     }
 
-    /// The shared secret, which is made if it is missing, as after a restore. `None` if the cluster
-    /// has begun to use keys meanwhile.
+    /// Returns the shared secret, and creates it if it is missing, as after a restore. Returns
+    /// `None` if the cluster has switched to keys meanwhile.
     async fn shared_secret(&self) -> Result<Option<Secret>, Status> {
         let auth = self.member.rights().auth();
         if auth.is_enabled() && !auth.has_secret() && !auth.token_keys().is_in_use() {
-            let secret = Secret(crate::auth::chance());
+            let secret = Secret(crate::auth::random_bytes());
             self.propose(Command::Auth(Change::Enable { secret })).await?;
         }
         let auth = self.member.rights().auth();
         Ok((auth.has_secret() && !auth.token_keys().is_in_use()).then(|| *auth.secret()))
     }
 
-    /// This member's current key, which is made and registered if necessary.
+    /// Returns this member's current key, after generating and registering one if necessary.
     async fn registered<'a>(
         &self,
         slot: &'a mut Option<SigningKey>,
@@ -153,8 +155,12 @@ impl Tokens {
         });
         // The key is stored before it is proposed, so that cancelled logins do not add more keys.
         let key = slot.get_or_insert_with(|| {
-            let pair = Ed25519KeyPair::generate().expect("the system has random numbers");
-            let public = pair.public_key().as_ref().try_into().expect("Ed25519 keys have 32 bytes");
+            let pair = Ed25519KeyPair::generate().expect("the system RNG is available");
+            let public = pair
+                .public_key()
+                .as_ref()
+                .try_into()
+                .expect("an Ed25519 public key is 32 bytes long");
             let (member, lifetime_ms) = (self.member.status().member_id, period_ms + ttl_ms);
             let registration = TokenKey::new(public, member, now.unix_ms, lifetime_ms as u64);
             SigningKey { pair, registration, created_ms: now.monotonic_ms, epoch: keys.epoch() }
@@ -165,16 +171,17 @@ impl Tokens {
         Ok(key)
     }
 
-    /// Moves a cluster from the shared secret to keys. Returns whether that has happened.
+    /// Switches the cluster from the shared secret to keys. Returns whether that succeeded.
     async fn adopt_keys(&self) -> bool {
         self.check_support().await.is_ok()
             && self.registered(&mut *self.key.lock().await).await.is_ok()
     }
 }
 
-/// Removes expired keys, and ends the use of the shared secret without waiting for a login.
-async fn maintain(tokens: Weak<Tokens>) {
-    // Proposals run in a task of their own, so that waiting for a quorum delays no observation.
+/// The background task: removes expired keys, and retires the shared secret without waiting for a
+/// login.
+async fn maintain(tokens: Weak<SimpleTokens>) {
+    // Proposals run in a separate task, so that waiting for a quorum does not delay this loop.
     let mut work = JoinSet::new();
     while let Some(tokens) = tokens.upgrade() {
         let auth = tokens.member.rights().auth();

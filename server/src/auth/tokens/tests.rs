@@ -9,7 +9,7 @@ const TTL_MS: i64 = 300_000;
 const LIFETIME_MS: i64 = 450_000;
 const HOUR_MS: i64 = 3_600_000;
 
-/// The issuer's wall clock when it makes its key.
+/// The issuer's wall clock time when it creates its key.
 const CREATED_UNIX_MS: u64 = 1_800_000_000_000;
 
 fn enabled(secret: Secret) -> Auth {
@@ -55,12 +55,12 @@ impl Process {
     }
 
     fn accepts(&self, auth: &Auth, token: &str, at_ms: i64) -> bool {
-        self.verifier.verify(auth, token, self.now(at_ms)) == Worth::Good(ROOT.to_owned())
+        self.verifier.verify(auth, token, self.now(at_ms)) == Verification::Valid(ROOT.to_owned())
     }
 }
 
 #[test]
-fn an_unused_token_lives_for_its_ttl_whatever_the_wall_clock_of_a_member_says() {
+fn an_unused_token_expires_after_its_ttl_despite_clock_skew() {
     let (auth, key) = with_key(&enabled(Secret::default()));
     for skew_ms in [-HOUR_MS, 0, HOUR_MS] {
         let member = Process::start(OTHER, 0, skew_ms, &auth);
@@ -118,11 +118,14 @@ fn the_shared_secret_is_retired_one_ttl_after_the_first_key() {
 
 #[test]
 fn a_token_of_an_unknown_key_waits_for_the_state_to_catch_up() {
-    let behind = enabled(Secret::default());
-    let (auth, key) = with_key(&behind);
+    let lagging = enabled(Secret::default());
+    let (auth, key) = with_key(&lagging);
     let token = Claims::new(&auth, ROOT, 0).sign_with_key(&key);
-    let member = Process::start(OTHER, 0, 0, &behind);
-    assert_eq!(member.verifier.verify(&behind, &token, member.now(0)), Worth::Later);
+    let member = Process::start(OTHER, 0, 0, &lagging);
+    assert_eq!(
+        member.verifier.verify(&lagging, &token, member.now(0)),
+        Verification::NotYetApplied
+    );
     assert!(member.accepts(&auth, &token, 1));
 }
 
@@ -130,15 +133,15 @@ fn a_token_of_an_unknown_key_waits_for_the_state_to_catch_up() {
 fn a_full_cache_is_scanned_at_most_once_per_second() {
     let claims = Claims::new(&Auth::default(), "", 0);
     let token =
-        |until_ms| Token { claims: claims.clone(), signer: Signer::Key { epoch: 0 }, until_ms };
+        |expires_ms| Token { claims: claims.clone(), signer: Signer::Key { epoch: 0 }, expires_ms };
     let at = |monotonic_ms| Now { monotonic_ms, unix_ms: 0 };
-    let mut used = Used::default();
-    for number in 0..REMEMBERED + 10 {
-        used.remember(&number.to_string(), token(1), at(0));
+    let mut used = TokenCache::default();
+    for number in 0..CACHED_TOKENS_MAX + 10 {
+        used.insert(&number.to_string(), token(1), at(0));
     }
     // A scan would remove all of them.
-    used.remember("early", token(TTL_MS), at(SWEEP_INTERVAL_MS - 1));
-    assert_eq!(used.tokens.len(), REMEMBERED);
-    used.remember("late", token(TTL_MS), at(SWEEP_INTERVAL_MS));
+    used.insert("early", token(TTL_MS), at(SWEEP_INTERVAL_MS - 1));
+    assert_eq!(used.tokens.len(), CACHED_TOKENS_MAX);
+    used.insert("late", token(TTL_MS), at(SWEEP_INTERVAL_MS));
     assert_eq!(used.tokens.len(), 1);
 }

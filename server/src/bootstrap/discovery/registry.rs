@@ -1,147 +1,148 @@
-//! Discovery through a cluster that runs already: the members of the new cluster meet at its keys.
+//! etcd's v3 discovery (`--discovery-endpoints`): new members register in the key space of an
+//! existing cluster, the *registry*.
 //!
-//! The size of the new cluster is at `/_etcd/registry/<token>/_config/size`, the entries are at
-//! `/_etcd/registry/<token>/members/<id of the member>`. A member that was interrupted finds its
-//! own entry again.
+//! The size of the new cluster is at `/_etcd/registry/<token>/_config/size`, and the registrations
+//! are at `/_etcd/registry/<token>/members/<member id>`. Registration is idempotent, so an
+//! interrupted member can repeat it.
 
 use revd_api::mvccpb::KeyValue;
 use revd_client::{Client, ConnectError, Connection, Keys, Options};
-use revd_member::tls::{Protocol, Side, Towards};
+use revd_net::tls::{Protocol, TlsContext, TlsRole};
 use tokio::sync::OnceCell;
 use tonic::Code;
 
 use super::DiscoveryError;
-use super::meeting::{self, LOOK, Pauses, Place, Registered};
+use super::protocol::{self, BACKOFF, DiscoveryBackend, POLL_INTERVAL, Registration};
 use crate::config::{self, RegistryUser};
-use crate::other_cluster;
+use crate::transport::dial;
 
-/// The keys of one new cluster in a running one.
+/// A client for the discovery keys of one new cluster.
 pub(super) struct Registry<'a> {
     settings: &'a config::Registry,
     user: Option<&'a RegistryUser>,
-    side: Side,
-    /// Opened by the first question that is answered.
+    tls: TlsContext,
+    /// Connected on first use.
     client: OnceCell<Client<Connection>>,
 }
 
-/// Why the running cluster has not done what was asked.
+/// Why a request to the registry failed.
 #[derive(Debug, thiserror::Error)]
-enum Unanswered {
+enum RequestError {
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    #[error("cannot log in: no answer in time")]
+    #[error("cannot log in: the request timed out")]
     LogInTimeout,
     #[error(transparent)]
     Call(#[from] revd_client::Error),
 }
 
-impl Unanswered {
-    /// Whether another attempt would hear the same.
-    fn is_refusal(&self) -> bool {
+impl RequestError {
+    /// Whether a retry would fail in the same way.
+    fn is_permanent(&self) -> bool {
         let status = match self {
             Self::Connect(ConnectError::LogIn { status, .. }) => Some(status),
             Self::Connect(_) => return true,
             Self::LogInTimeout => None,
             Self::Call(error) => error.status(),
         };
-        let refusals = [Code::InvalidArgument, Code::PermissionDenied, Code::Unauthenticated];
-        status.is_some_and(|status| refusals.contains(&status.code()))
+        let permanent = [Code::InvalidArgument, Code::PermissionDenied, Code::Unauthenticated];
+        status.is_some_and(|status| permanent.contains(&status.code()))
     }
 }
 
-impl Place for Registry<'_> {
+impl DiscoveryBackend for Registry<'_> {
     async fn size(&self) -> Result<usize, DiscoveryError> {
         let key = format!("{}/_config/size", self.prefix());
         let get = |client: Client<_>| {
             let key = key.clone();
             async move { client.get(key).await }
         };
-        let found = self.until_answered(get).await?;
+        let found = self.with_retries(get).await?;
         let found = found.map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
-        meeting::size(key, found.as_deref())
+        protocol::size(key, found.as_deref())
     }
 
-    async fn members(&mut self) -> Result<Vec<Registered>, DiscoveryError> {
+    async fn members(&mut self) -> Result<Vec<Registration>, DiscoveryError> {
         let prefix = format!("{}/members/", self.prefix());
         let list = |client: Client<_>| {
             let keys = Keys::prefix(prefix.clone());
             async move { client.list(keys).await }
         };
-        let mut kvs = self.until_answered(list).await?.kvs;
+        let mut kvs = self.with_retries(list).await?.kvs;
         kvs.sort_by_key(|kv| kv.create_revision);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let registered = |kv: &KeyValue| Registered {
+        let registration = |kv: &KeyValue| Registration {
             id: text(kv.key.strip_prefix(prefix.as_bytes()).unwrap_or(&kv.key)),
             entry: text(&kv.value),
         };
-        Ok(kvs.iter().map(registered).collect())
+        Ok(kvs.iter().map(registration).collect())
     }
 
-    async fn register(&mut self, own: &Registered) -> Result<(), DiscoveryError> {
+    async fn register(&mut self, own: &Registration) -> Result<(), DiscoveryError> {
         let key = format!("{}/members/{}", self.prefix(), own.id);
         let put = |client: Client<_>| {
             let (key, entry) = (key.clone(), own.entry.clone());
             async move { client.put(key, entry).await }
         };
-        self.until_answered(put).await.map(drop)
+        self.with_retries(put).await.map(drop)
     }
 
     async fn changed(&self) {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 impl<'a> Registry<'a> {
-    /// The keys that the settings name. `user` reads and writes them.
-    pub(super) fn of(
+    /// Creates the client without connecting. It authenticates as `user`, if there is one.
+    pub(super) fn new(
         settings: &'a config::Registry,
         user: Option<&'a RegistryUser>,
         protocol: &Protocol,
     ) -> Result<Self, DiscoveryError> {
-        let side = Side::open(Towards::Registry, (*settings.tls).clone(), protocol)?;
-        Ok(Self { settings, user, side, client: OnceCell::new() })
+        let tls = TlsContext::open(TlsRole::Registry, (*settings.tls).clone(), protocol)?;
+        Ok(Self { settings, user, tls, client: OnceCell::new() })
     }
 
     fn prefix(&self) -> String {
         format!("/_etcd/registry/{}", self.settings.token)
     }
 
-    /// Asks for as long as it takes, until there is an answer or a refusal.
-    async fn until_answered<T, F>(
+    /// Retries a request with backoff until it succeeds or fails permanently. There is no deadline.
+    async fn with_retries<T, F>(
         &self,
-        ask: impl Fn(Client<Connection>) -> F,
+        request: impl Fn(Client<Connection>) -> F,
     ) -> Result<T, DiscoveryError>
     where
         F: Future<Output = Result<T, revd_client::Error>>,
     {
-        let mut pauses = Pauses::new();
+        let mut backoff = BACKOFF;
         loop {
-            let asking = async {
+            let attempt = async {
                 let client = self.client.get_or_try_init(|| self.open()).await?;
-                Ok::<_, Unanswered>(ask(client.clone()).await?)
+                Ok::<_, RequestError>(request(client.clone()).await?)
             };
-            match asking.await {
-                Ok(answer) => return Ok(answer),
-                Err(error) if error.is_refusal() => {
+            match attempt.await {
+                Ok(response) => return Ok(response),
+                Err(error) if error.is_permanent() => {
                     return Err(DiscoveryError::Refused(error.to_string()));
                 }
                 Err(error) => tracing::warn!(
                     endpoints = self.settings.endpoints.join(","),
                     error = %error,
-                    "the discovery service does not answer; trying again"
+                    "request to the discovery service failed; retrying"
                 ),
             }
-            pauses.next().await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
-    async fn open(&self) -> Result<Client<Connection>, Unanswered> {
+    async fn open(&self) -> Result<Client<Connection>, RequestError> {
         let mut options = Options::new(&self.settings.endpoints);
         options.connect_timeout = self.settings.dial_timeout;
         options.user = self.user.map(|user| (user.name.clone(), user.password.clone()));
-        let limit = self.settings.request_timeout;
-        let opened = tokio::time::timeout(limit, other_cluster::connect(&self.side, options)).await;
-        let connection = opened.map_err(|_| Unanswered::LogInTimeout)??;
-        Ok(Client::new(connection).with_call_timeout(limit))
+        let timeout = self.settings.request_timeout;
+        let opened = tokio::time::timeout(timeout, dial::connect(&self.tls, options)).await;
+        let connection = opened.map_err(|_| RequestError::LogInTimeout)??;
+        Ok(Client::new(connection).with_call_timeout(timeout))
     }
 }

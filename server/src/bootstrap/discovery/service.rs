@@ -1,9 +1,12 @@
-//! Discovery through a service that has etcd's v2 API, as etcd up to 3.6 uses it. The new members
-//! meet in a directory there, whose URL the operator gives to each of them.
+//! etcd's v2 discovery (`--discovery`), which etcd supports up to 3.6. New members register in a
+//! directory on a discovery service that has the v2 API. The operator gives every member the URL of
+//! that directory.
 //!
-//! The size of the new cluster is at `<URL>/_config/size`, the entries are at `<URL>/<id of the
-//! member>`. An entry can be made once only: a second member with the same peer URLs is refused,
-//! and so is one that has lost its data directory. Neither may found the cluster again.
+//! The size of the new cluster is at `<URL>/_config/size`, and the registrations are at
+//! `<URL>/<member id>`. An id can register only once, and a member's id is computed from its peer
+//! URLs and the cluster token. So the service rejects a second member with the same peer URLs, and
+//! a member that registers again after losing its data directory: neither may bootstrap the cluster
+//! again.
 
 use std::error::Error;
 use std::time::Duration;
@@ -14,36 +17,36 @@ use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use revd_member::connection::Connection;
-use revd_member::fields::causes;
-use revd_member::tls::{Dialler, Protocol, Side, Towards};
+use revd_net::connection::Connection;
+use revd_net::fields::causes;
+use revd_net::tls::{Dialler, Protocol, TlsContext, TlsRole};
 use serde_json::Value;
 use tokio::time::timeout;
 
 use super::DiscoveryError;
-use super::meeting::{self, LOOK, Pauses, Place, Registered};
+use super::protocol::{self, BACKOFF, DiscoveryBackend, POLL_INTERVAL, Registration};
 use crate::config::{Service, TlsSettings};
 
-/// How long a request may take, as in etcd.
-const LIMIT: Duration = Duration::from_secs(5);
+/// The timeout of a request, as in etcd.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the service may take to tell of a change. Then the member looks by itself, because a
-/// connection can be dead without a sign.
-const WAIT: Duration = Duration::from_secs(60);
+/// The timeout of a watch request. The member then reads the directory again, because the
+/// connection may have died silently.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The longest answer that is read, in bytes. Thousands of members fit into it.
-const LONGEST: usize = 1 << 20;
+/// The response size limit, enough for thousands of members.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// How much of an answer an error shows, in characters.
-const SHOWN: usize = 200;
+/// How much of a response body an error message quotes.
+const ERROR_BODY_CHARS_MAX: usize = 200;
 
-/// Codes in the errors of the v2 API.
+/// Error codes of the v2 API.
 const KEY_NOT_FOUND: u64 = 100;
 const KEY_EXISTS: u64 = 105;
 
-/// The directory of one new cluster.
+/// A client for the v2 directory in which one new cluster's members register.
 pub(super) struct Directory {
-    /// The URL as the settings have it, without a slash at its end.
+    /// The configured URL, without a trailing slash.
     url: String,
     /// Host and port of the service.
     service: Authority,
@@ -52,89 +55,89 @@ pub(super) struct Directory {
     /// The path of the directory.
     path: String,
     proxy: Option<Authority>,
-    /// The index of the store when the entries were read last.
+    /// The store's index (`X-Etcd-Index`) at the last read of the registrations.
     index: u64,
 }
 
-/// Why the service has not answered. It is asked again.
+/// Why a request failed. All of these are retried.
 #[derive(Debug, thiserror::Error)]
-enum Unanswered {
+enum RequestError {
     #[error("cannot connect to {to}: {why}")]
     Connect { to: String, why: std::io::Error },
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     Timeout,
-    #[error("the connection has broken: {}", causes(&**.0))]
+    #[error("the connection failed: {}", causes(&**.0))]
     Broken(Box<dyn Error + Send + Sync>),
-    #[error("it answers {0}")]
+    #[error("the service responded with status {0}")]
     Failed(StatusCode),
 }
 
-/// What the service has answered.
-struct Answer {
+/// A response of the discovery service.
+struct Response {
     status: StatusCode,
     index: u64,
     body: Bytes,
 }
 
-impl Answer {
+impl Response {
     /// The body as JSON, or null.
     fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
-    /// The error for an answer that a discovery service would not give.
-    fn refuse(&self, url: String) -> DiscoveryError {
+    /// The error for a response that a discovery service would not send.
+    fn bad_endpoint(&self, url: String) -> DiscoveryError {
         let body = String::from_utf8_lossy(&self.body);
-        let body: String = body.trim().chars().take(SHOWN).collect();
+        let body: String = body.trim().chars().take(ERROR_BODY_CHARS_MAX).collect();
         DiscoveryError::BadEndpoint { url, found: format!("{}: {body:?}", self.status) }
     }
 }
 
-impl Place for Directory {
+impl DiscoveryBackend for Directory {
     async fn size(&self) -> Result<usize, DiscoveryError> {
-        let answer = self.ask(Method::GET, "/_config/size", String::new()).await.0;
-        let (url, found) = (format!("{}/_config/size", self.url), answer.json());
+        let response = self.send(Method::GET, "/_config/size", String::new()).await.0;
+        let (url, found) = (format!("{}/_config/size", self.url), response.json());
         match found["node"]["value"].as_str() {
-            None if found["errorCode"] != KEY_NOT_FOUND => Err(answer.refuse(url)),
-            size => meeting::size(url, size),
+            None if found["errorCode"] != KEY_NOT_FOUND => Err(response.bad_endpoint(url)),
+            size => protocol::size(url, size),
         }
     }
 
-    async fn members(&mut self) -> Result<Vec<Registered>, DiscoveryError> {
-        let answer = self.ask(Method::GET, "?quorum=true", String::new()).await.0;
-        self.index = answer.index;
-        let mut found = answer.json();
+    async fn members(&mut self) -> Result<Vec<Registration>, DiscoveryError> {
+        let response = self.send(Method::GET, "?quorum=true", String::new()).await.0;
+        self.index = response.index;
+        let mut found = response.json();
         if found["node"]["dir"] != true {
-            return Err(answer.refuse(self.url.clone()));
+            return Err(response.bad_endpoint(self.url.clone()));
         }
-        // Without an entry there is no list.
+        // An empty directory has no `nodes` field.
         let nodes = found["node"]["nodes"].take();
         let mut nodes = nodes.as_array().cloned().unwrap_or_default();
         nodes.sort_by_key(|node| node["createdIndex"].as_u64());
-        let registered = |node: &Value| {
+        let registration = |node: &Value| {
             let id = node["key"].as_str()?.rsplit('/').next()?;
             // Most services hide `_config`.
             let entry = node["value"].as_str().filter(|_| !id.starts_with('_'))?;
-            Some(Registered { id: id.to_owned(), entry: entry.to_owned() })
+            Some(Registration { id: id.to_owned(), entry: entry.to_owned() })
         };
-        Ok(nodes.iter().filter_map(registered).collect())
+        Ok(nodes.iter().filter_map(registration).collect())
     }
 
-    async fn register(&mut self, own: &Registered) -> Result<(), DiscoveryError> {
+    async fn register(&mut self, own: &Registration) -> Result<(), DiscoveryError> {
         let body = url::form_urlencoded::Serializer::new(String::new())
             .append_pair("value", &own.entry)
             .finish();
         let path = format!("/{}?prevExist=false", own.id);
-        let (answer, was_asked_before) = self.ask(Method::PUT, &path, body).await;
+        let (response, was_retried) = self.send(Method::PUT, &path, body).await;
         let key = format!("{}/{}", self.url, own.id);
-        if answer.status.is_success() {
+        if response.status.is_success() {
             return Ok(());
         }
-        if answer.json()["errorCode"] != KEY_EXISTS {
-            return Err(answer.refuse(key));
+        if response.json()["errorCode"] != KEY_EXISTS {
+            return Err(response.bad_endpoint(key));
         }
-        // The answer to an earlier request may have been lost on its way.
-        if was_asked_before && self.members().await?.contains(own) {
+        // An earlier attempt may have succeeded although its response was lost.
+        if was_retried && self.members().await?.contains(own) {
             return Ok(());
         }
         Err(DiscoveryError::DuplicateId { key, entry: own.entry.clone() })
@@ -142,18 +145,18 @@ impl Place for Directory {
 
     async fn changed(&self) {
         let path = format!("?recursive=true&wait=true&waitIndex={}", self.index + 1);
-        let change = self.ask_once(Method::GET, &path, String::new(), WAIT);
-        // Whatever the answer is, the entries are read again.
-        let _ = tokio::join!(change, tokio::time::sleep(LOOK));
+        let change = self.send_once(Method::GET, &path, String::new(), WATCH_TIMEOUT);
+        // The caller reads the registrations again, whatever the result.
+        let _ = tokio::join!(change, tokio::time::sleep(POLL_INTERVAL));
     }
 }
 
 impl Directory {
-    /// The directory that the settings name.
-    pub(super) fn of(service: &Service, protocol: &Protocol) -> Result<Directory, DiscoveryError> {
+    /// Validates the configured URLs and creates the client, without connecting.
+    pub(super) fn new(service: &Service, protocol: &Protocol) -> Result<Directory, DiscoveryError> {
         let url = service.url.trim_end_matches('/');
         let uri = parse(url)?;
-        let authority = uri.authority().cloned().expect("`parse` checks that there is one");
+        let authority = uri.authority().cloned().expect("`parse` checked that the URL has a host");
         let proxy = match service.proxy.trim() {
             "" => None,
             proxy if proxy.starts_with("https://") => {
@@ -164,66 +167,66 @@ impl Directory {
         };
         let is_secure = uri.scheme_str() == Some("https");
         if is_secure && proxy.is_some() {
-            return Err(invalid(url, "through a proxy, it must begin with http://"));
+            return Err(invalid(url, "with a proxy, the discovery URL must begin with http://"));
         }
         let path = uri.path().trim_end_matches('/').to_owned();
         if path.is_empty() {
             return Err(invalid(
                 url,
-                "it names no directory, as http://10.0.0.9:2379/v2/keys/x does",
+                "it names no directory; add a path, as in http://10.0.0.9:2379/v2/keys/x",
             ));
         }
         // With TLS, the service must have a certificate that the system trusts, as in etcd.
-        let side = Side::open(Towards::Members, TlsSettings::default(), protocol)?;
-        let (url, service, dialler) = (url.to_owned(), authority, side.dialler());
+        let tls = TlsContext::open(TlsRole::Members, TlsSettings::default(), protocol)?;
+        let (url, service, dialler) = (url.to_owned(), authority, tls.dialler());
         Ok(Directory { url, service, is_secure, dialler, path, proxy, index: 0 })
     }
 
-    /// Asks until there is an answer, for as long as it takes. Also returns whether there was an
-    /// attempt without an answer.
-    async fn ask(&self, method: Method, path: &str, body: String) -> (Answer, bool) {
-        let mut pauses = Pauses::new();
-        let mut is_repeated = false;
+    /// Retries a request with backoff until it gets a response; there is no deadline. Also returns
+    /// whether an attempt failed.
+    async fn send(&self, method: Method, path: &str, body: String) -> (Response, bool) {
+        let mut backoff = BACKOFF;
+        let mut was_retried = false;
         loop {
-            match self.ask_once(method.clone(), path, body.clone(), LIMIT).await {
-                Ok(answer) => return (answer, is_repeated),
+            match self.send_once(method.clone(), path, body.clone(), REQUEST_TIMEOUT).await {
+                Ok(response) => return (response, was_retried),
                 Err(error) => tracing::warn!(
                     endpoint = self.url,
                     error = %error,
-                    "the discovery service does not answer; trying again"
+                    "request to the discovery service failed; retrying"
                 ),
             }
-            is_repeated = true;
-            pauses.next().await;
+            was_retried = true;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
-    async fn ask_once(
+    async fn send_once(
         &self,
         method: Method,
         path: &str,
         body: String,
         limit: Duration,
-    ) -> Result<Answer, Unanswered> {
-        let asking = async {
+    ) -> Result<Response, RequestError> {
+        let attempt = async {
             let to = self.proxy.as_ref().unwrap_or(&self.service);
             let (scheme, port) = if self.is_secure { ("https", 443) } else { ("http", 80) };
             let url = format!("{scheme}://{}:{}", to.host(), to.port_u16().unwrap_or(port));
             let stream = self.dialler.dial(&url).await;
-            let stream = stream.map_err(|why| Unanswered::Connect { to: to.to_string(), why })?;
-            exchange(stream, self.request(method, path, body)).await.map_err(Unanswered::Broken)
+            let stream = stream.map_err(|why| RequestError::Connect { to: to.to_string(), why })?;
+            exchange(stream, self.request(method, path, body)).await.map_err(RequestError::Broken)
         };
-        match timeout(limit, asking).await {
-            Err(_) => Err(Unanswered::Timeout),
-            Ok(Ok(answer)) if answer.status.is_server_error() => {
-                Err(Unanswered::Failed(answer.status))
+        match timeout(limit, attempt).await {
+            Err(_) => Err(RequestError::Timeout),
+            Ok(Ok(response)) if response.status.is_server_error() => {
+                Err(RequestError::Failed(response.status))
             }
-            Ok(answer) => answer,
+            Ok(response) => response,
         }
     }
 
     fn request(&self, method: Method, path: &str, body: String) -> Request<Full<Bytes>> {
-        // A proxy is told the whole URL, a service only the path.
+        // A request to a proxy has the absolute URL as its target; a direct one only the path.
         let path = format!("{}{path}", self.path);
         let target = match &self.proxy {
             Some(_) => format!("http://{}{path}", self.service),
@@ -235,26 +238,26 @@ impl Directory {
             .header(header::HOST, self.service.as_str())
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(Full::new(Bytes::from(body)))
-            .expect("the parts come from a valid URL")
+            .expect("the request is built from the parts of a valid URL")
     }
 }
 
-/// Sends a request on a new connection, and reads the whole answer.
+/// Sends a request on a new connection, and reads the whole response.
 async fn exchange(
     stream: Connection,
     request: Request<Full<Bytes>>,
-) -> Result<Answer, Box<dyn Error + Send + Sync>> {
+) -> Result<Response, Box<dyn Error + Send + Sync>> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // It ends with `sender`.
+    // The task exits when `sender` is dropped.
     tokio::spawn(connection);
     let (head, body) = sender.send_request(request).await?.into_parts();
     let index =
         head.headers.get("x-etcd-index").and_then(|index| index.to_str().ok()?.parse().ok());
-    let body = Limited::new(body, LONGEST).collect().await?.to_bytes();
-    Ok(Answer { status: head.status, index: index.unwrap_or(0), body })
+    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
+    Ok(Response { status: head.status, index: index.unwrap_or(0), body })
 }
 
-/// Reads a URL that begins with `http://` or `https://` and has a host.
+/// Parses an `http://` or `https://` URL that has a host.
 fn parse(url: &str) -> Result<Uri, DiscoveryError> {
     let uri = url.parse().ok().filter(|uri: &Uri| {
         matches!(uri.scheme_str(), Some("http" | "https"))
@@ -276,19 +279,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::bootstrap::discovery::meeting::meet;
+    use crate::bootstrap::discovery::protocol::register_and_wait;
     use crate::bootstrap::member_id;
     use crate::config::{Config, Urls};
 
-    /// Starts a service that gives these answers, each a status and a body, one after another.
-    /// Without a status it closes the connection. The thread returns what was asked.
-    fn serve(answers: Vec<(&'static str, String)>) -> (SocketAddr, JoinHandle<Vec<String>>) {
+    /// Starts a mock service that sends these responses (status, body) in order. An empty status
+    /// closes the connection instead. The thread returns the requests that it received.
+    fn serve(responses: Vec<(&'static str, String)>) -> (SocketAddr, JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let answer = move |(status, body): (&str, String)| {
+        let response = move |(status, body): (&str, String)| {
             let mut stream = BufReader::new(listener.accept().unwrap().0);
-            let (mut asked, mut length) = (String::new(), 0);
-            stream.read_line(&mut asked).unwrap();
+            let (mut received, mut length) = (String::new(), 0);
+            stream.read_line(&mut received).unwrap();
             loop {
                 let mut line = String::new();
                 stream.read_line(&mut line).unwrap();
@@ -305,9 +308,9 @@ mod tests {
                 let rest = format!("content-length: {}\r\n\r\n{body}", body.len());
                 stream.get_mut().write_all((head + &rest).as_bytes()).unwrap();
             }
-            asked.trim().replace(" HTTP/1.1", " ") + std::str::from_utf8(&sent).unwrap()
+            received.trim().replace(" HTTP/1.1", " ") + std::str::from_utf8(&sent).unwrap()
         };
-        (address, std::thread::spawn(|| answers.into_iter().map(answer).collect()))
+        (address, std::thread::spawn(|| responses.into_iter().map(response).collect()))
     }
 
     fn config() -> Config {
@@ -315,7 +318,7 @@ mod tests {
         Config { name: "a".to_owned(), initial_advertise_peer_urls, ..Config::default() }
     }
 
-    /// The answer with the entries of a directory: id, entry and index.
+    /// A directory listing with these entries: id, value and creation index.
     fn list(entries: &[(&str, &str, u64)]) -> (&'static str, String) {
         let node = |(id, entry, index): &(&str, &str, u64)| {
             let key = format!("/t/{id}");
@@ -323,7 +326,7 @@ mod tests {
         };
         let nodes: Vec<Value> = entries.iter().map(node).collect();
         let mut directory = json!({ "key": "/t", "dir": true });
-        // As etcd does, an empty list is left out.
+        // Like etcd, omit an empty list.
         if !nodes.is_empty() {
             directory["nodes"] = nodes.into();
         }
@@ -331,12 +334,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_meet_behind_a_proxy_though_an_answer_is_lost() {
+    async fn discovery_through_a_proxy_survives_a_lost_response() {
         let url = "http://service.example/t";
         let id = &format!("{:x}", member_id(&config().initial_advertise_peer_urls, url));
         let exists = r#"{"errorCode":105,"message":"Key already exists","cause":"/t/x","index":7}"#;
         let (own, other) = ("a=http://10.0.0.1:2380", "b=http://10.0.0.2:2380");
-        let (proxy, asked) = serve(vec![
+        let (proxy, received) = serve(vec![
             ("200 OK", r#"{"node":{"key":"/t/_config/size","value":"2"}}"#.to_owned()),
             list(&[]),
             ("", String::new()),
@@ -347,19 +350,23 @@ mod tests {
             list(&[("ff", "late=http://10.0.0.3:2380", 9), (id, own, 6), ("e", other, 8)]),
         ]);
         let service = Service { url: url.to_owned(), proxy: proxy.to_string() };
-        let found =
-            meet(Directory::of(&service, &Protocol::default()).unwrap(), &config(), url).await;
+        let found = register_and_wait(
+            Directory::new(&service, &Protocol::default()).unwrap(),
+            &config(),
+            url,
+        )
+        .await;
         assert_eq!(found, Ok(format!("{own},{other}")));
         let list = format!("GET {url}?quorum=true ");
         let put = format!("PUT {url}/{id}?prevExist=false value=a%3Dhttp%3A%2F%2F10.0.0.1%3A2380");
         let size = format!("GET {url}/_config/size ");
         let wait = format!("GET {url}?recursive=true&wait=true&waitIndex=8 ");
         let expected = [&size, &list, &put, &put, &list, &list, &wait, &list].map(String::as_str);
-        assert_eq!(asked.join().unwrap(), expected);
+        assert_eq!(received.join().unwrap(), expected);
     }
 
     #[tokio::test]
-    async fn what_is_no_discovery_service_is_named() {
+    async fn invalid_endpoints_and_urls_are_reported() {
         let missing = r#"{"errorCode":100,"message":"Key not found","cause":"/t","index":3}"#;
         for (status, body, expected) in [
             ("404 Not Found", missing, "discovery: size key not found: no size of the cluster is"),
@@ -373,8 +380,12 @@ mod tests {
             let (address, _) = serve(vec![(status, body.to_owned())]);
             let url = format!("http://{address}/t/");
             let service = Service { url: url.clone(), proxy: String::new() };
-            let found =
-                meet(Directory::of(&service, &Protocol::default()).unwrap(), &config(), &url).await;
+            let found = register_and_wait(
+                Directory::new(&service, &Protocol::default()).unwrap(),
+                &config(),
+                &url,
+            )
+            .await;
             let text = found.unwrap_err().to_string().replace(url.trim_end_matches('/'), "URL");
             assert!(text.starts_with(expected), "{text}");
         }
@@ -382,16 +393,16 @@ mod tests {
             (
                 "https://host/t",
                 "p:1",
-                "\"https://host/t\": through a proxy, it must begin with http://",
+                "\"https://host/t\": with a proxy, the discovery URL must begin with http://",
             ),
             ("http://host:2379/", "", "\"http://host:2379\": it names no directory"),
             ("host/t", "", "\"host/t\": it must look like http://"),
             ("http://host/t", "ftp://x", "\"ftp://x\": it must look like http://"),
         ] {
             let service = Service { url: url.to_owned(), proxy: proxy.to_owned() };
-            let refused = Directory::of(&service, &Protocol::default()).err().unwrap().to_string();
-            let refused = refused.strip_prefix("discovery: invalid URL ").unwrap();
-            assert!(refused.starts_with(expected), "{refused}");
+            let error = Directory::new(&service, &Protocol::default()).err().unwrap().to_string();
+            let error = error.strip_prefix("discovery: invalid URL ").unwrap();
+            assert!(error.starts_with(expected), "{error}");
         }
     }
 }

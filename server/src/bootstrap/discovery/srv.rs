@@ -1,17 +1,17 @@
-//! Discovery by SRV records in the DNS. Each member of a new cluster has one record, with its host
-//! and its peer port.
+//! DNS SRV discovery (`--discovery-srv`). Each member of a new cluster has one SRV record with its
+//! host and peer port.
 //!
-//! Both `_etcd-server-ssl._tcp.<domain>` and `_etcd-server._tcp.<domain>` are asked for, and the
-//! answers are joined. The records do not have the names of the members, and nobody needs them:
-//! this member finds itself by its addresses, and the others get numbers for names.
+//! The records of `_etcd-server-ssl._tcp.<domain>` and `_etcd-server._tcp.<domain>` are combined.
+//! They carry no member names: this member recognizes its own record by address, and gives the
+//! other members numbers as names.
 //!
-//! The name servers are the system's, unless the settings name another one: see
-//! [`revd_net::srv`]. The system resolves the hosts in the records in either case, as it will when
-//! members connect.
+//! SRV queries go to the system's name servers, unless another one is configured (see
+//! [`revd_net::srv`]). The host names in the records (their targets) are always resolved by the
+//! system resolver, as they are later for peer connections.
 //!
-//! Members that see different records would compute different cluster ids. So the search is
-//! repeated until this member has a record and every target resolves. A target that still does not
-//! resolve after `Config::dns_wait` is left out, as in etcd.
+//! Members that see different records would compute different cluster ids. The DNS lookup is
+//! therefore retried until it returns this member's own record and every target resolves. A target
+//! that still does not resolve after `Config::dns_wait` is left out, as in etcd.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -22,11 +22,11 @@ use revd_net::srv::Resolver;
 use super::DiscoveryError;
 use crate::config::{Config, Scheme, Srv, Url};
 
-/// The services in the records' names, and the schemes of their members' URLs.
+/// The SRV service names, each with the scheme of the peer URLs that it yields.
 const SERVICES: [(&str, Scheme); 2] =
     [("etcd-server-ssl", Scheme::Https), ("etcd-server", Scheme::Http)];
 
-/// The initial cluster from the records.
+/// Returns the value for `--initial-cluster` that the SRV records describe.
 pub(super) async fn find(config: &Config, srv: &Srv) -> Result<String, DiscoveryError> {
     let mut retry = Retry::new(config.dns_wait);
     loop {
@@ -66,17 +66,17 @@ async fn search(config: &Config, srv: &Srv) -> Result<Search, DiscoveryError> {
 struct Search {
     /// The addresses of this member, each with the scheme of the advertised URL.
     own: BTreeSet<(SocketAddr, &'static str)>,
-    /// The URLs of members, and whether the member is this one.
+    /// The peer URLs found, each with whether it is this member's.
     found: Vec<(String, bool)>,
     failed: Vec<String>,
-    /// Those of the failures that may hide a member.
+    /// The subset of `failed` that may hide a member.
     failed_lookups: Vec<String>,
-    /// Whether this member's record has another scheme, which waiting does not change.
+    /// Whether this member's record has the wrong scheme, which a retry would not fix.
     has_wrong_scheme: bool,
 }
 
 impl Search {
-    /// What a later search may still find.
+    /// Describes what a retry may still find; `None` if the search is complete.
     fn missing(&self) -> Option<String> {
         if !self.failed_lookups.is_empty() {
             return Some(self.failed_lookups.join("; "));
@@ -116,7 +116,7 @@ impl Search {
         }
     }
 
-    /// The initial cluster, if this member is in it.
+    /// Returns the initial cluster. Fails if this member is not in it.
     fn cluster(self, config: &Config, srv: &Srv) -> Result<String, DiscoveryError> {
         for error in &self.failed {
             tracing::warn!(error, "failed to resolve during SRV discovery");
@@ -140,7 +140,8 @@ impl Search {
         let mut entries = Vec::new();
         for (url, is_own) in self.found {
             let name = if is_own { Some(config.name.clone()) } else { numbers.next() };
-            let name = name.expect("there are fewer records than numbers");
+            let name =
+                name.expect("the sequence of numeric names is longer than the list of records");
             tracing::info!(
                 node = format!("{name}={url}"),
                 "got bootstrap from DNS for etcd-server"

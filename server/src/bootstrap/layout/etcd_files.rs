@@ -1,16 +1,17 @@
-//! Moves etcd's files aside, and keeps etcd from starting without them.
+//! Moves etcd's files to `member/etcd-before-revd` after revd has imported them, and prevents etcd
+//! from starting on the data directory afterwards.
 
 use std::path::PathBuf;
 
 use revd_disk::{Access, Error, Lock, Open};
 
-use super::{DirectoryError, LOG, Layout, MEMBER, files};
+use super::{DirectoryError, Layout, MEMBER, WAL, files};
 
 /// The directory with etcd's files as of the import, in `member` and in `--wal-dir`.
 pub(in crate::bootstrap) const ETCD_ASIDE: &str = "etcd-before-revd";
 
-/// etcd does not start in a data directory that has this name and `member`. An empty file with it
-/// covers the time in which `member/snap` is neither etcd's directory nor the notice.
+/// etcd does not start in a data directory that contains both this name and `member`. An empty file
+/// with this name blocks etcd while `member/snap` is neither etcd's directory nor the notice.
 pub(in crate::bootstrap) const ETCD_BLOCKER: &str = "proxy";
 
 pub(super) const SNAP: &str = "snap";
@@ -46,10 +47,10 @@ impl Layout {
     }
 
     fn has_default_etcd_wal(&self) -> Result<bool, Error> {
-        Ok(files::list(&*self.disk, &self.member(LOG))?.iter().any(|name| is_etcd_wal(name)))
+        Ok(files::list(&*self.disk, &self.member(WAL))?.iter().any(|name| is_etcd_wal(name)))
     }
 
-    /// Whether `member/wal` has a WAL of etcd although `--wal-dir` names another directory.
+    /// Whether `member/wal` has an etcd WAL although `--wal-dir` names another directory.
     pub(crate) fn has_unused_etcd_wal(&self) -> Result<bool, Error> {
         Ok(self.etcd_wal_dirs()?.len() > 1 && self.has_default_etcd_wal()?)
     }
@@ -97,13 +98,13 @@ impl Layout {
         }
         files::unless_full(file.sync_data())?;
         self.disk.sync_dir(&self.root.join(MEMBER))?;
-        self.disk.create_dir(&self.member(LOG))
+        self.disk.create_dir(&self.member(WAL))
     }
 
     /// The directories that may hold etcd's WAL, each with the directory for its moved files.
     pub(super) fn etcd_wal_dirs(&self) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
-        let default = self.member(LOG);
-        let mut dirs = vec![(default.clone(), self.member(ETCD_ASIDE).join(LOG))];
+        let default = self.member(WAL);
+        let mut dirs = vec![(default.clone(), self.member(ETCD_ASIDE).join(WAL))];
         if let Some(dir) = &self.wal_dir
             && self.disk.absolute(dir)? != self.disk.absolute(&default)?
         {
@@ -117,7 +118,7 @@ impl Layout {
         let disk = &*self.disk;
         if self.has_etcd_database()? {
             let mut wal_dirs = self.etcd_wal_dirs()?;
-            // The files of an earlier import keep their place under a numbered name.
+            // The files of an earlier import are kept under a numbered name.
             if self.has_etcd_aside()? {
                 files::free_name(disk, &self.member(ETCD_ASIDE))?;
             }

@@ -1,4 +1,4 @@
-//! File operations that are durable on return and can be repeated after a crash.
+//! Idempotent file operations: each is durable on return and can be repeated after a crash.
 
 use std::path::{Path, PathBuf};
 

@@ -1,25 +1,27 @@
 //! The layout of a data directory, and the crash-safe transitions between layouts.
 //!
 //! ```text
-//! lock                       held by the running process, of any release
-//! vote                       a text file; stops earlier releases, which expect their vote here
-//! member/lock                held too, because `member` may be a volume of its own
+//! lock                       lock file; every release of revd holds it while running
+//! vote                       a placeholder: earlier releases expect their Raft vote here, and
+//!                            fail to start on this text
+//! member/lock                a second lock file, because `member` may be a separate volume
 //! member/revd/               the member's state (`revd_replica::recover`)
-//! member/snap                a text file; stops etcd, which needs a directory here
+//! member/snap                a placeholder file: etcd needs a directory here, so it cannot start
 //! member/wal/                empty; k3s and RKE2 recognize an initialized member by it
 //! member/etcd-before-revd/   etcd's `snap` and `wal` as of the import
 //! ```
 //!
-//! Each transition works in a staging directory below `member`, and has one rename as its commit
-//! point. Before that rename the previous state is intact. After it, the staging directory tells
-//! the next start what to resume; every step can be repeated.
+//! A transition is one of the operations in the table below. Each prepares its files in a staging
+//! directory below `member`, and has one rename as its commit point. Before that rename the
+//! previous state is intact. After the rename, the name of the staging directory tells a server
+//! that restarts after a crash which transition to finish; every step can safely be repeated.
 //!
 //! | transition | staging directory | commit point |
 //! |---|---|---|
-//! | import from etcd | `revd.import` | `member/snap` moves aside |
-//! | restore | `revd.import` | its `origin` file appears |
-//! | upgrade from the flat layout (`upgrade.rs`) | `revd.upgrade` | the text file replaces `vote` |
-//! | revert to etcd (`revert.rs`) | `revd.revert` | `member/revd` gets this name |
+//! | import from etcd | `revd.import` | etcd's `member/snap` is moved away |
+//! | restore | `revd.import` | the file `origin` appears in the staging directory |
+//! | upgrade from the flat layout of earlier releases (`upgrade.rs`) | `revd.upgrade` | the placeholder replaces the real `vote` file |
+//! | revert to etcd (`revert.rs`) | `revd.revert` | `member/revd` is renamed to `revd.revert` |
 
 mod etcd_files;
 mod files;
@@ -34,9 +36,9 @@ use std::sync::Arc;
 use revd_disk::{Disk, Error, Lock};
 use revd_member::peer::Origin;
 use revd_replica::recover::TREE_FILE;
-use revd_replica::refill::DAMAGED;
+use revd_replica::recovery::from_peers::DAMAGED;
 
-use super::directory::{self, DirectoryError, LOCK, LOG, MEMBER, VOTE};
+use super::directory::{self, DirectoryError, LOCK, MEMBER, VOTE, WAL};
 
 pub(super) use etcd_files::{ETCD_ASIDE, ETCD_BLOCKER, is_etcd_wal};
 
@@ -111,7 +113,7 @@ impl Layout {
     /// that step, and a later power cut would undo it.
     fn sync_names(&self) -> Result<(), Error> {
         files::sync_tree(&*self.disk, &self.root.join(MEMBER), 2)?;
-        let flat = [upgrade::MOVING_LOG, DAMAGED].map(|name| self.root.join(name));
+        let flat = [upgrade::MOVING_WAL, DAMAGED].map(|name| self.root.join(name));
         let wal_dirs = self.wal_dir.iter().flat_map(|dir| [dir.join(ETCD_ASIDE), dir.clone()]);
         let mut dirs = flat.into_iter().chain(wal_dirs).chain([self.root.clone()]);
         dirs.try_for_each(|dir| files::sync_tree(&*self.disk, &dir, 0))
@@ -139,7 +141,7 @@ impl Layout {
         self.root.join(MEMBER).join(name)
     }
 
-    /// Finds out what the directory contains. Changes nothing.
+    /// Determines what the directory contains, without modifying it.
     ///
     /// # Errors
     /// If it contains two members or only a part of one, so that a start would have to guess.
@@ -225,7 +227,7 @@ impl Layout {
             }
         };
         create().map_err(|source| self.unwritable(source))?;
-        self.place_log(&state, false)
+        self.link_wal_dir(&state, false)
     }
 
     /// Returns the directory in which an import or a restore creates the member's files.
@@ -239,7 +241,7 @@ impl Layout {
             files::remove(disk, &staging.join(VOTE))
         };
         begin().map_err(|source| self.unwritable(source))?;
-        self.place_log(&staging, from_etcd)?;
+        self.link_wal_dir(&staging, from_etcd)?;
         Ok(staging)
     }
 
@@ -273,20 +275,19 @@ impl Layout {
             Contents::Flat => return self.upgrade(),
             Contents::Upgrading => self.finish_upgrade(),
             Contents::Imported => self.finish_import(),
-            // A copy of `member` alone lacks the first notice, and some tools skip empty
-            // directories.
+            // A copy of only `member` lacks the vote notice, and some tools skip empty directories.
             Contents::Member => files::unless_full(self.write_vote_notice())
                 .and_then(|()| files::unless_full(self.write_etcd_notice())),
         };
         resumed.map_err(|source| self.interrupted(source))?;
-        self.place_log(&self.state(), false)?;
+        self.link_wal_dir(&self.state(), false)?;
         Ok(self.state())
     }
 
     /// Links the WAL of the member in `dir` to `--wal-dir`, or checks that it is there.
-    fn place_log(&self, dir: &Path, from_etcd: bool) -> Result<(), DirectoryError> {
-        let (disk, link) = (&*self.disk, dir.join(LOG));
-        directory::check_log_link(disk, &link)?;
+    fn link_wal_dir(&self, dir: &Path, from_etcd: bool) -> Result<(), DirectoryError> {
+        let (disk, link) = (&*self.disk, dir.join(WAL));
+        directory::check_wal_link(disk, &link)?;
         let Some(wal_dir) = &self.wal_dir else { return Ok(()) };
         let is_default = || {
             let (root, wal_dir) = (disk.absolute(&self.root)?, disk.absolute(wal_dir)?);
@@ -294,13 +295,13 @@ impl Layout {
             // A link would tie copies of the data directory to the original's WAL.
             let defaults = ["", "member", "member/wal", "member/revd", "member/revd/wal"];
             // This was the default in the flat layout.
-            let has_moved = inside == Path::new(LOG) && disk.exists(&link)?;
+            let has_moved = inside == Path::new(WAL) && disk.exists(&link)?;
             Ok(has_moved || defaults.iter().any(|name| inside == Path::new(name)))
         };
         if is_default().map_err(|source| self.unwritable(source))? {
             return Ok(());
         }
-        directory::place_log(disk, &link, wal_dir, from_etcd)
+        directory::link_wal_dir(disk, &link, wal_dir, from_etcd)
     }
 
     fn unwritable(&self, source: Error) -> DirectoryError {

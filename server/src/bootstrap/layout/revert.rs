@@ -1,20 +1,22 @@
-//! Puts etcd's files back, and keeps revd's state aside.
+//! `revd revert-to-etcd`: restores the files that etcd had before the import, and moves revd's
+//! state aside.
 
 use std::path::PathBuf;
 
 use revd_disk::{Error, Kind, Operation};
 
 use super::etcd_files::SNAP;
-use super::{Contents, DirectoryError, ETCD_ASIDE, LOG, Layout, REVERT, VOTE, files, is_etcd_wal};
+use super::{Contents, DirectoryError, ETCD_ASIDE, Layout, REVERT, VOTE, WAL, files, is_etcd_wal};
 
 /// The directory in `member` that keeps revd's state after a revert.
 const REVD_ASIDE: &str = "revd-before-revert";
 
 /// The name of the WAL directory while it is collected from `--wal-dir`.
-const MOVING_LOG: &str = "wal.revert";
+const MOVING_WAL: &str = "wal.revert";
 
 impl Layout {
-    /// Makes the directory etcd's again. Returns where revd's state is kept, if there was any.
+    /// Returns the data directory to etcd. The result is where revd's state is kept, if there was
+    /// any.
     pub(crate) fn revert(&self) -> Result<Option<PathBuf>, DirectoryError> {
         let interrupted = |source| self.interrupted(source);
         let contents = match self.inspect() {
@@ -48,7 +50,7 @@ impl Layout {
         self.finish_revert().map(Some).map_err(interrupted)
     }
 
-    /// Whether etcd's WAL is where the flags say, moved aside or not. Without it etcd would
+    /// Whether etcd's WAL is in the configured directory, moved aside or not. Without it etcd would
     /// bootstrap a new cluster on the old database.
     fn has_etcd_wal(&self) -> Result<bool, Error> {
         for dir in self.etcd_wal_dirs()?.into_iter().flat_map(<[PathBuf; 2]>::from) {
@@ -70,7 +72,7 @@ impl Layout {
         let (disk, staging, aside) = (&*self.disk, self.member(REVERT), self.member(ETCD_ASIDE));
         // Take the WAL out of `--wal-dir`, so that the kept state is complete and a later import
         // finds that directory free.
-        let (log, moving) = (staging.join(LOG), staging.join(MOVING_LOG));
+        let (log, moving) = (staging.join(WAL), staging.join(MOVING_WAL));
         if let Some(target) = disk.link_target(&log)? {
             files::move_files(disk, (&target, &moving), |name| !is_etcd_wal(name))?;
             files::remove(disk, &log)?;

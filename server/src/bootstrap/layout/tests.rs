@@ -1,4 +1,4 @@
-//! Cuts the power at every step of every transition, and compares all files afterwards.
+//! Fault injection for layout transitions: cuts the power at every step, then compares all files.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ type Files = BTreeMap<String, String>;
 
 /// A simulated disk with symbolic links, stored as files, and a second file system at `mount`.
 #[derive(Debug)]
-struct Machine {
+struct LinkingDisk {
     sim: Sim,
     mount: &'static str,
 }
@@ -28,7 +28,7 @@ fn read(sim: &Sim, path: &Path) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-impl Machine {
+impl LinkingDisk {
     fn resolve(&self, path: &Path) -> PathBuf {
         let step = |resolved: PathBuf, part| {
             let next = resolved.join(part);
@@ -50,7 +50,7 @@ impl Machine {
     }
 }
 
-impl Disk for Machine {
+impl Disk for LinkingDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>, Error> {
         self.sim.open(&self.resolve(path), how)
     }
@@ -150,10 +150,10 @@ impl Case {
     }
 
     fn disk(&self, sim: &Sim) -> Arc<dyn Disk> {
-        Arc::new(Machine { sim: sim.clone(), mount: self.mount })
+        Arc::new(LinkingDisk { sim: sim.clone(), mount: self.mount })
     }
 
-    /// What a server does with the directory. The import writes stand-ins for the member's files.
+    /// Does what a server start does to the directory. The import writes placeholder files.
     fn start(&self, sim: &Sim) -> Result<PathBuf, DirectoryError> {
         let disk = self.disk(sim);
         let directory = DataDir::lock(&disk, Path::new("/d"), self.wal_dir.map(Path::new))?;
@@ -161,7 +161,7 @@ impl Case {
         if directory.contents() == Contents::Etcd {
             let staging = layout.begin_import(true)?;
             let import = || {
-                disk.create_dir(&staging.join(LOG))?;
+                disk.create_dir(&staging.join(WAL))?;
                 ["tree", "wal/1.wal", "vote"].iter().try_for_each(|name| {
                     files::replace(&*disk, &staging.join(name), name.as_bytes())
                 })
@@ -184,8 +184,8 @@ impl Case {
     }
 
     fn content(&self, sim: &Sim, path: &str) -> String {
-        let machine = Machine { sim: sim.clone(), mount: self.mount };
-        read(sim, &machine.resolve(Path::new(path))).unwrap()
+        let disk = LinkingDisk { sim: sim.clone(), mount: self.mount };
+        read(sim, &disk.resolve(Path::new(path))).unwrap()
     }
 }
 
@@ -263,7 +263,7 @@ fn flat_cases() -> Vec<Case> {
 }
 
 #[test]
-fn an_upgrade_puts_every_file_into_its_place() {
+fn an_upgrade_moves_every_file_to_its_new_path() {
     for case in flat_cases() {
         let sim = case.create();
         assert_eq!(case.start(&sim).unwrap(), Path::new("/d/member/revd"));
@@ -399,7 +399,7 @@ fn a_partly_replaced_or_removed_member_is_an_error_that_changes_nothing() {
         (converted.clone().with("/d/member/wal", &ETCD_SEGMENTS), "has both revd's state"),
         (without("/d/member/revd/"), "revd revert-to-etcd"),
         (converted.clone().with("/d", &["vote", "tree"]), "found two revd members"),
-        (Case::flat(None).with_etcd(), "that it did not come from"),
+        (Case::flat(None).with_etcd(), "an unrelated etcd `member` directory"),
         (Case::empty(None).with("/d/member/revd.import", &["tree"]), "Run `revd restore` again"),
         (without("/d/member/revd/").with("/d/member/revd.revert", &["vote"]), "run it again"),
     ] {

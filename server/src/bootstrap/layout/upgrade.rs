@@ -1,17 +1,20 @@
-//! Moves a member from the flat layout of earlier releases into `member/revd`.
+//! Upgrades the flat layout of earlier releases, which kept the member's files at the top of the
+//! data directory, by moving those files into `member/revd`.
 //!
-//! An earlier release reads a directory with a vote file but without a tree or WAL as damaged, and
-//! one without a vote file as new. So the vote is copied, and then replaced by the notice in one
-//! rename, before any other file moves.
+//! An earlier release treats a directory with a vote file (Raft's term and vote) but no database or
+//! WAL as corrupt, and one without a vote file as new. It must therefore not start on a directory
+//! whose files have moved. So before any other file moves, the vote file is copied to a staging
+//! directory, and one rename replaces the original with a placeholder text that makes earlier
+//! releases fail to start.
 
 use std::path::PathBuf;
 
 use revd_disk::{Error, Kind};
 use revd_member::peer::{INCARNATIONS_FILE, Origin};
 use revd_replica::recover::TREE_FILE;
-use revd_replica::refill::DAMAGED;
+use revd_replica::recovery::from_peers::DAMAGED;
 
-use super::{DirectoryError, LOG, Layout, UPGRADE, VOTE, directory, files};
+use super::{DirectoryError, Layout, UPGRADE, VOTE, WAL, directory, files};
 
 /// The files that hold state, except the vote.
 const STATE_FILES: [&str; 5] =
@@ -24,17 +27,17 @@ const TEMPORARY_FILES: [&str; 6] = [
     "tree.fresh",
     "tree.fresh.new",
     "refill.new",
-    crate::migration::SNAPSHOT,
+    crate::bootstrap::SOURCE_SNAPSHOT,
 ];
 
 /// The name of the WAL directory while it moves.
-pub(super) const MOVING_LOG: &str = "wal.upgrade";
+pub(super) const MOVING_WAL: &str = "wal.upgrade";
 
 impl Layout {
     /// Upgrades a flat directory. Returns the directory with the member's state.
     pub(super) fn upgrade(&self) -> Result<PathBuf, DirectoryError> {
-        let flat_log = self.root.join(LOG);
-        directory::check_log_link(&*self.disk, &flat_log)?;
+        let flat_wal = self.root.join(WAL);
+        directory::check_wal_link(&*self.disk, &flat_wal)?;
         match self.prepare_upgrade().and_then(|()| self.write_vote_notice()) {
             Ok(()) => {}
             // A member with a full disk must start, so that the operator can delete and compact.
@@ -49,7 +52,7 @@ impl Layout {
                      and retrying at the next start. Until then, do not remove, replace or copy \
                      the directory `member` on its own"
                 );
-                self.place_log(&self.root, false)?;
+                self.link_wal_dir(&self.root, false)?;
                 return Ok(self.root.clone());
             }
             Err(source) => return Err(self.interrupted(source)),
@@ -61,17 +64,18 @@ impl Layout {
     fn prepare_upgrade(&self) -> Result<(), Error> {
         let (disk, staging) = (&*self.disk, self.member(UPGRADE));
         self.block_etcd()?;
-        disk.create_dir(&self.member(LOG))?;
-        // Creating it by a rename finds out before the commit point whether the disk supports that.
+        disk.create_dir(&self.member(WAL))?;
+        // Creating it by a rename tests, before the commit point, that the file system supports
+        // directory renames.
         if !disk.exists(&staging)? {
             let temporary = staging.with_added_extension("new");
             disk.create_dir(&temporary)?;
             disk.rename_dir(&temporary, &staging)?;
         }
         self.prepare_etcd_aside()?;
-        files::remove(disk, &staging.join(LOG))?;
-        if let Some(target) = disk.link_target(&self.root.join(LOG))? {
-            disk.link_dir(&staging.join(LOG), &target)?;
+        files::remove(disk, &staging.join(WAL))?;
+        if let Some(target) = disk.link_target(&self.root.join(WAL))? {
+            disk.link_dir(&staging.join(WAL), &target)?;
         }
         files::copy(disk, &self.root.join(VOTE), &staging.join(VOTE))
     }
@@ -87,7 +91,7 @@ impl Layout {
             files::move_file(disk, &self.root.join(name), &staging.join(name))?;
         }
         files::move_dir(disk, &self.root.join(DAMAGED), &staging.join(DAMAGED))?;
-        self.move_flat_log()?;
+        self.move_flat_wal()?;
         self.publish(UPGRADE)?;
         tracing::info!(
             "data-dir" = %self.root.display(),
@@ -97,21 +101,21 @@ impl Layout {
         Ok(())
     }
 
-    fn move_flat_log(&self) -> Result<(), Error> {
-        let (disk, log, moving) = (&*self.disk, self.root.join(LOG), self.root.join(MOVING_LOG));
-        let new_log = self.member(UPGRADE).join(LOG);
+    fn move_flat_wal(&self) -> Result<(), Error> {
+        let (disk, log, moving) = (&*self.disk, self.root.join(WAL), self.root.join(MOVING_WAL));
+        let new_wal = self.member(UPGRADE).join(WAL);
         if disk.link_target(&log)?.is_some() {
             // `prepare_upgrade` has copied the link.
             files::remove(disk, &log)?;
-        } else if disk.exists(&log)? && !disk.exists(&moving)? && !disk.exists(&new_log)? {
+        } else if disk.exists(&log)? && !disk.exists(&moving)? && !disk.exists(&new_wal)? {
             match disk.rename_dir(&log, &moving) {
                 // The operator has mounted a disk for the WAL here, so it stays.
                 Err(error) if error.kind() == Kind::OtherDisk => {
-                    disk.link_dir(&new_log, &disk.absolute(&log)?)?;
+                    disk.link_dir(&new_wal, &disk.absolute(&log)?)?;
                 }
                 renamed => renamed?,
             }
         }
-        files::move_dir(disk, &moving, &new_log)
+        files::move_dir(disk, &moving, &new_wal)
     }
 }

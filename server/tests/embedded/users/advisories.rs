@@ -1,4 +1,5 @@
-//! What went wrong in etcd since 2018, and must not here. Each test has the name of the advisory.
+//! Regression tests for etcd's auth vulnerabilities since 2018. Each test is named after the
+//! advisory, or after the etcd release with the fix.
 
 use revd_api::authpb::permission::Type;
 use revd_api::etcdserverpb::request_op::Request as Op;
@@ -35,17 +36,19 @@ async fn lease_with(world: &World, keys: &[&'static str], root: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn cve_2023_32082_the_keys_of_a_lease_are_shown_to_readers_alone() {
-    let world = World::closed(&[(Type::Read, "a", "")]).await;
+async fn cve_2023_32082_listing_the_keys_of_a_lease_needs_read_permission() {
+    let world = World::with_auth(&[(Type::Read, "a", "")]).await;
     let (ada, root) = (world.token("ada").await, world.token("root").await);
     let path = "/etcdserverpb.Lease/LeaseTimeToLive";
-    let (near, far) =
+    let (readable, partly_readable) =
         (lease_with(&world, &["a"], &root).await, lease_with(&world, &["a", "b"], &root).await);
-    for (id, keys, expected) in
-        [(near, true, Ok(())), (far, false, Ok(())), (far, true, Err(DENIED.to_owned()))]
-    {
-        let asked = pb::LeaseTimeToLiveRequest { id, keys };
-        assert_eq!(world.outcome(path, &asked, Some(&ada)).await, expected, "{keys}");
+    for (id, keys, expected) in [
+        (readable, true, Ok(())),
+        (partly_readable, false, Ok(())),
+        (partly_readable, true, Err(DENIED.to_owned())),
+    ] {
+        let request = pb::LeaseTimeToLiveRequest { id, keys };
+        assert_eq!(world.outcome(path, &request, Some(&ada)).await, expected, "{keys}");
     }
     let all = world
         .outcome("/etcdserverpb.Lease/LeaseLeases", &pb::LeaseLeasesRequest {}, Some(&ada))
@@ -56,7 +59,7 @@ async fn cve_2023_32082_the_keys_of_a_lease_are_shown_to_readers_alone() {
 
 #[tokio::test]
 async fn cve_2026_33343_nested_operations_are_checked() {
-    let world = World::closed(&[(Type::Readwrite, "a", "")]).await;
+    let world = World::with_auth(&[(Type::Readwrite, "a", "")]).await;
     let ada = world.token("ada").await;
     let range = |key: &'static str| {
         Op::RequestRange(pb::RangeRequest { key: key.into(), ..Default::default() })
@@ -75,7 +78,7 @@ async fn cve_2026_33343_nested_operations_are_checked() {
 
 #[tokio::test]
 async fn cve_2026_44283_a_put_in_a_transaction_needs_what_a_plain_one_needs() {
-    let world = World::closed(&[(Type::Write, "a", "")]).await;
+    let world = World::with_auth(&[(Type::Write, "a", "")]).await;
     let (ada, root) = (world.token("ada").await, world.token("root").await);
     let foreign = lease_with(&world, &["b"], &root).await;
     for (put, expected) in [
@@ -83,8 +86,8 @@ async fn cve_2026_44283_a_put_in_a_transaction_needs_what_a_plain_one_needs() {
         (put("a", 0, true), Err(DENIED.to_owned())),
         (put("a", foreign, false), Err(DENIED.to_owned())),
     ] {
-        let alone = world.outcome("/etcdserverpb.KV/Put", &put, Some(&ada)).await;
-        assert_eq!(alone, expected, "{put:?}");
+        let plain = world.outcome("/etcdserverpb.KV/Put", &put, Some(&ada)).await;
+        assert_eq!(plain, expected, "{put:?}");
         let within = txn(vec![Op::RequestPut(put)], vec![]);
         let within = world.outcome("/etcdserverpb.KV/Txn", &within, Some(&ada)).await;
         assert_eq!(within, expected);
@@ -93,8 +96,8 @@ async fn cve_2026_44283_a_put_in_a_transaction_needs_what_a_plain_one_needs() {
 }
 
 #[tokio::test]
-async fn rule_5_48_cve_2026_73499_a_key_is_no_permission_to_watch_all_behind_it() {
-    let world = World::closed(&[(Type::Read, "a", "")]).await;
+async fn rule_5_48_cve_2026_73499_permission_for_a_key_allows_no_open_ended_watch() {
+    let world = World::with_auth(&[(Type::Read, "a", "")]).await;
     let ada = world.token("ada").await;
     let watch = |range_end: &'static str| {
         let (key, range_end) = ("a".into(), range_end.into());
@@ -107,20 +110,20 @@ async fn rule_5_48_cve_2026_73499_a_key_is_no_permission_to_watch_all_behind_it(
         ("\0", &*ada, "rpc error: code = PermissionDenied desc = etcdserver: permission denied"),
         ("", "x", "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"),
     ] {
-        let answer: pb::WatchResponse =
+        let response: pb::WatchResponse =
             world.call(path, &watch(range_end), Some(token)).await.unwrap();
-        assert!(answer.created);
-        assert_eq!((answer.canceled, &*answer.cancel_reason), (!reason.is_empty(), reason));
+        assert!(response.created);
+        assert_eq!((response.canceled, &*response.cancel_reason), (!reason.is_empty(), reason));
     }
-    let answer: pb::WatchResponse = world.call(path, &watch(""), None).await.unwrap();
+    let response: pb::WatchResponse = world.call(path, &watch(""), None).await.unwrap();
     let reason = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
-    assert_eq!(answer.cancel_reason, reason);
+    assert_eq!(response.cancel_reason, reason);
     world.server.stop().await;
 }
 
 #[tokio::test]
 async fn etcd_3_5_8_no_permission_is_stored_for_an_interval_without_keys() {
-    let world = World::open().await;
+    let world = World::without_auth().await;
     world
         .outcome(
             "/etcdserverpb.Auth/RoleAdd",
@@ -138,8 +141,8 @@ async fn etcd_3_5_8_no_permission_is_stored_for_an_interval_without_keys() {
 }
 
 #[tokio::test]
-async fn etcd_3_5_6_a_member_judges_right_from_the_first_request_after_a_restart() {
-    let world = World::closed(&[(Type::Read, "a", "")]).await;
+async fn etcd_3_5_6_the_first_request_after_a_restart_is_authorized() {
+    let world = World::with_auth(&[(Type::Read, "a", "")]).await;
     let ada = world.token("ada").await;
     let disk = world.disk.clone();
     world.server.stop().await;
@@ -152,13 +155,13 @@ async fn etcd_3_5_6_a_member_judges_right_from_the_first_request_after_a_restart
     let path = "/etcdserverpb.KV/Range";
     let anonymous = world.outcome(path, &range("a"), None).await;
     assert_eq!(anonymous, Err("etcdserver: user name is empty".to_owned()));
-    // The token of before is still good, and gives no more than before.
+    // The token from before the restart is still valid, with the same permissions.
     assert_eq!(world.outcome(path, &range("a"), Some(&ada)).await, Ok(()));
     assert_eq!(world.outcome(path, &range("b"), Some(&ada)).await, Err(DENIED.to_owned()));
     world.server.stop().await;
 }
 
-/// All bytes of all files below a folder.
+/// Appends the contents of all files under `dir` to `found`.
 fn files(disk: &Sim, dir: &std::path::Path, found: &mut Vec<u8>) {
     for name in disk.list(dir).unwrap() {
         let path = dir.join(name);
@@ -176,7 +179,7 @@ fn files(disk: &Sim, dir: &std::path::Path, found: &mut Vec<u8>) {
 
 #[tokio::test]
 async fn ghsa_528j_9r78_wffx_no_file_has_a_password_or_token() {
-    let world = World::closed(&[]).await;
+    let world = World::with_auth(&[]).await;
     let token = world.token("ada").await;
     let disk = world.disk.clone();
     world.server.stop().await;
@@ -191,8 +194,8 @@ async fn ghsa_528j_9r78_wffx_no_file_has_a_password_or_token() {
 }
 
 #[tokio::test]
-async fn ghsa_vjg6_93fv_qv64_a_user_without_a_password_is_told_from_a_wrong_one() {
-    let world = World::closed(&[]).await;
+async fn ghsa_vjg6_93fv_qv64_a_passwordless_user_gets_a_distinct_login_error() {
+    let world = World::with_auth(&[]).await;
     let root = world.token("root").await;
     let add =
         pb::AuthUserAddRequest { name: "cert".into(), options: NO_PASSWORD, ..Default::default() };

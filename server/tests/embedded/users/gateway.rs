@@ -1,4 +1,4 @@
-//! The JSON gateway over sockets, by HTTP/1.1 and HTTP/2, and over a websocket.
+//! Tests of the JSON gateway over HTTP/1.1, HTTP/2 and websockets.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -24,15 +24,15 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::world::World;
 
-/// The longest wait of a test. Whatever has not happened by then will not happen.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a test waits for an expected event before it fails.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The headers of a request.
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
 type Body = http_body_util::combinators::BoxBody<Bytes, std::convert::Infallible>;
 
-async fn served(set: impl FnOnce(&mut revd_server::Config)) -> (World, SocketAddr) {
+async fn start_server(set: impl FnOnce(&mut revd_server::Config)) -> (World, SocketAddr) {
     let world = World::on(Sim::new(1), |config| {
         config.listen_client_urls = Urls::parse("http://127.0.0.1:0").unwrap();
         set(config);
@@ -42,18 +42,18 @@ async fn served(set: impl FnOnce(&mut revd_server::Config)) -> (World, SocketAdd
     (world, address)
 }
 
-fn whole(body: impl Into<Bytes>) -> Body {
+fn full_body(body: impl Into<Bytes>) -> Body {
     Full::new(body.into()).boxed()
 }
 
-/// A body whose pieces come from the test.
+/// A streaming request body, and the sender for its chunks.
 fn open_body() -> (mpsc::Sender<&'static str>, Body) {
     let (sender, pieces) = mpsc::channel(1);
     let pieces = ReceiverStream::new(pieces).map(|piece: &str| Ok(Frame::data(piece.into())));
     (sender, BodyExt::boxed(StreamBody::new(pieces)))
 }
 
-/// Sends a request on a connection of its own. The connection lives as long as the answer.
+/// Sends a request on a new connection, which stays open until the response is dropped.
 async fn send(
     address: SocketAddr,
     is_http2: bool,
@@ -81,92 +81,93 @@ async fn send(
     sender.send_request(request).await.unwrap()
 }
 
-async fn text(answer: Response<Incoming>) -> String {
-    String::from_utf8(answer.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
+async fn text(response: Response<Incoming>) -> String {
+    String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
 }
 
-/// Posts JSON, and returns the status and the answer.
+/// Posts JSON, and returns the status and the response body.
 async fn post(address: SocketAddr, path: &str, headers: Headers<'_>, body: &str) -> (u16, Value) {
-    let body = whole(body.to_owned());
-    let answer = send(address, false, ("POST", path), headers, body).await;
-    let status = answer.status().as_u16();
-    let text = text(answer).await;
+    let body = full_body(body.to_owned());
+    let response = send(address, false, ("POST", path), headers, body).await;
+    let status = response.status().as_u16();
+    let text = text(response).await;
     (status, serde_json::from_str(&text).unwrap_or(Value::String(text)))
 }
 
 /// The next chunk of a stream, which is a line of JSON.
-async fn line(answer: &mut Response<Incoming>) -> Value {
-    let chunk = tokio::time::timeout(PATIENCE, answer.body_mut().frame()).await;
-    let chunk = chunk.expect("it comes").expect("the stream goes on").unwrap();
+async fn line(response: &mut Response<Incoming>) -> Value {
+    let chunk = tokio::time::timeout(TIMEOUT, response.body_mut().frame()).await;
+    let chunk = chunk.expect("no timeout").expect("the stream is open").unwrap();
     let line = chunk.into_data().unwrap();
     assert_eq!(line.iter().filter(|byte| **byte == b'\n').count(), 1, "{line:?}");
     serde_json::from_slice(line.strip_suffix(b"\n").expect("a line ends the chunk")).unwrap()
 }
 
-fn refused(code: i32, message: &str) -> Value {
+fn error_json(code: i32, message: &str) -> Value {
     json!({ "code": code, "message": message })
 }
 
 #[tokio::test]
-async fn calls_and_refusals_are_those_of_etcd() {
-    let (world, address) = served(|_| {}).await;
+async fn responses_and_errors_match_etcd() {
+    let (world, address) = start_server(|_| {}).await;
     let put = r#"{"key":"YQ==","value":"Yg=="}"#;
     for path in ["/v3/kv/put", "/v3beta/kv/put"] {
-        let (status, answer) = post(address, path, &[("content-type", "text/plain")], put).await;
-        assert!(status == 200 && answer["header"]["revision"].is_string(), "{answer}");
+        let (status, response) = post(address, path, &[("content-type", "text/plain")], put).await;
+        assert!(status == 200 && response["header"]["revision"].is_string(), "{response}");
     }
-    let (_, answer) = post(address, "/v3/kv/range?a=b", &[], r#"{"key":"YQ"}"#).await;
-    assert_eq!((&answer["count"], &answer["kvs"][0]["value"]), (&json!("1"), &json!("Yg==")));
+    let (_, response) = post(address, "/v3/kv/range?a=b", &[], r#"{"key":"YQ"}"#).await;
+    assert_eq!((&response["count"], &response["kvs"][0]["value"]), (&json!("1"), &json!("Yg==")));
     for (method, path, body, status, expected) in [
-        ("POST", "/v3/kv/put", "", 400, refused(3, "etcdserver: key is not provided")),
-        ("GET", "/v3/kv/put", "", 501, refused(12, "Method Not Allowed")),
-        ("POST", "/v3/kv/put/", put, 404, refused(5, "Not Found")),
-        ("POST", "/v3/KV/put", put, 404, refused(5, "Not Found")),
+        ("POST", "/v3/kv/put", "", 400, error_json(3, "etcdserver: key is not provided")),
+        ("GET", "/v3/kv/put", "", 501, error_json(12, "Method Not Allowed")),
+        ("POST", "/v3/kv/put/", put, 404, error_json(5, "Not Found")),
+        ("POST", "/v3/KV/put", put, 404, error_json(5, "Not Found")),
     ] {
-        let answer = send(address, false, (method, path), &[], whole(body)).await;
-        assert_eq!(answer.status().as_u16(), status);
-        assert_eq!(answer.headers()["content-type"], "application/json");
-        assert_eq!(serde_json::from_str::<Value>(&text(answer).await).unwrap(), expected);
+        let response = send(address, false, (method, path), &[], full_body(body)).await;
+        assert_eq!(response.status().as_u16(), status);
+        assert_eq!(response.headers()["content-type"], "application/json");
+        assert_eq!(serde_json::from_str::<Value>(&text(response).await).unwrap(), expected);
     }
-    let (status, answer) = post(address, "/v3/kv/put", &[], r#"{"key":5}"#).await;
-    assert_eq!((status, &answer["code"]), (400, &json!(3)), "{answer}");
+    let (status, response) = post(address, "/v3/kv/put", &[], r#"{"key":5}"#).await;
+    assert_eq!((status, &response["code"]), (400, &json!(3)), "{response}");
     for is_http2 in [false, true] {
-        let (at_once, body) = ([("grpc-timeout", "0m")], whole(r#"{"key":"YQ"}"#));
+        let (at_once, body) = ([("grpc-timeout", "0m")], full_body(r#"{"key":"YQ"}"#));
         let late = send(address, is_http2, ("POST", "/v3/kv/range"), &at_once, body).await;
         assert_eq!(late.status().as_u16(), 504);
         assert!(text(late).await.contains("context deadline exceeded"));
     }
     let wrong = post(address, "/v3/kv/range", &[("grpc-timeout", "5x")], "").await;
-    assert_eq!(wrong, (400, refused(3, "invalid grpc-timeout: 5x")));
-    let options = send(address, false, ("OPTIONS", "/v3/nope"), &[], whole("")).await;
+    assert_eq!(wrong, (400, error_json(3, "invalid grpc-timeout: 5x")));
+    let options = send(address, false, ("OPTIONS", "/v3/nope"), &[], full_body("")).await;
     assert_eq!((options.status().as_u16(), text(options).await), (200, String::new()));
-    // As HTTP/2 without a call of gRPC.
-    let answer = send(address, true, ("POST", "/v3/kv/range"), &[], whole(r#"{"key":"YQ"}"#)).await;
-    assert!(text(answer).await.contains(r#""value":"Yg==""#));
+    // The gateway also serves HTTP/2 requests that are not gRPC.
+    let response =
+        send(address, true, ("POST", "/v3/kv/range"), &[], full_body(r#"{"key":"YQ"}"#)).await;
+    assert!(text(response).await.contains(r#""value":"Yg==""#));
     world.server.stop().await;
 }
 
 #[tokio::test]
-async fn rule_20_6_too_long_requests_are_refused() {
-    let (world, address) = served(|config| config.max_request_bytes = 100_000).await;
+async fn rule_20_6_oversized_requests_are_rejected() {
+    let (world, address) = start_server(|config| config.max_request_bytes = 100_000).await;
     let value =
         |length: usize| format!(r#"{{"key":"YQ==","value":"{}"}}"#, "YWFh".repeat(length / 3));
-    let (status, answer) = post(address, "/v3/kv/put", &[], &value(90_000)).await;
-    assert_eq!(status, 200, "{answer}");
-    let too_large = refused(3, "etcdserver: request is too large");
+    let (status, response) = post(address, "/v3/kv/put", &[], &value(90_000)).await;
+    assert_eq!(status, 200, "{response}");
+    let too_large = error_json(3, "etcdserver: request is too large");
     assert_eq!(post(address, "/v3/kv/put", &[], &value(110_000)).await, (400, too_large));
     for (is_http2, length) in [(false, 700_000), (false, 6_000_000), (true, 6_000_000)] {
-        let body = whole(value(length));
-        let answer = send(address, is_http2, ("POST", "/v3/kv/put"), &[], body).await;
-        assert_eq!(answer.status().as_u16(), 429);
-        assert!(text(answer).await.starts_with("{\"code\":8,"));
+        let body = full_body(value(length));
+        let response = send(address, is_http2, ("POST", "/v3/kv/put"), &[], body).await;
+        assert_eq!(response.status().as_u16(), 429);
+        assert!(text(response).await.starts_with("{\"code\":8,"));
     }
     world.server.stop().await;
 }
 
 #[tokio::test]
-async fn a_range_longer_than_a_piece_is_whole_json() {
-    let (world, address) = served(|_| {}).await;
+async fn a_range_larger_than_one_chunk_is_valid_json() {
+    let (world, address) = start_server(|_| {}).await;
     let value = "YWFh".repeat(100_000);
     for key in ["YQ==", "Yg==", "Yw==", "ZA==", "ZQ=="] {
         let put = json!({ "key": key, "value": value }).to_string();
@@ -174,27 +175,27 @@ async fn a_range_longer_than_a_piece_is_whole_json() {
     }
     let all = r#"{"key":"AA==","range_end":"AA=="}"#;
     for is_http2 in [false, true] {
-        let answer = send(address, is_http2, ("POST", "/v3/kv/range"), &[], whole(all)).await;
-        let answer: Value = serde_json::from_str(&text(answer).await).unwrap();
-        let kvs = answer["kvs"].as_array().unwrap();
-        assert_eq!((&answer["count"], kvs.len()), (&json!("5"), 5));
+        let response = send(address, is_http2, ("POST", "/v3/kv/range"), &[], full_body(all)).await;
+        let response: Value = serde_json::from_str(&text(response).await).unwrap();
+        let kvs = response["kvs"].as_array().unwrap();
+        assert_eq!((&response["count"], kvs.len()), (&json!("5"), 5));
         assert!(kvs.iter().all(|kv| kv["value"] == value));
     }
     world.server.stop().await;
 }
 
 #[tokio::test]
-async fn rule_22_2_each_message_of_a_watch_is_a_chunk_and_the_end_of_the_client_ends_it() {
-    let (world, address) = served(|_| {}).await;
+async fn rule_22_2_a_watch_sends_one_chunk_per_message_until_disconnect() {
+    let (world, address) = start_server(|_| {}).await;
     let watchers = async || {
-        let metrics = send(address, false, ("GET", "/metrics"), &[], whole("")).await;
+        let metrics = send(address, false, ("GET", "/metrics"), &[], full_body("")).await;
         let metrics = text(metrics).await;
         let line =
             metrics.lines().find(|line| line.starts_with("etcd_debugging_mvcc_watcher_total"));
         line.unwrap().rsplit(' ').next().unwrap().parse::<u32>().unwrap()
     };
     for is_http2 in [false, true] {
-        // The second request comes later, torn in two.
+        // The second request arrives later, split across two chunks.
         let (pieces, body) = open_body();
         pieces.send(r#"{"create_request":{"key":"YQ=="}}"#).await.unwrap();
         let mut watch = send(address, is_http2, ("POST", "/v3/watch"), &[], body).await;
@@ -206,7 +207,7 @@ async fn rule_22_2_each_message_of_a_watch_is_a_chunk_and_the_end_of_the_client_
             post(address, "/v3/kv/put", &[], &json!({ "key": key }).to_string()).await;
             assert_eq!(line(&mut watch).await["result"]["events"][0]["kv"]["key"], key);
         }
-        // The end of the requests does not end a watch, and neither does what is no request.
+        // Neither invalid input nor the end of the request body ends a watch.
         pieces.send("garbage").await.unwrap();
         drop(pieces);
         post(address, "/v3/kv/put", &[], r#"{"key":"YQ=="}"#).await;
@@ -218,36 +219,40 @@ async fn rule_22_2_each_message_of_a_watch_is_a_chunk_and_the_end_of_the_client_
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, gone).await.expect("the watchers end with their client");
+        tokio::time::timeout(TIMEOUT, gone).await.expect("the watchers end with their client");
     }
     world.server.stop().await;
 }
 
 #[tokio::test]
 async fn rule_22_5_the_last_request_ends_a_stream_of_renewals() {
-    let (world, address) = served(|_| {}).await;
+    let (world, address) = start_server(|_| {}).await;
     let (_, granted) = post(address, "/v3/lease/grant", &[], r#"{"TTL":60}"#).await;
     let id = granted["ID"].as_str().unwrap();
     let body = format!("{{\"ID\":\"{id}\"}}{{\"ID\":{id}}}\n{{\"ID\":5}}");
     for is_http2 in [false, true] {
         let path = ("POST", "/v3/lease/keepalive");
-        let mut answer = send(address, is_http2, path, &[], whole(body.clone())).await;
-        assert_eq!(line(&mut answer).await["result"]["TTL"], "60");
-        assert_eq!(line(&mut answer).await["result"]["TTL"], "60");
-        assert_eq!(line(&mut answer).await["result"]["TTL"], Value::Null, "there is no such lease");
-        assert_eq!(text(answer).await, "", "the stream has ended");
+        let mut response = send(address, is_http2, path, &[], full_body(body.clone())).await;
+        assert_eq!(line(&mut response).await["result"]["TTL"], "60");
+        assert_eq!(line(&mut response).await["result"]["TTL"], "60");
+        assert_eq!(
+            line(&mut response).await["result"]["TTL"],
+            Value::Null,
+            "there is no such lease"
+        );
+        assert_eq!(text(response).await, "", "the stream has ended");
     }
-    // Rule 22.4: it is refused if nothing was accepted before.
+    // Invalid input is rejected if it is the first request of the stream.
     for path in ["/v3/lease/keepalive", "/v3/watch"] {
-        let (status, answer) = post(address, path, &[], "garbage").await;
-        assert_eq!((status, &answer["code"]), (400, &json!(3)), "{answer}");
+        let (status, response) = post(address, path, &[], "garbage").await;
+        assert_eq!((status, &response["code"]), (400, &json!(3)), "{response}");
     }
     world.server.stop().await;
 }
 
 #[tokio::test]
 async fn a_stop_does_not_wait_for_watches() {
-    let (world, address) = served(|_| {}).await;
+    let (world, address) = start_server(|_| {}).await;
     let mut streams = Vec::new();
     for is_http2 in [false, true] {
         let (pieces, body) = open_body();
@@ -256,7 +261,7 @@ async fn a_stop_does_not_wait_for_watches() {
         line(&mut watch).await;
         streams.push((pieces, watch));
     }
-    // One that has not sent its request yet.
+    // A watch call that has not sent its request yet.
     let (_pieces, body) = open_body();
     let waits = tokio::spawn(send(address, false, ("POST", "/v3/watch"), &[], body));
     let limit = revd_server::Config::default().request_timeout();
@@ -265,13 +270,14 @@ async fn a_stop_does_not_wait_for_watches() {
     waits.abort();
 }
 
+#[cfg_attr(not(feature = "websockets"), ignore = "needs the websockets feature")]
 #[tokio::test]
 async fn tokens_come_by_header_sub_protocol_or_cookie() {
-    let (world, address) = served(|_| {}).await;
-    world.close(&[]).await;
+    let (world, address) = start_server(|_| {}).await;
+    world.enable_auth(&[]).await;
     let login = r#"{"name":"root","password":"root's password"}"#;
-    let (_, answer) = post(address, "/v3/auth/authenticate", &[], login).await;
-    let token = answer["token"].as_str().unwrap();
+    let (_, response) = post(address, "/v3/auth/authenticate", &[], login).await;
+    let token = response["token"].as_str().unwrap();
     let bearer = format!("Bearer {token}");
     let list = async |headers: Headers<'_>| post(address, "/v3/auth/user/list", headers, "").await;
     for headers in [
@@ -281,13 +287,18 @@ async fn tokens_come_by_header_sub_protocol_or_cookie() {
     ] {
         assert_eq!(list(headers).await.1["users"], json!(["ada", "root"]));
     }
-    let invalid = refused(16, "etcdserver: invalid auth token");
+    let invalid = error_json(16, "etcdserver: invalid auth token");
     assert_eq!(list(&[("authorization", "x")]).await, (401, invalid.clone()));
-    let answer =
-        send(address, false, ("POST", "/v3/auth/user/list"), &[("authorization", "x")], whole(""))
-            .await;
-    assert_eq!(answer.headers()["www-authenticate"], "etcdserver: invalid auth token");
-    assert_eq!(list(&[]).await, (400, refused(3, "etcdserver: user name is empty")));
+    let response = send(
+        address,
+        false,
+        ("POST", "/v3/auth/user/list"),
+        &[("authorization", "x")],
+        full_body(""),
+    )
+    .await;
+    assert_eq!(response.headers()["www-authenticate"], "etcdserver: invalid auth token");
+    assert_eq!(list(&[]).await, (400, error_json(3, "etcdserver: user name is empty")));
 
     let (protocol, cookie) = (format!("Bearer, {token}"), format!("a=b; token={token}"));
     for headers in [
@@ -296,16 +307,16 @@ async fn tokens_come_by_header_sub_protocol_or_cookie() {
     ] {
         let mut socket = websocket(address, "/v3/auth/user/list", headers).await.unwrap();
         socket.send(Message::text("{}")).await.unwrap();
-        assert_eq!(told(&mut socket).await["users"], json!(["ada", "root"]));
+        assert_eq!(next_message(&mut socket).await["users"], json!(["ada", "root"]));
         assert!(matches!(socket.next().await, Some(Ok(Message::Close(_))) | None));
     }
     let mut socket = websocket(address, "/v3/auth/user/list", &[]).await.unwrap();
     socket.send(Message::text("{}")).await.unwrap();
-    assert_eq!(told(&mut socket).await, refused(3, "etcdserver: user name is empty"));
+    assert_eq!(next_message(&mut socket).await, error_json(3, "etcdserver: user name is empty"));
     world.server.stop().await;
 }
 
-/// Opens a websocket; or returns the status with which it is refused.
+/// Opens a websocket. The error is the HTTP status if the server does not upgrade.
 async fn websocket(
     address: SocketAddr,
     path: &str,
@@ -314,7 +325,7 @@ async fn websocket(
     let mut stream = TcpStream::connect(address).await.unwrap();
     let headers: String =
         headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    // Key and proof are the example of RFC 6455.
+    // The key and the accept value are the example from RFC 6455.
     let request = format!(
         "GET {path} HTTP/1.1\r\nhost: here\r\nconnection: Upgrade\r\nupgrade: WebSocket\r\n\
          sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n{headers}\r\n"
@@ -333,26 +344,28 @@ async fn websocket(
     Ok(WebSocketStream::from_raw_socket(stream, Role::Client, None).await)
 }
 
-/// The next message.
-async fn told(socket: &mut WebSocketStream<TcpStream>) -> Value {
-    let message = tokio::time::timeout(PATIENCE, socket.next()).await.expect("it comes");
+/// Reads the next websocket message as JSON.
+async fn next_message(socket: &mut WebSocketStream<TcpStream>) -> Value {
+    let message = tokio::time::timeout(TIMEOUT, socket.next()).await.expect("no timeout");
     let text = message.unwrap().unwrap().into_text().unwrap();
     assert!(!text.ends_with('\n'));
     serde_json::from_str(&text).unwrap()
 }
 
+#[cfg_attr(not(feature = "websockets"), ignore = "needs the websockets feature")]
 #[tokio::test]
 async fn rule_22_7_a_websocket_is_a_stream_in_both_directions() {
-    let (world, address) = served(|config| config.cors = vec!["http://a.example".into()]).await;
+    let (world, address) =
+        start_server(|config| config.cors = vec!["http://a.example".into()]).await;
     let mut socket =
         websocket(address, "/v3/watch", &[("origin", "http://a.example")]).await.unwrap();
     for key in ["YQ==", "Yg=="] {
         let request = json!({ "create_request": { "key": key } }).to_string();
         socket.send(Message::binary(request)).await.unwrap();
-        assert_eq!(told(&mut socket).await["result"]["created"], true);
+        assert_eq!(next_message(&mut socket).await["result"]["created"], true);
     }
     post(address, "/v3/kv/put", &[], r#"{"key":"Yg=="}"#).await;
-    assert_eq!(told(&mut socket).await["result"]["events"][0]["kv"]["key"], "Yg==");
+    assert_eq!(next_message(&mut socket).await["result"]["events"][0]["kv"]["key"], "Yg==");
     for (path, headers, status) in [
         ("/v3/nope", &[][..], 404),
         ("/v3/watch", &[("origin", "http://b.example")], 403),
@@ -363,30 +376,33 @@ async fn rule_22_7_a_websocket_is_a_stream_in_both_directions() {
     socket.send(Message::text(" ".repeat(70_000))).await.unwrap();
     let Some(Ok(Message::Close(Some(why)))) = socket.next().await else { panic!("it is too long") };
     assert!(why.reason.contains("65536 bytes"), "{why}");
-    // Another protocol than this one is asked for in vain, and the request is served.
+    // An upgrade to any other protocol is ignored, and the request is served normally.
     let upgrade = [("connection", "Upgrade"), ("upgrade", "h2c")];
     assert_eq!(post(address, "/v3/kv/range", &upgrade, r#"{"key":"YQ"}"#).await.0, 200);
     world.server.stop().await;
 }
 
 #[tokio::test]
-async fn cve_2018_1098_pages_of_other_sites_write_nothing() {
-    let (world, address) = served(|config| config.cors = vec!["http://a.example".into()]).await;
+async fn cve_2018_1098_cross_origin_writes_are_rejected() {
+    let (world, address) =
+        start_server(|config| config.cors = vec!["http://a.example".into()]).await;
     let put = async |site| {
         let headers = [("content-type", "text/plain"), ("origin", site)];
         post(address, "/v3/kv/put", &headers, r#"{"key":"YQ=="}"#).await
     };
     assert_eq!(put("http://a.example").await.0, 200);
-    let (status, answer) = put("http://b.example").await;
-    assert_eq!((status, &answer["code"]), (403, &json!(7)), "{answer}");
+    let (status, response) = put("http://b.example").await;
+    assert_eq!((status, &response["code"]), (403, &json!(7)), "{response}");
     let (status, _) = post(address, "/v3/kv/put", &[], r#"{"key":"YQ=="}"#).await;
-    assert_eq!(status, 200, "it is no browser");
+    assert_eq!(status, 200, "a request without an origin is allowed");
     world.server.stop().await;
 }
 
+#[cfg_attr(not(feature = "websockets"), ignore = "needs the websockets feature")]
 #[tokio::test]
 async fn cve_2018_1099_a_request_under_another_host_name_reaches_no_service() {
-    let (world, address) = served(|config| config.host_whitelist = vec!["there".into()]).await;
+    let (world, address) =
+        start_server(|config| config.host_whitelist = vec!["there".into()]).await;
     assert_eq!(post(address, "/v3/kv/range", &[], r#"{"key":"YQ=="}"#).await.0, 421);
     assert_eq!(websocket(address, "/v3/watch", &[]).await.err(), Some(421));
     world.server.stop().await;
@@ -394,8 +410,8 @@ async fn cve_2018_1099_a_request_under_another_host_name_reaches_no_service() {
 
 #[tokio::test]
 async fn the_gateway_can_be_switched_off() {
-    let (world, address) = served(|config| config.json_gateway = false).await;
-    let (status, answer) = post(address, "/v3/kv/range", &[], r#"{"key":"YQ=="}"#).await;
-    assert_eq!((status, answer), (404, json!("404 page not found\n")));
+    let (world, address) = start_server(|config| config.json_gateway = false).await;
+    let (status, response) = post(address, "/v3/kv/range", &[], r#"{"key":"YQ=="}"#).await;
+    assert_eq!((status, response), (404, json!("404 page not found\n")));
     world.server.stop().await;
 }

@@ -1,12 +1,12 @@
-//! Users, roles and tokens, and the JSON gateway, as clients meet them, at servers on a simulated
-//! disk.
+//! Client-level tests of authentication, RBAC, locks, elections and the JSON gateway, against
+//! servers on a simulated disk.
 
+mod access_levels;
 mod advisories;
 mod gateway;
-mod later;
-mod levels;
-mod queues;
-mod responses;
+mod large_responses;
+mod locks;
+mod precedence;
 mod revocation;
 mod token_keys;
 mod tokens;

@@ -1,4 +1,5 @@
-//! Open watches and observers end when their user loses the permission, and only then.
+//! Tests that open watches and election observers are cancelled when their user loses the
+//! permission, and only then.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::world::{World, grant, shown};
+use super::world::{World, grant, with_token};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -29,7 +30,7 @@ impl Stream {
     async fn open(world: &World, token: Option<&str>, keys: &[&'static str]) -> Self {
         let (requests, sent) = mpsc::channel(4);
         let mut client = WatchClient::new(world.server.channel());
-        let responses = client.watch(shown(ReceiverStream::new(sent), token)).await;
+        let responses = client.watch(with_token(ReceiverStream::new(sent), token)).await;
         let mut stream = Self { requests, responses: responses.unwrap().into_inner() };
         for key in keys {
             let created = stream.create(key).await;
@@ -78,7 +79,7 @@ fn revoke(key: &'static str, end: &'static str) -> pb::AuthRoleRevokePermissionR
 
 #[tokio::test]
 async fn a_revoked_permission_cancels_only_the_watchers_that_need_it() {
-    let world = World::closed(&[(Type::Read, "a", ""), (Type::Read, "b", "")]).await;
+    let world = World::with_auth(&[(Type::Read, "a", ""), (Type::Read, "b", "")]).await;
     let (ada, root) = (world.token("ada").await, world.token("root").await);
     let mut stream = Stream::open(&world, Some(&ada), &["a", "b", "a"]).await;
     world.change("RoleRevokePermission", &revoke("a", ""), &root).await;
@@ -94,7 +95,7 @@ async fn a_revoked_permission_cancels_only_the_watchers_that_need_it() {
 #[tokio::test]
 async fn rule_5_46_and_5_47_every_loss_of_the_permission_cancels_an_idle_watcher() {
     for loss in ["user", "role", "role of the user", "type of the permission"] {
-        let world = World::closed(&[(Type::Read, "a", "")]).await;
+        let world = World::with_auth(&[(Type::Read, "a", "")]).await;
         let (ada, root) = (world.token("ada").await, world.token("root").await);
         let mut stream = Stream::open(&world, Some(&ada), &["a"]).await;
         let (name, role) = ("ada".to_owned(), "role".to_owned());
@@ -118,9 +119,9 @@ async fn rule_5_46_and_5_47_every_loss_of_the_permission_cancels_an_idle_watcher
 
 #[tokio::test]
 async fn enabling_authentication_cancels_anonymous_watchers() {
-    let world = World::open().await;
+    let world = World::without_auth().await;
     let mut stream = Stream::open(&world, None, &["a"]).await;
-    world.close(&[]).await;
+    world.enable_auth(&[]).await;
     put(&world, "a", &world.token("root").await).await;
     let reason = "rpc error: code = InvalidArgument desc = etcdserver: user name is empty";
     assert_eq!(stream.cancellation().await, (0, reason.to_owned()));
@@ -130,7 +131,7 @@ async fn enabling_authentication_cancels_anonymous_watchers() {
 #[tokio::test]
 async fn a_watcher_outlives_its_token_and_unrelated_changes() {
     let world = World::on(Sim::new(1), |config| config.auth.token_ttl = 2).await;
-    world.close(&[(Type::Read, "a", "")]).await;
+    world.enable_auth(&[(Type::Read, "a", "")]).await;
     let mut stream = Stream::open(&world, Some(&world.token("ada").await), &["a"]).await;
     // Each use renews a token, so the attempts are further apart than its lifetime.
     while !stream.create("b").await.cancel_reason.ends_with("invalid auth token") {
@@ -152,12 +153,13 @@ async fn a_watcher_outlives_its_token_and_unrelated_changes() {
 
 #[tokio::test]
 async fn an_observer_ends_when_its_user_loses_the_permission() {
-    let world = World::closed(&[(Type::Read, "e/", "e0")]).await;
+    let world = World::with_auth(&[(Type::Read, "e/", "e0")]).await;
     let (ada, root) = (world.token("ada").await, world.token("root").await);
     let mut election = ElectionClient::new(world.server.channel());
     let campaign = CampaignRequest { name: "e".into(), lease: 0, value: "first".into() };
-    election.campaign(shown(campaign, Some(&root))).await.unwrap();
-    let observed = election.observe(shown(LeaderRequest { name: "e".into() }, Some(&ada))).await;
+    election.campaign(with_token(campaign, Some(&root))).await.unwrap();
+    let observed =
+        election.observe(with_token(LeaderRequest { name: "e".into() }, Some(&ada))).await;
     let mut observed = observed.unwrap().into_inner();
     assert_eq!(observed.message().await.unwrap().unwrap().kv.unwrap().value, "first");
     world.change("RoleRevokePermission", &revoke("e/", "e0"), &root).await;

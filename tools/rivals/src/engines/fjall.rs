@@ -1,4 +1,4 @@
-//! fjall, a log-structured merge tree.
+//! The adapter for fjall, a log-structured merge tree.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! The floor: writes the same bytes, with one write and one sync, into space that was filled with
-//! zeros before.
+//! The storage baseline, called `floor` in the output. It does the minimum work for durability: it
+//! writes the same bytes as a real engine into zero-filled space, with one write and one sync.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -12,7 +12,7 @@ use super::{Appender, Log, LogShape, Purged, Reader, Replayed, Sink, Store};
 use crate::Result;
 use crate::content::Key;
 
-/// The size of that space. After its end, writing goes on at its start.
+/// The size of the zero-filled space. Writes wrap around at its end.
 const SPACE_BYTES: u64 = 64 << 20;
 /// Bytes of one write of zeros. With larger writes, the page cache would use larger folios.
 const FILL_BYTES: usize = 64 << 10;
@@ -42,7 +42,7 @@ impl Space {
     /// The offset for the next `len` bytes.
     fn take(&self, len: u64) -> u64 {
         let offset = self.next.fetch_add(len, Ordering::Relaxed) % self.bytes;
-        // Bytes that would go beyond the end go to the start. Nobody reads them.
+        // A write that would pass the end goes to the start. The bytes are never read.
         if offset + len > self.bytes { 0 } else { offset }
     }
 

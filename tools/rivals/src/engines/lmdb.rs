@@ -1,4 +1,4 @@
-//! LMDB, through the crate heed: without options, and with the flag for rising keys.
+//! The adapter for LMDB, through the heed crate: with default flags, and with `MDB_APPEND`.
 
 use std::ops::Bound;
 use std::path::Path;
@@ -50,9 +50,9 @@ fn open_with(dir: &Path, flags: PutFlags) -> Result<Box<dyn Store>> {
 
 #[expect(unsafe_code, reason = "heed cannot know who else writes to the file")]
 fn open_env(options: &EnvOpenOptions, dir: &Path) -> Result<Env> {
-    // SAFETY: the directory belongs to this program and is on a local disk. Only LMDB changes the
+    // SAFETY: the directory belongs to this tool and is on a local disk. Only LMDB changes the
     // files in it, and it keeps its lock file there. Only one process at a time has them open,
-    // because the parent starts the next process when the last one has ended.
+    // because the parent starts the next process after the previous one has exited.
     Ok(unsafe { options.open(dir) }?)
 }
 

@@ -1,4 +1,4 @@
-//! The engines: logs and ordered stores, each behind a small trait.
+//! The traits that the benchmarked WALs and ordered stores implement, and the list of engines.
 
 mod fjall;
 mod floor;
@@ -94,7 +94,7 @@ pub(crate) trait Log: Send + Sync {
     ///
     /// # Errors
     ///
-    /// The disk refuses.
+    /// A disk operation fails.
     fn upkeep(&self) -> Result<()> {
         Ok(())
     }
@@ -167,8 +167,8 @@ pub(crate) trait Store {
     /// The engine fails.
     fn commit(&mut self) -> Result<()>;
 
-    /// As [`Store::commit`], for a loop that must not wait. Work on other threads may go on after
-    /// this returns.
+    /// Like [`Store::commit`], for a loop that must not block. Work on other threads may continue
+    /// after this returns.
     ///
     /// # Errors
     ///

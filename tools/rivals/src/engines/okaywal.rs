@@ -1,4 +1,5 @@
-//! okaywal. Checkpoints, which it makes on its own thread, recycle its segments.
+//! The benchmark adapter for okaywal, a WAL library. okaywal recycles its segment files during
+//! checkpoints, which run on a background thread.
 
 use std::io;
 use std::path::Path;

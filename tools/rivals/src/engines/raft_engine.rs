@@ -1,4 +1,5 @@
-//! raft-engine, which keeps many logs in one. Each appender has a log of its own.
+//! The benchmark adapter for raft-engine, which stores many logs in one set of files. Each
+//! appending thread has its own log.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};

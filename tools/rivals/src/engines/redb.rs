@@ -1,4 +1,4 @@
-//! redb.
+//! The adapter for redb, a copy-on-write B-tree.
 
 use std::path::Path;
 

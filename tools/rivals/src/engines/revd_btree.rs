@@ -1,4 +1,5 @@
-//! revd-btree. The records go into its history.
+//! The benchmark adapter for revd-btree. Each put appends a record to the B+tree in which revd
+//! stores its revision history, which accepts only ascending keys.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -131,7 +132,7 @@ fn aside<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<Receiver<T>> {
     let (sender, receiver) = sync_channel(1);
-    // Sending fails if nobody waits for the result any more.
+    // Sending fails if the receiver no longer waits for the result.
     jobs.send(Box::new(move || drop(sender.send(work())))).map_err(|_| "no thread for jobs")?;
     Ok(receiver)
 }

@@ -1,4 +1,4 @@
-//! revd-wal.
+//! The adapter through which the benchmarks append to and replay a revd-wal log.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,5 @@
-//! Checks that each engine does what the measurements rely on.
+//! Checks that each benchmarked storage engine behaves correctly through its adapter, so that the
+//! measurements are valid.
 
 use std::fs;
 use std::thread;

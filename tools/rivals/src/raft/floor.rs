@@ -1,5 +1,5 @@
-//! The floor: each replica copies a reference to the payload into its log, and counts what it
-//! applies. There are no terms, no messages and no answers.
+//! The baseline for consensus: each replica copies a reference to the payload into its log, and
+//! counts what it applies. There are no terms and no messages.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,10 @@
-//! Consensus: three replicas in one process, on one thread, without a disk or a network.
+//! The harness for Raft libraries: three replicas in one process, on one thread, without a disk or
+//! a network.
 //!
-//! Entries count as durable as soon as they are to be persisted. Committed entries are counted when
-//! they are applied. All payloads are slices of one buffer, as in a server, whose payloads are
-//! slices of received messages. So the engine itself causes every allocation for a proposal.
+//! Entries count as durable as soon as the library hands them over for persisting. Committed
+//! entries are counted when they are applied. All payloads are slices of one buffer, as in a
+//! server, whose payloads are slices of received messages. The harness thus allocates no payloads,
+//! and every allocation for a proposal is caused by the library itself.
 
 mod floor;
 mod openraft;
@@ -55,7 +57,7 @@ pub(crate) struct ClusterEngine {
 
 /// Three replicas.
 pub(crate) trait Cluster {
-    /// Proposes `outstanding` payloads at once, and goes on until the leader has applied them all.
+    /// Proposes `outstanding` payloads at once, and runs until the leader has applied them all.
     /// Does this `rounds` times.
     ///
     /// # Errors
@@ -63,8 +65,7 @@ pub(crate) trait Cluster {
     /// The engine fails.
     fn pump(&mut self, payloads: &mut Payloads, outstanding: usize, rounds: usize) -> Result<()>;
 
-    /// Goes on until all replicas have applied everything. Returns what they have done since the
-    /// start.
+    /// Runs until all replicas have applied everything. Returns the totals since the start.
     ///
     /// # Errors
     ///
@@ -80,7 +81,7 @@ pub(crate) struct Tally {
     /// Bytes of payloads that were applied in another buffer than they were made in, and so were
     /// copied.
     pub copied: u64,
-    /// Messages between replicas. A call and its answer are two messages.
+    /// Messages between replicas. A request and its response are two messages.
     pub messages: u64,
 }
 
@@ -120,7 +121,7 @@ pub(crate) struct Payloads {
     next: usize,
 }
 
-/// The size of the buffer: small enough to stay in the processor's cache, for all engines alike.
+/// The size of the buffer: small enough to stay in the CPU cache, for all engines alike.
 const BUFFER_BYTES: usize = 256 << 10;
 
 impl Payloads {

@@ -1,5 +1,6 @@
-//! openraft, on a runtime with one thread. Its storage in memory is written for these measurements,
-//! because the one that openraft publishes for its tests encodes each entry as JSON.
+//! The adapter for openraft, on a single-threaded runtime. Its in-memory storage is written for
+//! this benchmark, because the one that openraft publishes for its tests encodes each entry as
+//! JSON.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

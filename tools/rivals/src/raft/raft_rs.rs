@@ -1,5 +1,6 @@
-//! raft-rs, with its own storage in memory. Payloads are proposed in a message, which takes a
-//! reference to them. `RawNode::propose` would copy them.
+//! The benchmark adapter for raft-rs, using that library's in-memory storage. The adapter proposes
+//! a payload by passing raft-rs a message that references the payload, because `RawNode::propose`
+//! would copy it.
 
 use std::mem;
 
@@ -140,7 +141,7 @@ impl RaftRs {
         Ok(())
     }
 
-    /// Goes on until no member has work left.
+    /// Runs until no member has work left.
     fn deliver(&mut self) -> Result<()> {
         loop {
             let mut busy = false;

@@ -1,5 +1,5 @@
-//! revd-raft. Entries count as persisted at once, messages are passed on by reference, and outputs
-//! are reused.
+//! The adapter for revd-raft. Entries count as persisted immediately, messages are passed by
+//! reference, and output buffers are reused.
 
 use revd_raft::{
     Config, Configuration, Entry, EntryKind, HardState, Input, NodeId, Output, Position, Raft,
@@ -93,7 +93,7 @@ impl Revd {
         Ok(!output.is_empty())
     }
 
-    /// Goes on until no member has work left.
+    /// Runs until no member has work left.
     fn deliver(&mut self) -> Result<()> {
         loop {
             let mut busy = false;

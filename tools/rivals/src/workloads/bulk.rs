@@ -1,4 +1,4 @@
-//! Filling a store: the processor time for a put, and the bytes on disk for a byte of data.
+//! The `bulk` workload: CPU time per put, and disk bytes per byte of data, when filling a store.
 
 use std::time::Instant;
 
@@ -20,7 +20,7 @@ const QUICK_RECORDS: u64 = 300_000;
 const VALUES: &[(usize, f64)] = &[(256, 1.05), (1024, 1.10)];
 const WANTED_MICROS: f64 = 0.5;
 
-/// The rows: processor time, wall time, bytes.
+/// The rows: CPU time, wall time, bytes.
 pub(super) fn measure(session: &Session) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for &(bytes, wanted) in VALUES {

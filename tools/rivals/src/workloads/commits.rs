@@ -1,4 +1,5 @@
-//! Durable batches of records with rising keys.
+//! The `commits` workload: measures how fast a store durably commits batches of records with
+//! ascending keys.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,7 @@
-//! Removing nine of ten records while puts come at a fixed rate, compared with the same puts alone.
+//! The `compaction` workload: deletes 90% of the records while puts arrive at a fixed rate, and
+//! compares the put latency with that of a run without deletes.
 //!
-//! Records are removed as etcd removes revisions: about a thousand at a time, with pauses.
+//! Records are deleted as etcd compacts revisions: about 1,000 at a time, with pauses.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -120,7 +121,7 @@ impl Load<'_> {
 
 /// Puts records: with deletes, until all are done, or without deletes, for the time of the task.
 pub(super) fn load(task: &Task) -> Result<()> {
-    // The threads of the store run beside the thread that puts, and do not take its processor.
+    // The store's threads run on another CPU than the thread that puts.
     run_on(Processor::Last)?;
     let mut store = task.open_store()?;
     fill_up(&mut *store, task.count, task.bytes)?;

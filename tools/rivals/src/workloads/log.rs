@@ -1,5 +1,5 @@
-//! Durable appends of records of several sizes, one or several for each sync, with one appender and
-//! with eight.
+//! The `log` workload: measures durable appends to a WAL. It varies the record size, the number of
+//! records per sync, and the number of appending threads (one or eight).
 
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -166,7 +166,7 @@ fn append_for(
         batches += 1;
     }
     let rate = f64::from(batches) / measured.elapsed().as_secs_f64();
-    // Goes on for a while, because other appenders may still be measured.
+    // Continues for a while, because other appenders may still be measuring.
     while begun.elapsed() < time * 5 / 4 + time / 20 {
         appender.append()?;
     }

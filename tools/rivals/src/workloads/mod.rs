@@ -1,5 +1,5 @@
-//! The workloads. Each has two parts: one asks for measurements and makes rows of the results, and
-//! one measures, in a process of its own.
+//! The benchmark workloads. Each has two halves: the parent process schedules the measurements and
+//! turns the results into table rows, and a child process performs each measurement.
 
 mod bulk;
 mod commits;

@@ -1,4 +1,4 @@
-//! Opening a store after its process was killed while it wrote.
+//! The `open` workload: the time to open a store after its process was killed during writes.
 
 use std::io::Write as _;
 use std::thread;

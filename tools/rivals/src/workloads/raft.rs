@@ -1,4 +1,5 @@
-//! Consensus among three replicas in one process: the rate of proposals, their cost, and elections.
+//! The `raft` workload, with three replicas in one process: proposal throughput, cost per proposal,
+//! and elections.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use crate::statistics::{Better, median};
 use crate::table::{BETTER_RIVAL, Row};
 use crate::task::{Step, Task};
 
-/// How many proposals wait for their answers at the same time.
+/// The numbers of proposals in flight.
 const OUTSTANDING: &[usize] = &[1, 16, 256, 1024];
 /// The cases in which the cost of a proposal is measured.
 const COSTS: &[usize] = &[1, 256];

@@ -1,4 +1,4 @@
-//! Gets of random records, and scans from random records.
+//! The `gets` and `scans` workloads: random point reads, and range scans from random keys.
 
 use std::sync::Barrier;
 use std::thread;

@@ -1,4 +1,5 @@
-//! Reading a log from its first to its last record, with checksums.
+//! The `replay` workload: reads a WAL from its first to its last record, and verifies the
+//! checksums.
 
 use std::path::Path;
 use std::{fs, io};

@@ -1,4 +1,5 @@
-//! Finds the entries of an old API that a new API no longer satisfies.
+//! Compares two versions of the public API, and finds the items of the old version that the new
+//! version has removed or changed incompatibly.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -70,7 +71,23 @@ impl<'a> Moves<'a> {
             let moved = targets.first().copied().filter(|_| !targets.contains(&path));
             (path, moved.or(remains.map(|_| path)))
         });
-        Self(moves.collect())
+        let mut moves = Self(moves.collect());
+        moves.add_unnameable(old, new);
+        moves
+    }
+
+    /// Adds the types that appear in signatures but cannot be imported. Users cannot depend on the
+    /// name of such a type, so it is identified by its position in a signature.
+    fn add_unnameable(&mut self, old: &'a Surface, new: &'a Surface) {
+        let is_in = |api: &Surface, path| api.definitions.contains(&format!("{MARK}{path}{MARK}"));
+        for (key, before) in &old.entries {
+            let Some(after) = new.entries.get(&self.apply(key)) else { continue };
+            for (was, now) in before.signature.split(MARK).zip(after.signature.split(MARK)) {
+                if is_in(old, was) && !is_in(new, was) && is_in(new, now) && !is_in(old, now) {
+                    self.0.entry(was).or_insert(Some(now));
+                }
+            }
+        }
     }
 
     /// Rewrites text of the old API with the new definition paths.

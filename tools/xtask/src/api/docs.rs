@@ -1,4 +1,5 @@
-//! rustdoc's JSON for the published crates of a workspace, with references resolved across crates.
+//! Generates and loads rustdoc's JSON output for the published crates of a workspace, and resolves
+//! references from one crate to another.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;

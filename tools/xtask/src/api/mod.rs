@@ -8,8 +8,8 @@
 //!
 //! - [`docs`] runs rustdoc and resolves re-exports;
 //! - [`render`] prints types in a form that does not depend on how the source spells them;
-//! - [`surface`] lists what a workspace promises;
-//! - [`compare`] finds the promises that no longer hold.
+//! - [`surface`] lists the public API of a workspace;
+//! - [`compare`] finds the items that were removed or changed incompatibly.
 
 mod compare;
 mod docs;
@@ -49,7 +49,7 @@ pub(crate) fn run(root: &Path, revision: &str) -> Outcome {
     } else {
         println!(
             "api: {} breaking changes in the {items} public items of {commit}. Keep the old API \
-             and add the new one next to it (docs/releases.md).",
+             and add the new one next to it (docs/operations/upgrading.md).",
             breaks.len()
         );
     }

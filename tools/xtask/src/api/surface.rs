@@ -1,4 +1,5 @@
-//! Lists what the published crates promise: importable paths, members of types, impls and features.
+//! Lists the public API of the published crates: importable paths, members of types, impls and
+//! features.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Runs the real rustdoc on a workspace of two small crates: `top` depends on `base`.
+//! Tests of the API compatibility check. They run the real rustdoc on a workspace of two small
+//! crates, in which `top` depends on `base`.
 
 use std::fs;
 
@@ -126,6 +127,16 @@ fn each_breaking_change_is_reported_once() {
         "variant top::store::Mode::Write: new field direct",
     ];
     assert_eq!(breaks("", &edit(RELEASED, &edits), "fast = []"), expected);
+}
+
+#[test]
+fn a_type_that_cannot_be_imported_may_be_renamed_but_not_changed() {
+    let old = "mod a { pub struct Old { pub size: u8 } } pub fn take(_: a::Old) {}";
+    let (released, new) = (surface("", old, ""), old.replace("Old", "New"));
+    assert_eq!(compare::breaks(&released, &surface("", &new, "")), [""; 0]);
+    let changed = surface("", &new.replace("u8", "u16"), "");
+    let expected = "field top::a::New::size: changed\n    was: u8\n    now: u16";
+    assert_eq!(compare::breaks(&released, &changed), [expected]);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! The documents that each crate must have, and the lint that demands documentation of every public
-//! item.
+//! Checks that each crate has its required documents, and enables the lint that requires
+//! documentation on every public item.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,13 +30,13 @@ pub(crate) fn inspect(workspace: &Workspace) -> Vec<Finding> {
         });
     }
     for member in &workspace.crates {
-        let exists = |name: &str| workspace.root.join(&member.room).join(name).exists();
+        let exists = |name: &str| workspace.root.join(&member.crate_dir).join(name).exists();
         findings.extend(missing_files(member, exists));
         findings.extend(inspect_lint(member));
         findings.extend(inspect_examples(member));
         if member.is_published {
             for name in ["README.md", "FORMAT.md"] {
-                let path = Path::new(&member.room).join(name);
+                let path = Path::new(&member.crate_dir).join(name);
                 let text = fs::read_to_string(workspace.root.join(&path)).unwrap_or_default();
                 findings.extend(inspect_links(&path, &text));
             }
@@ -45,8 +45,8 @@ pub(crate) fn inspect(workspace: &Workspace) -> Vec<Finding> {
     findings
 }
 
-/// Finds links out of the crate's folder. A package has only that folder, so they lead nowhere for
-/// those who read the page in a registry or beside an unpacked crate.
+/// Finds links out of the crate's directory. A package has only that folder, so they lead nowhere
+/// for those who read the page in a registry or beside an unpacked crate.
 fn inspect_links(path: &Path, text: &str) -> Vec<Finding> {
     let lines = (1..).zip(text.lines()).filter(|(_, text)| {
         text.contains("](../") || text.trim_start().starts_with('[') && text.contains("]: ../")
@@ -60,18 +60,19 @@ fn inspect_links(path: &Path, text: &str) -> Vec<Finding> {
 fn missing_files(member: &Crate, exists: impl Fn(&str) -> bool) -> Vec<Finding> {
     // The crate that most people see first may show the README of the workspace.
     let readme = setting(&member.manifest, "[package]", "readme").unwrap_or("README.md");
-    let owed = [
+    let required = [
         (
             readme.trim_matches('"'),
             member.is_published,
             "what it is, how to use it, guarantees and limits",
         ),
-        ("FORMAT.md", WITH_FORMAT.contains(&member.room.as_str()), "the bytes that it writes"),
+        ("FORMAT.md", WITH_FORMAT.contains(&member.crate_dir.as_str()), "the bytes that it writes"),
     ];
-    owed.into_iter()
-        .filter(|(name, is_owed, _)| *is_owed && !exists(name))
+    required
+        .into_iter()
+        .filter(|(name, is_required, _)| *is_required && !exists(name))
         .map(|(name, _, contents)| Finding {
-            path: Path::new(&member.room).join(name),
+            path: Path::new(&member.crate_dir).join(name),
             line: 1,
             advice: format!("missing: {contents}"),
         })
@@ -84,7 +85,7 @@ fn inspect_lint(member: &Crate) -> Vec<Finding> {
         let advice = "add [lints] with workspace = true, so that missing_docs is denied here too";
         findings.push(member.finding_in_manifest("[lints]", advice.to_owned()));
     }
-    let sources = member.sources.iter().filter(|source| source.is_delivered());
+    let sources = member.sources.iter().filter(|source| source.is_production());
     findings.extend(sources.flat_map(inspect_exceptions));
     findings
 }
@@ -133,12 +134,12 @@ impl<'ast> Visit<'ast> for Exceptions<'_> {
 }
 
 fn inspect_examples(member: &Crate) -> Vec<Finding> {
-    let folder: PathBuf = Path::new(&member.room).join("examples");
-    let examples = || member.sources.iter().filter(|source| source.path.starts_with(&folder));
+    let directory: PathBuf = Path::new(&member.crate_dir).join("examples");
+    let examples = || member.sources.iter().filter(|source| source.path.starts_with(&directory));
     let mut findings = Vec::new();
-    if REUSABLE.contains(&member.room.as_str()) && examples().next().is_none() {
+    if REUSABLE.contains(&member.crate_dir.as_str()) && examples().next().is_none() {
         let advice = "missing: a runnable example that shows one idea".to_owned();
-        findings.push(Finding { path: folder.clone(), line: 1, advice });
+        findings.push(Finding { path: directory.clone(), line: 1, advice });
     }
     for example in examples() {
         let lines = example.text.lines().count();
@@ -157,9 +158,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn owed_documents_are_asked_for() {
-        let member = |room: &str, is_published| Crate {
-            room: room.to_owned(),
+    fn missing_documents_are_found() {
+        let member = |crate_dir: &str, is_published| Crate {
+            crate_dir: crate_dir.to_owned(),
             is_published,
             ..Crate::default()
         };
@@ -203,10 +204,10 @@ mod tests {
     }
 
     #[test]
-    fn a_reusable_room_without_an_example_is_found() {
-        let member = Crate { room: "raft".to_owned(), ..Crate::default() };
+    fn a_reusable_crate_without_an_example_is_found() {
+        let member = Crate { crate_dir: "raft".to_owned(), ..Crate::default() };
         assert_eq!(inspect_examples(&member).len(), 1);
-        let member = Crate { room: "node".to_owned(), ..Crate::default() };
+        let member = Crate { crate_dir: "node".to_owned(), ..Crate::default() };
         assert_eq!(inspect_examples(&member), []);
     }
 }

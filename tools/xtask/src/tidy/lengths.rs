@@ -1,4 +1,4 @@
-//! The limits on the length of functions and files.
+//! Checks that functions and files do not exceed their length limits.
 
 use syn::spanned::Spanned;
 use syn::visit::Visit;
@@ -29,8 +29,8 @@ fn inspect_file(source: &Source) -> Option<Finding> {
     let lines = (1..=lines).filter(|line| !source.is_test(*line)).count();
     (lines > FILE_LINES_MAX).then(|| {
         let advice = format!(
-            "a file of {lines} lines without its tests: look for the second noun and give it a \
-             file (at most {FILE_LINES_MAX})"
+            "a file of {lines} lines without its tests: split it by subject \
+             (at most {FILE_LINES_MAX})"
         );
         source.finding(1, advice)
     })
@@ -76,7 +76,7 @@ impl<'ast> Visit<'ast> for Functions<'_> {
     }
 }
 
-/// Whether a function only tells cases apart and passes each on. Then its body is a single match,
+/// Whether a function only dispatches. Then its body is a single match,
 /// or a call such as `Ok(…)` around one, and all arms are short, without loops and further matches.
 fn is_dispatch(body: &Block) -> bool {
     let [Stmt::Expr(expression, _)] = &body.stmts[..] else { return false };
@@ -90,24 +90,24 @@ fn is_dispatch(body: &Block) -> bool {
 fn is_short(arm: &Arm) -> bool {
     let span = arm.span();
     let lines = span.end().line + 1 - span.start().line;
-    let mut turns = Turns::default();
-    turns.visit_expr(&arm.body);
-    lines <= ARM_LINES_MAX && turns.found == 0
+    let mut branches = Branches::default();
+    branches.visit_expr(&arm.body);
+    lines <= ARM_LINES_MAX && branches.found == 0
 }
 
 /// Counts loops and matches.
 #[derive(Default)]
-struct Turns {
+struct Branches {
     found: usize,
 }
 
-impl<'ast> Visit<'ast> for Turns {
+impl<'ast> Visit<'ast> for Branches {
     fn visit_expr(&mut self, expression: &'ast Expr) {
-        let is_turn = matches!(
+        let is_branch = matches!(
             expression,
             Expr::ForLoop(_) | Expr::Loop(_) | Expr::Match(_) | Expr::While(_)
         );
-        self.found += usize::from(is_turn);
+        self.found += usize::from(is_branch);
         syn::visit::visit_expr(self, expression);
     }
 }

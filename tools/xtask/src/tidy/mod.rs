@@ -1,15 +1,17 @@
-//! The house rules that neither the compiler nor clippy checks.
+//! The project rules that neither the compiler nor clippy checks.
 //!
 //! Each rule has a file with a function that returns its findings. All rules read the same
 //! [`Workspace`], which is loaded once. A finding says where the problem is, what it is, and what
 //! to do about it.
 
-mod absences;
-mod arrows;
+mod dependencies;
 mod documents;
+mod forbidden_packages;
+mod forbidden_paths;
+mod layers;
 mod lengths;
+mod links;
 mod names;
-mod seams;
 mod source;
 mod text;
 mod unsafety;
@@ -23,7 +25,7 @@ use std::path::{Path, PathBuf};
 use crate::Outcome;
 use workspace::Workspace;
 
-/// A place that breaks a rule.
+/// A rule violation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Finding {
     /// The file, relative to the workspace.
@@ -53,17 +55,19 @@ pub(crate) fn run(root: &Path) -> Outcome {
     Ok(findings.is_empty())
 }
 
-/// All findings in the workspace, in the order of their places.
+/// All findings in the workspace, sorted by file and line.
 fn inspect(root: &Path) -> Result<Vec<Finding>, Box<dyn Error>> {
     let workspace = Workspace::load(root)?;
     let mut findings = workspace.unreadable.clone();
-    findings.extend(arrows::inspect(&workspace));
-    findings.extend(absences::inspect(&workspace)?);
+    findings.extend(dependencies::inspect(&workspace));
+    findings.extend(forbidden_packages::inspect(&workspace)?);
     findings.extend(documents::inspect(&workspace));
+    findings.extend(links::inspect(&workspace)?);
     for source in workspace.sources() {
+        findings.extend(layers::inspect(source));
         findings.extend(lengths::inspect(source));
         findings.extend(names::inspect(source));
-        findings.extend(seams::inspect(source));
+        findings.extend(forbidden_paths::inspect(source));
         findings.extend(text::inspect(&source.path, &source.text));
         findings.extend(unsafety::inspect(source));
         findings.extend(unwraps::inspect(source));
@@ -81,12 +85,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_workspace_keeps_the_house_rules() {
+    fn the_workspace_follows_the_project_rules() {
         let findings = inspect(crate::root()).expect("the workspace can be read");
         let lines: Vec<String> = findings.iter().map(Finding::to_string).collect();
         assert!(
             findings.is_empty(),
-            "{} places break a house rule (CONTRIBUTING.md says which rules there are; \
+            "{} violations of the project rules (CONTRIBUTING.md lists them; \
              `cargo xtask tidy` runs this check alone):\n\n{}\n",
             findings.len(),
             lines.join("\n"),

@@ -1,4 +1,4 @@
-//! Words in names that say nothing.
+//! Rejects vague words, such as "manager" or "util", in the names of files, modules and types.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ impl Names<'_> {
     fn inspect(&mut self, name: &str, line: usize) {
         let words = words(name);
         if let Some(word) = BANNED.iter().find(|banned| words.contains(**banned)) {
-            let advice = format!("`{name}`: \"{word}\" says nothing; name what the thing is");
+            let advice = format!("`{name}`: \"{word}\" is too vague; name its role");
             self.findings.push(self.source.finding(line, advice));
         }
     }
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_folders_have_names_too() {
+    fn files_and_directories_have_names_too() {
         let at = |path: &str| {
             let source = Source::parse("wal", Path::new(path), String::new()).unwrap();
             inspect(&source).len()

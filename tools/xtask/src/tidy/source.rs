@@ -1,3 +1,5 @@
+//! Parses a Rust file for the `tidy` checks, and determines which of its lines are test code.
+
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -9,10 +11,10 @@ use syn::{Attribute, Expr, ImplItemFn, Item, ItemMod, Macro, Token};
 
 use super::Finding;
 
-/// A parsed Rust file, with the places of its tests.
+/// A parsed Rust file, with the line ranges of its tests.
 pub(crate) struct Source {
-    /// The folder of the crate that has the file.
-    pub(crate) room: String,
+    /// The directory of the crate that has the file.
+    pub(crate) crate_dir: String,
     /// The path, relative to the workspace.
     pub(crate) path: PathBuf,
     pub(crate) text: String,
@@ -29,7 +31,7 @@ impl Source {
     /// # Errors
     ///
     /// A finding, if the text is not valid Rust.
-    pub(crate) fn parse(room: &str, path: &Path, text: String) -> Result<Self, Finding> {
+    pub(crate) fn parse(crate_dir: &str, path: &Path, text: String) -> Result<Self, Finding> {
         let syntax = syn::parse_file(&text).map_err(|error| Finding {
             path: path.to_owned(),
             line: error.span().start().line,
@@ -38,8 +40,8 @@ impl Source {
         let mut items = TestItems::default();
         items.visit_file(&syntax);
         Ok(Self {
-            room: room.to_owned(),
-            is_test_file: path.starts_with(Path::new(room).join("tests")),
+            crate_dir: crate_dir.to_owned(),
+            is_test_file: path.starts_with(Path::new(crate_dir).join("tests")),
             path: path.to_owned(),
             text,
             syntax,
@@ -61,11 +63,11 @@ impl Source {
         let mut items = TestItems::default();
         items.visit_file(&self.syntax);
         let stem = self.path.file_stem().and_then(|stem| stem.to_str());
-        let folder = match stem {
+        let directory = match stem {
             Some("lib" | "main" | "mod") => self.path.with_file_name(""),
             _ => self.path.with_extension(""),
         };
-        items.modules.iter().map(|name| folder.join(name)).collect()
+        items.modules.iter().map(|name| directory.join(name)).collect()
     }
 
     /// Whether a line belongs to a test.
@@ -74,8 +76,8 @@ impl Source {
     }
 
     /// Whether the file is part of the library or the program, and not an example or a bench.
-    pub(crate) fn is_delivered(&self) -> bool {
-        self.path.starts_with(Path::new(&self.room).join("src"))
+    pub(crate) fn is_production(&self) -> bool {
+        self.path.starts_with(Path::new(&self.crate_dir).join("src"))
     }
 
     pub(crate) fn finding(&self, line: usize, advice: impl Into<String>) -> Finding {
@@ -84,9 +86,9 @@ impl Source {
 
     /// A source of a crate's library, for the tests of the rules.
     #[cfg(test)]
-    pub(crate) fn of(room: &str, text: &str) -> Self {
-        let path = Path::new(room).join("src/snippet.rs");
-        Self::parse(room, &path, text.to_owned()).expect("the snippet is Rust")
+    pub(crate) fn of(crate_dir: &str, text: &str) -> Self {
+        let path = Path::new(crate_dir).join("src/snippet.rs");
+        Self::parse(crate_dir, &path, text.to_owned()).expect("the snippet is Rust")
     }
 }
 

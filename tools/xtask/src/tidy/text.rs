@@ -1,4 +1,4 @@
-//! Rules about the mere text: the length of lines, and marks of unfinished work.
+//! Checks source text for lines that are too long, and for comments that mark unfinished work.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ pub(crate) fn inspect(path: &Path, text: &str) -> Vec<Finding> {
     advices.map(|(line, advice)| Finding { path: path.to_owned(), line, advice }).collect()
 }
 
-/// Lines with addresses, and rows of tables in the documentation, cannot be broken.
+/// Lines with URLs, and rows of tables in the documentation, cannot be broken.
 fn too_wide(line: &str) -> Option<String> {
     let columns = line.chars().count();
     let start = line.trim_start();
@@ -40,7 +40,7 @@ fn unfinished(line: &str) -> Option<String> {
             !is_word(before) && (mark.ends_with('(') || !is_word(after))
         })
     })?;
-    Some(format!("{mark}: finish it, or write it into an issue"))
+    Some(format!("{mark}: finish it, or file an issue"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Where `unsafe` is allowed, and the comment that it needs.
+//! Checks that `unsafe` code appears only where it is allowed, and has a comment that justifies it.
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use syn::spanned::Spanned;
@@ -10,37 +10,37 @@ use super::source::{Source, arguments};
 
 /// The crates and files in which `unsafe` is allowed. A file that is named alone has the argument
 /// why it is safe.
-const PLACES: [&str; 3] = ["disk", "btree/src/pages.rs", "wal/src/sealed.rs"];
+const ALLOWED_PATHS: [&str; 3] = ["disk", "btree/src/pages.rs", "wal/src/sealed.rs"];
 
 pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
-    let mut reader = Reader { source, statements: Vec::new(), findings: Vec::new() };
-    reader.visit_file(&source.syntax);
-    reader.findings
+    let mut visitor = Visitor { source, statements: Vec::new(), findings: Vec::new() };
+    visitor.visit_file(&source.syntax);
+    visitor.findings
 }
 
-struct Reader<'a> {
+struct Visitor<'a> {
     source: &'a Source,
     /// The first lines of the statements around the place that is being read.
     statements: Vec<usize>,
     findings: Vec<Finding>,
 }
 
-impl Reader<'_> {
+impl Visitor<'_> {
     fn inspect(&mut self, keyword: Span) {
         let line = keyword.start().line;
-        if !PLACES.iter().any(|place| self.source.path.starts_with(place)) {
-            let places = PLACES.join(", ");
-            let advice = format!("no unsafe code outside of {places}: find a safe way");
+        if !ALLOWED_PATHS.iter().any(|place| self.source.path.starts_with(place)) {
+            let places = ALLOWED_PATHS.join(", ");
+            let advice = format!("no unsafe code outside of {places}: use a safe alternative");
             self.findings.push(self.source.finding(line, advice));
-        } else if !self.is_noted(line) {
-            let advice = "say in a `SAFETY:` comment above which condition holds, and who upholds \
+        } else if !self.has_safety_comment(line) {
+            let advice = "add a `SAFETY:` comment with the condition and what guarantees \
                           it (for a function: in a section `# Safety`)";
             self.findings.push(self.source.finding(line, advice));
         }
     }
 
     /// Whether a safety comment is above the line, or above the statement that the line belongs to.
-    fn is_noted(&self, line: usize) -> bool {
+    fn has_safety_comment(&self, line: usize) -> bool {
         let lines: Vec<&str> = self.source.text.lines().map(str::trim_start).collect();
         let is_above = |line: &usize| {
             let above = lines[..line - 1].iter().rev();
@@ -63,7 +63,7 @@ impl Reader<'_> {
     }
 }
 
-impl<'ast> Visit<'ast> for Reader<'_> {
+impl<'ast> Visit<'ast> for Visitor<'_> {
     fn visit_stmt(&mut self, statement: &'ast Stmt) {
         self.statements.push(statement.span().start().line);
         syn::visit::visit_stmt(self, statement);
@@ -107,12 +107,12 @@ impl<'ast> Visit<'ast> for Reader<'_> {
 mod tests {
     use super::*;
 
-    fn found(room: &str, text: &str) -> usize {
-        inspect(&Source::of(room, text)).len()
+    fn found(crate_dir: &str, text: &str) -> usize {
+        inspect(&Source::of(crate_dir, text)).len()
     }
 
     #[test]
-    fn each_unsafe_place_needs_a_note() {
+    fn each_use_of_unsafe_needs_a_safety_comment() {
         for (bare, noted) in [
             (
                 "fn f() {\n    unsafe { g() }\n}",
@@ -135,9 +135,9 @@ mod tests {
     }
 
     #[test]
-    fn other_rooms_do_without_even_with_a_note() {
-        for room in ["mvcc", "btree"] {
-            assert_eq!(found(room, "// SAFETY: a\nunsafe impl Send for A {}"), 1);
+    fn other_crates_may_not_use_unsafe_even_with_a_comment() {
+        for crate_dir in ["mvcc", "btree"] {
+            assert_eq!(found(crate_dir, "// SAFETY: a\nunsafe impl Send for A {}"), 1);
         }
     }
 

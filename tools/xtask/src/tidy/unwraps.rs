@@ -11,23 +11,23 @@ use super::source::{Source, arguments};
 const METHODS: [&str; 2] = ["unwrap", "unwrap_err"];
 
 pub(crate) fn inspect(source: &Source) -> Vec<Finding> {
-    let mut reader = Reader { source, findings: Vec::new() };
-    reader.visit_file(&source.syntax);
-    reader.findings
+    let mut visitor = Visitor { source, findings: Vec::new() };
+    visitor.visit_file(&source.syntax);
+    visitor.findings
 }
 
-struct Reader<'a> {
+struct Visitor<'a> {
     source: &'a Source,
     findings: Vec<Finding>,
 }
 
-impl Reader<'_> {
+impl Visitor<'_> {
     fn inspect(&mut self, method: &Ident) {
         let line = method.span().start().line;
         if METHODS.iter().any(|name| method == name) && !self.source.is_test(line) {
             let advice = format!(
-                "no {method} outside of tests: return the error, or say by `expect` why there can \
-                 be none"
+                "no {method} outside of tests: return the error, or use `expect` with the reason \
+                 why it cannot fail"
             );
             self.findings.push(self.source.finding(line, advice));
         }
@@ -53,7 +53,7 @@ impl Reader<'_> {
     }
 }
 
-impl<'ast> Visit<'ast> for Reader<'_> {
+impl<'ast> Visit<'ast> for Visitor<'_> {
     fn visit_expr_method_call(&mut self, call: &'ast ExprMethodCall) {
         if call.args.is_empty() {
             self.inspect(&call.method);

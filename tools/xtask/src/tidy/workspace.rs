@@ -1,3 +1,5 @@
+//! Loads the crates, manifests and sources that the rules check.
+
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -23,8 +25,8 @@ pub(crate) struct Workspace {
 /// One crate of the workspace.
 #[derive(Default)]
 pub(crate) struct Crate {
-    /// The name of the crate's folder: disk, wal, …
-    pub(crate) room: String,
+    /// The name of the crate's directory: disk, wal, …
+    pub(crate) crate_dir: String,
     /// The name of the crate's package: revd-disk, revd-wal, …
     pub(crate) package: String,
     pub(crate) has_library: bool,
@@ -54,13 +56,14 @@ impl Workspace {
 
     fn add(&mut self, package: &Package) -> Result<(), Box<dyn Error>> {
         let manifest_path = package.manifest_path.as_std_path();
-        let folder = manifest_path.parent().ok_or("a manifest without a folder")?;
-        let room = folder.strip_prefix(&self.root)?.display().to_string();
+        let directory = manifest_path.parent().ok_or("a manifest without a directory")?;
+        let crate_dir = directory.strip_prefix(&self.root)?.display().to_string();
         let mut sources = Vec::new();
-        for path in files_below(folder)? {
+        for path in files_below(directory)? {
             let relative = path.strip_prefix(&self.root)?;
             match path.extension().and_then(|extension| extension.to_str()) {
-                Some("rs") => match Source::parse(&room, relative, fs::read_to_string(&path)?) {
+                Some("rs") => match Source::parse(&crate_dir, relative, fs::read_to_string(&path)?)
+                {
                     Ok(source) => sources.push(source),
                     Err(finding) => self.unreadable.push(finding),
                 },
@@ -77,7 +80,7 @@ impl Workspace {
             is_published: package.publish.as_ref().is_none_or(|registries| !registries.is_empty()),
             manifest: fs::read_to_string(manifest_path)?,
             uses: own_dependencies(package),
-            room,
+            crate_dir,
             sources,
         });
         Ok(())
@@ -88,10 +91,10 @@ impl Workspace {
         self.crates.iter().flat_map(|member| &member.sources)
     }
 
-    /// The folder of a package, if it is in this workspace.
-    pub(crate) fn room_of(&self, package: &str) -> Option<&str> {
+    /// The directory of a package, if it is in this workspace.
+    pub(crate) fn directory_of(&self, package: &str) -> Option<&str> {
         let found = self.crates.iter().find(|member| member.package == package);
-        found.map(|member| member.room.as_str())
+        found.map(|member| member.crate_dir.as_str())
     }
 }
 
@@ -99,7 +102,7 @@ impl Crate {
     /// A finding in the manifest, at the first line that begins with `start`.
     pub(crate) fn finding_in_manifest(&self, start: &str, advice: String) -> Finding {
         let line = self.manifest.lines().position(|line| line.starts_with(start));
-        let path = Path::new(&self.room).join("Cargo.toml");
+        let path = Path::new(&self.crate_dir).join("Cargo.toml");
         Finding { path, line: line.map_or(1, |line| line + 1), advice }
     }
 }
@@ -113,10 +116,11 @@ fn own_dependencies(package: &Package) -> Vec<String> {
         .collect()
 }
 
-/// All files below a folder, sorted. Build results, hidden files and nested packages are left out.
-fn files_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
+/// All files below a directory, sorted. Build results, hidden files and nested packages are left
+/// out.
+pub(super) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut entries: Vec<PathBuf> =
-        fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+        fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
     entries.sort();
     let mut files = Vec::new();
     for path in entries {

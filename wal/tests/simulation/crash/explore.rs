@@ -1,4 +1,4 @@
-//! Runs a workload, and checks every outcome of a power cut at each of its changes.
+//! Runs a workload, cuts the power during each of its disk operations, and checks the outcomes.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,13 +1,15 @@
-//! Cuts the power at every change of generated workloads. Whatever survives, the log must have
-//! everything that was acknowledged, and nothing that was never appended.
+//! Crash tests: cuts the power during every disk change of generated workloads. The recovered log
+//! must have everything that was acknowledged, and nothing that was never appended.
 //!
-//! A *point* is a distinct combination of workload, operation and surviving changes; after several
-//! power cuts, of all their operations and survivors. `SEED=n` repeats a workload.
-//! `cargo test -p revd-wal crash:: -- --nocapture` prints the points of each phase.
+//! The tests count crash *points*. A point is a distinct combination of a workload, the operation
+//! that the power cut interrupted, and the unsynced changes that survived. If a run has several
+//! power cuts, the point includes the operation and the surviving changes of each. `SEED=n` repeats
+//! a workload. `cargo test -p revd-wal crash:: -- --nocapture` prints the number of points for each
+//! phase, that is, for each thing that the WAL was doing when the power failed.
 
 mod explore;
-mod lives;
 mod phase;
+mod repeated;
 mod threads;
 mod trace;
 

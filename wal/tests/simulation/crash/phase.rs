@@ -1,4 +1,4 @@
-//! The phase of the log's work in which the power failed.
+//! Classifies a simulated power loss by what the WAL was doing at the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -28,7 +28,7 @@ pub(crate) enum Phase {
     Release,
     /// All steps of a reset.
     Reset,
-    /// Writing zeros behind the end of the log.
+    /// Writing zeros past the end of the log.
     ZeroFill,
     /// Opening an existing log.
     Recovery,

@@ -1,4 +1,4 @@
-//! Cuts the power while several threads append.
+//! Crash tests that simulate a power loss while several threads append to the WAL.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,5 @@
-//! A disk that keeps, for each change, a copy on which the power fails during the change.
+//! A disk wrapper for crash tests. At each operation that changes the simulated disk, it makes a
+//! copy of the disk and simulates a power loss on the copy during that operation.
 
 use std::fmt;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Single cases of damage, each with its expected outcome.
+//! Hand-picked cases of WAL corruption, each with its expected outcome.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -179,7 +179,7 @@ fn a_copied_batch_within_an_entry_is_not_taken_for_a_batch() {
         assert!(recovery.last <= 2, "SEED={seed}");
         let next = recovery.last + 1;
         wal.append(next, &["c"]).unwrap();
-        // Behind the new batch lies what the crash left of the torn one, perhaps with the copy.
+        // The remains of the torn batch follow the new one, and may include the copy.
         drop(wal);
         let (wal, recovery) = open(&disk).unwrap();
         assert_eq!((wal.bounds(), recovery.last), ((1, next), next), "SEED={seed}");
@@ -224,7 +224,7 @@ fn a_truncated_file_is_corruption() {
 }
 
 #[test]
-fn arbitrary_bytes_behind_the_log_change_no_entry() {
+fn arbitrary_bytes_after_the_log_change_no_entry() {
     let (disk, whole) = small_log();
     let (path, last) = last_batch(&disk);
     let file = disk.open(&path, Open::existing(Access::Direct)).unwrap();

@@ -1,4 +1,4 @@
-//! The kinds of damage to files.
+//! The kinds of corruption that the tests apply to WAL files.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The logs that the tests damage, with their history.
+//! Builds the WALs that the corruption tests damage, and keeps earlier states of each WAL.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

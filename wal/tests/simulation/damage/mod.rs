@@ -1,20 +1,21 @@
-//! Damages the files of a log in every way that the format claims to notice. The log must name the
-//! damage, report the last batch as torn, or have all its entries.
+//! Corruption tests: corrupts WAL files in every way that the format claims to detect. The log must
+//! report the corruption, report the last batch as torn, or still have all its entries.
 //!
-//! `REVD_DAMAGES=n` sets the number of random damages to the large log, `SEED=` the first seed.
-//! `--nocapture` prints the number of outcomes in each class.
+//! `REVD_DAMAGES=n` sets how many random corruptions are applied to the largest test WAL, and
+//! `SEED=n` sets the first seed. With `--nocapture`, the tests print how often each outcome
+//! occurred.
 
 mod cases;
 mod kinds;
 mod logs;
-mod verdict;
+mod outcome;
 
 use crate::model::Random;
 use revd_sim::sample;
 
 use kinds::Damage;
 use logs::Log;
-use verdict::{Class, Outcomes, judge_open};
+use outcome::{Class, Outcomes, check_while_open};
 
 /// The directory of the logs.
 const DIR: &str = "/data/wal";
@@ -28,7 +29,7 @@ fn strike_small_logs<D: IntoIterator<Item = Damage>>(
     let strike = |name: &str, log: &Log| {
         let mut outcomes = Outcomes::default();
         for damage in damages(log) {
-            outcomes.judge(log, &damage, name);
+            outcomes.check(log, &damage, name);
         }
         println!("{what}, {name}: {outcomes}");
         outcomes
@@ -81,7 +82,7 @@ fn entries_damaged_while_the_log_is_open_are_never_returned() {
         let damages = flips.chain(kinds::blocks(&log));
         let mut named = 0;
         for damage in damages {
-            named += u64::from(judge_open(&log, &damage, name) == Class::Named);
+            named += u64::from(check_while_open(&log, &damage, name) == Class::Named);
         }
         assert!(named > 300, "{name}: {named}");
     }
@@ -98,7 +99,7 @@ fn random_damages_to_a_large_log_do_not_go_unnoticed() {
     let mut outcomes = Outcomes::default();
     for seed in first..first + number("REVD_DAMAGES", 10_000 / sample(10)) {
         let damage = kinds::any(&log, &blocks, &mut Random::new(seed));
-        outcomes.judge(&log, &damage, &format!("SEED={seed}"));
+        outcomes.check(&log, &damage, &format!("SEED={seed}"));
     }
     println!("a large log: {outcomes}");
 }

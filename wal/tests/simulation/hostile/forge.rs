@@ -1,5 +1,5 @@
-//! Computes valid checksums for arbitrary content, so that tests get past them. A second
-//! implementation of `FORMAT.md`.
+//! Computes valid checksums for arbitrary content, so that tests reach the code after the checksum
+//! checks. This is a second implementation of `FORMAT.md`.
 
 use crc32fast::Hasher;
 

@@ -1,5 +1,5 @@
-//! Opens logs of arbitrary and damaged bytes. Each must be refused with an error, or work. The
-//! tests run the fuzz targets (`fuzz/`) on the fuzzer's corpus and on random input;
+//! Opens WALs made of arbitrary or corrupted bytes. Each must either be rejected with an error or
+//! work. The tests run the fuzz targets (`fuzz/`) on the fuzzer's corpus and on random input;
 //! `REVD_HOSTILE=n` sets the number of random inputs for each target.
 
 mod forge;
@@ -56,31 +56,31 @@ fn computed_checksums_equal_those_of_a_valid_log() {
 }
 
 #[test]
-fn any_segment_header_is_refused_or_works() {
+fn any_segment_header_is_rejected_or_works() {
     attack("segment_header", targets::segment_header);
 }
 
 #[test]
-fn any_batch_is_refused_or_works() {
+fn any_batch_is_rejected_or_works() {
     attack("batch", targets::batch);
 }
 
 #[test]
-fn any_frames_are_refused_or_work() {
+fn any_frames_are_rejected_or_work() {
     attack("frames", targets::frames);
 }
 
 #[test]
-fn any_file_names_are_refused_or_work() {
+fn any_file_names_are_rejected_or_work() {
     attack("names", targets::names);
 }
 
 #[test]
-fn any_bytes_are_refused_or_work() {
+fn any_bytes_are_rejected_or_work() {
     attack("raw_log", targets::raw_log);
 }
 
 #[test]
-fn any_forged_log_is_refused_or_works() {
+fn any_forged_log_is_rejected_or_works() {
     attack("forged_log", targets::forged_log);
 }

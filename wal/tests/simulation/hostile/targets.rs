@@ -206,7 +206,7 @@ pub(crate) fn survive(files: &Files) {
     assert!(content.is_some() || shown.is_err(), "`inspect` missed damage that a reader found");
     let next = recovery.last + 1;
     if wal.append(next, &["appended"]).is_err() {
-        // Only the highest possible index may be refused.
+        // Only the highest possible index may be rejected.
         assert!(next > u64::MAX - 2, "entry {next} is refused");
         return;
     }

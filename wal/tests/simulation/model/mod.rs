@@ -1,4 +1,4 @@
-//! A model of a log, which tests compare with the real one, and random workloads.
+//! A reference model of the WAL, which tests compare with the real one, and random workloads.
 
 mod random;
 mod workload;

@@ -1,4 +1,4 @@
-//! Random numbers that a seed repeats.
+//! A seeded, deterministic random number generator.
 
 /// A random number generator (SplitMix64).
 #[derive(Clone, Debug)]

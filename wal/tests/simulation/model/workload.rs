@@ -1,4 +1,4 @@
-//! Random workloads.
+//! Generates random sequences of WAL operations.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Threads that use all calls of a log at the same time.
+//! A multi-threaded workload that calls all WAL methods concurrently.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use revd_wal::{ENTRY_BYTES_MAX, Error, Wal};
 
-use crate::threads::hesitant::mix;
+use crate::threads::jitter::mix;
 
 const APPENDERS: u64 = 3;
 const READERS: u64 = 2;
@@ -98,7 +98,7 @@ impl Load {
     }
 
     fn acknowledged(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
-        self.acknowledged.lock().expect("nobody panics with it")
+        self.acknowledged.lock().expect("the lock is not poisoned")
     }
 
     fn append(&self, wal: &Wal, number: u64) -> Result<(), String> {

@@ -1,7 +1,7 @@
-//! Threads append faster than upkeep prepares space, while others release and read. No acknowledged
-//! entry may ever be overwritten.
+//! Concurrency tests: threads append faster than `Wal::upkeep` zero-fills space, while other
+//! threads read entries and remove old ones. No acknowledged entry may ever be overwritten.
 
-mod hesitant;
+mod jitter;
 mod load;
 mod planted;
 
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hesitant::Hesitant;
+use jitter::JitterDisk;
 use load::Load;
 use revd_disk::{Disk, Real, Sim};
 use revd_wal::{Options, Wal};
@@ -29,7 +29,7 @@ fn open(disk: &Arc<dyn Disk>, dir: &Path, seed: u64) -> Wal {
 fn strain(disk: impl Disk + 'static, dir: &Path) {
     let seed = std::env::var("SEED").map_or_else(|_| rand_seed(), |seed| seed.parse().unwrap());
     println!("SEED={seed}");
-    let disk: Arc<dyn Disk> = Arc::new(Hesitant::new(disk, seed));
+    let disk: Arc<dyn Disk> = Arc::new(JitterDisk::new(disk, seed));
     let wal = open(&disk, dir, seed);
     let load = Load::new(seed);
     let done = load.run(&wal, TIME).unwrap_or_else(|found| panic!("SEED={seed}: {found}"));

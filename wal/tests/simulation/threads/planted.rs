@@ -1,4 +1,5 @@
-//! Plants bugs in the log, to show that the load finds them. The log's own asserts are off.
+//! Enables deliberate bugs in the WAL, to show that the concurrent workload detects them. The WAL's
+//! internal assertions are disabled, so that the workload's own checks must find each bug.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,12 +8,12 @@ use std::time::Duration;
 use revd_disk::{Disk, Sim};
 use revd_wal::Bug::{self, *};
 
-use crate::threads::hesitant::Hesitant;
+use crate::threads::jitter::JitterDisk;
 use crate::threads::load::Load;
 use crate::threads::open;
 
-/// Each bug, and the symptom that the load must notice. To add a bug, add a variant to the log's
-/// `Bug`, ask `planted.is(…)` where the bug belongs, and add a line here.
+/// Each bug, and the symptom that the workload must detect. To add a bug, add a variant to the
+/// log's `Bug`, check `planted.is(…)` where the bug belongs, and add a line here.
 const PLANTED: [(Bug, &str); 2] = [
     (TakeRoomBesideZeros, "zeros in the place of an entry"),
     (ReuseWhileRead, "a reader that meets another segment"),
@@ -22,7 +23,7 @@ const PLANTED: [(Bug, &str); 2] = [
 const SEEDS: u64 = 20;
 
 fn find(bug: Bug, seed: u64) -> Option<String> {
-    let disk: Arc<dyn Disk> = Arc::new(Hesitant::new(Sim::new(seed), seed));
+    let disk: Arc<dyn Disk> = Arc::new(JitterDisk::new(Sim::new(seed), seed));
     let mut wal = open(&disk, Path::new("/log"), seed);
     wal.plant(bug);
     Load::new(seed).run(&wal, Duration::from_secs(1)).err()

@@ -1,4 +1,4 @@
-// The server of etcd's current release, for tests that ask it and revd the same.
+// The server of etcd's current release, for the differential tests.
 package main
 
 import (

@@ -107,7 +107,7 @@ func callsAtOnce(ctx context.Context, client *clientv3.Client) {
 	fmt.Printf("range: %d keys in order, %d bytes\n", len(kvs), size)
 }
 
-// events waits for so many events of a watch, and names them.
+// events waits for the given number of events of a watch, and describes them.
 func events(watch clientv3.WatchChan, count int) string {
 	var names []string
 	for len(names) < count {
@@ -134,7 +134,7 @@ func watches(ctx context.Context, client *clientv3.Client) {
 	if created := <-watch; !created.Created {
 		log.Fatal("the watch did not begin: ", created)
 	}
-	// The watch stays open beside them.
+	// The watch stays open during these calls.
 	callsAtOnce(ctx, client)
 	must(client.Put(ctx, "watched/a", "1"))
 	must(client.Put(ctx, "watched/b", "2"))

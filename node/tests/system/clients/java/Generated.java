@@ -141,7 +141,7 @@ final class Generated {
         System.out.printf("range: %d keys in order, %d bytes%n", found.size(), size);
     }
 
-    /** The answers of a stream, in a queue. */
+    /** The responses of a stream, in a queue. */
     private static final class Answers<T> implements StreamObserver<T> {
         private final BlockingQueue<Object> queue = new LinkedBlockingQueue<>();
 
@@ -174,7 +174,7 @@ final class Generated {
         }
     }
 
-    /** Begins a watch, and waits until it has begun. */
+    /** Creates a watcher, and waits for the confirmation. */
     private static long watch(
             StreamObserver<WatchRequest> requests,
             Answers<WatchResponse> answers,
@@ -187,7 +187,7 @@ final class Generated {
         return answer.getWatchId();
     }
 
-    /** Waits for so many events of one watcher, and names them. */
+    /** Waits for the given number of events of one watcher, and describes them. */
     private static String events(Answers<WatchResponse> answers, long id, int count)
             throws InterruptedException {
         List<String> names = new ArrayList<>();
@@ -208,7 +208,7 @@ final class Generated {
         Answers<WatchResponse> answers = new Answers<>();
         StreamObserver<WatchRequest> requests = WatchGrpc.newStub(channel).watch(answers);
         long all = watch(requests, answers, "watched/", "watched0");
-        // The watch stays open beside them.
+        // The watch stays open during these calls.
         callsAtOnce();
         kv.put(put("watched/a", "1"));
         kv.put(put("watched/b", "2"));

@@ -27,7 +27,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.LinkedBlockingQueue;
 
-/** The session of ../expected.txt with jetcd, which stands on Netty. */
+/** The session of ../expected.txt with jetcd, which uses Netty. */
 final class Jetcd {
     public static void main(String[] arguments) throws Exception {
         try (Client client = Client.builder().endpoints("http://" + arguments[0]).build()) {
@@ -40,7 +40,7 @@ final class Jetcd {
             locks(client);
             elections(client);
         }
-        // jetcd has neither deadlines nor compression, so this is Netty without it.
+        // jetcd has neither deadlines nor compression, so this part uses Netty directly.
         ManagedChannel channel =
                 NettyChannelBuilder.forTarget(arguments[0]).usePlaintext().build();
         Generated session = new Generated(channel);
@@ -111,7 +111,7 @@ final class Jetcd {
         System.out.printf("range: %d keys in order, %d bytes%n", found.size(), size);
     }
 
-    /** What a watcher is told, in a queue. */
+    /** A queue of a watcher's events. */
     private static final class Watched implements Watch.Listener {
         final BlockingQueue<String> events = new LinkedBlockingQueue<>();
         final CountDownLatch begun = new CountDownLatch(1);
@@ -148,7 +148,7 @@ final class Jetcd {
         client.getWatchClient().watch(bytes("watched/c"), options.isPrefix(false).build(), other);
         all.begun.await();
         other.begun.await();
-        // The watches stay open beside them.
+        // The watches stay open during these calls.
         callsAtOnce(kv);
         kv.put(bytes("watched/a"), bytes("1")).get();
         kv.put(bytes("watched/b"), bytes("2")).get();
@@ -180,7 +180,7 @@ final class Jetcd {
                 granted.getTTL(), first, second, kv.get(bytes("leased")).get().getCount());
     }
 
-    /** These are the server's own: other clients bring theirs along. */
+    /** Uses the server's lock service; other clients implement locks themselves. */
     private static void locks(Client client) throws Exception {
         var leases = client.getLeaseClient();
         long first = leases.grant(60).get().getID();

@@ -18,8 +18,7 @@ import java.util.function.Consumer;
 /**
  * The session of ../expected-secure.txt with jetcd.
  *
- * <p>Arguments: the address, and the file of the authority that has signed the server's
- * certificate.
+ * <p>Arguments: the address, and the CA file for the server's certificate.
  */
 final class Secure {
     private static final ByteSequence FIRST = bytes("a/1");
@@ -60,7 +59,7 @@ final class Secure {
         return kv.get(FIRST).get().getKvs().get(0).getValue().toString(StandardCharsets.UTF_8);
     }
 
-    /** What etcd has said when a call fails. jetcd hides a failed log-in behind a status. */
+    /** The server's error message. jetcd wraps a failed login in another status. */
     private static String failure(CompletableFuture<?> call) throws Exception {
         try {
             call.get();
@@ -75,7 +74,7 @@ final class Secure {
     }
 
     private static void watchThroughRestart(Client client, KV kv) throws Exception {
-        // Without a revision, jetcd shows the last change once more when it connects again.
+        // Without a revision, jetcd repeats the last event when it reconnects.
         long next = kv.get(FIRST).get().getHeader().getRevision() + 1;
         var options = WatchOption.builder().isPrefix(true).withRevision(next);
         var begun = new CountDownLatch(1);

@@ -1,6 +1,6 @@
 // The session of ../expected-secure.txt with etcd3.
 //
-// Arguments: the address, and the file of the authority that has signed the server's certificate.
+// Arguments: the address, and the CA file for the server's certificate.
 
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
@@ -16,13 +16,13 @@ function connect(password) {
     hosts: `https://${address}`,
     credentials: { rootCertificate: readFileSync(authority) },
     auth: { username: "ada", password },
-    // By default, etcd3 makes a pause when a server is away. If the token ends meanwhile, the call
-    // that logs in again waits for itself, and the client never answers.
+    // By default, etcd3 backs off while a server is down. If the token expires meanwhile, the call
+    // that logs in again waits for itself, and the client hangs.
     faultHandling: { host: () => noop },
   });
 }
 
-// What etcd has said when a call fails, as etcd3 hands it on behind the name of the code.
+// The server's error message, which etcd3 puts after the name of the status code.
 async function failure(call) {
   const error = await call.then(() => assert.fail("the call has not failed"), (error) => error);
   return error.message.replace(/^\d+ [A-Z_]+: /, "");
@@ -44,8 +44,8 @@ async function nextPut(watcher) {
   try {
     return (await once(watcher, "put"))[0];
   } catch (error) {
-    // A watch goes on with the token that it has begun with. If the server was away for longer than
-    // the token lives, the watch ends, and only a new client can begin another one.
+    // A watch resumes with its original token. If that expired while the server was down, the watch
+    // fails, and only a new client can start another one.
     if (!(error instanceof EtcdInvalidAuthTokenError)) throw error;
     const revision = watcher.lastRevision();
     return nextPut(await connect("wonder").watch().prefix("a/").startRevision(revision).create());

@@ -1,6 +1,6 @@
-// The session of ../expected.txt with @grpc/grpc-js, which stands on Node's own HTTP/2.
+// The session of ../expected.txt with @grpc/grpc-js, which uses Node's own HTTP/2.
 //
-// Arguments: the folder of the .proto files, and the address.
+// Arguments: the directory of the .proto files, and the address.
 
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
@@ -19,7 +19,7 @@ function connect(service, options = {}) {
   return new etcdserverpb[service](address, grpc.credentials.createInsecure(), options);
 }
 
-// Calls a method with one answer.
+// Makes a unary call.
 function ask(client, method, request) {
   return new Promise((resolve, reject) => {
     client[method](request, (error, answer) => (error ? reject(error) : resolve(answer)));
@@ -69,14 +69,14 @@ async function callsAtOnce(kv) {
   console.log(`range: ${kvs.length} keys in order, ${size} bytes`);
 }
 
-// Waits for the next answer of a stream.
+// Waits for the next response of a stream.
 async function next(answers) {
   const { value, done } = await answers.next();
   assert(!done, "the stream has ended");
   return value;
 }
 
-// Begins a watch, and waits until it has begun.
+// Creates a watcher, and waits for the confirmation.
 async function watch(stream, answers, key, end = "") {
   stream.write({ createRequest: { key: Buffer.from(key), rangeEnd: Buffer.from(end) } });
   const answer = await next(answers);
@@ -84,7 +84,7 @@ async function watch(stream, answers, key, end = "") {
   return answer.watchId;
 }
 
-// Waits for so many events of one watcher, and names them.
+// Waits for the given number of events of one watcher, and describes them.
 async function events(answers, id, count) {
   const names = [];
   while (names.length < count) {
@@ -103,7 +103,7 @@ async function watches(kv) {
   const stream = client.Watch();
   const answers = stream[Symbol.asyncIterator]();
   const all = await watch(stream, answers, "watched/", "watched0");
-  // The watch stays open beside them.
+  // The watch stays open during these calls.
   await callsAtOnce(kv);
   await ask(kv, "Put", { key: Buffer.from("watched/a"), value: Buffer.from("1") });
   await ask(kv, "Put", { key: Buffer.from("watched/b"), value: Buffer.from("2") });
@@ -145,7 +145,7 @@ async function failures(kv) {
   const leases = connect("Lease");
   const future = ask(kv, "Range", { key: Buffer.from("greeting"), revision: 1_000_000 });
   const missing = ask(leases, "LeaseRevoke", { ID: 12345 });
-  // Either call may fail first, and Node ends at a failure that nobody waits for yet.
+  // Either call may fail first, and Node exits on a rejection that is not awaited yet.
   for (const { reason: error } of await Promise.allSettled([future, missing])) {
     assert(error, "the call has not failed");
     console.log(`error: ${error.code} ${error.details}`);

@@ -21,7 +21,7 @@ def write(connection):
             cursor.execute(
                 "INSERT INTO written DEFAULT VALUES RETURNING pg_walfile_name(pg_current_wal_lsn())"
             )
-            # The name of a segment of the log begins with its timeline.
+            # The name of a WAL segment starts with its timeline.
             timeline = int(cursor.fetchone()[0][:8], 16)
             print(time.monotonic(), timeline, flush=True)
         time.sleep(PAUSE)

@@ -1,9 +1,9 @@
 """The session of ../expected-secure.txt with etcd3.
 
-Arguments: the address, and the file of the authority that has signed the server's certificate.
+Arguments: the address, and the CA file for the server's certificate.
 
-A client logs in once, when it is made, and its watches end with its connection. After
-either, it takes a new client to go on.
+A client logs in once, when it is created, and its watches end with its connection. After the token
+expires or the connection closes, the session needs a new client.
 """
 
 import sys
@@ -29,7 +29,7 @@ def value(client):
 
 
 def failure(call):
-    """What etcd has said when a call fails, as the client hands it on."""
+    """The server's error message, as the client reports it."""
     try:
         call()
     except grpc.RpcError as error:

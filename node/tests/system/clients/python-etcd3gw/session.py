@@ -1,4 +1,4 @@
-"""The session of ../expected-json.txt with etcd3gw, which speaks JSON.
+"""The session of ../expected-json.txt with etcd3gw, which uses the JSON gateway.
 
 Argument: the address.
 """

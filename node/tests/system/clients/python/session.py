@@ -1,4 +1,4 @@
-"""The session of ../expected.txt with grpcio, which stands on the C core of gRPC."""
+"""The session of ../expected.txt with grpcio, which uses the C core of gRPC."""
 
 import queue
 import sys
@@ -69,7 +69,7 @@ def calls_at_once(kv):
 
 
 def watch(requests, answers, key, end=b""):
-    """Begins a watch, and waits until it has begun."""
+    """Creates a watcher, and waits for the confirmation."""
     create = watch_pb2.WatchCreateRequest(key=key, range_end=end)
     requests.send(watch_pb2.WatchRequest(create_request=create))
     answer = next(answers)
@@ -78,7 +78,7 @@ def watch(requests, answers, key, end=b""):
 
 
 def events(answers, watch_id, count):
-    """Waits for so many events of one watcher, and names them."""
+    """Waits for the given number of events of one watcher, and describes them."""
     names = []
     while len(names) < count:
         answer = next(answers)
@@ -94,7 +94,7 @@ def watches(channel, kv):
     requests = Requests()
     answers = watch_pb2_grpc.WatchStub(channel).Watch(iter(requests))
     everything = watch(requests, answers, b"watched/", b"watched0")
-    # The watch stays open beside them.
+    # The watch stays open during these calls.
     calls_at_once(kv)
     kv.Put(kv_pb2.PutRequest(key=b"watched/a", value=b"1"))
     kv.Put(kv_pb2.PutRequest(key=b"watched/b", value=b"2"))

@@ -1,6 +1,6 @@
-//! Calls that take the way through the gateway: messages become JSON there and back.
+//! Sends gRPC calls through the JSON gateway, converting requests to JSON and responses back.
 //!
-//! What comes back has to be in the one form in which the gateway writes it.
+//! Responses must be in exactly the form that the gateway writes.
 
 use std::io;
 
@@ -15,11 +15,11 @@ use tokio::sync::mpsc::{Receiver, Sender};
 use tonic::Code;
 
 use super::PATHS;
-use crate::differential::wire::{Answer, Metadata, method_of};
+use crate::differential::wire::{Metadata, Response, method_of};
 use crate::support::http::{Client, Headers, Request, Socket};
 
-/// One call with one answer.
-pub async fn unary(client: &Client, method: &str, body: Bytes, metadata: Metadata<'_>) -> Answer {
+/// Makes a unary call.
+pub async fn unary(client: &Client, method: &str, body: Bytes, metadata: Metadata<'_>) -> Response {
     let path = PATHS.iter().find(|(_, of)| *of == method).map(|(path, _)| *path);
     let path = path.unwrap_or_else(|| panic!("{method} has no path"));
     let method = method_of(method).expect("a method with a path is in our API");
@@ -27,28 +27,28 @@ pub async fn unary(client: &Client, method: &str, body: Bytes, metadata: Metadat
     request.headers.extend(metadata.iter().map(|(name, value)| {
         (format!("Grpc-Metadata-{name}"), String::from_utf8_lossy(value).into_owned())
     }));
-    match client.ask(&request).await {
-        Ok((_, object)) => answer(&object, &method),
+    match client.send(&request).await {
+        Ok((_, object)) => response(&object, &method),
         Err(error) => lost(&error),
     }
 }
 
-/// A call whose request and answer are both streams: a websocket. It gets no metadata.
+/// Runs a bidirectional stream over a websocket, without metadata.
 pub async fn stream(
     client: Client,
     method: &'static str,
     mut requests: Receiver<Bytes>,
-    answers: Sender<Answer>,
+    responses: Sender<Response>,
 ) {
     let (path, _) = PATHS.iter().find(|(_, of)| *of == method).expect("the method has a path");
     let method = method_of(method).expect("a method with a path is in our API");
     let mut socket = match Socket::open(&client.address, path, &Headers::new()).await {
         Ok((_, Some(socket))) => socket,
         Ok((head, None)) => {
-            let _ = answers.send(lost(&io::Error::other(format!("{head:?}")))).await;
+            let _ = responses.send(lost(&io::Error::other(format!("{head:?}")))).await;
             return;
         }
-        Err(error) => return drop(answers.send(lost(&error)).await),
+        Err(error) => return drop(responses.send(lost(&error)).await),
     };
     loop {
         let next = tokio::select! {
@@ -57,17 +57,17 @@ pub async fn stream(
                     let _ = socket.send(&text(request, &method)).await;
                     continue;
                 }
-                // Nobody listens any more, either.
+                // The test has closed the stream, and reads no more responses.
                 None => return,
             },
             _ = socket.ready() => socket.next().await,
         };
-        let (answer, is_last) = match next {
-            Ok(Some(object)) => (answer(object.as_bytes(), &method), false),
-            Ok(None) => (Answer::Status(Code::Ok, String::new()), true),
+        let (response, is_last) = match next {
+            Ok(Some(object)) => (response(object.as_bytes(), &method), false),
+            Ok(None) => (Response::Status(Code::Ok, String::new()), true),
             Err(error) => (lost(&error), true),
         };
-        if answers.send(answer).await.is_err() || is_last {
+        if responses.send(response).await.is_err() || is_last {
             return;
         }
     }
@@ -79,18 +79,18 @@ fn text(message: Bytes, method: &MethodDescriptor) -> String {
     Json::Object(written(&message)).to_string()
 }
 
-fn lost(error: &io::Error) -> Answer {
-    Answer::Status(Code::DataLoss, error.to_string())
+fn lost(error: &io::Error) -> Response {
+    Response::Status(Code::DataLoss, error.to_string())
 }
 
-fn answer(object: &[u8], method: &MethodDescriptor) -> Answer {
+fn response(object: &[u8], method: &MethodDescriptor) -> Response {
     match message(object, &method.output()) {
-        Ok(message) => Answer::message(&message),
-        Err((code, text)) => Answer::Status(code, text),
+        Ok(message) => Response::message(&message),
+        Err((code, text)) => Response::Status(code, text),
     }
 }
 
-/// What an object says: a message of this type, or why there is none.
+/// Parses a JSON object as a message of this type, or as an error status.
 fn message(object: &[u8], output: &MessageDescriptor) -> Result<DynamicMessage, (Code, String)> {
     let broken = |what: &str| (Code::DataLoss, format!("{what}: {}", object.escape_ascii()));
     let json = serde_json::from_slice(object).map_err(|_| broken("not JSON"))?;
@@ -157,7 +157,7 @@ fn value_of(json: Json, kind: &Kind) -> Option<Value> {
         (Kind::Enum(names), Json::String(name)) => {
             Value::EnumNumber(names.get_value_by_name(&name)?.number())
         }
-        // A number without a name stays one.
+        // An enum value without a name stays a number.
         (Kind::Enum(names), Json::Number(value)) => {
             let number = value.as_i64()?.try_into().ok()?;
             names.get_value(number).is_none().then_some(Value::EnumNumber(number))?

@@ -1,8 +1,8 @@
-//! The gateway: the same requests in JSON to revd and to the newest etcd.
+//! Differential tests of the JSON gateway: sends the same requests to revd and the newest etcd.
 //!
-//! The scripts beside this file have the requests. Answers are compared by their status, by the
-//! headers that clients look at, and field by field. What a library says about broken JSON or a
-//! broken connection is its own affair.
+//! The requests are in the scripts in this directory. Responses are compared by status, by the
+//! headers that clients use, and field by field. Error texts that come from a library, about
+//! invalid JSON or a broken connection, are not compared.
 
 pub mod json;
 mod script;
@@ -15,13 +15,13 @@ use std::time::Duration;
 use serde_json::Value as Json;
 use tokio::time::timeout;
 
+use crate::differential::comparison::{Both, Report};
 use crate::differential::expected::{GATEWAY, LOCKS_IN_JSON, Row};
 use crate::differential::servers::Server;
-use crate::differential::trial::{Both, Report};
-use crate::differential::wire::{Answer, Fields};
+use crate::differential::wire::{Fields, Response};
 use crate::support::etcds::Release;
 use crate::support::http::{Client, Connection, Head, Socket};
-use script::{Action, Kept, Step};
+use script::{Action, Step, Variables};
 
 /// Each path of the gateway, and its method. Of a method's paths, the first is the usual one.
 pub const PATHS: &[(&str, &str)] = &[
@@ -77,7 +77,7 @@ pub const PATHS: &[(&str, &str)] = &[
     ("/v3/election/resign", "v3electionpb.Election/Resign"),
 ];
 
-/// A script beside this file. It runs on servers of its own, which get these flags.
+/// The name of a script in this directory, and the flags of the servers that it runs on.
 type Script = (&'static str, &'static [&'static str]);
 
 const SCRIPTS: &[Script] = &[
@@ -100,64 +100,64 @@ const HEADERS: &[&str] = &[
     "www-authenticate",
 ];
 
-/// How long the next object may take.
+/// The timeout for the next JSON object.
 const NEXT_LIMIT: Duration = Duration::from_secs(30);
-/// How long a stream is watched if it must stay silent.
+/// How long to listen to a stream that must stay silent.
 const QUIET: Duration = Duration::from_millis(350);
 
 /// What a step leaves open.
 enum Open {
-    /// A response whose beginning has not come yet.
-    Asked(Connection),
+    /// A request whose response head has not been read yet.
+    Pending(Connection),
     Response(Connection),
     Socket(Socket),
 }
 
-/// A program that speaks JSON with one of the servers.
-struct Player {
+/// Runs a script against one of the servers.
+struct Runner {
     client: Client,
-    kept: Kept,
+    variables: Variables,
     open: BTreeMap<String, Open>,
 }
 
-impl Player {
+impl Runner {
     fn new(server: &Server) -> Self {
-        Self { client: server.json_client(), kept: Kept::new(), open: BTreeMap::new() }
+        Self { client: server.json_client(), variables: Variables::new(), open: BTreeMap::new() }
     }
 
-    /// Takes one step. What is open and stays silent gives [`Answer::Silence`].
-    async fn take(&mut self, step: &Step) -> Answer {
+    /// Runs one step. A stream that stays silent yields [`Response::Silence`].
+    async fn take(&mut self, step: &Step) -> Response {
         let limit = if matches!(step.action, Action::Quiet(_)) { QUIET } else { NEXT_LIMIT };
         let fields = match timeout(limit, self.fields(step)).await {
             Ok(Ok(fields)) => fields,
             Ok(Err(error)) => Fields::from([("connection".to_owned(), error.to_string())]),
-            Err(_) => return Answer::Silence,
+            Err(_) => return Response::Silence,
         };
         for (name, path) in &step.keeps {
-            self.kept.insert(name.clone(), fields.get(path).cloned().unwrap_or_default());
+            self.variables.insert(name.clone(), fields.get(path).cloned().unwrap_or_default());
         }
         let named = |value: String| {
-            let name = self.kept.iter().find(|(_, kept)| **kept == value);
+            let name = self.variables.iter().find(|(_, variables)| **variables == value);
             name.map_or(value, |(name, _)| format!("${name}"))
         };
-        Answer::Message(fields.into_iter().map(|(path, value)| (path, named(value))).collect())
+        Response::Message(fields.into_iter().map(|(path, value)| (path, named(value))).collect())
     }
 
     async fn fields(&mut self, step: &Step) -> io::Result<Fields> {
         match &step.action {
-            Action::Ask(_, method, path, body) => {
-                let request = step.request(method, path, body.as_deref(), &self.kept);
-                let (head, body) = self.client.ask(&request).await?;
+            Action::Request(_, method, path, body) => {
+                let request = step.request(method, path, body.as_deref(), &self.variables);
+                let (head, body) = self.client.send(&request).await?;
                 return Ok(beginning(&head).into_iter().chain(object(&body)).collect());
             }
             Action::Open(name, path, body) => {
-                let request = step.request("POST", path, body.as_deref(), &self.kept);
+                let request = step.request("POST", path, body.as_deref(), &self.variables);
                 let mut connection = Connection::open(&self.client.address).await?;
                 connection.send(&request).await?;
-                self.open.insert(name.clone(), Open::Asked(connection));
+                self.open.insert(name.clone(), Open::Pending(connection));
             }
             Action::Socket(name, path) => {
-                let headers = step.headers(&self.kept);
+                let headers = step.headers(&self.variables);
                 let (head, socket) = Socket::open(&self.client.address, path, &headers).await?;
                 self.open.extend(socket.map(|socket| (name.clone(), Open::Socket(socket))));
                 return Ok(beginning(&head));
@@ -176,10 +176,10 @@ impl Player {
         Ok(Fields::new())
     }
 
-    /// The next object of what is open, or its end.
+    /// The next object of an open response or websocket, or its end.
     async fn next(&mut self, name: &str) -> io::Result<Fields> {
         let mut fields = Fields::new();
-        if let Some(Open::Asked(connection)) = self.open.get_mut(name) {
+        if let Some(Open::Pending(connection)) = self.open.get_mut(name) {
             let head = connection.head().await?;
             fields = beginning(&head);
             if !head.has_chunks() {
@@ -188,29 +188,29 @@ impl Player {
                 fields.extend(if body.is_empty() { end() } else { object(&body) });
                 return Ok(fields);
             }
-            let Some(Open::Asked(connection)) = self.open.remove(name) else { unreachable!() };
+            let Some(Open::Pending(connection)) = self.open.remove(name) else { unreachable!() };
             self.open.insert(name.to_owned(), Open::Response(connection));
         }
         let next = match self.open.get_mut(name) {
             Some(Open::Response(connection)) => connection.chunk().await?.map(|mut chunk| {
-                // Clients take a chunk for one object, and a line break for its end.
+                // Clients expect one object per chunk, terminated by a newline.
                 let ends_line = chunk.pop() == Some(b'\n');
                 if ends_line { chunk } else { b"a chunk without a line break".to_vec() }
             }),
             Some(Open::Socket(socket)) => socket.next().await?.map(String::into_bytes),
-            Some(Open::Asked(_)) | None => return Err(io::ErrorKind::NotConnected.into()),
+            Some(Open::Pending(_)) | None => return Err(io::ErrorKind::NotConnected.into()),
         };
         fields.extend(next.map_or_else(end, |next| object(&next)));
         Ok(fields)
     }
 }
 
-/// What stands for the end of something open.
+/// The marker for the end of a response or websocket.
 fn end() -> Fields {
     Fields::from([("end".to_owned(), "true".to_owned())])
 }
 
-/// The status and the headers that clients look at. Of those about sites, a websocket needs none.
+/// The status and the headers that clients use. A websocket needs no CORS headers.
 fn beginning(head: &Head) -> Fields {
     let is_socket = head.status == 101;
     let names = HEADERS.iter().filter(|name| !(is_socket && name.starts_with("access-control")));
@@ -219,7 +219,7 @@ fn beginning(head: &Head) -> Fields {
     headers.chain([("http".to_owned(), head.status.to_string())]).collect()
 }
 
-/// The fields of an object by their paths, or what came instead of one.
+/// The fields of a JSON object by path, or the raw text if it is not JSON.
 fn object(bytes: &[u8]) -> Fields {
     let mut fields = Fields::new();
     match serde_json::from_slice(bytes) {
@@ -258,19 +258,20 @@ fn walk(path: &str, json: &Json, out: &mut Fields) {
     }
 }
 
-/// Leaves out what a library of etcd's says, if revd says something, too.
+/// Ignores an error text from one of etcd's libraries, provided that revd also has an error text.
 fn without_words_of_libraries(both: &mut Both) {
-    // The last one comes at a deadline, if the gateway hears of it from its own connection first.
+    // The last one occurs at a deadline, if etcd's gateway sees its gRPC stream reset first.
     const WORDS: &[&str] =
         &["proto:", "invalid character", "unexpected EOF", "stream terminated by RST_STREAM"];
-    let (Answer::Message(etcd), Answer::Message(revd)) = (&mut both.etcd, &mut both.revd) else {
+    let (Response::Message(etcd), Response::Message(revd)) = (&mut both.etcd, &mut both.revd)
+    else {
         return;
     };
     for field in ["message", "error.message"] {
-        if let (Some(said), Some(own)) = (etcd.get_mut(field), revd.get_mut(field)) {
-            let is_library = WORDS.iter().any(|start| said.starts_with(start));
+        if let (Some(printed), Some(own)) = (etcd.get_mut(field), revd.get_mut(field)) {
+            let is_library = WORDS.iter().any(|start| printed.starts_with(start));
             if is_library && !own.is_empty() && !own.starts_with("etcdserver") {
-                own.clone_from(said);
+                own.clone_from(printed);
             }
         }
     }
@@ -285,26 +286,26 @@ async fn both(flags: &[&str]) -> [Server; 2] {
 
 /// Compares everything but locks and elections.
 pub async fn compare() {
-    play(SCRIPTS, GATEWAY, |path| !is_about_locks(path)).await;
+    run_scenario(SCRIPTS, GATEWAY, |path| !is_about_locks(path)).await;
 }
 
 /// Compares locks and elections.
 pub async fn compare_locks() {
-    play(LOCKS, LOCKS_IN_JSON, is_about_locks).await;
+    run_scenario(LOCKS, LOCKS_IN_JSON, is_about_locks).await;
 }
 
 fn is_about_locks(path: &str) -> bool {
     path.starts_with("/v3/lock/") || path.starts_with("/v3/election/")
 }
 
-/// Plays scripts to both servers, and compares what comes back. Each of the paths has to occur.
-async fn play(scripts: &[Script], expected: &'static [Row], paths: fn(&str) -> bool) {
+/// Runs scripts against both servers, and compares the responses. Each selected path must occur.
+async fn run_scenario(scripts: &[Script], expected: &'static [Row], paths: fn(&str) -> bool) {
     let mut report = Report::new(expected);
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/differential/gateway");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/differential/gateway");
     for (name, flags) in scripts {
-        let script = std::fs::read_to_string(folder.join(name).with_extension("txt")).unwrap();
+        let script = std::fs::read_to_string(directory.join(name).with_extension("txt")).unwrap();
         let [etcd, revd] = both(flags).await;
-        let (mut with_etcd, mut with_revd) = (Player::new(&etcd), Player::new(&revd));
+        let (mut with_etcd, mut with_revd) = (Runner::new(&etcd), Runner::new(&revd));
         for step in script::read(&script) {
             let (etcd, revd) = tokio::join!(with_etcd.take(&step), with_revd.take(&step));
             if let Some(wrong) = unexpected(&step.action, &etcd) {
@@ -319,15 +320,15 @@ async fn play(scripts: &[Script], expected: &'static [Row], paths: fn(&str) -> b
     report.finish(&paths, &[]);
 }
 
-/// What etcd gives that the script does not expect, so that each line shows what it claims to.
-fn unexpected(action: &Action, etcd: &Answer) -> Option<&'static str> {
+/// Checks etcd's response against the script's expectation, so that each line tests what it claims.
+fn unexpected(action: &Action, etcd: &Response) -> Option<&'static str> {
     let fields = etcd.fields();
     let has_status = |status: &u16| fields.get("http") == Some(&status.to_string());
     match action {
-        Action::Ask(status, ..) if !has_status(status) => Some("another status"),
+        Action::Request(status, ..) if !has_status(status) => Some("another status"),
         Action::End(_) if !fields.contains_key("end") => Some("no end"),
         Action::Next(_) if fields.contains_key("end") => Some("an end"),
-        Action::Quiet(_) if !matches!(etcd, Answer::Silence) => Some("an object"),
+        Action::Quiet(_) if !matches!(etcd, Response::Silence) => Some("an object"),
         _ => None,
     }
 }

@@ -1,24 +1,24 @@
-//! The language of the scripts.
+//! Parses the JSON gateway test scripts.
 //!
 //! ```text
 //! # A comment. The next line is a heading for the lines below it, for reports:
 //! == 21.2 whole numbers
-//! 200 kv/range {"key":<a>}      sends this body to /v3/kv/range, and expects this status of etcd
-//! 200 GET /version              the same by another method, to a path from the root
-//! open W watch {"create…        sends this, too, and leaves the response open under the name W
+//! 200 kv/range {"key":<a>}      sends this body to /v3/kv/range, and expects this status from etcd
+//! 200 GET /version              the same with another HTTP method and an absolute path
+//! open W watch {"create…        sends this body, and keeps the response stream open as W
 //! socket W watch                opens a websocket under the name W
-//! tell W {"create…              sends a message
-//! next W                        receives the next object
-//! end W                         receives the end
-//! quiet W                       receives nothing
-//! close W                       leaves
+//! tell W {"create…              sends a message on W
+//! next W                        receives the next JSON object from W
+//! end W                         expects the end of W
+//! quiet W                       expects that nothing arrives on W
+//! close W                       closes W
 //! ```
 //!
-//! Indented lines belong to the request above. `Name: value` is one of its headers, and
-//! `keep LEASE ID` lets $LEASE stand for the field ID of the answer from now on.
+//! Indented lines belong to the request above. `Name: value` adds a header, and `keep LEASE ID`
+//! binds `$LEASE` to the response's `ID` field.
 //!
-//! In a body, `<a>` is the base64 text of `a` in quotes, `<a*9>` that of nine letters, and `\x00` a
-//! byte.
+//! In a body, `<a>` is `a` as a quoted base64 string, `<a*9>` is the same for `a` repeated 9 times,
+//! and `\x00` is a byte.
 
 use std::collections::BTreeMap;
 
@@ -27,20 +27,20 @@ use base64::prelude::BASE64_STANDARD;
 
 use crate::support::http::{Headers, Request};
 
-/// One thing to do.
+/// One step of a script.
 pub struct Step {
     /// The heading and the line, for reports.
     pub case: String,
     pub action: Action,
     headers: Headers,
-    /// Names, each with the path of the field that it stands for.
+    /// The variables to bind, each with the path of its response field.
     pub keeps: Vec<(String, String)>,
 }
 
 /// What a step does. Open responses and websockets have names.
 pub enum Action {
-    /// Asks by this method and path, with this body. The answer of etcd has this status.
-    Ask(u16, String, String, Option<String>),
+    /// A request: etcd's expected status, the method, the path and the body.
+    Request(u16, String, String, Option<String>),
     Open(String, String, Option<String>),
     Socket(String, String),
     Tell(String, String),
@@ -50,43 +50,52 @@ pub enum Action {
     Close(String),
 }
 
-/// What names stand for, at one server.
-pub type Kept = BTreeMap<String, String>;
+/// The values of the variables for one server.
+pub type Variables = BTreeMap<String, String>;
 
 impl Step {
-    /// The path on which the step depends; empty if it goes on with something open.
+    /// The request path; empty if the step uses an open response or websocket.
     pub fn path(&self) -> &str {
         match &self.action {
-            Action::Ask(_, _, path, _) | Action::Open(_, path, _) | Action::Socket(_, path) => path,
+            Action::Request(_, _, path, _) | Action::Open(_, path, _) | Action::Socket(_, path) => {
+                path
+            }
             _ => "",
         }
     }
 
-    /// The headers, with what the names in them stand for.
-    pub fn headers(&self, kept: &Kept) -> Headers {
-        let named = |(name, value): &(String, String)| (name.clone(), with_names(value, kept));
+    /// The headers, with variables expanded.
+    pub fn headers(&self, variables: &Variables) -> Headers {
+        let named = |(name, value): &(String, String)| (name.clone(), with_names(value, variables));
         self.headers.iter().map(named).collect()
     }
 
     /// The request to this path.
-    pub fn request(&self, method: &str, path: &str, body: Option<&str>, kept: &Kept) -> Request {
+    pub fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&str>,
+        variables: &Variables,
+    ) -> Request {
         Request {
             method: method.to_owned(),
             path: path.to_owned(),
-            headers: self.headers(kept),
-            body: body.map(|body| bytes(&with_names(body, kept))),
+            headers: self.headers(variables),
+            body: body.map(|body| bytes(&with_names(body, variables))),
         }
     }
 }
 
-fn with_names(text: &str, kept: &Kept) -> String {
-    // Longer names come first, since a name can begin with another one.
-    kept.iter()
+fn with_names(text: &str, variables: &Variables) -> String {
+    // Longer names come first, because one name can be a prefix of another.
+    variables
+        .iter()
         .rev()
         .fold(text.to_owned(), |text, (name, value)| text.replace(&format!("${name}"), value))
 }
 
-/// The bytes that a text of a script stands for.
+/// Expands the `<…>` and `\x` notations.
 pub fn bytes(text: &str) -> Vec<u8> {
     let (mut bytes, mut rest) = (Vec::new(), text);
     while let Some(first) = rest.chars().next() {
@@ -161,11 +170,11 @@ fn action(line: &str) -> Action {
         "close" => Action::Close(name),
         status => {
             let status = status.parse().unwrap_or_else(|_| panic!("what is this? {line}"));
-            // Only with a method does a line name a path from the root.
+            // A line can have an absolute path only if it also has a method.
             let (method, rest) =
                 if more.starts_with('/') { (name, more) } else { ("POST".into(), &*rest) };
             let (path, body) = target(rest);
-            Action::Ask(status, method, path, body)
+            Action::Request(status, method, path, body)
         }
     }
 }

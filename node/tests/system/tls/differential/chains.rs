@@ -1,4 +1,5 @@
-//! The certificate chains. Each differs from a plain chain in the one property that it names.
+//! The certificate chains that are presented to both revd and etcd. Each differs from an ordinary
+//! valid chain in one property, which the name of the case states.
 
 use self::Expected::*;
 use super::der::{
@@ -19,8 +20,8 @@ pub(super) enum Expected {
     Client,
     ClientAndPeer,
     Server,
-    /// The exceptions in docs/tls.md. revd rejects the chain, and etcd accepts it in all roles,
-    /// from clients and peers, or from servers.
+    /// The exceptions in docs/guides/tls.md. revd rejects the chain, and etcd accepts it in all
+    /// roles, from clients and peers, or from servers.
     Exception,
     ClientException,
     ServerException,
@@ -141,7 +142,7 @@ fn authority_info() -> Der {
     seq(&[seq(&[oid("1.3.6.1.5.5.7.48.1"), uri("http://ca.invalid/ocsp")])])
 }
 
-/// The public part of an RSA key that nobody has.
+/// An RSA public key without a known private key.
 fn rsa_public(bytes: usize, parameters: &[u8]) -> Option<Der> {
     let key = seq(&[tlv(2, [&[0][..], &vec![0xcd; bytes]].concat()), tlv(2, [1, 0, 1])]);
     Some(seq(&[seq(&[oid("1.2.840.113549.1.1.1"), parameters.to_vec()]), bits(&key)]))

@@ -1,4 +1,4 @@
-//! Writes DER, including values that certificate libraries refuse to write.
+//! A DER encoder that can also write invalid values, which certificate libraries reject.
 
 pub(super) type Der = Vec<u8>;
 

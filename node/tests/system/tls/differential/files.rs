@@ -1,4 +1,5 @@
-//! Certificate, key and CA files as tools and people write them.
+//! Tests that revd and etcd load the same certificate, key and CA files, in the formats that tools
+//! and people produce.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use super::der::{NULL, int, oid, pem, seq, tlv};
 use super::generate::{Chain, Issued, Key, openssl};
 use super::probe::{accepts_client, responds};
 use super::{Findings, REVD, Target};
-use crate::support::cluster::PATIENCE;
+use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
 
 /// The contents of a server's files.
@@ -153,7 +154,7 @@ async fn works(program: &Path, files: &Files, client: &Issued) -> (bool, String)
             let response = responds(target.client_port, client, default_provider(), &TLS12);
             return (is_alive && response.await, log);
         }
-        assert!(start.elapsed() < PATIENCE, "{log}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "{log}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn openssl(arguments: &str, input: &[u8]) -> Vec<u8> {
     output.stdout
 }
 
-/// A private key. openssl handles all types but the usual one, because aws-lc refuses weak keys.
+/// A private key. openssl handles all types but the usual one, because aws-lc rejects weak keys.
 #[derive(Debug)]
 pub(super) struct Key {
     /// The arguments of `openssl genpkey -algorithm`.
@@ -148,7 +148,7 @@ impl Spec {
         self.extensions.push((id, seq(&[oid(id), TRUE.to_vec(), tlv(4, value)])));
     }
 
-    /// Sets the alternative names to these and 127.0.0.1, so that no server asks a name server.
+    /// Sets the alternative names to these and 127.0.0.1, so that no server needs a DNS lookup.
     pub(super) fn names(&mut self, names: &[Der]) {
         self.set(ALTERNATIVE_NAMES, seq(&[names, &[ip(&[127, 0, 0, 1])]].concat()));
     }

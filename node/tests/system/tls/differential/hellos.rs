@@ -1,4 +1,4 @@
-//! `ClientHello`s of different clients.
+//! Tests that revd and etcd accept the same `ClientHello` variants.
 
 use revd_requires::requires;
 use rustls::crypto::CryptoProvider;
@@ -25,7 +25,7 @@ const HELLOS: &[(&str, [bool; 2])] = &[
     ("-servername localhost:2379", BOTH),
     ("-servername 127.0.0.1:2379 -tls1_2", BOTH),
     ("-servername 127.0.0.1:2379 -ciphersuites TLS_AES_128_GCM_SHA256", BOTH),
-    // The server has no X448, so it asks for a second hello.
+    // The server has no X448, so it sends a HelloRetryRequest.
     ("-servername localhost -groups X448:X25519", BOTH),
     ("-servername localhost:2379 -groups X448:X25519", BOTH),
     ("-servername localhost:2379 -groups X448:X25519 -no_middlebox", BOTH),

@@ -1,4 +1,5 @@
-//! revd and the newest etcd get the same certificates, files and `ClientHello`s, and must agree.
+//! Differential TLS tests: revd and the newest etcd get the same certificates, files and
+//! `ClientHello`s, and must agree.
 //!
 //! Every case also states its expected result, so a broken generator cannot make both agree by
 //! making both fail.
@@ -47,7 +48,7 @@ impl Target {
         both
     }
 
-    /// Starts a program with the contents of its certificate, key and CA files.
+    /// Starts a binary with the given contents of its certificate, key and CA files.
     fn spawn(program: &Path, files: [&[u8]; 3], more: &[&str]) -> Self {
         let (dir, client_port, peer_port) = (scratch(), free_port(), free_port());
         let mut flags = vec![

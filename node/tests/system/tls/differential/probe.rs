@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::generate::{Issued, Key};
-use crate::support::cluster::PATIENCE;
+use crate::support::cluster::WAIT_TIMEOUT;
 
 #[derive(Clone, Debug)]
 struct AnyKey(Arc<Key>);
@@ -144,7 +144,7 @@ pub(super) async fn responds(
         stream.flush().await?;
         stream.read_exact(&mut response).await
     };
-    timeout(PATIENCE, exchange).await.expect("a response or an error").is_ok()
+    timeout(WAIT_TIMEOUT, exchange).await.expect("a response or an error").is_ok()
         && response == *b"HTTP/"
 }
 
@@ -184,5 +184,5 @@ pub(super) async fn accepts_server(program: &Path, command: &[&str], issued: &Is
         };
         TlsAcceptor::from(Arc::new(config)).accept(socket).await.is_ok()
     };
-    timeout(PATIENCE, outcome).await.expect("a handshake or an exit")
+    timeout(WAIT_TIMEOUT, outcome).await.expect("a handshake or an exit")
 }

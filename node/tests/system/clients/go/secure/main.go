@@ -1,6 +1,6 @@
 // The session of ../../expected-secure.txt with clientv3, etcd's own client.
 //
-// Arguments: the address, and the file of the authority that has signed the server's certificate.
+// Arguments: the address, and the CA file for the server's certificate.
 package main
 
 import (
@@ -39,7 +39,7 @@ func connect(password string) (*clientv3.Client, error) {
 	})
 }
 
-// text is what etcd has said, as the client hands it on.
+// text returns the server's error message, as the client reports it.
 func text(err error) string {
 	var known rpctypes.EtcdError
 	if !errors.As(err, &known) {
@@ -75,7 +75,7 @@ func value(ctx context.Context, client *clientv3.Client) []byte {
 }
 
 func watchThroughRestart(ctx context.Context, client *clientv3.Client) {
-	// Without a revision, clientv3 shows the last change once more when it connects again.
+	// Without a revision, clientv3 repeats the last event when it reconnects.
 	next := must(client.Get(ctx, "a/1")).Header.Revision + 1
 	watch := client.Watch(ctx, "a/",
 		clientv3.WithPrefix(), clientv3.WithRev(next), clientv3.WithCreatedNotify())
@@ -86,7 +86,7 @@ func watchThroughRestart(ctx context.Context, client *clientv3.Client) {
 	var line string
 	must(fmt.Scanln(&line))
 
-	// clientv3 does not repeat a put by itself: it cannot know whether the server has done it.
+	// clientv3 does not retry a put: it cannot know whether the server has applied it.
 	for {
 		_, err := client.Put(ctx, "a/2", "two")
 		if err == nil {

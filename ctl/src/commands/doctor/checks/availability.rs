@@ -1,0 +1,133 @@
+//! Checks whether the members are running, have a leader, and keep up with it.
+
+use super::super::address;
+use super::super::observation::{Cluster, Contact, Member};
+use super::Grade::{Critical, Warning};
+use super::{Verdict, list, replacement};
+
+pub(super) fn members(cluster: &Cluster, verdict: &mut Verdict) {
+    let severity = if cluster.members.iter().any(Member::responds) { Warning } else { Critical };
+    for member in &cluster.members {
+        let (name, url) = (member.name(), &member.url);
+        let (problem, evidence, remedy) = match (&member.contact, &member.listed) {
+            (Contact::Responds, _) => continue,
+            (Contact::NoAddress(why), _) => {
+                verdict.skip(Some(member), why);
+                continue;
+            }
+            (Contact::Unreachable(why), Some(_)) => (
+                format!("{name} is unreachable"),
+                why.clone(),
+                format!(
+                    "start or restart it, until `revctl endpoint health --endpoints {url}` \
+                     succeeds. If it is lost and the others have a quorum: {}",
+                    replacement(member)
+                ),
+            ),
+            (Contact::Unreachable(why), None) => (
+                format!("{name} is unreachable"),
+                why.clone(),
+                format!(
+                    "start the member, or correct --endpoints and the TLS flags, until \
+                     `revctl endpoint health --endpoints {url}` succeeds"
+                ),
+            ),
+            (Contact::NeverStarted, _) => (
+                format!("member {name} was added, but has never started"),
+                "it has no client URL".to_owned(),
+                format!("start it, or run `revctl member remove {:x}`", member.id().unwrap_or(0)),
+            ),
+            (Contact::OtherCluster(id), _) => (
+                format!("{url} belongs to another cluster"),
+                format!("its cluster ID is {id:x}"),
+                format!("correct --endpoints; `revctl member list --endpoints {url}` shows it"),
+            ),
+        };
+        verdict.report(severity, problem, evidence, remedy);
+    }
+}
+
+pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
+    let known = verdict.gather(cluster, Member::progress);
+    let leaderless = known.iter().filter(|(_, progress)| !progress.has_leader);
+    let leaderless: Vec<_> = leaderless.map(|(member, _)| member.name()).collect();
+    let evidence = format!("no leader for {:?} on {}", cluster.patience, leaderless.join(", "));
+    if leaderless.len() < known.len() {
+        // One member with a leader shows that there is a quorum.
+        verdict.skips.clear();
+        if !leaderless.is_empty() {
+            let problem = format!("the leader has no contact with {}", leaderless.join(", "));
+            let remedy = "check the network and the TLS settings between the peer URLs that \
+                          `revctl member list` shows";
+            verdict.report(Warning, problem, evidence, remedy.to_owned());
+        }
+    } else if !known.is_empty() {
+        let absent = cluster.members.iter().filter(|member| !member.responds());
+        let first = match list(absent.map(Member::name)) {
+            names if names.is_empty() => "start all members, and check their network".to_owned(),
+            names => format!("start {names}"),
+        };
+        let remedy = format!(
+            "{first}. Only if a majority is lost for good, restart the member with the highest \
+             index in `revctl endpoint status -w table` once with --force-new-cluster"
+        );
+        let problem = "no member that responds has a leader, so writes fail".to_owned();
+        verdict.report(Critical, problem, evidence, remedy);
+    }
+}
+
+pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
+    let is_voter = |member: &&Member| member.listed.as_ref().is_some_and(|it| !it.is_learner);
+    let voters: Vec<_> = cluster.members.iter().filter(is_voter).collect();
+    let (mut working, mut failed) = (0, Vec::new());
+    for &member in &voters {
+        match (&member.contact, member.progress()) {
+            (_, Ok(progress)) if progress.has_leader => working += 1,
+            (Contact::Responds | Contact::NoAddress(_), Err(why)) => {
+                verdict.skip(Some(member), why);
+            }
+            _ => failed.push(member.name()),
+        }
+    }
+    let (count, quorum) = (voters.len(), voters.len() / 2 + 1);
+    let peers = voters.iter().flat_map(|member| &member.listed);
+    let is_local = peers.flat_map(|it| &it.client_urls).all(|url| address::is_local(url));
+    if count <= 1 && is_local {
+        // A cluster for development.
+        verdict.is_applicable = false;
+    } else if working > quorum {
+        verdict.skips.clear();
+    } else if count - failed.len() < quorum {
+        verdict.skip(None, "fewer than a quorum of the voters were seen working");
+    } else if count - failed.len() == quorum {
+        let remedy = match failed.is_empty() {
+            true => "grow to three voters: `revctl member add NAME --learner --peer-urls URL`, \
+                     start it, and `revctl member promote ID`"
+                .to_owned(),
+            false => format!(
+                "stop no other member until {} is back, and `revctl endpoint health --cluster` \
+                 succeeds",
+                failed.join(", ")
+            ),
+        };
+        let problem = "no fault tolerance: one more failure stops the cluster".to_owned();
+        let evidence = format!("{working} of {count} voters work, and a quorum is {quorum}");
+        verdict.report(Warning, problem, evidence, remedy);
+    }
+}
+
+pub(super) fn lag(cluster: &Cluster, verdict: &mut Verdict) {
+    let goal = cluster.goal.committed;
+    for (member, progress) in verdict.gather(cluster, Member::progress) {
+        if progress.applied < goal {
+            let evidence = format!(
+                "it has applied entry {}, although entry {goal} was committed {:?} earlier",
+                progress.applied, cluster.patience
+            );
+            let remedy = "check its disk, CPU and network, and follow its applied index with \
+                          `revctl endpoint status --cluster -w table`";
+            let problem = format!("{} lags behind", member.name());
+            verdict.report(Warning, problem, evidence, remedy.to_owned());
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Keeps a snapshot or an export from replacing the files of a member.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::input::{ETCD_DATABASE, Work, is_member_file};
+
+/// The parts of a data directory that may be mount points or symbolic links.
+const PARTS: [&str; 9] = [
+    ".",
+    "wal",
+    "member",
+    "member/snap",
+    "member/wal",
+    "member/revd",
+    "member/revd/wal",
+    "member/revd/tree",
+    ETCD_DATABASE,
+];
+
+/// Fails if `output` is inside the directories from which the snapshot is made.
+pub(super) fn check_outside(output: &Path, data_dir: &Path, wal_dir: Option<&Path>) -> Work {
+    // Unlike paths, inodes also match across bind mounts.
+    let inode = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    let parts = PARTS.iter().map(|part| data_dir.join(part)).chain(wal_dir.map(Path::to_owned));
+    let parts: Vec<_> = parts.filter_map(|part| inode(&part)).collect();
+    if enclosing(output).iter().filter_map(|path| inode(path)).any(|it| parts.contains(&it)) {
+        return Err("it is inside the input's data or WAL directory; choose another path".into());
+    }
+    Ok(())
+}
+
+/// Fails if `output` is one of a member's own files, or is not a regular file. Other files in a
+/// data directory may be created and replaced, because that directory is often the only volume of a
+/// container.
+pub(crate) fn check_replaceable(output: &Path) -> Work {
+    let is_members = |path: &PathBuf| {
+        let is_named = |names: [&str; 4]| names.iter().any(|name| path.ends_with(name));
+        // Released versions keep their files directly in the data directory.
+        let is_next_to_vote = path.with_file_name("vote").is_file();
+        is_named(["member/snap", "member/wal", "member/revd", "member/etcd-before-revd"])
+            || is_next_to_vote && is_named(["vote", "tree", "wal", "lock"])
+    };
+    if output.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err("it is not a regular file; choose another path".into());
+    }
+    let exists = output.symlink_metadata().is_ok();
+    if exists && (is_member_file(output) || enclosing(output).iter().any(is_members)) {
+        return Err("it would replace a file of a member; choose another path".into());
+    }
+    Ok(())
+}
+
+/// What `path` refers to and all directories around it, with symbolic links resolved.
+fn enclosing(path: &Path) -> Vec<PathBuf> {
+    let path = Path::new(".").join(path);
+    // The file may not exist yet, or be a link that leads out of its directory.
+    let resolved = path.ancestors().take(2).filter_map(|path| path.canonicalize().ok());
+    resolved.flat_map(|path| path.ancestors().map(Path::to_owned).collect::<Vec<_>>()).collect()
+}

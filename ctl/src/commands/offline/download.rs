@@ -1,0 +1,83 @@
+//! Downloads a snapshot into a file, and verifies it. `revd snapshot` uses this too.
+
+use std::error::Error;
+use std::io::{self, Write};
+use std::path::Path;
+
+use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use revd_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use revd_client::Connection;
+use revd_mvcc::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
+use sha2::{Digest, Sha256};
+use tonic::metadata::MetadataValue;
+
+use super::destination::check_replaceable;
+use super::input::OWN_FORM_MAGIC;
+use super::partial_file::PartialFile;
+
+/// The gRPC metadata key that requests revd's own snapshot format.
+const OWN_FORM_KEY: &str = "revd-own-form";
+
+const WRONG_HASH: &str = "the received data does not match its SHA-256 hash; try again";
+const WRONG_CHECKSUM: &str = "the received data does not match its checksums; try again";
+const NO_OWN_FORM: &str =
+    "the endpoint is etcd or a proxy, which cannot send revd's own format; omit --own-form";
+
+/// Saves a snapshot at `path`, and returns the version that the server reports. `progress` is
+/// called for each part. After an error, or if the future is dropped, no new file remains.
+///
+/// # Errors
+/// A `tonic::Status` from the server, an I/O error, a failed verification, or a `path` that would
+/// replace a member's file. If the server cannot send revd's own format, the error is an
+/// `io::Error` of the kind `Unsupported`.
+pub async fn download_snapshot(
+    connection: Connection,
+    path: &Path,
+    own_form: bool,
+    mut progress: impl FnMut(&SnapshotResponse),
+) -> Result<String, Box<dyn Error + Send + Sync>> {
+    check_replaceable(path)?;
+    let mut client = MaintenanceClient::new(connection).max_decoding_message_size(usize::MAX);
+    let mut request = tonic::Request::new(SnapshotRequest {});
+    if own_form {
+        request.metadata_mut().insert(OWN_FORM_KEY, MetadataValue::from_static("true"));
+    }
+    let mut parts = client.snapshot(request).await?.into_inner();
+    let mut partial = PartialFile::create(path)?;
+    let (mut hasher, mut unverified, mut version) = (Sha256::new(), Vec::new(), None);
+    while let Some(part) = parts.message().await? {
+        if own_form && version.is_none() && !part.blob.starts_with(OWN_FORM_MAGIC) {
+            return Err(io::Error::new(io::ErrorKind::Unsupported, NO_OWN_FORM).into());
+        }
+        partial.file.write_all(&part.blob)?;
+        unverified.extend_from_slice(&part.blob);
+        if own_form {
+            verify_chunks(&mut unverified)?;
+        } else {
+            hasher.update(unverified.drain(..unverified.len().saturating_sub(revd_bolt::HASH)));
+        }
+        progress(&part);
+        version.get_or_insert(part.version);
+    }
+    match own_form {
+        true if version.is_none() || !unverified.is_empty() => return Err(WRONG_CHECKSUM.into()),
+        false if hasher.finalize()[..] != unverified => return Err(WRONG_HASH.into()),
+        _ => partial.rename(path)?,
+    }
+    Ok(version.unwrap_or_default())
+}
+
+/// Verifies and removes the complete chunks of revd's own format. Each ends with its CRC-32C.
+fn verify_chunks(bytes: &mut Vec<u8>) -> Result<(), &'static str> {
+    while bytes.len() >= SNAPSHOT_HEADER_BYTES {
+        let len = snapshot_chunk_len(bytes).map_err(|_| WRONG_CHECKSUM)?;
+        let Some((chunk, checksum)) = bytes.get(..len).and_then(<[u8]>::split_last_chunk) else {
+            break;
+        };
+        if crc32c::crc32c(chunk) != u32::from_le_bytes(*checksum) {
+            return Err(WRONG_CHECKSUM);
+        }
+        bytes.drain(..len);
+    }
+    Ok(())
+}

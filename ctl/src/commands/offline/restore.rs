@@ -1,0 +1,185 @@
+//! `snapshot restore`: translates etcdutl's flags and defaults to `revd restore`.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{File, TryLockError};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::convert::write_snapshot;
+use super::input::{Access, Input, Kind, Work, with_spinner};
+use super::only_path;
+use super::status::note_missing_hash;
+use crate::failure::{Failure, Outcome};
+use crate::output::terminal::note;
+use crate::server_binary;
+
+/// The names in a data directory that remain after an interrupted restore, or after `member` was
+/// deleted.
+const OWN_NAMES: [&str; 3] = ["lock", "vote", "member"];
+
+/// Create the revd data directory of a member of a new cluster from a snapshot
+#[derive(clap::Args)]
+#[command(
+    after_help = "Examples:\n  revctl snapshot restore backup.db --data-dir /var/lib/etcd\n  \
+    revctl snapshot restore backup.db --name m1 --data-dir m1.etcd \\\n    \
+    --initial-cluster m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380 \\\n    \
+    --initial-advertise-peer-urls http://10.0.0.1:2380"
+)]
+pub(crate) struct Restore {
+    /// The snapshot, or a stopped data directory
+    #[arg(value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// The data directory to create [default: NAME.etcd]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<OsString>,
+    /// A separate directory to create for the WAL
+    #[arg(long, value_name = "DIR")]
+    wal_dir: Option<OsString>,
+    /// The name of the member
+    #[arg(long, default_value = "default")]
+    name: String,
+    /// The names and peer URLs of all members
+    #[arg(long, value_name = "NAME=URL,...", default_value = "default=http://localhost:2380")]
+    initial_cluster: String,
+    /// The token from which the cluster's and members' IDs are derived
+    #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
+    initial_cluster_token: String,
+    /// The peer URLs of this member
+    #[arg(long, value_name = "URLS", default_value = "http://localhost:2380")]
+    initial_advertise_peer_urls: String,
+    /// Accept a file without a valid hash, such as a copy of etcd's database file
+    #[arg(long)]
+    skip_hash_check: bool,
+    /// Raise the revision by N, at most 2^62. Requires --mark-compacted
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    bump_revision: u64,
+    /// Mark all earlier revisions as compacted. Requires --bump-revision
+    #[arg(long)]
+    mark_compacted: bool,
+    /// Has no effect
+    #[arg(long = "initial-memory-map-size", value_name = "BYTES")]
+    _initial_memory_map_size: Option<u64>,
+}
+
+impl Restore {
+    pub(super) async fn run(self, timeout: Duration) -> Outcome {
+        let path = only_path("snapshot restore", &self.paths)?;
+        if (self.bump_revision > 0) != self.mark_compacted {
+            let message = "--bump-revision and --mark-compacted must be used together";
+            return Err(Failure::bad_arguments(message));
+        }
+        let given = |dir: &Option<OsString>| dir.clone().filter(|dir| !dir.is_empty());
+        let data_dir = given(&self.data_dir).unwrap_or(format!("{}.etcd", self.name).into());
+        let (data_dir, wal_dir) =
+            (PathBuf::from(data_dir), given(&self.wal_dir).map(PathBuf::from));
+        check_unused(&data_dir, wal_dir.as_deref())?;
+        let input = Input::open(path, Access { timeout, ..Access::default() }).await?;
+        let scratch = input.is_directory().then(|| input.scratch()).transpose()?;
+        let snapshot = match &scratch {
+            Some(scratch) => with_spinner("Reading", input.read(scratch, snapshot_of)).await?,
+            // A relative path could look like a flag.
+            None => Path::new(".").join(path),
+        };
+        let arguments = self.arguments(snapshot, &data_dir, wal_dir.as_deref());
+        let new_data = missing_directories(&data_dir);
+        let new_wal = wal_dir.as_deref().map(missing_directories).unwrap_or_default();
+        if let Err(failure) = with_spinner("Restoring", server_binary::run(&arguments)).await {
+            remove_created(&new_data, &new_wal);
+            return Err(failure);
+        }
+        let is_database = path.metadata().is_ok_and(|file| file.len().is_multiple_of(512));
+        if matches!(input.kind, Kind::EtcdFile) && is_database {
+            note_missing_hash(path);
+        }
+        let data_dir = data_dir.display();
+        note(format_args!("Restored. Start revd with --data-dir {data_dir}; etcd cannot use it."));
+        Ok(())
+    }
+
+    fn arguments(&self, file: PathBuf, data_dir: &Path, wal_dir: Option<&Path>) -> Vec<OsString> {
+        let mut arguments = vec!["restore".into(), file.into(), "--ignore-environment".into()];
+        let mut flag = |name: &str, value: &dyn AsRef<OsStr>| {
+            let mut argument = OsString::from(format!("--{name}="));
+            argument.push(value);
+            arguments.push(argument);
+        };
+        flag("data-dir", &data_dir);
+        flag("name", &self.name);
+        flag("initial-cluster", &self.initial_cluster);
+        flag("initial-cluster-token", &self.initial_cluster_token);
+        flag("initial-advertise-peer-urls", &self.initial_advertise_peer_urls);
+        flag("skip-hash-check", &self.skip_hash_check.to_string());
+        flag("bump-revision", &self.bump_revision.to_string());
+        flag("mark-compacted", &self.mark_compacted.to_string());
+        if let Some(wal_dir) = wal_dir {
+            flag("wal-dir", &wal_dir);
+        }
+        arguments
+    }
+}
+
+/// Runs before `revd restore`, which creates lock files even in a directory that it rejects. If
+/// root owns them, the server cannot start.
+fn check_unused(data_dir: &Path, wal_dir: Option<&Path>) -> Outcome {
+    let is_foreign = |name: OsString| !OWN_NAMES.iter().any(|own| name == *own);
+    let mut entries = data_dir.read_dir().into_iter().flatten().flatten();
+    let message = match wal_dir {
+        _ if entries.any(|entry| is_foreign(entry.file_name())) => {
+            format!("{} is not empty; set --data-dir to a new directory", data_dir.display())
+        }
+        _ if has_member(data_dir) => format!(
+            "{} has a member already; set --data-dir to a new directory",
+            data_dir.display()
+        ),
+        Some(wal_dir) if wal_dir.exists() => {
+            format!("{} exists; set --wal-dir to a new directory", wal_dir.display())
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::error(message))
+}
+
+fn has_member(data_dir: &Path) -> bool {
+    let member = data_dir.join("member");
+    member.join("revd/vote").exists()
+        || member.join("snap").is_dir()
+        || member.join("wal").read_dir().is_ok_and(|mut entries| entries.next().is_some())
+}
+
+/// The directories that creating `dir` creates, innermost first.
+fn missing_directories(dir: &Path) -> Vec<PathBuf> {
+    let is_missing = |path: &&Path| {
+        path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    };
+    let dir: PathBuf = Path::new(".").join(dir).components().collect();
+    let missing: Vec<_> = dir.ancestors().take_while(is_missing).map(Path::to_owned).collect();
+    // `new/../old` is missing too, but names an existing directory once `new` has been created.
+    if missing.iter().any(|path| path.ends_with("..")) { Vec::new() } else { missing }
+}
+
+/// Removes the [`missing_directories`] that a failed restore has created. Errors are ignored,
+/// because the restore's own error matters more.
+fn remove_created(data: &[PathBuf], wal: &[PathBuf]) {
+    if let Some(data_dir) = data.first() {
+        // A server or another restore may have taken the directory in the meantime.
+        let lock = File::open(data_dir.join("lock"));
+        let is_held = |lock: &File| matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
+        if lock.as_ref().is_ok_and(is_held) || has_member(data_dir) {
+            return;
+        }
+        for dir in wal.first().into_iter().chain([data_dir]) {
+            let _ = std::fs::remove_dir_all(dir);
+        }
+    }
+    for dir in wal.iter().chain(data) {
+        let _ = std::fs::remove_dir(dir);
+    }
+}
+
+/// Writes a snapshot of a data directory, in the format that includes the v2 keys.
+fn snapshot_of(input: &Input, scratch: &Path) -> Work<PathBuf> {
+    let path = scratch.join("snapshot");
+    write_snapshot(&mut input.member(scratch)?, true, &mut File::create(&path)?)?;
+    Ok(path)
+}

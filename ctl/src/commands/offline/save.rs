@@ -1,0 +1,107 @@
+//! `snapshot save`, from a running member or from a stopped data directory.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::convert::write_snapshot;
+use super::destination::{check_outside, check_replaceable};
+use super::input::{Input, with_spinner};
+use super::partial_file::PartialFile;
+use super::{WalDir, download_snapshot, only_path};
+use crate::connect::Target;
+use crate::context::{Context, interruption};
+use crate::failure::{Failure, Outcome, code};
+use crate::output::terminal::{Unit, progress};
+
+/// Save a snapshot of one running member, or of a stopped data directory
+#[derive(clap::Args)]
+#[command(after_help = "Examples:\n  revctl snapshot save backup.db\n  \
+                        revctl snapshot save --data-dir /var/lib/etcd backup.db")]
+pub(crate) struct Save {
+    /// The file to write
+    #[arg(value_name = "FILE")]
+    paths: Vec<PathBuf>,
+    /// Use revd's own format. It is smaller and includes the v2 keys, but etcd cannot read it
+    #[arg(long)]
+    own_form: bool,
+    /// Read this data directory of a stopped revd or etcd, instead of connecting to a member
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    wal: WalDir,
+}
+
+impl Save {
+    pub(super) async fn run(self, context: &mut Context) -> Outcome {
+        let path = only_path("snapshot save", &self.paths)?;
+        let saved = match &self.data_dir {
+            Some(data_dir) => self.convert(data_dir, path).await.map(|()| String::new()),
+            None => {
+                let target = context.target().await?;
+                self.download(&target, path, context.globals.command_timeout).await
+            }
+        };
+        let version = saved.map_err(|failure| {
+            let message = format!("no snapshot was saved at {}: {failure}", path.display());
+            Failure::new(code::INTERRUPTED, message)
+        })?;
+        context.out.write(b"Snapshot saved at ")?;
+        context.out.write(path.as_os_str().as_encoded_bytes())?;
+        context.out.write(b"\n")?;
+        match version.is_empty() {
+            true => Ok(()),
+            false => context.out.line(format_args!("Server version {version}")),
+        }
+    }
+
+    /// Returns the server's version.
+    async fn download(
+        &self,
+        target: &Target,
+        path: &Path,
+        limit: Option<Duration>,
+    ) -> Outcome<String> {
+        if target.endpoints.len() != 1 {
+            return Err(Failure::error("a snapshot is of one member; set --endpoints to one URL"));
+        }
+        let interrupted = interruption()?;
+        let download = async {
+            let connection = target.connect(&target.endpoints).await?;
+            // The size of revd's own format is not known in advance.
+            let bar = progress("Saving", Unit::Bytes, (!self.own_form).then_some(0));
+            let saved = download_snapshot(connection, path, self.own_form, |part| {
+                bar.inc(part.blob.len() as u64);
+                bar.set_length(bar.position().saturating_add(part.remaining_bytes));
+            });
+            saved.await.map_err(|error| match error.downcast::<tonic::Status>() {
+                Ok(status) => Failure::from(*status),
+                Err(other) => Failure::from_error(&*other),
+            })
+        };
+        tokio::select! {
+            saved = download => saved,
+            () = interrupted => Err(Failure::error("interrupted")),
+            () = tokio::time::sleep(limit.unwrap_or_default()), if limit.is_some() => {
+                Err(Failure::error("the download timed out; raise or omit --command-timeout"))
+            }
+        }
+    }
+
+    async fn convert(&self, data_dir: &Path, path: &Path) -> Outcome {
+        let input = Input::open(data_dir, self.wal.access(Duration::ZERO)).await?;
+        if !input.is_directory() {
+            return Err(Failure::error(format!("{} is not a directory", data_dir.display())));
+        }
+        check_outside(path, data_dir, self.wal.wal_dir.as_deref()).map_err(Failure::error)?;
+        check_replaceable(path).map_err(Failure::error)?;
+        let (scratch, own_form) = (input.scratch()?, self.own_form);
+        let partial = PartialFile::create(path).map_err(Failure::error)?;
+        let mut file = partial.file.try_clone().map_err(Failure::error)?;
+        let write = input.read(&scratch, move |input, scratch| {
+            // A full destination must not be reported as a full scratch directory.
+            Ok(write_snapshot(&mut input.member(scratch)?, own_form, &mut file))
+        });
+        with_spinner("Saving", write).await?.map_err(|error| Failure::from_error(&*error))?;
+        partial.rename(path).map_err(Failure::error)
+    }
+}

@@ -1,0 +1,42 @@
+//! `export` and `import`, which copy keys to and from JSON Lines.
+//!
+//! `scan` reads a prefix at one revision, also for `du` and `make-mirror`. `du` also uses `sorter`.
+
+mod export;
+mod import;
+mod input;
+mod record;
+pub(crate) mod scan;
+pub(crate) mod sorter;
+mod spool;
+mod window;
+
+use crate::context::Context;
+use crate::failure::Outcome;
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// Write the keys of a prefix, at one revision, as JSON Lines
+    #[command(after_help = "Examples:\n  revctl export /app/ --output app.jsonl\n  \
+                            revctl export | gzip > all.jsonl.gz")]
+    Export(export::Export),
+    /// Put the keys of a file that export wrote, after checking all of it
+    #[command(after_help = "Examples:\n  revctl import app.jsonl\n  \
+                            revctl import --dry-run all.jsonl.gz\n  \
+                            revctl export /app/ | revctl --endpoints other:2379 import -")]
+    Import(import::Import),
+}
+
+impl Command {
+    pub(crate) async fn run(self, context: &mut Context) -> Outcome {
+        match self {
+            Self::Export(export) => export.run(context).await,
+            Self::Import(import) => import.run(context).await,
+        }
+    }
+}
+
+/// Formats a number with a noun, such as `1 key` or `2 keys`.
+pub(crate) fn counted(number: u64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}

@@ -1,0 +1,22 @@
+//! `revctl`: a command line for revd and etcd that is compatible with `etcdctl` and `etcdutl`.
+//!
+//! `cli` parses the arguments and runs one of the `commands`. A command gets a `Context`, through
+//! which it reaches the cluster (`connect`) and standard output (`output`), and ends with success
+//! or a `Failure`, which has etcdctl's exit code.
+
+mod cli;
+mod commands;
+mod connect;
+mod context;
+mod diagnosis;
+mod failure;
+mod globals;
+mod output;
+mod server_binary;
+mod syntax;
+
+pub use cli::main;
+#[doc(hidden)]
+pub use commands::migration::operations as migration;
+#[doc(hidden)]
+pub use commands::offline::download_snapshot;

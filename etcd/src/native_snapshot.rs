@@ -1,0 +1,59 @@
+//! Restores a snapshot in revd's native format: a file that contains the same byte stream that a
+//! leader sends to a follower as a Raft snapshot.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::{Disk, Open};
+use revd_mvcc::{ImportError, SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
+use revd_raft::HardState;
+use revd_replica::{Beginning, NewMember, OpenError};
+
+use crate::{Error, NewCluster, position};
+
+/// The first bytes of a native snapshot.
+const MAGIC: &[u8] = b"revdsnap";
+
+pub(crate) fn is_native(disk: &dyn Disk, path: &Path) -> Result<bool, Error> {
+    let mut found = [0; MAGIC.len()];
+    let read = disk.open(path, Open::read())?.read_at(&mut found, 0)?;
+    Ok(found[..read] == *MAGIC)
+}
+
+pub(crate) fn restore(
+    disk: &Arc<dyn Disk>,
+    snapshot: &Path,
+    dir: &Path,
+    cluster: NewCluster,
+) -> Result<(), Error> {
+    let (file, mut at) = (disk.open(snapshot, Open::read())?, 0);
+    let len = file.len()?;
+    let mut next = || -> Result<Option<Vec<u8>>, OpenError> {
+        if at == len {
+            return Ok(None);
+        }
+        let mut header = [0; SNAPSHOT_HEADER_BYTES];
+        let read = file.read_at(&mut header, at)?;
+        let needed = snapshot_chunk_len(&header[..read]).map_err(ImportError::from)?;
+        let mut chunk = vec![0; needed.min((len - at) as usize)];
+        file.read_exact_at(&mut chunk, at)?;
+        at += chunk.len() as u64;
+        Ok(Some(chunk))
+    };
+    let begun = NewMember::begin_with(Arc::clone(disk), dir, cluster.identity, &mut next);
+    let (mut member, mut compactions) = begun.map_err(|error| match error {
+        OpenError::Fill(
+            error @ (ImportError::Chunk(_)
+            | ImportError::Record { .. }
+            | ImportError::Unfinished { .. }),
+        ) => Error::Snapshot { path: snapshot.to_owned(), error },
+        other => other.into(),
+    })?;
+    if let Some(bump) = cluster.bump {
+        let last = member.keys().revision().max(compactions.scheduled.unwrap_or(0));
+        compactions.scheduled = Some(last.saturating_add_unsigned(bump));
+    }
+    let (applied, members) = (position(1, 1), cluster.founders);
+    let beginning = Beginning { applied, members, compactions, ..Beginning::default() };
+    Ok(member.log(beginning)?.finish(HardState::default())?)
+}

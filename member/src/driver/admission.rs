@@ -1,0 +1,289 @@
+//! Admission control for writes by quota and disk space, and the handling of a full disk.
+//!
+//! A write that grows the data is admitted only if the database file and the WAL have space for it
+//! and for all admitted writes that are not yet applied. The database file reserves that space from
+//! the file system immediately, so the space is still available at apply time. Rejecting a write
+//! raises this member's NOSPACE alarm, which is cleared once, for 60 s, at least 10% of the quota
+//! has been free and the disk has had space to spare.
+//!
+//! The disk can still fill up, because of another process or because a follower's disk is smaller
+//! than the leader's. Entries that were already accepted are then neither lost nor rejected: they
+//! wait for space in the WAL or, once committed, in the database file, and are retried every 100
+//! ms. Reads are served meanwhile.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use revd_disk::Disk;
+use revd_raft::Role;
+use revd_replica::job::PersistJob;
+use revd_replica::{Alarm, AlarmAction, AlarmType, Command, Demand, Fatal, SpaceAlarm, Verdict};
+
+use super::core::Core;
+use super::jobs;
+use super::logging;
+use crate::handle::PersistResult;
+
+/// The retry interval for work that found the disk full.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Why there is no space. Clients get the same error for each, but the remedies differ.
+#[derive(Debug, Default)]
+pub(super) enum Shortage {
+    #[default]
+    Quota,
+    /// The file system of this directory is full.
+    Disk(PathBuf),
+    /// The database file has reached the limit of its memory mapping.
+    AddressSpace,
+}
+
+/// The core thread's state for admission control and stalled writes.
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    tree_dir: PathBuf,
+    wal_dir: PathBuf,
+    /// The cause of the last rejection.
+    shortage: Shortage,
+    /// The total demand of the pending proposals that were admitted but are not yet applied.
+    admitted: Demand,
+    alarm: SpaceAlarm,
+    /// WAL writes that are waiting for space, or for the previous write to finish.
+    unwritten: VecDeque<PersistJob>,
+    /// Whether the WAL thread is writing.
+    is_writing: bool,
+    /// When to retry the work that found the disk full. `None` if nothing is stalled.
+    retry_at: Option<Instant>,
+}
+
+impl Admission {
+    /// Creates the state for the member in `dir`.
+    pub(super) fn new(disk: &dyn Disk, dir: &Path) -> Self {
+        let wal = dir.join(revd_replica::raft_log::store::FOLDER);
+        // The path is used only in log lines, so fall back to the unresolved link.
+        let wal_dir = disk.link_target(&wal).ok().flatten().unwrap_or(wal);
+        Self { tree_dir: dir.to_owned(), wal_dir, ..Self::default() }
+    }
+}
+
+impl Core {
+    /// Reserves space for a proposal. If it does not fit, returns false and schedules this member's
+    /// NOSPACE alarm.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn admit(&mut self, demand: Demand) -> Result<bool, Fatal> {
+        if demand.cost == 0 {
+            return Ok(true);
+        }
+        let mut sum = self.admission.admitted;
+        sum.add(demand);
+        let quota = self.shared.options.quota();
+        let used = self.machine.store().bytes_in_use().saturating_add(sum.cost);
+        let shortage = if self.admission.retry_at.is_some() {
+            None
+        } else if quota.is_some_and(|quota| used >= quota) {
+            Some(Shortage::Quota)
+        } else if !self.consensus.has_space(sum.cost) {
+            Some(Shortage::Disk(self.admission.wal_dir.clone()))
+        } else if !self.machine.has_space(sum, None)? {
+            Some(self.tree_shortage())
+        } else {
+            self.admission.admitted = sum;
+            return Ok(true);
+        };
+        self.record_shortage(shortage);
+        Ok(false)
+    }
+
+    fn tree_shortage(&self) -> Shortage {
+        match self.machine.store().stats().tree.is_at_size_limit {
+            true => Shortage::AddressSpace,
+            false => Shortage::Disk(self.admission.tree_dir.clone()),
+        }
+    }
+
+    /// Releases the reservation of an admitted proposal that was applied or dropped.
+    pub(super) fn release_demand(&mut self, demand: Demand) {
+        self.admission.admitted.subtract(demand);
+    }
+
+    /// Records that a write was rejected for lack of space, by the core thread or by a handle.
+    /// `None` keeps the previous cause, and is used while earlier writes are still stalled.
+    pub(super) fn record_shortage(&mut self, shortage: Option<Shortage>) {
+        if let Some(shortage) = shortage {
+            self.admission.shortage = shortage;
+        }
+        if !self.has_space_alarm() {
+            self.admission.alarm.refused();
+        }
+    }
+
+    /// Queues `next`, and writes the queued entries to the WAL in order until the disk is full. A
+    /// single-member cluster writes on the core thread; other clusters use the WAL thread.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn persist(&mut self, next: Option<PersistJob>) -> Result<(), Fatal> {
+        self.admission.unwritten.extend(next);
+        while !self.admission.is_writing
+            && let Some(job) = self.admission.unwritten.pop_front()
+        {
+            if !self.consensus.is_lone() {
+                self.admission.is_writing = true;
+                self.jobs.persist(job);
+            } else if !self.finish_write(jobs::write(job))? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles the result of a write on the WAL thread, and starts the next write.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn persisted(&mut self, written: PersistResult) -> Result<(), Fatal> {
+        self.admission.is_writing = false;
+        if self.finish_write(written)? { self.persist(None) } else { Ok(()) }
+    }
+
+    /// Handles the result of a WAL write. If the disk was full, requeues the write and returns
+    /// false.
+    fn finish_write(&mut self, written: PersistResult) -> Result<bool, Fatal> {
+        let PersistResult { job, outcome, took } = written;
+        match outcome {
+            Ok(done) => {
+                self.shared.meters.wal_bytes.add(job.bytes() as u64);
+                self.shared.meters.wal_sync.record(took);
+                logging::synced(took);
+                self.consensus.done(done)?;
+                self.traces.written(|| self.consensus.status().persisted, took);
+                Ok(true)
+            }
+            Err(fatal) if fatal.is_full() => {
+                self.admission.unwritten.push_front(job);
+                self.on_disk_full(Instant::now(), &fatal);
+                Ok(false)
+            }
+            Err(fatal) => Err(fatal),
+        }
+    }
+
+    /// Schedules a retry for work that found the disk full and can no longer be rejected.
+    pub(super) fn on_disk_full(&mut self, now: Instant, fatal: &Fatal) {
+        let shortage = match fatal {
+            Fatal::Log(_) => Shortage::Disk(self.admission.wal_dir.clone()),
+            _ => self.tree_shortage(),
+        };
+        if !self.shared.is_disk_full.swap(true, Relaxed) {
+            logging::writes_stalled(&shortage, fatal);
+        }
+        self.admission.retry_at = Some(now + RETRY_INTERVAL);
+        self.record_shortage(Some(shortage));
+    }
+
+    /// Returns when [`Core::check_space`] is next due.
+    pub(super) fn space_deadline(&self) -> Option<Instant> {
+        let alarm = self.admission.alarm.deadline(self.has_space_alarm());
+        [self.admission.retry_at, alarm.map(|at| self.clock.instant(at))]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Retries stalled writes, and raises or clears this member's NOSPACE alarm.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn check_space(&mut self, now: Instant) -> Result<(), Fatal> {
+        if self.admission.retry_at.is_some_and(|at| at <= now) {
+            self.retry_stalled_writes(now)?;
+        }
+        let (at, is_raised) = (self.clock.at(now), self.has_space_alarm());
+        if !self.admission.alarm.is_due(at, is_raised) {
+            return Ok(());
+        }
+        let is_ample = is_raised && self.has_ample_space()?;
+        let options = &self.shared.options;
+        let action = match self.admission.alarm.look(at, is_raised, is_ample) {
+            Verdict::Nothing => return Ok(()),
+            Verdict::Raise => {
+                let in_use = self.machine.store().bytes_in_use();
+                logging::raising_space_alarm(&self.admission.shortage, options, in_use);
+                AlarmAction::Activate
+            }
+            Verdict::Clear => {
+                logging::clearing_space_alarm(options);
+                AlarmAction::Deactivate
+            }
+        };
+        let Alarm { member, alarm } = self.space_alarm();
+        self.propose_internal(Command::Alarm { action, member, alarm });
+        self.process_ready(now)
+    }
+
+    fn retry_stalled_writes(&mut self, now: Instant) -> Result<(), Fatal> {
+        self.admission.retry_at = None;
+        self.drop_cancelled_calls(now);
+        self.machine.look_for_room();
+        self.consensus.prepare();
+        if !self.admission.unwritten.is_empty() {
+            // Free WAL space: drop the entries retained for followers, and write another checkpoint
+            // so that older segments are no longer needed.
+            self.consensus.give_up_spare()?;
+            match self.machine.renew_checkpoint() {
+                Err(fatal) if fatal.is_full() => self.on_disk_full(now, &fatal),
+                done => done?,
+            }
+            self.persist(None)?;
+        }
+        if self.machine.is_stalled() {
+            self.apply(Vec::new(), now)?;
+        }
+        // The next checkpoint shows whether space is available again.
+        self.checkpoint_at = Some(now);
+        Ok(())
+    }
+
+    /// Called when a checkpoint had enough space. Clears the full-disk state unless other work is
+    /// still stalled.
+    pub(super) fn on_space_available(&mut self) {
+        if self.admission.retry_at.is_none() && self.shared.is_disk_full.swap(false, Relaxed) {
+            logging::writes_resumed();
+        }
+    }
+
+    /// On the leader, clears the NOSPACE alarms of removed members. Each member clears only its own
+    /// alarm, so these would otherwise stay until an operator disarms them.
+    pub(super) fn clear_alarms_of_removed(&mut self) {
+        if self.role.role != Role::Leader {
+            return;
+        }
+        let members = self.machine.members();
+        let is_orphaned =
+            |alarm: &Alarm| alarm.alarm == AlarmType::NoSpace && members.was_removed(alarm.member);
+        for Alarm { member, alarm } in self.machine.alarms().filter(is_orphaned).collect::<Vec<_>>()
+        {
+            let action = AlarmAction::Deactivate;
+            self.propose_internal(Command::Alarm { action, member, alarm });
+        }
+    }
+
+    fn has_ample_space(&mut self) -> Result<bool, Fatal> {
+        self.consensus.prepare();
+        let has_wal_space = self.admission.retry_at.is_none() && self.consensus.has_space(0);
+        Ok(has_wal_space && self.machine.has_ample_space(self.shared.options.quota())?)
+    }
+
+    fn space_alarm(&self) -> Alarm {
+        Alarm { member: self.consensus.status().id.0, alarm: AlarmType::NoSpace }
+    }
+
+    fn has_space_alarm(&self) -> bool {
+        let own = self.space_alarm();
+        self.machine.alarms().any(|raised| raised == own)
+    }
+}

@@ -1,0 +1,460 @@
+//! The log lines about a member's startup and its event loop. Events that etcd also logs use etcd's
+//! message text, because operators and scripts match on it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use revd_mvcc::Revision;
+use revd_net::fields::{causes, list, took};
+use revd_raft::{Index, Position, Refused, Role, RoleChange};
+use revd_replica::consensus::slow_disk::Slow;
+use revd_replica::recovery::force_new_cluster::Survival;
+use revd_replica::{Fatal, Identity, Lost, Member, Members, Report, refill};
+
+use super::admission::Shortage;
+use crate::names;
+use crate::options::Options;
+
+/// A WAL sync that takes this long is logged as a warning.
+const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
+
+/// Logs the outcome of opening and recovering the member's files.
+pub(super) fn opened(options: &Options, tree: &Path, report: &Report, elapsed: Duration) {
+    tracing::info!(path = %tree.display(), took = took(elapsed), "opened backend db");
+    if report.fell_back {
+        tracing::warn!(
+            path = %tree.display(),
+            "the latest checkpoint is incomplete; using the previous one and replaying the WAL"
+        );
+    }
+    if let revd_wal::End::Torn { segment, offset, bytes } = &report.log.end {
+        tracing::warn!(
+            segment = %segment.display(),
+            offset,
+            bytes,
+            "truncated a torn write at the end of the WAL"
+        );
+    }
+    if let Some(damage) = &report.damage {
+        tracing::error!(
+            error = damage,
+            aside = refill::DAMAGED,
+            "the WAL is corrupt; its files were moved aside"
+        );
+    }
+    if report.is_refilled {
+        tracing::warn!(
+            "this member is recovering from its peers; until it has caught up, it does not vote, \
+             acknowledge entries or serve clients"
+        );
+    }
+    quota(options);
+    let Identity { cluster, member } = report.identity;
+    let message = if report.is_new { "starting local member" } else { "restarting local member" };
+    tracing::info!(
+        "local-member-id" = %format_args!("{member:x}"),
+        "cluster-id" = %format_args!("{cluster:x}"),
+        "commit-index" = report.applied.index.0,
+        "{message}"
+    );
+}
+
+/// Tells the operator why a member that has lost data cannot restart, and what to do.
+pub(super) const CANNOT_RECOVER: &str = "this member cannot recover from its peers, because the \
+    other voters are not a majority: restore the data directory from a backup";
+
+/// The member has lost data, and will recover it from its peers after a restart.
+pub(super) fn lost(lost: Lost, fatal: &Fatal) {
+    let what = format!("{lost:?}").to_lowercase();
+    tracing::error!(
+        error = causes(fatal),
+        lost = what,
+        aside = refill::DAMAGED,
+        "this member has lost data; restarting to recover from its peers"
+    );
+}
+
+/// `--force-new-cluster` is set. `survival` describes its effect, and is `None` if it already took
+/// effect at an earlier start.
+pub(super) fn forced_new_cluster(survival: Option<&Survival>) {
+    if let Some(Survival { identity, removed, index }) = survival {
+        tracing::info!(
+            "local-member-id" = %format_args!("{:x}", identity.member),
+            "cluster-id" = %format_args!("{:x}", identity.cluster),
+            "commit-index" = index,
+            "forcing restart member"
+        );
+        removed.iter().for_each(names::record_member);
+        removed.iter().for_each(|member| removed_member(*identity, member));
+    }
+    tracing::warn!("--force-new-cluster has taken effect; remove it from the configuration");
+}
+
+fn quota(options: &Options) {
+    let name = "v3-applier";
+    match options.quota_backend_bytes {
+        0 => tracing::info!(
+            "quota-name" = name,
+            "quota-size-bytes" = 2_i64 << 30,
+            "quota-size" = "2.1 GB",
+            "enabled backend quota with default value"
+        ),
+        n if n < 0 => {
+            tracing::info!("quota-name" = name, "quota-size-bytes" = n, "disabled backend quota")
+        }
+        n => tracing::info!("quota-name" = name, "quota-size-bytes" = n, "enabled backend quota"),
+    }
+}
+
+/// The member's threads are about to start.
+pub(super) fn starting(identity: Identity, version: &str, cluster_version: Option<&str>) {
+    tracing::info!(
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        "local-server-version" = version,
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "cluster-version" = cluster_version.unwrap_or("to_be_decided"),
+        "starting etcd server"
+    );
+}
+
+/// The Raft log was truncated up to `before`. A follower that needs earlier entries receives a
+/// snapshot.
+pub(super) fn compacted_log(before: Index) {
+    tracing::debug!("compact-index" = before.previous().0, "compacted Raft logs");
+}
+
+/// A received snapshot is about to replace this member's data.
+pub(super) fn applying_snapshot(applied: Position, position: Position) {
+    tracing::info!(
+        "current-snapshot-index" = applied.index.0,
+        "incoming-leader-snapshot-index" = position.index.0,
+        "incoming-leader-snapshot-term" = position.term.0,
+        "applying snapshot"
+    );
+}
+
+/// A received snapshot has replaced this member's data.
+pub(super) fn applied_snapshot(position: Position, revision: Revision) {
+    tracing::info!(
+        "incoming-leader-snapshot-index" = position.index.0,
+        "incoming-leader-snapshot-term" = position.term.0,
+        revision = revision.0,
+        "applied snapshot"
+    );
+}
+
+/// Logs one line for each difference between two member lists.
+pub(super) fn members(identity: Identity, before: &[Member], now: &Members) {
+    for member in now.iter() {
+        names::record_member(member);
+        match before.iter().find(|earlier| earlier.id == member.id) {
+            None => added_member(identity, member),
+            Some(earlier) if earlier.is_learner && !member.is_learner => {
+                promoted_member(identity, member);
+            }
+            Some(earlier) if earlier.peer_urls != member.peer_urls => {
+                updated_member(identity, member);
+            }
+            Some(_) => {}
+        }
+    }
+    for gone in before.iter().filter(|earlier| now.get(earlier.id).is_none()) {
+        removed_member(identity, gone);
+    }
+}
+
+/// This member has moved, and proposes its new peer URLs.
+pub(super) fn updating_urls(member: u64, before: &[String], after: &[String]) {
+    tracing::info!(
+        "local-member-id" = %format_args!("{member:x}"),
+        "cluster-peer-urls" = list(before).as_slice(),
+        "initial-advertise-peer-urls" = list(after).as_slice(),
+        "peers reach this member only at its configured peer URLs; updating the member list"
+    );
+}
+
+/// This member's configured peer URLs are stale.
+pub(super) fn keeping_urls(member: u64, kept: &[String], ignored: &[String]) {
+    tracing::warn!(
+        "local-member-id" = %format_args!("{member:x}"),
+        "cluster-peer-urls" = list(kept).as_slice(),
+        "initial-advertise-peer-urls" = list(ignored).as_slice(),
+        "ignoring the configured peer URLs, because peers reach this member at the URLs in the \
+         member list; use `member update` to change them"
+    );
+}
+
+/// One of this member's configured peer URLs is registered for another member.
+pub(super) fn urls_in_use(member: u64, kept: &[String], taken: &[String]) {
+    tracing::warn!(
+        "local-member-id" = %format_args!("{member:x}"),
+        "cluster-peer-urls" = list(kept).as_slice(),
+        "initial-advertise-peer-urls" = list(taken).as_slice(),
+        "ignoring the configured peer URLs, because one of them belongs to another member; use \
+         `member update` to change the member list"
+    );
+}
+
+/// The leader is automatically promoting a learner.
+pub(super) fn promoting(member: u64) {
+    tracing::info!(
+        "learner-member-id" = %format_args!("{member:x}"),
+        "promoting a learner that has caught up"
+    );
+}
+
+fn added_member(identity: Identity, member: &Member) {
+    tracing::info!(
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        "added-peer-id" = %format_args!("{:x}", member.id),
+        "added-peer-peer-urls" = list(&member.peer_urls).as_slice(),
+        "added member"
+    );
+}
+
+fn updated_member(identity: Identity, member: &Member) {
+    tracing::info!(
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        "updated-remote-peer-id" = %format_args!("{:x}", member.id),
+        "updated-remote-peer-urls" = list(&member.peer_urls).as_slice(),
+        "updated member"
+    );
+}
+
+fn promoted_member(identity: Identity, member: &Member) {
+    tracing::info!(
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        "promoted-member-id" = %format_args!("{:x}", member.id),
+        "promote member"
+    );
+}
+
+fn removed_member(identity: Identity, member: &Member) {
+    tracing::info!(
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        "removed-remote-peer-id" = %format_args!("{:x}", member.id),
+        "removed-remote-peer-urls" = list(&member.peer_urls).as_slice(),
+        "removed member"
+    );
+}
+
+/// This member has published its name and client URLs.
+pub(super) fn published(identity: Identity, name: &str, client_urls: &[String], timeout: Duration) {
+    let attributes = format!("{{Name:{name} ClientURLs:[{}]}}", client_urls.join(" "));
+    tracing::info!(
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        "local-member-attributes" = attributes,
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "publish-timeout" = took(timeout),
+        "published local member to cluster through raft"
+    );
+}
+
+/// This member has set the initial cluster version.
+pub(super) fn cluster_version(identity: Identity, version: &str) {
+    tracing::info!(
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        "cluster-version" = without_patch(version),
+        "set initial cluster version"
+    );
+}
+
+/// This member has learned the cluster version from its files, an entry or a snapshot.
+pub(super) fn capabilities(version: &str) {
+    tracing::info!("cluster-version" = without_patch(version), "enabled capabilities for version");
+}
+
+fn without_patch(version: &str) -> &str {
+    version.rsplit_once('.').map_or(version, |(short, _)| short)
+}
+
+/// Warns if a WAL sync was slow.
+pub(super) fn synced(elapsed: Duration) {
+    if elapsed >= SLOW_SYNC_THRESHOLD {
+        tracing::warn!(
+            took = took(elapsed),
+            "expected-duration" = took(SLOW_SYNC_THRESHOLD),
+            "slow fdatasync"
+        );
+    }
+}
+
+/// The leader's disk lags behind entries that its peers persisted long ago.
+pub(super) fn slow_disk(member: u64, slow: &Slow) {
+    tracing::warn!(
+        "local-member-id" = %format_args!("{member:x}"),
+        "transferee-member-id" = %format_args!("{:x}", slow.to.0),
+        took = took(Duration::from_nanos(slow.waited)),
+        "committed-entries-not-on-disk" = slow.entries,
+        "the disk is slower than those of the other members; transferring leadership"
+    );
+}
+
+/// Warns if applying a batch that ended at index `last` took longer than `limit`. Returns whether
+/// it did.
+pub(super) fn applied(elapsed: Duration, limit: Duration, entries: u64, last: u64) -> bool {
+    let is_slow = elapsed > limit;
+    if is_slow {
+        tracing::warn!(
+            took = took(elapsed),
+            "expected-duration" = took(limit),
+            prefix = "",
+            request = %format_args!("{entries} log entries up to {last}"),
+            "apply request took too long"
+        );
+    }
+    is_slow
+}
+
+/// The leader sent its heartbeats late.
+pub(super) fn late_heartbeat(interval: Duration, expected: Duration, exceeded: Duration) {
+    tracing::warn!(
+        "heartbeat-interval" = took(interval),
+        "expected-duration" = took(expected),
+        "exceeded-duration" = took(exceeded),
+        "leader failed to send out heartbeat on time; took too long, leader is overloaded likely \
+         from slow disk"
+    );
+}
+
+/// A read index request timed out and is being retried.
+pub(super) fn slow_read_index(id: u64, timeout: Duration) {
+    tracing::warn!(
+        "sent-request-id" = id,
+        "retry-timeout" = took(timeout),
+        "waiting for ReadIndex response took too long, retrying"
+    );
+}
+
+/// A compaction has physically removed all of its data.
+pub(super) fn compacted(revision: i64, elapsed: Duration, size: i64, in_use: i64) {
+    tracing::info!(
+        "compact-revision" = revision,
+        took = took(elapsed),
+        "current-db-size-bytes" = size,
+        "current-db-size-in-use-bytes" = in_use,
+        "finished scheduled compaction"
+    );
+}
+
+/// The leader has changed.
+pub(super) fn leader(member: u64, before: RoleChange, now: RoleChange) {
+    let term = now.term.0;
+    if now.role == Role::Leader {
+        tracing::info!("{member:x} became leader at term {term}");
+    }
+    let [old, new] = [before, now].map(|role| role.leader.map(|id| format!("{:x}", id.0)));
+    let change = match (&old, &new) {
+        (None, Some(new)) => format!("elected leader {new}"),
+        (Some(old), Some(new)) => format!("changed leader from {old} to {new}"),
+        (Some(old), None) => format!("lost leader {old}"),
+        (None, None) => return,
+    };
+    tracing::info!(
+        "previous-leader-member-id" = old,
+        "leader-member-id" = new,
+        "raft.node: {member:x} {change} at term {term}"
+    );
+}
+
+/// A write that can no longer be rejected ran out of space. Logged once per shortage.
+pub(super) fn writes_stalled(shortage: &Shortage, fatal: &Fatal) {
+    if let Shortage::Disk(path) = shortage {
+        tracing::warn!(
+            path = %path.display(),
+            error = causes(fatal),
+            "the disk is full: new writes that need space are rejected, and writes in progress \
+             are stalled; {FREE_SPACE}"
+        );
+    } else {
+        tracing::warn!("{AT_SIZE_LIMIT}; writes in progress wait. {SHRINK}");
+    }
+}
+
+/// The stalled writes have completed.
+pub(super) fn writes_resumed() {
+    tracing::info!("disk space is available again; stalled writes have resumed");
+}
+
+const FREE_SPACE: &str = "free up space on the file system of this path, or enlarge it";
+const AT_SIZE_LIMIT: &str =
+    "the database cannot grow: it has reached 64 GiB, or the address-space limit of the process";
+const SHRINK: &str = "Delete keys and compact, or raise the limit (ulimit -v, LimitAS)";
+
+/// The member proposes to raise its NOSPACE alarm.
+pub(super) fn raising_space_alarm(shortage: &Shortage, options: &Options, in_use: u64) {
+    match shortage {
+        Shortage::Quota => tracing::warn!(
+            "quota-size-bytes" = options.quota().unwrap_or(0),
+            "db-size-in-use-bytes" = in_use,
+            "message exceeded backend quota; raising alarm"
+        ),
+        Shortage::Disk(path) => tracing::warn!(
+            path = %path.display(),
+            "db-size-in-use-bytes" = in_use,
+            "the disk is full; raising alarm. To accept writes again, {FREE_SPACE}; the alarm \
+             clears a minute later"
+        ),
+        Shortage::AddressSpace => tracing::warn!(
+            "address-space-limit-bytes" = revd_disk::address_space_limit(),
+            "db-size-in-use-bytes" = in_use,
+            "{AT_SIZE_LIMIT}; raising alarm. {SHRINK}"
+        ),
+    }
+}
+
+/// The member proposes to clear its NOSPACE alarm.
+pub(super) fn clearing_space_alarm(options: &Options) {
+    let quota = options.quota().unwrap_or(0);
+    tracing::info!("quota-size-bytes" = quota, "space is available again; clearing alarm");
+}
+
+/// The scrub has verified the whole database file.
+pub(super) fn scrubbed() {
+    tracing::info!("finished scrubbing the backend db; no corruption found");
+}
+
+/// An automatic compaction is being proposed.
+pub(super) fn auto_compaction_starts(options: &Options, revision: i64) {
+    let mode = options.auto_compaction.mode.as_str();
+    tracing::info!(
+        revision,
+        "compact-period" = options.auto_compaction.retention,
+        "starting auto {mode} compaction"
+    );
+}
+
+/// An automatic compaction could not be proposed.
+pub(super) fn auto_compaction_failed(options: &Options, revision: i64, error: &Refused) {
+    let mode = options.auto_compaction.mode.as_str();
+    tracing::warn!(
+        revision,
+        "compact-period" = options.auto_compaction.retention,
+        error = %error,
+        "failed auto {mode} compaction"
+    );
+}
+
+/// An automatic compaction was applied or rejected.
+pub(super) fn auto_compaction_done(options: &Options, is_compacted: bool, elapsed: Duration) {
+    let mode = options.auto_compaction.mode.as_str();
+    let retention = &options.auto_compaction.retention;
+    if is_compacted {
+        tracing::info!(
+            "compact-period" = retention,
+            took = took(elapsed),
+            "completed auto {mode} compaction"
+        );
+    } else {
+        tracing::warn!(
+            "compact-period" = retention,
+            took = took(elapsed),
+            "failed auto {mode} compaction"
+        );
+    }
+}

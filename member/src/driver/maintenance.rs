@@ -1,0 +1,345 @@
+//! Schedules background maintenance: checkpoints, compaction, automatic compaction, WAL
+//! preallocation and the *scrub* (a scan of the database file for checksum errors).
+//!
+//! Compacted records are removed in steps called *sweeps*. A background thread (`revd-jobs`) reads
+//! and rewrites the data, and the core thread (the member's event loop) only plans each step and
+//! integrates its result. The core thread measures the time that it spends on a step, and delays
+//! the next step so that compaction takes only a small share of the core thread's time. Compaction
+//! therefore progresses under any load, with little effect on request latency.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use revd_raft::{Index, Role};
+use revd_replica::{
+    Applied, Author, AutoCompaction, Caller, Command, Decoded, Fatal, LogDone, Prepared, Rejected,
+    RequestId, SlowDisk, TreeDone, entry, slow_disk,
+};
+
+use super::core::{Core, respond};
+use super::logging;
+
+/// The tree is checkpointed after this time (etcd's backend commit interval) or after
+/// `Options::checkpoint_entries` applied entries, whichever comes first. Until then, the WAL
+/// provides durability.
+pub(super) const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How many more checkpoints it takes until compacted space is reusable, or returned to the file
+/// system.
+const CHECKPOINTS_UNTIL_FREE: u32 = 2;
+
+/// The delay after a sweep is this multiple of the time for which it blocked the core thread, which
+/// limits compaction to about 0.5% of that thread's time.
+const SWEEP_DELAY_FACTOR: u32 = 200;
+/// The maximum adaptive delay between two sweeps.
+const SWEEP_DELAY_MAX: Duration = Duration::from_millis(100);
+/// The maximum delay between two sweeps that an operator can configure.
+const CONFIGURED_DELAY_MAX: Duration = Duration::from_secs(86_400);
+
+/// The delay between two 1 MiB steps of WAL preallocation. A newly started member runs about 100
+/// steps, and the sync of each one blocks other users of the disk.
+const PREALLOCATION_DELAY: Duration = Duration::from_millis(20);
+
+/// The scrub reads this many bytes per step. With the delay, that is at most 8 MiB/s.
+const SCRUB_STEP_BYTES: u64 = 2 << 20;
+const SCRUB_STEP_DELAY: Duration = Duration::from_millis(250);
+/// The delay between startup and the first scrub.
+const SCRUB_INITIAL_DELAY: Duration = Duration::from_secs(600);
+/// The delay between the end of one scrub and the start of the next.
+const SCRUB_INTERVAL: Duration = Duration::from_secs(86_400);
+
+/// The core thread's maintenance schedule.
+#[derive(Debug)]
+pub(super) struct Maintenance {
+    /// When the current compaction started.
+    compacting_since: Option<Instant>,
+    /// The earliest time for the next sweep.
+    sweep_at: Option<Instant>,
+    /// How long the current sweep has blocked the core thread so far.
+    core_time: Duration,
+    /// When the next scrub step is due. `None` while one is running.
+    scrub_at: Option<Instant>,
+    /// When the next WAL preallocation step is due. `None` if none is waiting.
+    preallocate_at: Option<Instant>,
+    /// Detects when leadership should move to a member with a faster disk.
+    pub(super) slow_disk: SlowDisk,
+    auto: Option<AutoCompaction>,
+    /// The request ID of the automatic compaction in flight, and when it was proposed.
+    pending_compaction: Option<(RequestId, Instant)>,
+}
+
+impl Maintenance {
+    pub(super) fn new(auto: Option<AutoCompaction>, now: Instant) -> Self {
+        Self {
+            compacting_since: None,
+            sweep_at: None,
+            core_time: Duration::ZERO,
+            scrub_at: Some(now + SCRUB_INITIAL_DELAY),
+            preallocate_at: None,
+            slow_disk: SlowDisk::new(slow_disk::Options::default()),
+            auto,
+            pending_compaction: None,
+        }
+    }
+}
+
+impl Core {
+    /// Returns when the next maintenance step is due.
+    pub(super) fn maintenance_deadline(&self) -> Option<Instant> {
+        let is_waiting = self.machine.is_compacting() && !self.machine.is_sweeping();
+        let sweep = self.maintenance.sweep_at.filter(|_| is_waiting);
+        let auto = self.maintenance.auto.as_ref().map(|auto| self.clock.instant(auto.deadline()));
+        [sweep, auto, self.maintenance.scrub_at, self.maintenance.preallocate_at]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Handles the result of a WAL job. If there is more to preallocate, schedules the next step.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn on_wal_job_done(&mut self, done: LogDone, now: Instant) -> Result<(), Fatal> {
+        if matches!(done, LogDone::Upkeep(Prepared::More)) {
+            self.maintenance.preallocate_at = Some(now + PREALLOCATION_DELAY);
+            return Ok(());
+        }
+        self.consensus.done(done)
+    }
+
+    /// Resumes WAL preallocation if it is due.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn preallocate_wal(&mut self, now: Instant) -> Result<(), Fatal> {
+        match self.maintenance.preallocate_at.take_if(|at| *at <= now) {
+            Some(_) => self.consensus.done(LogDone::Upkeep(Prepared::More)),
+            None => Ok(()),
+        }
+    }
+
+    /// Starts the snapshot installation, sweep, scrub step and checkpoint that are due.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn start_due_jobs(&mut self, now: Instant) -> Result<(), Fatal> {
+        if let Some(installation) = self.machine.installation() {
+            self.jobs.start(installation);
+        }
+        self.start_sweep(now)?;
+        self.start_scrub(now);
+        let ahead = self.machine.applied().index.0 - self.machine.checkpointed().0;
+        let is_due = self.checkpoint_at.is_some_and(|at| at <= now)
+            || ahead >= u64::from(self.shared.options.checkpoint_entries.max(1))
+            || (!self.pending.compactions.is_empty() && !self.machine.is_compacting());
+        // A checkpoint that cannot start yet stays due.
+        if is_due && self.can_checkpoint() {
+            self.checkpoint_at = None;
+            match self.machine.checkpoint(self.consensus.status().persisted) {
+                Ok(Some(checkpoint)) => {
+                    self.jobs.start(checkpoint);
+                    self.compactions_done(CHECKPOINTS_UNTIL_FREE);
+                    self.on_space_available();
+                }
+                Ok(None) => {
+                    self.compactions_done(0);
+                    self.on_space_available();
+                }
+                Err(fatal) if fatal.is_full() => self.on_disk_full(now, &fatal),
+                Err(fatal) => return Err(fatal),
+            }
+            self.publish_sizes();
+        }
+        Ok(())
+    }
+
+    /// Returns whether a checkpoint can start, given how much of the WAL is durable.
+    pub(super) fn can_checkpoint(&self) -> bool {
+        self.machine.can_checkpoint(self.consensus.status().persisted)
+    }
+
+    fn start_sweep(&mut self, now: Instant) -> Result<(), Fatal> {
+        if !self.machine.is_compacting() {
+            self.maintenance.sweep_at = None;
+            if let Some(since) = self.maintenance.compacting_since.take() {
+                self.finished_compaction(since);
+            }
+            return Ok(());
+        }
+        if self.machine.is_sweeping() || self.maintenance.sweep_at.is_some_and(|at| now < at) {
+            return Ok(());
+        }
+        let start = Instant::now();
+        if let Some(sweep) = self.machine.sweep()? {
+            self.maintenance.core_time = start.elapsed();
+            self.maintenance.compacting_since.get_or_insert(now);
+            self.jobs.start(sweep);
+        } else {
+            // A snapshot blocks the sweep. Retry later.
+            self.maintenance.sweep_at = Some(now + SWEEP_DELAY_MAX);
+        }
+        Ok(())
+    }
+
+    fn start_scrub(&mut self, now: Instant) {
+        if self.maintenance.scrub_at.is_none_or(|at| now < at) {
+            return;
+        }
+        self.maintenance.scrub_at = match self.machine.scrub(SCRUB_STEP_BYTES) {
+            Some(scrub) => {
+                self.jobs.start(scrub);
+                None
+            }
+            // A snapshot blocks the scrub. Retry later.
+            None => Some(now + SCRUB_STEP_DELAY),
+        };
+    }
+
+    fn scrubbed(&mut self, bytes: u64, now: Instant) {
+        self.shared.meters.scrubbed_bytes.add(bytes);
+        let delay = if self.machine.has_scrubbed_all() {
+            logging::scrubbed();
+            SCRUB_INTERVAL
+        } else {
+            SCRUB_STEP_DELAY
+        };
+        self.maintenance.scrub_at = Some(now + delay);
+    }
+
+    fn finished_compaction(&mut self, since: Instant) {
+        self.publish_sizes();
+        let size = self.shared.db_size.load(Relaxed);
+        let in_use = self.shared.db_in_use.load(Relaxed);
+        self.shared.meters.compaction.record(since.elapsed());
+        self.shared.meters.compacted();
+        logging::compacted(self.machine.store().compacted(), since.elapsed(), size, in_use);
+    }
+
+    /// Handles the result of a tree job. See [`revd_replica::Machine::done`].
+    ///
+    /// # Errors
+    /// [`Fatal`] if the member must stop.
+    pub(super) fn on_tree_job_done(
+        &mut self,
+        done: TreeDone,
+        now: Instant,
+    ) -> Result<Option<Index>, Fatal> {
+        if matches!(done, TreeDone::Checkpointed { .. }) {
+            // Blocks that this checkpoint no longer uses are freed only by later checkpoints. So
+            // keep scheduling one more until a checkpoint has nothing to write.
+            self.checkpoint_at.get_or_insert(now + CHECKPOINT_INTERVAL);
+        }
+        if let TreeDone::Unwritten(full) = &done {
+            self.on_disk_full(now, full);
+        }
+        if let TreeDone::Scrubbed(scrubbed) = &done {
+            let bytes = scrubbed.bytes;
+            let released = self.machine.done(done)?;
+            self.scrubbed(bytes, now);
+            return Ok(released);
+        }
+        let TreeDone::Swept(swept) = &done else { return self.machine.done(done) };
+        self.shared.meters.compacted_records.add(swept.removed());
+        let start = Instant::now();
+        let released = self.machine.done(done)?;
+        let core_time = self.maintenance.core_time + start.elapsed();
+        self.shared.meters.sweep_pause.record(core_time);
+        self.maintenance.sweep_at =
+            Some(now + sweep_delay(self.shared.options.compaction_pause, core_time));
+        // A checkpoint makes the rewritten data durable and frees its old space, even if no client
+        // writes.
+        self.checkpoint_at.get_or_insert(now + CHECKPOINT_INTERVAL);
+        Ok(released)
+    }
+
+    /// Called when a checkpoint starts, or has nothing to write. Once compaction has finished,
+    /// responds to the calls that have waited through `checkpoints` earlier checkpoints. They
+    /// cannot wait for checkpoints to cease, because that never happens while clients write.
+    fn compactions_done(&mut self, checkpoints: u32) {
+        if self.machine.is_compacting() {
+            return;
+        }
+        for (_, begun) in &mut self.pending.compactions {
+            *begun += 1;
+        }
+        for (responder, _) in
+            self.pending.compactions.extract_if(.., |(_, begun)| *begun > checkpoints)
+        {
+            respond(responder, Ok(()));
+        }
+    }
+
+    /// Proposes an automatic compaction, if one is due.
+    pub(super) fn auto_compact(&mut self, now: Instant) {
+        let (at, is_leader) = (self.clock.at(now), self.role.role == Role::Leader);
+        let current = self.machine.store().revision().0;
+        let Some(auto) = &mut self.maintenance.auto else { return };
+        if !is_leader && self.maintenance.pending_compaction.take().is_some() {
+            auto.done(at, false);
+        }
+        let Some(revision) = auto.due(at, current, is_leader) else { return };
+        logging::auto_compaction_starts(&self.shared.options, revision);
+        let command = Command::Compact { revision, physical: false };
+        let author = Author::from(&Caller::Internal);
+        let request = self.shared.next_request_id();
+        let bytes = entry::encode(&command, request, &author);
+        match self.consensus.propose(bytes, Decoded { request, author, command }) {
+            Ok(()) => self.maintenance.pending_compaction = Some((request, now)),
+            Err(error) => {
+                logging::auto_compaction_failed(&self.shared.options, revision, &error);
+                auto.done(at, false);
+            }
+        }
+    }
+
+    /// Handles the result of a proposal that has no waiting call, in case it is the automatic
+    /// compaction.
+    pub(super) fn on_internal_proposal_applied(
+        &mut self,
+        id: RequestId,
+        result: &Result<Applied, Rejected>,
+        now: Instant,
+    ) {
+        let Some((_, since)) =
+            self.maintenance.pending_compaction.take_if(|(request, _)| *request == id)
+        else {
+            return;
+        };
+        // A client may have compacted the same revision in the meantime.
+        let compacted = Rejected::KeySpace(revd_mvcc::Rejected::Compacted);
+        let is_compacted = match result {
+            Ok(_) => true,
+            Err(rejected) => *rejected == compacted,
+        };
+        logging::auto_compaction_done(&self.shared.options, is_compacted, since.elapsed());
+        let at = self.clock.at(now);
+        if let Some(auto) = &mut self.maintenance.auto {
+            auto.done(at, is_compacted);
+        }
+    }
+}
+
+/// Returns the delay after a sweep that blocked the core thread for `core_time`. A non-zero
+/// `configured` delay takes precedence.
+fn sweep_delay(configured: Duration, core_time: Duration) -> Duration {
+    match configured {
+        Duration::ZERO => core_time.saturating_mul(SWEEP_DELAY_FACTOR).min(SWEEP_DELAY_MAX),
+        configured => configured.min(CONFIGURED_DELAY_MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sweep_delay_scales_with_the_step_unless_configured() {
+        let ms = Duration::from_millis;
+        let core_time = Duration::from_micros(100);
+        assert_eq!(sweep_delay(Duration::ZERO, core_time), ms(20));
+        assert_eq!(sweep_delay(Duration::ZERO, ms(10)), SWEEP_DELAY_MAX);
+        assert_eq!(sweep_delay(ms(1), ms(10)), ms(1));
+        assert_eq!(sweep_delay(ms(5_000), core_time), ms(5_000));
+        assert_eq!(sweep_delay(Duration::MAX, core_time), CONFIGURED_DELAY_MAX);
+    }
+}

@@ -1,0 +1,116 @@
+//! Lease renewal and TTL queries. Only the leader tracks lease expiry, so other members forward
+//! these calls to it.
+
+use std::time::Instant;
+
+use super::timeout::timeout;
+use super::{Handle, Leader, Request, Responder};
+use crate::error::CallError;
+use crate::peer::client::PeerRpcError;
+
+impl Handle {
+    /// Renews a lease on the leader. Returns its TTL in seconds, or `None` if the lease does not
+    /// exist. If the lease has just expired, this waits until it is revoked.
+    ///
+    /// # Errors
+    /// [`CallError`] if no leader could be reached in time.
+    pub async fn keep_alive(&self, id: i64) -> Result<Option<i64>, CallError> {
+        let mut search = self.search();
+        loop {
+            let response = match search.next(self).await? {
+                Leader::Here => self.renew_here(id).await,
+                Leader::At(urls) => {
+                    self.with_request_timeout(self.shared.rpc_client.renew(&urls, id)).await
+                }
+            };
+            if !matches!(response, Err(CallError::NotPrimary)) {
+                return response;
+            }
+        }
+    }
+
+    /// Returns the remaining and the granted TTL of a lease in whole seconds, according to the
+    /// leader, or `None` if the lease does not exist.
+    ///
+    /// # Errors
+    /// [`CallError`] if no leader could be reached in time.
+    pub async fn time_to_live(&self, id: i64) -> Result<Option<(i64, i64)>, CallError> {
+        let mut search = self.search();
+        loop {
+            let response = match search.next(self).await? {
+                Leader::Here => self.remaining_here(id).await,
+                Leader::At(urls) => {
+                    self.with_request_timeout(self.shared.rpc_client.remaining(&urls, id)).await
+                }
+            };
+            if !matches!(response, Err(CallError::NotPrimary)) {
+                return response;
+            }
+        }
+    }
+
+    /// The fast path of [`Handle::keep_alive`]: renews a lease without waking the core thread.
+    ///
+    /// Returns `None` if the caller must fall back to [`Handle::keep_alive`], for example because
+    /// this member is not the leader, has not confirmed its leadership recently, or does not have
+    /// the lease.
+    pub fn keep_alive_at_once(&self, id: i64) -> Option<i64> {
+        let now = self.shared.clock.at(Instant::now());
+        // Do not block: a new leader with many leases holds this lock for a long time.
+        let ttl = self.shared.leases.try_lock()?.renew_at_once(id, now)?;
+        self.shared.meters.leases_renewed.add(1);
+        Some(ttl)
+    }
+
+    /// Like [`Handle::keep_alive`], but never forwards the call.
+    ///
+    /// # Errors
+    /// [`CallError`] if this member is not the leader, or cannot confirm its leadership.
+    pub async fn renew_here(&self, id: i64) -> Result<Option<i64>, CallError> {
+        if let Some(ttl) = self.keep_alive_at_once(id) {
+            return Ok(Some(ttl));
+        }
+        self.query_lease(|responder| Request::KeepAlive { id, responder }).await
+    }
+
+    /// Like [`Handle::time_to_live`], but never forwards the call.
+    ///
+    /// # Errors
+    /// [`CallError`] if this member is not the leader.
+    pub async fn remaining_here(&self, id: i64) -> Result<Option<(i64, i64)>, CallError> {
+        self.query_lease(|responder| Request::TimeToLive { id, responder }).await
+    }
+
+    /// Returns the IDs of all leases: in order of expiry on the leader, and sorted by ID on other
+    /// members.
+    ///
+    /// # Errors
+    /// [`CallError`] if the member is overloaded or stopping.
+    pub async fn lease_ids(&self) -> Result<Vec<i64>, CallError> {
+        self.call(Request::LeaseIds).await
+    }
+
+    /// Sends a lease request to the core thread. If the lease is not found, it retries after a read
+    /// index: this member may have been deposed without noticing, or may not have applied the grant
+    /// yet.
+    async fn query_lease<T>(
+        &self,
+        request: impl Fn(Responder<Option<T>>) -> Request,
+    ) -> Result<Option<T>, CallError> {
+        if let Some(found) = self.call(&request).await? {
+            return Ok(Some(found));
+        }
+        self.barrier().await.map_err(|_| CallError::NotPrimary)?;
+        self.call(&request).await
+    }
+
+    async fn with_request_timeout<T>(
+        &self,
+        response: impl Future<Output = Result<T, PeerRpcError>>,
+    ) -> Result<T, CallError> {
+        match timeout(self.request_timeout(), response).await {
+            Some(response) => response.map_err(CallError::from),
+            None => Err(CallError::Timeout),
+        }
+    }
+}

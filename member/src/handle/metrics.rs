@@ -1,0 +1,121 @@
+//! Collects a member's metrics: its counters, and gauges that are computed at each scrape.
+
+use revd_mvcc::HubStats;
+use revd_replica::Member;
+
+use super::Handle;
+use crate::metric::{Durations, Family, Meters, Metric, PromotionFailures, Value, escaped};
+use crate::peer::client::version::REVD_VERSION;
+
+type Gauge<T> = (&'static str, &'static str, fn(&T) -> i64);
+
+/// Gauges that are read from the member's state at each scrape: name, help text and getter.
+const GAUGES: &[Gauge<Handle>] = &[
+    ("etcd_server_proposals_committed_total", "Index of the last committed entry.", |member| {
+        member.status().commit as i64
+    }),
+    ("etcd_server_proposals_applied_total", "Index of the last applied entry.", |member| {
+        member.status().applied as i64
+    }),
+    ("etcd_server_proposals_pending", "Proposals waiting for a response.", |member| {
+        member.sizes().proposals_pending
+    }),
+    ("etcd_server_quota_backend_bytes", "Storage quota in bytes.", |member| member.sizes().quota),
+    ("etcd_mvcc_db_total_size_in_bytes", "Size of the database file in bytes.", |member| {
+        member.sizes().db_size
+    }),
+    (
+        "etcd_mvcc_db_total_size_in_use_in_bytes",
+        "Bytes of the database file that are in use.",
+        |member| member.sizes().db_in_use,
+    ),
+    ("etcd_debugging_mvcc_keys_total", "Live keys.", |member| member.sizes().keys),
+    ("etcd_debugging_mvcc_current_revision", "Current revision.", |member| {
+        member.view().revision().0
+    }),
+    ("etcd_debugging_mvcc_compact_revision", "Last compacted revision.", |member| {
+        member.view().compacted()
+    }),
+];
+
+/// Gauges for watches.
+const WATCH_GAUGES: &[Gauge<HubStats>] = &[
+    ("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", |stats| stats.streams as i64),
+    ("etcd_debugging_mvcc_watcher_total", "Active watchers.", |stats| stats.watchers as i64),
+    (
+        "etcd_debugging_mvcc_slow_watcher_total",
+        "Watchers that are catching up from history.",
+        |stats| stats.behind as i64,
+    ),
+    ("etcd_debugging_mvcc_pending_events_total", "Watch responses waiting to be sent.", |stats| {
+        stats.waiting as i64
+    }),
+];
+
+fn read<T>(rows: &[Gauge<T>], from: &T) -> impl Iterator<Item = Metric> {
+    rows.iter().map(|&(name, help, read)| Metric { name, help, value: Value::Gauge(read(from)) })
+}
+
+impl Handle {
+    /// Returns the member's counters.
+    #[doc(hidden)]
+    pub fn meters(&self) -> &Meters {
+        &self.shared.meters
+    }
+
+    pub(crate) fn promotion_failures(&self) -> &PromotionFailures {
+        &self.shared.promotion_failures
+    }
+
+    /// Returns the member's latency histograms.
+    pub fn durations(&self) -> &Durations {
+        &self.shared.durations
+    }
+
+    /// Returns all metrics that have no labels.
+    #[must_use]
+    pub fn metrics(&self) -> Vec<Metric> {
+        let mut all = Meters::metrics(self.meters());
+        all.extend(read(GAUGES, self));
+        all.push(Metric {
+            name: "etcd_disk_wal_write_duration_seconds",
+            help: "Same as etcd_disk_wal_fsync_duration_seconds: WAL writes are synchronous.",
+            value: self.meters().wal_sync.value(1e9),
+        });
+        let watch_stats = self.hub().stats();
+        all.extend(read(WATCH_GAUGES, &watch_stats));
+        all.push(Metric {
+            name: "etcd_debugging_mvcc_events_total",
+            help: "Events delivered to synced watchers.",
+            value: Value::Counter(watch_stats.events),
+        });
+        all
+    }
+
+    /// Returns all metrics that have labels.
+    #[must_use]
+    pub fn families(&self) -> Vec<Family> {
+        let mut all = self.durations().families();
+        all.extend(self.peer_traffic().families());
+        all.extend([self.promotion_failures().family(), self.member_versions()]);
+        all
+    }
+
+    fn member_versions(&self) -> Family {
+        let own = self.status().member_id;
+        let row = |member: &Member| {
+            let version = match member.id == own {
+                true => Some(REVD_VERSION.to_owned()),
+                false => self.peer_traffic().version(member.id),
+            };
+            let (id, name) = (member.id, escaped(&member.name));
+            let version = escaped(version.as_deref().unwrap_or("unknown"));
+            (format!("id=\"{id:x}\",name=\"{name}\",version=\"{version}\""), Value::Gauge(1))
+        };
+        Family {
+            name: "revd_member_info",
+            help: "The revd version of each member, or unknown for a disconnected member.",
+            rows: self.members().iter().map(row).collect(),
+        }
+    }
+}

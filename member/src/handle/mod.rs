@@ -1,0 +1,117 @@
+//! [`Handle`], the API through which an application calls a running member.
+//!
+//! This file sends requests to the core thread (the member's event loop) and awaits the responses.
+//! The methods for each subject (proposals, reads, leases, leadership, storage, metrics) are in the
+//! submodules.
+
+mod clock;
+mod cluster_state;
+mod inbox;
+mod leader;
+mod leadership;
+mod leases;
+mod metrics;
+mod propose;
+mod reads;
+mod request;
+mod shared;
+mod statistics;
+mod storage;
+mod timeout;
+mod transport;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use revd_replica::{Fatal, RequestId};
+use tokio::sync::oneshot;
+
+pub(crate) use clock::Clock;
+pub use clock::moment;
+pub use cluster_state::Status;
+pub(crate) use inbox::{Inbox, PushError};
+pub use leader::{Leader, Search};
+pub(crate) use request::{PendingCall, PersistResult, Proposal, Request, Responder};
+pub(crate) use shared::Shared;
+pub use statistics::Statistics;
+pub use storage::Sizes;
+
+use crate::error::CallError;
+use crate::options::Options;
+use request::ResponseReceiver;
+use timeout::timeout;
+
+/// Backpressure limit: the maximum number of requests queued for the core thread. Further requests
+/// fail with [`CallError::TooManyRequests`].
+pub const WAITING_BOUND: usize = 65_536;
+
+/// A handle to a running member. Cheap to clone.
+///
+/// The member runs until its [`Driver`](crate::Driver) is stopped or dropped, regardless of how
+/// many handles remain.
+#[derive(Clone)]
+pub struct Handle {
+    pub(crate) shared: Arc<Shared>,
+}
+
+impl Handle {
+    /// Stops the member because of a fatal error that was detected outside the core thread.
+    pub fn failed(&self, fatal: Fatal) {
+        // Fails only if the member is already stopping.
+        let _ = self.shared.inbox.push_urgent(Request::Failed(fatal));
+    }
+
+    /// Returns the member's configuration.
+    pub fn options(&self) -> &Options {
+        &self.shared.options
+    }
+
+    /// The old name of [`Handle::options`].
+    #[doc(hidden)]
+    pub fn config(&self) -> &Options {
+        self.options()
+    }
+
+    /// Returns why the member stopped, or `None` if it is running or the application stopped it.
+    pub fn failure(&self) -> Option<Arc<str>> {
+        self.shared.cluster.read().failure.clone()
+    }
+
+    /// Returns a request ID that is unique within the cluster.
+    pub fn next_request_id(&self) -> RequestId {
+        self.shared.next_request_id()
+    }
+
+    /// Returns the request timeout: 5 s plus two election timeouts.
+    pub fn request_timeout(&self) -> Duration {
+        self.shared.options.request_timeout()
+    }
+
+    async fn call<T>(&self, request: impl FnOnce(Responder<T>) -> Request) -> Result<T, CallError> {
+        self.wait_for_response(self.start_call(request)?).await
+    }
+
+    fn start_call<T>(
+        &self,
+        request: impl FnOnce(Responder<T>) -> Request,
+    ) -> Result<ResponseReceiver<T>, CallError> {
+        let (responder, response) = oneshot::channel();
+        self.send(request(responder))?;
+        Ok(response)
+    }
+
+    async fn wait_for_response<T>(&self, response: ResponseReceiver<T>) -> Result<T, CallError> {
+        match timeout(self.request_timeout(), response).await {
+            Some(Ok(result)) => result,
+            Some(Err(_)) => Err(CallError::Stopped),
+            None => Err(CallError::Timeout),
+        }
+    }
+
+    fn send(&self, request: Request) -> Result<(), CallError> {
+        self.shared.inbox.push(request).map_err(|error| match error {
+            PushError::Full => CallError::TooManyRequests,
+            PushError::Closed => CallError::Stopped,
+        })
+    }
+}

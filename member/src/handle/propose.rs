@@ -1,0 +1,162 @@
+//! Writes: proposes commands to Raft and waits until they are applied.
+
+use std::time::Instant;
+
+use revd_mvcc::DeferredReads;
+use revd_replica::{Applied, Author, Caller, Command, Decoded, RequestId, entry};
+
+use super::request::{Response, ResponseReceiver};
+use super::{Handle, Proposal, Request};
+use crate::error::CallError;
+use crate::memory::MemoryGuard;
+use crate::metric::{Held, Operation};
+use crate::trace::RequestTrace;
+
+impl Handle {
+    /// Proposes a command and waits until this member has applied it. Permissions are not checked.
+    ///
+    /// # Errors
+    /// [`CallError`]. After a timeout or a shutdown, the command may still be applied.
+    pub async fn propose(&self, command: Command) -> Result<Applied, CallError> {
+        self.propose_for(&Caller::Internal, command).await
+    }
+
+    /// Like [`Handle::propose`], but on behalf of `caller`, whose permissions are checked at apply
+    /// time. The command is submitted before the future is first polled, and the future does not
+    /// retain it.
+    ///
+    /// The future loads all ranges and previous key-value pairs of the response into memory. For
+    /// client requests, use [`Handle::propose_deferred`].
+    ///
+    /// # Errors
+    /// The same as [`Handle::propose`].
+    pub fn propose_for<'a>(
+        &'a self,
+        caller: &Caller,
+        command: Command,
+    ) -> impl Future<Output = Result<Applied, CallError>> + Send + use<'a> {
+        let proposed = self.propose_deferred(caller, command);
+        async move {
+            let (mut applied, reads) = proposed.await?;
+            if let Some(reads) = reads
+                && let Err(corruption) = applied.answer.complete(&reads)
+            {
+                self.damaged(corruption);
+                return Err(CallError::Unanswered);
+            }
+            Ok(applied)
+        }
+    }
+
+    /// Like [`Handle::propose_for`], but leaves ranges and previous key-value pairs out of the
+    /// response. If the command requests any, it also returns the deferred reads that produce them.
+    ///
+    /// # Errors
+    /// The same as [`Handle::propose`].
+    pub fn propose_deferred<'a>(
+        &'a self,
+        caller: &Caller,
+        command: Command,
+    ) -> impl Future<Output = Result<(Applied, Option<DeferredReads>), CallError>> + Send + use<'a>
+    {
+        let (start, operation) = (Instant::now(), Operation::Command(command.kind()));
+        let sent = self.submit(caller, command);
+        async move {
+            let result = match sent {
+                Ok((response, pending)) => {
+                    let result = self.wait_for_response(response).await;
+                    drop(pending);
+                    self.record_outcome(result)
+                }
+                Err(error) => Err(error),
+            };
+            self.shared.durations.requested(operation, result.is_ok(), start.elapsed());
+            result
+        }
+    }
+
+    /// Encodes a command and queues it for the core thread. It counts as pending until the returned
+    /// guard is dropped.
+    fn submit(
+        &self,
+        caller: &Caller,
+        command: Command,
+    ) -> Result<(ResponseReceiver<Response>, Held<'_>), CallError> {
+        self.check_leader_seen()?;
+        let author = Author::from(caller);
+        let request = self.next_request_id();
+        let entry = entry::encode(&command, request, &author);
+        let payload = entry.len() - entry::envelope_len(&author);
+        // A live migration must replicate whatever the source cluster accepted, regardless of size.
+        let is_too_large = !matches!(command, Command::Follow(_))
+            && etcd_request_size(request, payload) > self.shared.options.max_request_bytes as usize;
+        if is_too_large || !entry::can_be_stored(&command, &entry) {
+            return Err(CallError::TooLarge);
+        }
+        let decoded = Decoded { request, author, command };
+        let pending = self.shared.pending_proposals.hold();
+        if let Some(trace) = RequestTrace::current() {
+            // If the inbox is full, the proposal is rejected as well.
+            let _ = self.send(Request::Trace { request, trace });
+        }
+        let memory = MemoryGuard::current();
+        let sent = self.start_call(|responder| {
+            Request::Propose(Proposal { entry, decoded, responder, memory })
+        });
+        sent.map(|response| (response, pending)).or_else(|error| self.record_outcome(Err(error)))
+    }
+
+    /// Counts a failed proposal, and turns a timeout into [`CallError::NoLeaderInTime`] if there is
+    /// no leader.
+    fn record_outcome<T>(&self, result: Result<T, CallError>) -> Result<T, CallError> {
+        if !matches!(result, Ok(_) | Err(CallError::Rejected(_))) {
+            self.shared.meters.proposals_failed.add(1);
+        }
+        match result {
+            Err(CallError::Timeout) if self.status().leader == 0 => Err(CallError::NoLeaderInTime),
+            result => result,
+        }
+    }
+}
+
+/// Returns the size of a request as etcd computes it, so that `--max-request-bytes` accepts the
+/// same requests.
+///
+/// etcd measures its own log entry. That consists of a header (a 2-byte tag, a 1-byte length, and
+/// the request ID with its tag) and the payload with its tag and length.
+fn etcd_request_size(request: RequestId, payload: usize) -> usize {
+    let header = 2 + 1 + 1 + varint_len(request.0);
+    header + 1 + varint_len(payload as u64) + payload
+}
+
+/// Returns the length of a protobuf varint: 7 bits per byte, and at least one byte.
+const fn varint_len(number: u64) -> usize {
+    (u64::BITS - (number | 1).leading_zeros()).div_ceil(7) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The largest values that etcd 3.4.23 accepted in a put with a 1-byte key.
+    #[test]
+    fn rule_3_16_request_sizes_match_etcd() {
+        let max = 1_572_864;
+        for (member, value) in
+            [(0x95d9_07fc_9790_dbbd_u64, max - 25), (0x2fd3_4c6a_7a14_15d8, max - 24)]
+        {
+            let request = RequestId((member << 48) | 0x98d5_a1c0_0001);
+            let put = 1 + 1 + 1 + 1 + varint_len(value as u64) + value;
+            assert_eq!(etcd_request_size(request, put), max, "{member:x}");
+        }
+    }
+
+    #[test]
+    fn varints_hold_seven_bits_per_byte() {
+        for (number, bytes) in
+            [(0, 1), (127, 1), (128, 2), (16_383, 2), (16_384, 3), (u64::MAX, 10)]
+        {
+            assert_eq!(varint_len(number), bytes, "{number}");
+        }
+    }
+}

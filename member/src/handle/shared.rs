@@ -1,0 +1,124 @@
+//! The state that the core thread (the member's event loop) shares with every `Handle`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+use parking_lot::{Mutex, RwLock};
+use revd_mvcc::{Hub, View};
+use revd_replica::{Alarm, Leases, Machine, Member, PublishedPermissions, RequestId, v2};
+use tokio::runtime::Handle as Runtime;
+
+use super::{Clock, Inbox, Request, Responder, Statistics, Status, WAITING_BOUND};
+use crate::metric::{Counter, Durations, Meters, PromotionFailures};
+use crate::options::Options;
+use crate::peer::client::Calls;
+use crate::peer::{ConnectedPeers, Routes, SnapshotReceiver, Traffic};
+
+/// The state that the core thread shares with all handles.
+pub(crate) struct Shared {
+    pub(crate) inbox: Inbox<Request>,
+    pub(crate) clock: Clock,
+    /// The core thread expires leases, but any thread may renew them.
+    pub(crate) leases: Mutex<Leases<Responder<Option<i64>>>>,
+    pub(crate) options: Options,
+    pub(crate) view: View,
+    pub(crate) hub: Hub,
+    pub(crate) permissions: PublishedPermissions,
+    pub(crate) v2: v2::View,
+    pub(crate) meters: Meters,
+    pub(crate) statistics: Statistics,
+    pub(crate) durations: Durations,
+    pub(crate) cluster: RwLock<ClusterState>,
+    pub(crate) connected_peers: ConnectedPeers,
+    pub(crate) peer_traffic: Traffic,
+    pub(crate) promotion_failures: PromotionFailures,
+    pub(crate) snapshot_receiver: SnapshotReceiver,
+    pub(crate) routes: Routes,
+    pub(crate) rpc_client: Calls,
+    pub(crate) pending_proposals: Counter,
+    pub(crate) db_size: AtomicI64,
+    pub(crate) db_in_use: AtomicI64,
+    /// The bytes that the key space uses, as of the last batch.
+    pub(crate) bytes_in_use: AtomicU64,
+    /// This is the only member and its published state is current, so linearizable reads need no
+    /// read index. See [`revd_replica::consensus::single_member`].
+    pub(crate) is_single_member: AtomicBool,
+    /// The disk is full, and writes that can no longer be rejected are waiting for space.
+    pub(crate) is_disk_full: AtomicBool,
+    /// When the member started.
+    pub(crate) opened_at: Instant,
+    /// A leader has been known at some time since the member started.
+    pub(crate) has_had_leader: AtomicBool,
+    /// See [`Handle::advance_first_election`](super::Handle::advance_first_election).
+    pub(crate) fast_forward_election: AtomicBool,
+    next_request: AtomicU64,
+}
+
+/// Cluster state that the core thread publishes at most once per batch.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterState {
+    pub(crate) status: Status,
+    pub(crate) members: Arc<Vec<Member>>,
+    /// See [`Handle::generation`](super::Handle::generation).
+    pub(crate) generation: u64,
+    /// The IDs of removed members, sorted.
+    pub(crate) removed: Arc<Vec<u64>>,
+    pub(crate) alarms: Arc<Vec<Alarm>>,
+    pub(crate) cluster_version: Option<Arc<str>>,
+    /// Whether a live migration is in progress.
+    pub(crate) is_following: bool,
+    /// Whether a live migration has been cut over.
+    pub(crate) has_followed: bool,
+    pub(crate) has_own_data: bool,
+    pub(crate) migration: Option<Arc<revd_replica::MigrationState>>,
+    /// Why the member stopped, unless the application stopped it.
+    pub(crate) failure: Option<Arc<str>>,
+}
+
+impl Shared {
+    pub(crate) fn new(
+        options: Options,
+        machine: &Machine,
+        (clock, leases): (Clock, Leases<Responder<Option<i64>>>),
+        first_request: u64,
+        runtime: Runtime,
+    ) -> Self {
+        let routes = Routes::new(options.dialler.clone());
+        Self {
+            inbox: Inbox::new(WAITING_BOUND),
+            clock,
+            leases: Mutex::new(leases),
+            options,
+            view: machine.view(),
+            hub: machine.hub(),
+            permissions: machine.permissions(),
+            v2: machine.v2().view().clone(),
+            meters: Meters::default(),
+            statistics: Statistics::default(),
+            durations: Durations::default(),
+            cluster: RwLock::default(),
+            connected_peers: ConnectedPeers::default(),
+            peer_traffic: Traffic::default(),
+            promotion_failures: PromotionFailures::default(),
+            snapshot_receiver: SnapshotReceiver::new(machine.file().clone()),
+            rpc_client: Calls::new(runtime).with_routes(routes.clone()),
+            routes,
+            pending_proposals: Counter::default(),
+            db_size: AtomicI64::new(0),
+            db_in_use: AtomicI64::new(0),
+            bytes_in_use: AtomicU64::new(0),
+            is_single_member: AtomicBool::new(false),
+            is_disk_full: AtomicBool::new(false),
+            opened_at: Instant::now(),
+            has_had_leader: AtomicBool::new(false),
+            fast_forward_election: AtomicBool::new(false),
+            next_request: AtomicU64::new(first_request),
+        }
+    }
+
+    /// Returns a request ID that is unique within the cluster.
+    pub(crate) fn next_request_id(&self) -> RequestId {
+        RequestId(self.next_request.fetch_add(1, Relaxed))
+    }
+}

@@ -1,0 +1,93 @@
+//! The storage methods of a handle: database size and quota, compaction, backups, state hashes and
+//! corruption reports.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use revd_replica::maintenance::corruption_check::HashAt;
+use tokio::sync::oneshot;
+
+use super::{Handle, Request};
+use crate::error::CallError;
+
+/// A member's storage statistics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sizes {
+    /// The size of the database file in bytes, excluding holes and the full-disk reserve.
+    pub db_size: i64,
+    /// The bytes of the database file that are in use.
+    pub db_in_use: i64,
+    /// The storage quota in bytes, or 0 if it is disabled.
+    pub quota: i64,
+    /// The number of live keys.
+    pub keys: i64,
+    /// The number of proposals that are waiting for a response.
+    pub proposals_pending: i64,
+}
+
+impl Handle {
+    /// Returns storage statistics.
+    pub fn sizes(&self) -> Sizes {
+        Sizes {
+            db_size: self.shared.db_size.load(Relaxed),
+            db_in_use: self.shared.db_in_use.load(Relaxed),
+            quota: self.quota().unwrap_or(0),
+            keys: self.shared.view.key_count(),
+            proposals_pending: self.shared.pending_proposals.get() as i64,
+        }
+    }
+
+    /// Returns the storage quota in bytes, or `None` if it is disabled.
+    pub fn quota(&self) -> Option<i64> {
+        // The option is an `i64`, so the conversion cannot fail.
+        self.shared.options.quota().map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX))
+    }
+
+    /// Returns whether a write that needs `cost` bytes appears to fit within the quota and on the
+    /// disk. The core thread checks again when the write is proposed.
+    ///
+    /// If the write does not fit, this also makes the member raise the NOSPACE alarm, which affects
+    /// the whole cluster.
+    pub fn has_space(&self, cost: i64) -> bool {
+        let used = self.shared.bytes_in_use.load(Relaxed).saturating_add(cost.unsigned_abs());
+        let is_within_quota = self.shared.options.quota().is_none_or(|quota| used < quota);
+        if cost == 0 || (is_within_quota && !self.shared.is_disk_full.load(Relaxed)) {
+            return true;
+        }
+        // If the inbox is full, the next rejected write reports the shortage. If it is closed, the
+        // member has stopped.
+        let _ = self.send(Request::OutOfSpace { is_over_quota: !is_within_quota });
+        false
+    }
+
+    /// Waits, without a timeout, until all data compacted so far has been removed from the disk.
+    ///
+    /// # Errors
+    /// [`CallError`] if the member is overloaded or stopping.
+    pub async fn physically_compacted(&self) -> Result<(), CallError> {
+        let (responder, response) = oneshot::channel();
+        self.send(Request::PhysicallyCompacted(responder))?;
+        response.await.unwrap_or(Err(CallError::Stopped))
+    }
+
+    /// Returns the published state for a backup.
+    pub(crate) async fn backup_source(
+        &self,
+    ) -> Result<revd_replica::maintenance::backup::Source, CallError> {
+        self.call(Request::Backup).await
+    }
+
+    /// Returns the state hashes that the consistency check compares.
+    ///
+    /// # Errors
+    /// [`CallError`] if the member is overloaded or stopping.
+    pub async fn hashes(&self) -> Result<Vec<HashAt>, CallError> {
+        self.call(Request::Hashes).await
+    }
+
+    /// Reports corruption that a read has found. If the member can recover from its peers, it stops
+    /// with [`Ended::Lost`](crate::Ended::Lost). Otherwise it keeps serving the data that it has.
+    pub fn damaged(&self, error: revd_mvcc::Fatal) {
+        // The report may be dropped: one of many is enough, and a stopping member needs none.
+        let _ = self.shared.inbox.push(Request::Corrupted(error));
+    }
+}

@@ -1,0 +1,56 @@
+//! The `Handle` methods that give access to the peer transport (the connections to other members).
+
+use super::{Handle, PushError, Request};
+use crate::peer::client::Calls;
+use crate::peer::{ConnectedPeers, Event, Routes, SnapshotReceiver, Traffic};
+
+impl Handle {
+    /// Passes a peer transport event to the core thread. Returns false if the stream should be
+    /// closed. If the inbox is full, a Raft message is dropped, as the network might have dropped
+    /// it.
+    #[doc(hidden)]
+    pub fn peer_event(&self, event: Event) -> bool {
+        if let Event::Message(message) = &event
+            && self.was_removed(message.from.0)
+        {
+            // The removed member reconnects, and the handshake then tells it of its removal.
+            return false;
+        }
+        let pushed = match event {
+            Event::Message(_) => self.shared.inbox.push(Request::Peer(event)),
+            // These events must not be lost. Each stream sends one when it opens and one when it
+            // closes.
+            _ => self.shared.inbox.push_urgent(Request::Peer(event)),
+        };
+        pushed != Err(PushError::Closed)
+    }
+
+    /// Returns the client for peer RPCs.
+    #[doc(hidden)]
+    pub fn calls(&self) -> &Calls {
+        &self.shared.rpc_client
+    }
+
+    /// Returns the set of peers that are connected to this member.
+    #[doc(hidden)]
+    pub fn connected_peers(&self) -> &ConnectedPeers {
+        &self.shared.connected_peers
+    }
+
+    /// Returns the per-peer traffic counters.
+    #[doc(hidden)]
+    pub fn peer_traffic(&self) -> &Traffic {
+        &self.shared.peer_traffic
+    }
+
+    /// Returns the routes to the peers.
+    pub(crate) fn routes(&self) -> &Routes {
+        &self.shared.routes
+    }
+
+    /// Returns the receiver for snapshots from peers.
+    #[doc(hidden)]
+    pub fn snapshot_receiver(&self) -> &SnapshotReceiver {
+        &self.shared.snapshot_receiver
+    }
+}

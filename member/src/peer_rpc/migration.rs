@@ -1,0 +1,39 @@
+//! The peer RPC with which a member fetches another member's status report during a live migration
+//! from etcd.
+//!
+//! `POST /revd/migration` returns the report as JSON. This crate only transports the report:
+//! `revd-server`, which runs the migration, produces it in a callback that it registers with
+//! [`serve`]. The response is 404 if no callback is registered, if the callback returns no report,
+//! or if the responding member runs a release that predates this RPC.
+
+use http::{Method, Request};
+use serde_json::Value;
+
+use super::PeerRpcError;
+use super::reply::{self, Reply};
+use crate::handle::Handle;
+
+const PATH: &str = "/revd/migration";
+
+/// Registers the function that produces this member's report. Only the first call has an effect.
+/// The member owns the function, so it must not hold a [`Handle`], which would form a reference
+/// cycle.
+pub fn serve(handle: &Handle, report: impl Fn() -> Option<Value> + Send + Sync + 'static) {
+    handle.calls().migration.get_or_init(|| Box::new(report));
+}
+
+/// Fetches a peer's report. Returns `None` if it has none.
+///
+/// # Errors
+/// [`PeerRpcError`] if the request fails.
+pub async fn request(handle: &Handle, member: u64) -> Result<Option<Value>, PeerRpcError> {
+    handle.calls().post_json(&handle.routes().to(member), PATH).await
+}
+
+/// Handles the RPC. Returns `None` if the request is for a different one, or if there is no report.
+pub(super) fn respond<B>(handle: &Handle, request: &Request<B>) -> Option<Reply> {
+    if request.uri().path() != PATH || request.method() != Method::POST {
+        return None;
+    }
+    Some(reply::json(handle.calls().migration.get()?()?.to_string()))
+}

@@ -1,0 +1,138 @@
+//! Record positions (main revision, sub-revision and tombstone flag), and packed lists of them.
+//!
+//! A packed position takes 12 bytes, where a struct with a `u64` and a `u32` takes 16.
+
+/// The number of `u32` words in a packed position: the low and high half of `main`, then
+/// `sub_and_kind`.
+pub(super) const WORDS: usize = 3;
+
+/// The position of a record in the history tree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RecordPos {
+    pub(crate) main: u64,
+    /// `sub << 1`, plus 1 for a tombstone. This takes half the space of two fields.
+    pub(super) sub_and_kind: u32,
+}
+
+impl RecordPos {
+    /// The exclusive upper bound on revisions, so that they fit in 7 bytes. At 1,000,000 revisions
+    /// per second it is reached after more than 2,000 years.
+    pub(crate) const MAIN_END: u64 = 1 << 56;
+    /// The exclusive upper bound on sub-revisions.
+    pub(crate) const SUB_END: u64 = 1 << 31;
+
+    /// # Panics
+    /// If `main` or `sub` is out of bounds. Callers validate numbers read from a file first.
+    pub(crate) fn new(main: u64, sub: u64, is_tombstone: bool) -> Self {
+        assert!(main < Self::MAIN_END, "revision {main} is out of bounds");
+        assert!(sub < Self::SUB_END, "sub-revision {sub} of revision {main} is out of bounds");
+        Self { main, sub_and_kind: (sub as u32) << 1 | u32::from(is_tombstone) }
+    }
+
+    pub(crate) fn sub(self) -> u64 {
+        u64::from(self.sub_and_kind >> 1)
+    }
+
+    pub(crate) fn is_tombstone(self) -> bool {
+        self.sub_and_kind & 1 == 1
+    }
+
+    /// A 12-byte encoding whose byte order matches the order of positions.
+    pub(crate) fn sortable(self) -> [u8; 12] {
+        let mut bytes = [0; 12];
+        bytes[..8].copy_from_slice(&self.main.to_be_bytes());
+        bytes[8..].copy_from_slice(&self.sub_and_kind.to_be_bytes());
+        bytes
+    }
+
+    /// Decodes the output of [`RecordPos::sortable`].
+    pub(crate) fn from_sortable(bytes: [u8; 12]) -> Self {
+        let [main @ .., a, b, c, d] = bytes;
+        let sub_and_kind = u32::from_be_bytes([a, b, c, d]);
+        Self { main: u64::from_be_bytes(main), sub_and_kind }
+    }
+
+    pub(super) fn pack(self) -> [u32; WORDS] {
+        let [low, high] = halves(self.main);
+        [low, high, self.sub_and_kind]
+    }
+}
+
+/// The low and the high half of a number.
+pub(super) fn halves(number: u64) -> [u32; 2] {
+    [number as u32, (number >> 32) as u32]
+}
+
+/// A number from its two halves.
+pub(super) fn from_halves(low: u32, high: u32) -> u64 {
+    u64::from(high) << 32 | u64::from(low)
+}
+
+/// Packed positions in ascending order.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PackedPositions<'a>(pub(super) &'a [u32]);
+
+impl<'a> PackedPositions<'a> {
+    pub(super) fn len(self) -> usize {
+        self.0.len() / WORDS
+    }
+
+    pub(super) fn get(self, at: usize) -> Option<RecordPos> {
+        let [low, high, sub_and_kind] = *self.0.get(WORDS * at..)?.first_chunk()?;
+        Some(RecordPos { main: from_halves(low, high), sub_and_kind })
+    }
+
+    pub(super) fn first(self) -> Option<RecordPos> {
+        self.get(0)
+    }
+
+    pub(super) fn last(self) -> Option<RecordPos> {
+        self.get(self.len().checked_sub(1)?)
+    }
+
+    /// The positions from index `at` on.
+    pub(super) fn from(self, at: usize) -> PackedPositions<'a> {
+        PackedPositions(&self.0[WORDS * at..])
+    }
+
+    /// The number of positions for which `is_left` is true. These must come first.
+    pub(super) fn partition_point(self, is_left: impl Fn(RecordPos) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = (low + high) / 2;
+            if self.get(middle).is_some_and(&is_left) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        low
+    }
+
+    pub(super) fn iter(self) -> impl Iterator<Item = RecordPos> + use<'a> {
+        (0..self.len()).filter_map(move |at| self.get(at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packed_positions_round_trip() {
+        let positions = [
+            RecordPos::new(1, 0, false),
+            RecordPos::new(1, (1 << 31) - 1, true),
+            RecordPos::new(u64::from(u32::MAX), 5, false),
+            RecordPos::new(RecordPos::MAIN_END - 1, 0, true),
+        ];
+        let words: Vec<u32> = positions.iter().flat_map(|pos| pos.pack()).collect();
+        let packed = PackedPositions(&words);
+        assert_eq!(packed.iter().collect::<Vec<_>>(), positions);
+        assert_eq!((packed.first(), packed.last()), (Some(positions[0]), Some(positions[3])));
+        assert_eq!(packed.partition_point(|pos| pos.main <= 1), 2);
+        assert_eq!(packed.from(3).len(), 1);
+        assert_eq!(packed.get(4), None);
+        assert_eq!(PackedPositions::default().last(), None);
+    }
+}

@@ -1,0 +1,69 @@
+//! Removes compacted records and writes checkpoints on the caller's thread, for applications
+//! without background threads.
+
+use std::time::Duration;
+
+use super::Store;
+use crate::error::Fatal;
+
+/// The minimum time between two checkpoints.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Store {
+    /// Publishes, and makes all writes so far durable, with `note` as the checkpoint metadata. This
+    /// combines [`Store::checkpoint`], the checkpoint's `write` and [`Store::checkpointed`], and
+    /// blocks on the disk.
+    ///
+    /// # Errors
+    /// As [`Store::checkpoint`]. If storage has failed, the store must no longer be used.
+    pub fn save(&mut self, note: &[u8]) -> Result<(), Fatal> {
+        if let Some(checkpoint) = self.checkpoint(note)? {
+            let written = checkpoint.write().map_err(Fatal::before_change)?;
+            self.checkpointed(written);
+        }
+        Ok(())
+    }
+
+    /// Performs one bounded step of maintenance. It removes compacted records, reading up to about
+    /// `budget` bytes, and writes a checkpoint with `note` if the last one is at least 100 ms old.
+    /// Returns the time for the next call, or `None` if none is needed before the next write.
+    ///
+    /// `now` may come from any monotonic clock. The call blocks on the disk. To avoid that, use
+    /// [`Store::sweep`] and [`Store::checkpoint`], whose jobs run on any thread.
+    ///
+    /// # Errors
+    /// If [`Fatal::is_full`] is true, there is currently no space for a checkpoint. After any other
+    /// [`Fatal`] the store must no longer be used.
+    pub fn upkeep(
+        &mut self,
+        now: Duration,
+        budget: usize,
+        note: &[u8],
+    ) -> Result<Option<Duration>, Fatal> {
+        let usual = std::mem::replace(&mut self.options.sweep_bytes, budget);
+        let job = self.sweep();
+        self.options.sweep_bytes = usual;
+        if let Some(job) = job {
+            let done = job.run()?;
+            self.swept(done)?;
+            self.publish();
+        }
+        let mut next = Some(self.checkpoint_at);
+        if now >= self.checkpoint_at {
+            self.checkpoint_at = now + CHECKPOINT_INTERVAL;
+            // The next checkpoint may free the space that this one no longer needs.
+            next = match self.checkpoint(note) {
+                Ok(Some(checkpoint)) => {
+                    let written = checkpoint.write().map_err(Fatal::before_change)?;
+                    self.checkpointed(written);
+                    Some(self.checkpoint_at)
+                }
+                Ok(None) => None,
+                // Another thread is writing a checkpoint.
+                Err(Fatal::CheckpointPending) => Some(self.checkpoint_at),
+                Err(fatal) => return Err(fatal),
+            };
+        }
+        Ok(if self.is_compacting() { Some(now) } else { next })
+    }
+}

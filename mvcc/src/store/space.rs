@@ -1,0 +1,206 @@
+//! Disk space admission: the space for a write is computed and reserved before anything is changed.
+//!
+//! On a full disk a write returns [`Fatal::Full`]. Nothing was changed, the store remains usable,
+//! and the write can be retried when there is space. The B-tree keeps some free disk space as a
+//! *reserve*. How much of it a write may use depends on the kind of write:
+//!
+//! | kind of write | part of the reserve that must stay free |
+//! | --- | --- |
+//! | a write admitted by [`Store::has_space`] | all of it |
+//! | put, transaction with a put, lease grant | half |
+//! | deletion, lease revocation, compaction, removal of compacted records | none |
+//! | write to an application table, checkpoint | none |
+//!
+//! `has_space` may accept several writes before the first of them is applied, so together they may
+//! need more space than it found. They still fit as long as they take no more than half of the
+//! reserve. Operations that free space can always proceed.
+
+use bytes::Bytes;
+use revd_btree::{Growth, Reserve};
+
+use super::Store;
+use super::tables::{FORMAT, FORMAT_ROW, META};
+use crate::error::Fatal;
+use crate::interval::Interval;
+use crate::record::check_len;
+use crate::request::{Op, Put, Range, Txn};
+use crate::view::Branch;
+
+/// The maximum size of a record head, excluding the key.
+const HEAD_BYTES: usize = 40;
+/// The tree stores larger values in separate blocks.
+const LONG_BYTES: usize = 4096;
+
+/// The size of a table page. Changing a row copies its page once per checkpoint.
+pub(super) const PAGE_BYTES: u64 = revd_disk::BLOCK as u64;
+
+/// The space for one record.
+pub(super) fn record(key: usize, value: usize) -> Growth {
+    let bytes = (HEAD_BYTES + key + value) as u64;
+    Growth { records: 1, bytes, long: u64::from(key + value > LONG_BYTES) }
+}
+
+impl Put {
+    /// The disk space that the put needs. With `ignore_value`, the retained value is not included.
+    #[must_use]
+    pub fn growth(&self) -> Growth {
+        record(self.key.len(), self.value.len())
+    }
+}
+
+impl Txn {
+    /// The disk space that the transaction's puts need, in its larger branch.
+    #[must_use]
+    pub fn growth(&self) -> Growth {
+        let branch = |ops: &[Op]| {
+            let mut sum = Growth::default();
+            for op in ops {
+                match op {
+                    Op::Put(put) => sum.add(put.growth()),
+                    Op::Txn(txn) => sum.add(txn.growth()),
+                    _ => {}
+                }
+            }
+            sum
+        };
+        let (success, failure) = (branch(&self.success), branch(&self.failure));
+        if success.bytes >= failure.bytes { success } else { failure }
+    }
+}
+
+impl Store {
+    /// Whether `growth` fits without using the reserve. If necessary, the store allocates the space
+    /// from the file system and keeps it, so that it is still available when the write is applied.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the file system fails for another reason. The store must no longer be used.
+    pub fn has_space(&mut self, growth: Growth) -> Result<bool, Fatal> {
+        match self.guarded(|store| store.admit(growth, Reserve::Whole)) {
+            Ok(()) => Ok(true),
+            Err(Fatal::Full { .. }) => Ok(false),
+            Err(fatal) => Err(fatal),
+        }
+    }
+
+    /// Makes the next write request space from the file system again, even if the disk was just
+    /// found full.
+    pub fn recheck_space(&mut self) {
+        self.tree.recheck_space();
+    }
+
+    /// The approximate size of the key space on disk, including the next checkpoint.
+    #[must_use]
+    pub fn bytes_in_use(&self) -> u64 {
+        self.tree.bytes_in_use()
+    }
+
+    /// Makes the next call of [`Store::checkpoint`] write one, even if nothing has changed.
+    ///
+    /// # Errors
+    /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
+    /// [`Fatal`] the store must no longer be used.
+    pub fn touch(&mut self) -> Result<(), Fatal> {
+        self.guarded(|store| {
+            let put = store.tree.put_from_reserve(META, FORMAT_ROW, &[FORMAT]);
+            put.map_err(Fatal::before_change)
+        })
+    }
+
+    pub(super) fn admit(&mut self, growth: Growth, reserve: Reserve) -> Result<(), Fatal> {
+        self.tree.admit(growth, reserve).map_err(Fatal::before_change)
+    }
+
+    /// Reserves the space for a validated put.
+    pub(super) fn admit_put(&mut self, put: &Put) -> Result<(), Fatal> {
+        let growth = self.growth_of(put)?;
+        self.admit(growth, Reserve::Half)
+    }
+
+    /// Reserves the space for all records of a validated branch.
+    pub(super) fn admit_branch(&mut self, branch: &Branch<'_>) -> Result<(), Fatal> {
+        let (mut puts, mut tombstones) = (Growth::default(), Growth::default());
+        let mut deletions = Vec::new();
+        self.sum_branch(branch, (&mut puts, &mut tombstones), &mut deletions)?;
+        self.sum_deletions(deletions, &mut tombstones)?;
+        if puts.records + tombstones.records == 0 {
+            return Ok(());
+        }
+        let reserve = if puts.records > 0 { Reserve::Half } else { Reserve::None };
+        puts.add(tombstones);
+        self.admit(puts, reserve)
+    }
+
+    fn sum_branch(
+        &self,
+        branch: &Branch<'_>,
+        (puts, tombstones): (&mut Growth, &mut Growth),
+        deletions: &mut Vec<Interval>,
+    ) -> Result<(), Fatal> {
+        let mut nested = branch.nested.iter();
+        for op in branch.ops {
+            match op {
+                Op::Put(put) => {
+                    puts.add(self.growth_of(put)?);
+                    // A later deletion in the same transaction may delete the key again.
+                    tombstones.add(record(put.key.len(), 0));
+                }
+                Op::DeleteRange(delete) => deletions.push(delete.interval()),
+                Op::Txn(_) => {
+                    let inner = nested.next().expect("every nested txn has a selected branch");
+                    self.sum_branch(inner, (puts, tombstones), deletions)?;
+                }
+                Op::Range(_) | Op::Empty => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds one tombstone for each key in the intervals. A key is deleted only once, however many
+    /// intervals contain it. Counting it per interval could exceed any disk, and the transaction
+    /// would wait for space forever.
+    fn sum_deletions(&self, mut intervals: Vec<Interval>, sum: &mut Growth) -> Result<(), Fatal> {
+        intervals.retain(|interval| !interval.is_empty());
+        intervals.sort_unstable_by(|a, b| a.start().cmp(b.start()));
+        // All keys below this one that are in any interval have been counted.
+        let mut counted_below = Bytes::new();
+        for interval in intervals {
+            let key = interval.start().max(&counted_below).clone();
+            let end = match interval.is_single() {
+                true => Some([interval.start(), &[0][..]].concat().into()),
+                false => interval.end().cloned(),
+            };
+            if end.as_ref().is_some_and(|end| *end <= key) {
+                continue;
+            }
+            let range_end = end.clone().unwrap_or(Bytes::from_static(b"\0"));
+            let range = Range { key, range_end, ..Range::default() };
+            self.reading().visit(&range, self.revision as u64, &mut |key, _| {
+                sum.add(record(key.len(), 0));
+                Ok(true)
+            })?;
+            let Some(end) = end else { break };
+            counted_below = end;
+        }
+        Ok(())
+    }
+
+    /// The space that a put needs. An error if it is too long to be stored.
+    fn growth_of(&self, put: &Put) -> Result<Growth, Fatal> {
+        if !put.ignore_value {
+            // The caller should have checked this. Check again, because a failure inside the tree
+            // would poison the store.
+            check_len(&put.key, &put.value)?;
+            return Ok(put.growth());
+        }
+        let reading = self.reading();
+        let kept = reading.get(&put.key, self.revision as u64)?.map_or(0, |kv| kv.value.len());
+        Ok(record(put.key.len(), kept))
+    }
+
+    /// Reserves the space for the tombstones of these keys.
+    pub(super) fn admit_tombstones(&mut self, keys: &[Bytes]) -> Result<(), Fatal> {
+        let mut sum = Growth::default();
+        keys.iter().for_each(|key| sum.add(record(key.len(), 0)));
+        if sum.records == 0 { Ok(()) } else { self.admit(sum, Reserve::None) }
+    }
+}

@@ -1,0 +1,133 @@
+//! The command tree of the `revd` binary, and the code that runs the server and each subcommand.
+//!
+//! One clap tree defines all subcommands. It selects the subcommand to run, and generates the help
+//! and `docs/reference/flags.md`. Parsing and exit codes follow the etcd tool that a command
+//! replaces:
+//!
+//! | command | parser | exit code after an invalid flag |
+//! | --- | --- | --- |
+//! | the server, `follow`, `restore`, `revert-to-etcd` | [`crate::config`], with Go's flag syntax | 2 |
+//! | `follow-status`, `take-over`, `snapshot`, `rotate-token-keys` | clap | 2 |
+//! | `gateway`, `grpc-proxy` | clap | 1 |
+
+mod client;
+#[cfg(test)]
+mod flags_page_tests;
+mod follow;
+mod help;
+mod memory_lock;
+mod process;
+pub mod proxies;
+pub mod restore;
+mod revert;
+mod server;
+mod signals;
+
+use std::ffi::{OsStr, OsString};
+use std::process::ExitCode;
+
+use clap::Command;
+
+use crate::config;
+
+pub use client::run;
+pub use help::help;
+
+/// How a subcommand is run.
+#[derive(Clone, Copy)]
+enum Runner {
+    /// The subcommand accepts server flags, which clap cannot parse. The function gets the unparsed
+    /// arguments after the subcommand's name.
+    ServerFlags(fn(&[OsString]) -> ExitCode),
+    /// The subcommand sends requests to a running cluster.
+    Client,
+    /// The subcommand starts a proxy.
+    Proxy,
+    /// `revd help`.
+    Help,
+}
+
+/// The definition and the runner of each subcommand, in the order of `revd --help`.
+const SUBCOMMANDS: [(fn() -> Command, Runner); 10] = [
+    (follow::command, Runner::ServerFlags(follow::main)),
+    (client::follow_status::command, Runner::Client),
+    (client::take_over::command, Runner::Client),
+    (client::snapshot::command, Runner::Client),
+    (restore::command, Runner::ServerFlags(restore::main)),
+    (revert::command, Runner::ServerFlags(revert::main)),
+    (client::rotate_token_keys::command, Runner::Client),
+    (proxies::gateway_command, Runner::Proxy),
+    (proxies::grpc_proxy_command, Runner::Proxy),
+    (help::command, Runner::Help),
+];
+
+/// The command tree. Its root is the server.
+fn tree() -> Command {
+    let subcommands = SUBCOMMANDS.map(|(definition, _)| definition());
+    // `help` is one of the subcommands, so that clap does not add its own below the proxies.
+    config::command().bin_name("revd").disable_help_subcommand(true).subcommands(subcommands)
+}
+
+/// The runner of the subcommand with this name.
+fn runner(name: &OsStr) -> Option<Runner> {
+    let position = tree().get_subcommands().position(|command| command.get_name() == name)?;
+    Some(SUBCOMMANDS[position].1)
+}
+
+/// Runs the subcommand that the first argument of this process names, or else the server.
+///
+/// This is the whole `revd` binary. It reads the environment, installs the global log subscriber
+/// and signal handlers, and terminates the process after SIGINT or SIGTERM.
+#[must_use]
+pub fn dispatch() -> ExitCode {
+    let arguments = &std::env::args_os().skip(1).collect::<Vec<_>>();
+    match arguments.first().and_then(|name| runner(name)) {
+        None => server::main(arguments),
+        Some(Runner::ServerFlags(_)) if help::is_requested(arguments) => {
+            help::print(&arguments[..1])
+        }
+        Some(Runner::ServerFlags(main)) => main(&arguments[1..]),
+        Some(Runner::Client) => client::main(arguments),
+        Some(Runner::Proxy) => proxies::main(arguments),
+        Some(Runner::Help) => help::main(&arguments[1..]),
+    }
+}
+
+/// Whether `word` names a client command, which [`run`] can run.
+#[must_use]
+pub fn is_named_by(word: &OsString) -> bool {
+    matches!(runner(word), Some(Runner::Client))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tree_passes_claps_consistency_checks() {
+        tree().debug_assert();
+    }
+
+    #[test]
+    fn each_subcommand_is_recognized_by_its_own_module_only() {
+        let names = |is_match: fn(&OsString) -> bool| -> Vec<String> {
+            let tree = tree();
+            let names = tree.get_subcommands().map(|command| command.get_name().to_owned());
+            names.filter(|name| is_match(&name.into())).collect()
+        };
+        let clients = ["follow-status", "take-over", "snapshot", "rotate-token-keys"];
+        assert_eq!(names(is_named_by), clients);
+        assert_eq!(names(proxies::are_named_by), ["gateway", "grpc-proxy"]);
+        assert!(runner("--name".as_ref()).is_none() && runner("snap".as_ref()).is_none());
+    }
+
+    #[tokio::test]
+    async fn library_entry_points_reject_other_subcommands() {
+        for line in ["revd", "revd restore a.db", "revd --name=a"] {
+            let words = || line.split(' ').map(OsString::from);
+            assert!(run(words()).await.unwrap_err().is::<clap::Error>(), "{line}");
+            let parsed = proxies::read(words().skip(1), None);
+            assert!(matches!(parsed, Err(proxies::Stop::Usage(_))), "{line}");
+        }
+    }
+}

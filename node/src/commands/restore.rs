@@ -1,0 +1,170 @@
+//! `revd restore`: creates a member's data directory from a snapshot.
+//!
+//! The arguments are the snapshot file, the flags of this command, and the server flags with which
+//! the member will be started.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::{Arg, ArgAction, Command};
+use revd_server::restore::Snapshot;
+
+use super::process;
+use crate::config::{self, Config, Parsed};
+use crate::log;
+
+/// The name of the subcommand.
+pub const NAME: &str = "restore";
+
+/// The short help that is printed after a usage error.
+pub const HELP: &str = "\
+Usage: revd restore <FILE> [--bump-revision <N> --mark-compacted] [--skip-hash-check] [SERVER FLAGS]
+
+For more information, try 'revd restore --help'.
+";
+
+/// The definition is only for the help: [`read`] parses the arguments.
+pub(super) fn command() -> Command {
+    let switch = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    Command::new(NAME)
+        .about("Create a member of a new cluster from a snapshot")
+        .override_usage("revd restore <FILE> [OPTIONS] [SERVER FLAGS]")
+        .arg(Arg::new("FILE").required(true).help("A revd or etcd snapshot. It must come first."))
+        .arg(Arg::new("bump-revision").long("bump-revision").value_name("N").help(
+            "Increase the revision by N, so that clients that have seen revisions newer than the \
+             snapshot never see the revision decrease. Requires --mark-compacted.",
+        ))
+        .arg(switch("mark-compacted").help(
+            "Mark all revisions below the bumped one as compacted, so that watches fail and their \
+             clients list the keys again. Requires --bump-revision.",
+        ))
+        .arg(switch("skip-hash-check").help(
+            "Accept a file without an integrity hash, such as a database copied from an etcd data \
+             directory.",
+        ))
+        .after_help(
+            "Run this command on every machine with the same file, and with the server flags that \
+             the member will be started with, such as --name, --data-dir, --initial-cluster and \
+             --initial-advertise-peer-urls. Then start the members.",
+        )
+}
+
+pub(super) fn main(arguments: &[OsString]) -> ExitCode {
+    let (parsed, snapshot) = match read(arguments.iter().cloned(), process::environment()) {
+        Ok(parsed) => parsed,
+        Err(Stop::Help) => return super::help::print(&[NAME.into()]),
+        Err(Stop::Usage(message)) => {
+            eprintln!("{message}\n\n{HELP}");
+            return ExitCode::from(process::USAGE_EXIT_CODE);
+        }
+        Err(Stop::Settings(stop)) => return process::report_stop(&stop),
+    };
+    if let Err(error) = log::start_with(parsed.config.log, &parsed.config.log_outputs) {
+        return process::reject_config(&error);
+    }
+    parsed.notices.iter().for_each(config::Notice::log);
+    match revd_server::restore::restore(&parsed.config, snapshot) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => process::fail("nothing was restored", &error),
+    }
+}
+
+/// Why a command line does not lead to a restore.
+#[derive(Debug)]
+pub enum Stop {
+    /// Help was requested.
+    Help,
+    /// The snapshot file is missing, or a flag of `revd restore` is invalid.
+    Usage(String),
+    /// The server flags are invalid, or request another action, such as `--version`.
+    Settings(config::Stop),
+}
+
+/// Parses the arguments that follow `revd restore`.
+///
+/// # Errors
+/// A [`Stop`] if the arguments are invalid or request help.
+pub fn read(
+    arguments: impl IntoIterator<Item = OsString>,
+    environment: impl IntoIterator<Item = (String, String)>,
+) -> Result<(Parsed, Snapshot), Stop> {
+    let usage = |why: &str| Stop::Usage(format!("revd restore: {why}"));
+    let mut arguments = arguments.into_iter();
+    let file = arguments.next().ok_or_else(|| usage("the snapshot file is missing"))?;
+    let first_flag = file.to_str().and_then(split_flag);
+    if first_flag.is_some_and(|(name, _)| name == "help" || name == "h") {
+        return Err(Stop::Help);
+    }
+    if first_flag.is_some() {
+        return Err(usage("the snapshot file must be the first argument"));
+    }
+    let mut snapshot = Snapshot { file: file.into(), bump_revision: None, skip_hash_check: false };
+    let (mut mark_compacted, mut server_flags) = (false, Vec::new());
+    let mut reads_environment = true;
+    while let Some(argument) = arguments.next() {
+        let switch = |value: Option<&str>| match value {
+            None | Some("true") => Ok(true),
+            Some("false") => Ok(false),
+            Some(_) => Err(usage("--mark-compacted and --skip-hash-check must be true or false")),
+        };
+        match argument.to_str().and_then(split_flag) {
+            Some(("bump-revision", value)) => {
+                let next = value.map(OsString::from).or_else(|| arguments.next());
+                let number = next.as_ref().and_then(|text| text.to_str()?.trim().parse().ok());
+                let number: u64 =
+                    number.ok_or_else(|| usage("--bump-revision requires a number"))?;
+                snapshot.bump_revision = Some(number).filter(|number| *number > 0);
+            }
+            Some(("mark-compacted", value)) => mark_compacted = switch(value)?,
+            Some(("skip-hash-check", value)) => snapshot.skip_hash_check = switch(value)?,
+            // For `revctl snapshot restore`, which like etcdutl reads no `ETCD_*` variables.
+            Some(("ignore-environment", None)) => reads_environment = false,
+            _ => server_flags.push(argument),
+        }
+    }
+    if snapshot.bump_revision.is_some() != mark_compacted {
+        return Err(usage("--bump-revision and --mark-compacted must be used together"));
+    }
+    let environment = environment.into_iter().filter(|_| reads_environment);
+    let parsed = Config::read(server_flags, environment).map_err(Stop::Settings)?;
+    Ok((parsed, snapshot))
+}
+
+/// Splits `-name`, `--name` or `--name=value` into the name and the value. Returns `None` for an
+/// argument that is not a flag.
+fn split_flag(argument: &str) -> Option<(&str, Option<&str>)> {
+    let flag = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-'))?;
+    Some(flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<(Parsed, Snapshot), Stop> {
+        read(line.split_whitespace().map(OsString::from), [])
+    }
+
+    #[test]
+    fn server_flags_and_restore_flags_can_be_mixed() {
+        let line =
+            "a.db --name m0 -bump-revision 5 --mark-compacted --data-dir=/d --skip-hash-check";
+        let (parsed, snapshot) = parse(line).unwrap();
+        assert_eq!(
+            (parsed.config.name.as_str(), parsed.config.data_dir.to_str()),
+            ("m0", Some("/d"))
+        );
+        assert_eq!((snapshot.file.to_str(), snapshot.bump_revision), (Some("a.db"), Some(5)));
+        assert!(snapshot.skip_hash_check);
+        assert!(!parse("a.db --skip-hash-check=false").unwrap().1.skip_hash_check);
+    }
+
+    #[test]
+    fn invalid_command_lines_are_rejected() {
+        for line in ["", "--name m0", "a.db --bump-revision x", "a.db --bump-revision 5"] {
+            assert!(matches!(parse(line), Err(Stop::Usage(_))), "{line}");
+        }
+        assert!(matches!(parse("--help"), Err(Stop::Help)));
+        assert!(matches!(parse("a.db --nme m0"), Err(Stop::Settings(_))));
+    }
+}

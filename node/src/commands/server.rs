@@ -1,0 +1,129 @@
+//! `revd` without a subcommand: runs a member until a signal triggers a graceful shutdown, the
+//! cluster removes the member, or the member fails.
+
+use std::error::Error;
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use revd_server::{Server, StartError};
+use tokio::runtime::Builder;
+
+use super::signals::{self, ShutdownSignals};
+use super::{help, memory_lock, process};
+use crate::config::{self, Config, Parsed, Stop};
+use crate::{log, readiness};
+
+/// The fatal log message of a member that has started, and then failed.
+const MEMBER_FAILED: &str = "the member cannot continue";
+
+/// Why the server stopped.
+enum Outcome {
+    /// The process received the signal with this number.
+    Signal(i32),
+    /// The member was removed from the cluster.
+    Removed,
+    /// The server failed during or after startup. The reason has been logged.
+    Failure,
+}
+
+/// Parses the server flags in `arguments`, and runs the server.
+pub(super) fn main(arguments: &[OsString]) -> ExitCode {
+    match Config::read(arguments.iter().cloned(), process::environment()) {
+        Ok(parsed) => run(parsed),
+        Err(Stop::Refused(config::Error::Positional(word))) => {
+            let error: Box<dyn Error> = help::describe_stray_word(&word).into();
+            process::reject_config(&*error)
+        }
+        Err(stop) => process::report_stop(&stop),
+    }
+}
+
+fn run(Parsed { config, notices }: Parsed) -> ExitCode {
+    if let Err(error) = log::start_with(config.log, &config.log_outputs) {
+        return process::reject_config(&error);
+    }
+    process::log_command_line();
+    notices.iter().for_each(config::Notice::log);
+    if config.lock_memory {
+        memory_lock::lock();
+    }
+    // All threads started from this one inherit the setting. Without it, when other processes
+    // saturate the CPUs, a request waits for the end of their time slice at every thread hand-off.
+    if let Err(error) = revd_server::request_short_time_slices() {
+        tracing::debug!(
+            error = %error,
+            "cannot request short CPU time slices from the kernel scheduler; using the default"
+        );
+    }
+    // This runtime only waits for signals: the server has its own threads.
+    let runtime = match process::runtime(Builder::new_current_thread()) {
+        Ok(runtime) => runtime,
+        Err(code) => return code,
+    };
+    match runtime.block_on(serve(config)) {
+        Outcome::Signal(number) => signals::reraise(number),
+        Outcome::Removed => ExitCode::SUCCESS,
+        Outcome::Failure => ExitCode::FAILURE,
+    }
+}
+
+async fn serve(config: Config) -> Outcome {
+    let mut signals = match ShutdownSignals::install() {
+        Ok(signals) => signals,
+        Err(error) => {
+            process::fail("cannot install signal handlers", &error);
+            return Outcome::Failure;
+        }
+    };
+    let data_dir = config.data_dir.display().to_string();
+    let mut start = Box::pin(Server::start(config));
+    let started = tokio::select! {
+        started = &mut start => started,
+        number = signals.recv() => {
+            // Dropping the future would wait for a WAL replay or an import to finish. Both are
+            // crash-safe, so the process can exit at once.
+            std::mem::forget(start);
+            return Outcome::Signal(number);
+        }
+    };
+    let mut server = match started {
+        Ok(server) => server,
+        Err(StartError::Removed) => {
+            log_removal(&data_dir);
+            return Outcome::Removed;
+        }
+        Err(error) => {
+            let message = match error {
+                StartError::Discovery(_) => "discovery failed",
+                StartError::LostTooOften => MEMBER_FAILED,
+                _ => "the server cannot start",
+            };
+            process::fail(message, &error);
+            return Outcome::Failure;
+        }
+    };
+    readiness::notify();
+    tokio::select! {
+        number = signals.recv() => {
+            server.stop().await;
+            Outcome::Signal(number)
+        }
+        ended = server.ended() => match ended {
+            Ok(_) => {
+                log_removal(&data_dir);
+                server.stop().await;
+                Outcome::Removed
+            }
+            Err(reason) => {
+                process::fail_with_text(MEMBER_FAILED, &reason);
+                Outcome::Failure
+            }
+        }
+    }
+}
+
+/// Logs etcd's messages for a member that was removed from the cluster.
+fn log_removal(data_dir: &str) {
+    tracing::error!(error = %StartError::Removed, "server error");
+    tracing::warn!("data-dir" = data_dir, "data-dir used by this member must be removed");
+}

@@ -1,0 +1,135 @@
+//! Tests of `--config-file`.
+
+use super::*;
+
+#[test]
+fn a_file_overrides_all_flags_and_variables() {
+    let text = "\
+# a comment
+name: a
+data-dir: /d
+listen-client-urls: http://127.0.0.1:1,http://127.0.0.1:11
+listen-peer-urls: http://127.0.0.1:2
+listen-metrics-urls: http://127.0.0.1:3
+initial-cluster: 'a=http://localhost:2380'
+initial-cluster-state: existing
+heartbeat-interval: 12
+election-timeout: 60
+quota-backend-bytes: -1
+auto-compaction-retention: \"5m\"
+log-level: debug
+warning-apply-duration: 5000000
+experimental-enable-lease-checkpoint: true
+";
+    let config = read_file(text).unwrap().config;
+    let urls = |text: &str| Urls::parse(text).unwrap();
+    let mut expected = read(&[]);
+    expected.name = "a".into();
+    expected.data_dir = "/d".into();
+    expected.listen_client_urls = urls("http://127.0.0.1:1,http://127.0.0.1:11");
+    expected.advertise_client_urls = expected.listen_client_urls.clone();
+    expected.listen_peer_urls = urls("http://127.0.0.1:2");
+    expected.listen_metrics_urls = urls("http://127.0.0.1:3");
+    expected.initial_cluster = "a=http://localhost:2380".into();
+    expected.initial_cluster_state = ClusterState::Existing;
+    expected.heartbeat_interval = 12;
+    expected.election_timeout = 60;
+    expected.quota_backend_bytes = -1;
+    expected.warning_apply = Duration::from_millis(5);
+    expected.auto_compaction = AutoCompaction::new(CompactionMode::Periodic, "5m").unwrap();
+    expected.log = log::Settings { level: log::Level::Debug, ..log::Settings::default() };
+    expected.lease_checkpoint = true;
+    assert_eq!(config, expected);
+    let json = read_file("{\"name\": \"a\", \"max-txn-ops\": 7}").unwrap().config;
+    assert_eq!((json.name.as_str(), json.max_txn_ops), ("a", 7));
+    let empty = read_file("").unwrap();
+    assert_eq!(empty.config, Config::default());
+    assert!(empty.notices.iter().any(|notice| matches!(notice, Notice::EmptyFile(_))));
+    let ignored = ["--name", "--pre-vote", "ETCD_CERT_FILE", "ETCD_NAME"].map(String::from);
+    assert!(empty.notices.contains(&Notice::NotCounted(ignored.into())), "{:?}", empty.notices);
+}
+
+#[test]
+fn empty_values_are_accepted_and_unknown_keys_cause_a_warning() {
+    let text = "\
+wal-dir:
+snapshot-count: 10000
+listen-metrics-urls: ''
+enable-pprof: false
+log-outputs: []
+client-transport-security:
+  cert-file:
+  client-cert-auth: false
+discovery-config: {client: {secure: {}}}
+proxy: 'off'
+no-such-key: 1
+socket-options:
+";
+    let parsed = read_file(text).unwrap();
+    assert_eq!(parsed.config, Config::default());
+    assert!(parsed.notices.contains(&Notice::UnknownKey("no-such-key".into())));
+}
+
+#[test]
+fn unambiguous_spellings_of_keys_and_values_are_accepted() {
+    let text = "\
+Name: 17
+MAX_TXN_OPS: '1_000'
+quota-backend-bytes: 8GB
+election-timeout: 5s
+heartbeat_interval: 500.0
+watch-progress-notify-interval: '5000000000'
+compaction-sleep-interval: 200ms
+grpc-keepalive-timeout: \"30s\"
+listen-metrics-urls: [http://127.0.0.1:3, http://127.0.0.1:4]
+log-level: WARN
+strict-reconfig-check: 'no'
+auto-compaction-retention: 8
+socket-options:
+\treuse-port: yes
+";
+    let config = read_file(text).unwrap().config;
+    assert_eq!((config.name.as_str(), config.max_txn_ops), ("17", 1000));
+    assert_eq!(config.quota_backend_bytes, 8_000_000_000);
+    assert_eq!((config.heartbeat_interval, config.election_timeout), (500, 5000));
+    assert_eq!(config.watch_progress_interval, Duration::from_secs(5));
+    assert_eq!(config.compaction_pause, Duration::from_millis(200));
+    assert_eq!(config.keepalive_timeout, Duration::from_secs(30));
+    assert_eq!(config.listen_metrics_urls.len(), 2);
+    assert_eq!(config.log.level, log::Level::Warn);
+    assert!(!config.strict_reconfig_check && config.reuse_port);
+    assert_eq!(config.auto_compaction.retention, "8");
+    let tiny = read_file("warning-apply-duration: 5").unwrap();
+    assert_eq!(tiny.config.warning_apply, Duration::from_nanos(5));
+    assert!(tiny.notices.contains(&Notice::Nanoseconds("warning-apply-duration: 5".into())));
+}
+
+#[test]
+fn file_errors_are_one_line_and_name_the_file_and_the_key() {
+    for (text, expected) in [
+        (
+            "name: 1.10",
+            ", line 1: name: YAML reads this value as 1.1; put it in quotes to keep its spelling",
+        ),
+        ("\nheartbeat-interval: abc", ", line 2: heartbeat-interval: found \"abc\"; expected"),
+        ("heartbeat-interval: 1.5", "found 1.5; expected milliseconds or a duration with a unit"),
+        ("heartbeat-interval: -1", "found -1; expected milliseconds"),
+        ("experimental-enable-lease-checkpoint: maybe", "found \"maybe\"; expected true or"),
+        ("warning-apply-duration: soon", "expected a duration with units (ms, s, m, h, d), such"),
+        ("listen-peer-urls: foo", "found \"foo\"; URL scheme must be"),
+        ("initial-cluster-state: old", "found \"old\"; expected new or existing"),
+        ("discovery-config: 1", "discovery-config: expected a section with nested keys, found 1"),
+        ("election-timeout: 499", "at least as 5 times"),
+        ("name: a\nNAME: b", "NAME (line 2)=b contradict"),
+        ("discovery-config: {client: {auth: {username: x}}}", "--discovery-password is missing"),
+        ("ETCD_NAME=a\nETCD_DATA_DIR=/d", "it looks like an environment file"),
+        ("- name", "it is not a YAML mapping"),
+        ("name: [", "cannot read configuration file /"),
+        ("name: a\nname: b", "cannot read configuration file /"),
+    ] {
+        let found = file_rejection(text);
+        assert!(found.contains(expected), "{text}: {found}");
+    }
+    let missing = rejection(&["--config-file=/no/such/file"]);
+    assert!(missing.starts_with("cannot read configuration file /no/such/file: No such"));
+}

@@ -1,0 +1,186 @@
+//! Starts a revd or etcd cluster for a test, optionally with mutual TLS and authentication.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::support::certificates::Authority;
+use crate::support::etcds::Release;
+use crate::support::{free_port, scratch};
+
+pub const REVCTL: &str = env!("CARGO_BIN_EXE_revctl");
+
+/// The limit for anything that a test waits for.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Revd,
+    Etcd,
+    /// Debian's etcd 3.4, which has the v2 API. A test that uses it requires `etcd`.
+    DebianEtcd,
+}
+
+/// What to start. Deployments of the same plan have the same ports, and therefore the same IDs.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub kind: Kind,
+    /// The client and peer port of each member.
+    pub ports: Vec<(u16, u16)>,
+    pub has_tls: bool,
+    /// Whether authentication is enabled. The password of `root` is `secret`.
+    pub has_users: bool,
+    pub server_flags: Vec<String>,
+}
+
+impl Plan {
+    pub fn new(kind: Kind, members: usize) -> Self {
+        let ports = (0..members).map(|_| (free_port(), free_port())).collect();
+        Self { kind, ports, has_tls: false, has_users: false, server_flags: Vec::new() }
+    }
+
+    pub fn secure(self) -> Self {
+        Self { has_tls: true, has_users: true, ..self }
+    }
+
+    /// Starts all members, and waits until each serves requests.
+    pub fn start(&self) -> Deployment {
+        let scheme = if self.has_tls { "https" } else { "http" };
+        let url = |(port, _): &(u16, u16)| format!("{scheme}://127.0.0.1:{port}");
+        let endpoints: Vec<String> = self.ports.iter().map(url).collect();
+        let mut it = Deployment {
+            variables: vec![("ETCDCTL_ENDPOINTS", endpoints.join(","))],
+            members: endpoints.iter().map(|_| None).collect(),
+            plan: self.clone(),
+            dir: scratch(),
+            endpoints,
+        };
+        if self.has_tls {
+            it.add_certificates();
+        }
+        (0..self.ports.len()).for_each(|member| it.start_member(member));
+        (0..self.ports.len()).for_each(|member| it.wait_for_member(member));
+        if self.has_users {
+            it.succeed(&["user", "add", "root:secret"]);
+            it.succeed(&["auth", "enable"]);
+            it.variables.push(("ETCDCTL_USER", "root:secret".to_owned()));
+        }
+        it
+    }
+}
+
+/// A running cluster. Its directory has `mN/` and `mN.log` for each member, and with TLS `ca.pem`,
+/// `client.crt` and `client.key`.
+pub struct Deployment {
+    pub plan: Plan,
+    pub endpoints: Vec<String>,
+    /// The `ETCDCTL_*` variables with which a client reaches the cluster.
+    pub variables: Vec<(&'static str, String)>,
+    pub members: Vec<Option<Child>>,
+    dir: tempfile::TempDir,
+}
+
+impl Deployment {
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    fn add_certificates(&mut self) {
+        let authority = Authority::new(self.dir(), "ca");
+        let (server, client) = (authority.issue("server"), authority.issue("client"));
+        self.plan.server_flags.extend([
+            format!("--cert-file={}", server.cert),
+            format!("--key-file={}", server.key),
+            format!("--trusted-ca-file={}", authority.file),
+        ]);
+        self.variables.extend([
+            ("ETCDCTL_CACERT", authority.file),
+            ("ETCDCTL_CERT", client.cert),
+            ("ETCDCTL_KEY", client.key),
+        ]);
+    }
+
+    pub fn start_member(&mut self, member: usize) {
+        let program: PathBuf = match self.plan.kind {
+            Kind::Revd => env!("CARGO_BIN_EXE_revd").into(),
+            Kind::Etcd => Release::Newest.program("etcd"),
+            Kind::DebianEtcd => Release::Debian.program("etcd"),
+        };
+        let peer = |member: usize| format!("http://127.0.0.1:{}", self.plan.ports[member].1);
+        let cluster: Vec<_> =
+            (0..self.members.len()).map(|n| format!("m{n}={}", peer(n))).collect();
+        let (name, url) = (format!("m{member}"), &self.endpoints[member]);
+        let log = self.dir().join(format!("{name}.log"));
+        let child = Command::new(program)
+            .current_dir(self.dir())
+            .args(["--name", &name, "--data-dir", &name, "--bcrypt-cost=4"])
+            .args(["--listen-client-urls", url, "--advertise-client-urls", url])
+            .args(["--listen-peer-urls", &peer(member)])
+            .args(["--initial-advertise-peer-urls", &peer(member)])
+            .args(["--initial-cluster", &cluster.join(",")])
+            .args(&self.plan.server_flags)
+            .stderr(File::options().create(true).append(true).open(log).unwrap())
+            .spawn();
+        self.members[member] = Some(child.unwrap());
+    }
+
+    /// Waits until the member serves a linearizable read.
+    pub fn wait_for_member(&self, member: usize) {
+        let mut read = self.command(Release::Newest.program("etcdctl"));
+        read.args(["get", "ready"]).env("ETCDCTL_ENDPOINTS", &self.endpoints[member]);
+        let address = ("127.0.0.1", self.plan.ports[member].0);
+        wait_until("the member serves", || {
+            std::net::TcpStream::connect(address).is_ok() && read.output().unwrap().status.success()
+        });
+    }
+
+    pub fn kill_member(&mut self, member: usize) {
+        if let Some(mut child) = self.members[member].take() {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+
+    /// A command that runs in the deployment's directory, with its variables and no other
+    /// `ETCDCTL_*` variable.
+    pub fn command(&self, program: impl AsRef<Path>) -> Command {
+        let mut command = Command::new(program.as_ref());
+        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ETCDCTL_")) {
+            command.env_remove(name);
+        }
+        command.current_dir(self.dir()).envs(self.variables.clone()).stdin(Stdio::null());
+        command
+    }
+
+    pub fn revctl(&self, arguments: &[&str]) -> Output {
+        self.command(REVCTL).args(arguments).output().unwrap()
+    }
+
+    /// Runs etcdctl to set something up, and returns its standard output.
+    pub fn succeed(&self, arguments: &[&str]) -> String {
+        let mut etcdctl = self.command(Release::Newest.program("etcdctl"));
+        let output = etcdctl.args(arguments).output().unwrap();
+        assert!(output.status.success(), "etcdctl {arguments:?}: {}", text(&output.stderr));
+        text(&output.stdout)
+    }
+}
+
+impl Drop for Deployment {
+    fn drop(&mut self) {
+        (0..self.members.len()).for_each(|member| self.kill_member(member));
+    }
+}
+
+pub fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+#[track_caller]
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}

@@ -1,0 +1,201 @@
+//! Tests the upgrade of data directories that earlier releases wrote in the flat layout, which has
+//! revd's files directly in the data directory instead of in `member/revd`.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+
+use revd_disk::{Disk, Error, File, Kind, Lock, Open, Operation, Real};
+use revd_replica::{Lost, refill};
+use revd_requires::requires;
+
+use super::member::{Member, REVD, Restorer, read, save, succeeds};
+use crate::support::Server;
+use crate::support::cluster::{Cluster, get, put_with_retry};
+use crate::support::etcds::{Release, last_release};
+
+/// Fault injection: a real disk that fails the first call after each change to the file names under
+/// `root`.
+#[derive(Debug)]
+struct Interrupting {
+    root: PathBuf,
+    seen: Mutex<BTreeSet<Vec<PathBuf>>>,
+}
+
+impl Interrupting {
+    fn real(&self) -> Result<Real, Error> {
+        let mut names = vec![self.root.clone()];
+        for next in 0.. {
+            let Some(dir) = names.get(next).cloned() else { break };
+            names.extend(Real::new().list(&dir).into_iter().flatten().map(|name| dir.join(name)));
+        }
+        names.retain(|name| !name.ends_with(".touch"));
+        let is_done = self.root.join("data/member/revd").exists();
+        if self.seen.lock().unwrap().insert(names) || is_done {
+            return Err(Error::new(Operation::Write, &self.root, Kind::Crashed));
+        }
+        Ok(Real::new())
+    }
+}
+
+macro_rules! forward {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
+        $(fn $name(&self, $($argument: $type),*) -> Result<$result, Error> {
+            self.real()?.$name($($argument),*)
+        })*
+    };
+}
+
+impl Disk for Interrupting {
+    forward! {
+        open(path: &Path, how: Open) -> Arc<dyn File>;
+        create_dir(path: &Path) -> ();
+        rename(from: &Path, to: &Path) -> ();
+        rename_dir(from: &Path, to: &Path) -> ();
+        remove(path: &Path) -> ();
+        remove_dir(path: &Path) -> ();
+        list(dir: &Path) -> Vec<String>;
+        exists(path: &Path) -> bool;
+        sync_dir(dir: &Path) -> ();
+        lock(path: &Path) -> Lock;
+        link_dir(at: &Path, to: &Path) -> Option<PathBuf>;
+        link_target(path: &Path) -> Option<PathBuf>;
+    }
+}
+
+/// Upgrades one step at a time. After each step, etcd and the last release must fail or serve
+/// `value`. Returns the number of steps.
+async fn upgrade_in_steps(member: &Member, wal_dir: Option<&str>, value: &str) -> usize {
+    let disk = Arc::new(Interrupting { root: member.path(""), seen: Mutex::default() });
+    let mut config = revd_server::Config::new("m0", member.path("data"));
+    config.wal_dir = wal_dir.map(|dir| member.path(dir));
+    let (mut steps, mut is_etcd_stopped) = (0, false);
+    while !member.path("data/member/revd").exists() {
+        let error =
+            revd_server::Server::start_on(disk.clone(), config.clone()).await.err().unwrap();
+        steps += 1;
+        assert!(steps < 100, "{error}");
+        member.fails_or_serves(&last_release(), value).await;
+        // etcd can still start on the flat layout. The upgrade's first change prevents that.
+        is_etcd_stopped |= member.path("data/proxy").exists();
+        for release in [Release::Debian, Release::Newest].into_iter().filter(|_| is_etcd_stopped) {
+            member.failure(release.program("etcd")).await;
+        }
+    }
+    assert!(is_etcd_stopped);
+    member.run(REVD, Some(value), "upgraded").await;
+    steps
+}
+
+async fn the_last_release_upgrades_in_steps(is_imported: bool, wal_dir: Option<&str>) {
+    let member = Member::new(wal_dir);
+    if is_imported {
+        member.run(Release::Newest.program("etcd"), None, "stale").await;
+    }
+    member.run(last_release(), is_imported.then_some("stale"), "current").await;
+    let steps = upgrade_in_steps(&member, wal_dir, "current").await;
+    println!("imported: {is_imported}, --wal-dir {wal_dir:?}: {steps} steps");
+    assert!(steps > 10);
+    assert_eq!(member.revert().status.success(), is_imported);
+    if is_imported {
+        member.run(Release::Newest.program("etcd"), Some("stale"), "etcd").await;
+    }
+}
+
+#[requires(etcd, newest_etcd, last_release)]
+#[tokio::test]
+async fn no_other_program_serves_stale_data_at_any_step_of_an_upgrade() {
+    let cases = [
+        (true, Some("fast")),
+        (true, None),
+        (true, Some("data/log")),
+        (false, None),
+        (false, Some("fast")),
+        (false, Some("data/wal")),
+        (false, Some("data/member/wal")),
+    ];
+    let count = cases.len().div_ceil(revd_sim::sample(7) as usize);
+    for (is_imported, wal_dir) in cases.into_iter().take(count) {
+        the_last_release_upgrades_in_steps(is_imported, wal_dir).await;
+    }
+}
+
+#[requires(last_release)]
+#[tokio::test]
+async fn members_of_the_last_release_open_with_any_wal_dir() {
+    for wal_dir in [None, Some("fast"), Some("data"), Some("data/wal"), Some("data/member/wal")] {
+        let member = Member::new(wal_dir);
+        member.run(last_release(), None, "old").await;
+        member.run(REVD, Some("old"), "new").await;
+        assert!(!member.path("data/tree").exists() && !member.path("data/wal").exists());
+        member.failure(last_release()).await;
+        member.run(REVD, Some("new"), "newer").await;
+    }
+}
+
+/// The archive has the data directory of commit 86caa33, killed after `put k first-release`.
+#[tokio::test]
+async fn a_member_of_the_first_release_opens() {
+    let member = Member::new(None);
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/86caa33-member.tar.gz");
+    succeeds(Command::new("tar").args(["xzf", archive]).current_dir(member.path("")));
+    member.run(REVD, Some("first-release"), "new").await;
+    assert!(member.path("data/member/revd/tree").exists());
+}
+
+#[requires(last_release)]
+#[tokio::test]
+async fn a_recovery_from_peers_that_the_last_release_started_completes() {
+    let mut cluster = Cluster::configure(3, "http", &[]);
+    let start_last = |cluster: &mut Cluster| {
+        let member = &mut cluster.members[0];
+        let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
+        let command = Command::new(last_release());
+        member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
+    };
+    start_last(&mut cluster);
+    (1..3).for_each(|n| cluster.start_member(n));
+    put_with_retry(&mut cluster.kv(0).await, "k", "v").await;
+    (0..3).for_each(|n| cluster.kill(n));
+    let data = cluster.members[0].dir.path().join("data");
+    refill::begin(&Real::new(), &data, Lost::Tree).unwrap();
+    std::fs::write(data.with_file_name("server.log"), "").unwrap();
+    start_last(&mut cluster);
+    cluster.server(0).logs("now serving peer/client/metrics").await;
+    cluster.kill(0);
+    assert!(data.join("refill").exists() && data.join("damaged/tree").exists());
+
+    (0..3).for_each(|n| cluster.start_member(n));
+    assert_eq!(get(&mut cluster.kv(0).await, "k", false).await.as_deref(), Some("v"));
+    assert!(data.join("member/revd/damaged/tree").exists());
+}
+
+#[requires(newest_etcd, last_release)]
+#[tokio::test]
+async fn a_restore_or_a_run_of_etcd_in_the_flat_layout_is_not_ignored() {
+    let member = Member::new(None);
+    let [first, second] = ["first.db", "second.db"].map(|name| member.path(name));
+    save(&mut member.start(last_release()), "first", &first).await;
+    std::fs::remove_dir_all(member.path("data")).unwrap();
+    member.replace(Restorer::Etcdutl, &first);
+    save(&mut member.start(last_release()), "second", &second).await;
+    member.run(last_release(), Some("second"), "third").await;
+    let untouched = Member::new(None);
+    succeeds(Command::new("cp").arg("-a").args([member.path("data"), untouched.path("data")]));
+    assert_eq!(read(&mut untouched.start(REVD)).await.as_deref(), Some("third"));
+
+    member.replace(Restorer::Etcdutl, &second);
+    assert!(member.failure(REVD).await.contains("a snapshot seems to have been restored"));
+    // Apply the remedy that the error names.
+    for name in ["vote", "tree", "wal", "from-etcd"] {
+        std::fs::rename(member.path("data").join(name), member.path(name)).unwrap();
+    }
+    member.run(REVD, Some("second"), "fourth").await;
+
+    let (member, etcd) = (Member::new(None), Release::Newest.program("etcd"));
+    member.run(&etcd, None, "etcd").await;
+    member.run(last_release(), Some("etcd"), "revd").await;
+    member.run(&etcd, Some("etcd"), "etcd again").await;
+    assert!(member.failure(REVD).await.contains("etcd has written to"));
+}

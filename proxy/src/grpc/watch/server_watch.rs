@@ -1,0 +1,135 @@
+//! The task that reads one watch on the servers, whose events many client watchers share. It
+//! reopens the watch with exponential backoff when a server fails.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, Stream, StreamExt};
+use revd_api::etcdserverpb::watch_client::WatchClient;
+use revd_api::etcdserverpb::watch_request::RequestUnion;
+use revd_api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
+use revd_net::backoff::Backoff;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use super::Topic;
+use super::broadcast::{NextStep, WeakBroadcasts};
+use crate::grpc::upstream::Upstream;
+
+/// The range of the backoff before a failed watch is reopened.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// How long a broadcast that is catching up waits for events before it sends a progress request.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// etcd's error message when the cluster has no leader.
+const NO_LEADER: &str = "etcdserver: no leader";
+
+/// The parameters of a broadcast's server watch.
+pub(super) struct ServerWatch {
+    pub(super) servers: Upstream,
+    pub(super) topic: Arc<Topic>,
+    /// Notified to send a progress request.
+    pub(super) progress_wanted: Arc<Notify>,
+}
+
+/// Keeps the server watch open until the broadcast is removed or fails permanently.
+pub(super) async fn run(broadcasts: WeakBroadcasts, serial: u64, watch: ServerWatch) {
+    let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+    // The minimum delay is only for a watch that has been open.
+    backoff.next_delay();
+    loop {
+        let Some(from) = broadcasts.get().and_then(|broadcasts| broadcasts.resume_revision(serial))
+        else {
+            return;
+        };
+        let (was_open, status) = match read(&broadcasts, serial, &watch, from).await {
+            Ok(()) => return,
+            Err(failure) => failure,
+        };
+        // Any other server would return the same error.
+        let is_final = !matches!(
+            status.code(),
+            Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled
+        );
+        // A client that requires a leader must learn that there is none. An unreachable server does
+        // not imply that: another may be available, or it may restart.
+        let lacks_leader = watch.topic.identity.needs_leader() && status.message() == NO_LEADER;
+        if is_final || lacks_leader {
+            return broadcasts
+                .get()
+                .into_iter()
+                .for_each(|broadcasts| broadcasts.fail(serial, &status));
+        }
+        if was_open {
+            tracing::debug!(error = %status, "a server watch was interrupted; reopening it");
+            backoff.reset();
+        } else {
+            tracing::warn!(error = %status, "cannot open a watch on any server; retrying");
+        }
+        sleep(backoff.next_delay()).await;
+    }
+}
+
+/// Opens a server watch and reads it until it ends. The error holds whether the call was
+/// established, and the status that ended it.
+async fn read(
+    broadcasts: &WeakBroadcasts,
+    serial: u64,
+    watch: &ServerWatch,
+    from: i64,
+) -> Result<(), (bool, Status)> {
+    let create = WatchCreateRequest {
+        key: watch.topic.key.clone(),
+        range_end: watch.topic.range_end.clone(),
+        start_revision: from,
+        progress_notify: true,
+        prev_kv: true,
+        fragment: true,
+        ..Default::default()
+    };
+    // Ends the request stream when this future is dropped. Otherwise the call would stay open.
+    let (_open, closed) = oneshot::channel();
+    let requests =
+        watch.topic.identity.request(requests(create, Arc::clone(&watch.progress_wanted), closed));
+    let mut client = WatchClient::new(watch.servers.clone()).max_decoding_message_size(usize::MAX);
+    let opened = client.watch(requests).await;
+    let mut responses = opened.map_err(|status| (false, status))?.into_inner();
+    let mut is_catching_up = false;
+    loop {
+        let next = match timeout(CATCH_UP_POLL_INTERVAL, responses.message()).await {
+            Ok(next) => next,
+            Err(_) if is_catching_up => {
+                watch.progress_wanted.notify_one();
+                continue;
+            }
+            Err(_) => responses.message().await,
+        };
+        let ended = || Status::unavailable("the server closed the watch stream");
+        let response =
+            next.and_then(|next| next.ok_or_else(ended)).map_err(|status| (true, status))?;
+        let Some(broadcasts) = broadcasts.get() else { return Ok(()) };
+        match broadcasts.handle_response(serial, response) {
+            NextStep::Continue => is_catching_up = false,
+            NextStep::CatchUp => is_catching_up = true,
+            NextStep::Stop => return Ok(()),
+        }
+    }
+}
+
+/// The request stream: the create request, then a progress request for each notification.
+fn requests(
+    create: WatchCreateRequest,
+    progress_wanted: Arc<Notify>,
+    closed: oneshot::Receiver<()>,
+) -> impl Stream<Item = WatchRequest> + Send + 'static {
+    let first = stream::iter([RequestUnion::CreateRequest(create)]);
+    let later = stream::unfold(progress_wanted, |progress_wanted| async {
+        progress_wanted.notified().await;
+        Some((RequestUnion::ProgressRequest(WatchProgressRequest {}), progress_wanted))
+    });
+    let all = first.chain(later).take_until(closed);
+    all.map(|request| WatchRequest { request_union: Some(request) })
+}

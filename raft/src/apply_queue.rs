@@ -1,0 +1,200 @@
+//! The apply queue: returns committed entries to the application (the *driver*) exactly once, in
+//! order, within a byte limit. After a configuration change the queue pauses until the driver
+//! reports that it has applied or rejected the change.
+//!
+//! Entries that are no longer in memory are fetched one batch ahead of the batch being applied.
+
+use std::collections::VecDeque;
+
+use crate::entry::{Entry, EntryKind};
+use crate::error::Refused;
+use crate::input::Fetched;
+use crate::log::Log;
+use crate::number::{FetchNumber, Index};
+use crate::output::Fetch;
+use crate::planted::invariant;
+
+#[derive(Clone, Debug)]
+pub(crate) struct ApplyQueue {
+    /// The last applied entry.
+    applied: Index,
+    /// The last entry returned to the driver.
+    handed: Index,
+    /// Batches that were returned but not applied yet: the last index and size of each.
+    in_flight: VecDeque<(Index, usize)>,
+    /// The total size of these batches.
+    in_flight_bytes: usize,
+    /// A configuration change that was returned, and whose result the driver has not reported yet.
+    changing: Option<Index>,
+    /// Fetched entries to return next, starting right after `handed`.
+    fetched: VecDeque<Entry>,
+    /// The outstanding fetch.
+    fetching: Option<Fetch>,
+    max_bytes: usize,
+}
+
+impl ApplyQueue {
+    pub(crate) fn new(applied: Index, max_bytes: usize) -> ApplyQueue {
+        ApplyQueue {
+            applied,
+            handed: applied,
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            changing: None,
+            fetched: VecDeque::new(),
+            fetching: None,
+            max_bytes,
+        }
+    }
+
+    pub(crate) fn applied(&self) -> Index {
+        self.applied
+    }
+
+    pub(crate) fn handed(&self) -> Index {
+        self.handed
+    }
+
+    /// Fills the empty `batch` with the next entries up to `commit`, if any may be returned.
+    pub(crate) fn take(&mut self, log: &Log, commit: Index, batch: &mut Vec<Entry>) {
+        if self.handed >= commit || self.changing.is_some() {
+            return;
+        }
+        let bytes = if self.fetched.is_empty() {
+            let due = usize::try_from(commit.0 - self.handed.0).unwrap_or(usize::MAX);
+            let entries = || log.in_memory(self.handed.next()).map(|entries| entries.take(due));
+            let Some(ahead) = entries() else { return };
+            let (count, bytes) = self.batch_size(ahead);
+            // Count first, so that the batch is allocated only once.
+            batch.reserve_exact(count);
+            batch.extend(entries().into_iter().flatten().take(count).cloned());
+            bytes
+        } else {
+            let (count, bytes) = self.batch_size(self.fetched.iter());
+            batch.extend(self.fetched.drain(..count));
+            bytes
+        };
+        self.hand_out(batch, bytes, commit);
+    }
+
+    /// Returns the number and total size of the `entries` that fit in the next batch. A batch ends
+    /// after a configuration change. If nothing is in flight, one entry of any size fits.
+    fn batch_size<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> (usize, usize) {
+        let allowed = self.max_bytes.saturating_sub(self.in_flight_bytes);
+        let (mut count, mut bytes) = (0, 0);
+        for entry in entries {
+            let one_at_any_size = count == 0 && self.in_flight.is_empty();
+            if entry.bytes() > allowed.saturating_sub(bytes) && !one_at_any_size {
+                break;
+            }
+            count += 1;
+            bytes += entry.bytes();
+            if entry.kind == EntryKind::Configuration {
+                break;
+            }
+        }
+        (count, bytes)
+    }
+
+    fn hand_out(&mut self, batch: &[Entry], bytes: usize, commit: Index) {
+        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return };
+        let (handed, index) = (self.handed, first.index);
+        invariant!(
+            index == handed.next(),
+            "entries must be applied consecutively, but entry {index} follows {handed}"
+        );
+        invariant!(last.index <= commit, "entry {} is past commit index {commit}", last.index);
+        self.handed = last.index;
+        self.in_flight.push_back((last.index, bytes));
+        self.in_flight_bytes += bytes;
+        self.changing = (last.kind == EntryKind::Configuration).then_some(last.index);
+    }
+
+    /// Starts a fetch for the next entries, if they are no longer in memory and not being fetched
+    /// yet.
+    pub(crate) fn fetch(&mut self, log: &Log, commit: Index, number: FetchNumber) -> Option<Fetch> {
+        let (first, tail) = (self.handed.next(), log.tail_first());
+        let wanted = first <= commit && first < tail;
+        if !wanted || self.fetching.is_some() || !self.fetched.is_empty() {
+            return None;
+        }
+        let last = commit.min(tail.previous());
+        self.fetching = Some(Fetch { number, first, last, max_bytes: self.max_bytes });
+        self.fetching
+    }
+
+    /// Handles a fetch response. Returns false if the fetch was not issued by this queue.
+    pub(crate) fn fetched(&mut self, fetched: &mut Fetched, log: &Log) -> Result<bool, Refused> {
+        let number = fetched.number;
+        let Some(fetch) = self.fetching.filter(|fetch| fetch.number == number) else {
+            return Ok(false);
+        };
+        fetch.check(&fetched.entries, log)?;
+        if fetched.entries.is_empty() {
+            return Err(Refused::WrongEntries { number, expected: fetch.first, found: None });
+        }
+        self.fetched = std::mem::take(&mut fetched.entries).into();
+        self.fetching = None;
+        Ok(true)
+    }
+
+    /// Restarts the queue after a snapshot has replaced all entries up to `index`.
+    pub(crate) fn reset(&mut self, index: Index) {
+        *self = ApplyQueue::new(index, self.max_bytes);
+    }
+
+    /// Whether all returned entries have been applied and no fetch is outstanding.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.applied == self.handed && self.fetching.is_none()
+    }
+
+    /// Records that the state machine has applied all entries up to `index`.
+    pub(crate) fn applied_to(&mut self, index: Index) -> Result<(), Refused> {
+        let to = self.changing.map_or(self.handed, Index::previous);
+        if index < self.applied || index > to {
+            return Err(Refused::NotHandedOut { found: index, from: self.applied, to });
+        }
+        self.applied = index;
+        while let Some(&(last, bytes)) = self.in_flight.front() {
+            if last > index {
+                break;
+            }
+            self.in_flight_bytes -= bytes;
+            self.in_flight.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Checks that `index` is the pending configuration change.
+    pub(crate) fn check_changing(&self, index: Index) -> Result<(), Refused> {
+        if self.changing == Some(index) {
+            return Ok(());
+        }
+        Err(Refused::NotChanging { waiting: self.changing, found: index })
+    }
+
+    /// Records that the driver has applied or rejected the configuration change at `index`.
+    pub(crate) fn changed(&mut self, index: Index) -> Result<(), Refused> {
+        self.check_changing(index)?;
+        self.changing = None;
+        self.applied_to(index)
+    }
+}
+
+impl Fetch {
+    /// Checks that `entries` are the requested entries, or a prefix of them.
+    pub(crate) fn check(&self, entries: &[Entry], log: &Log) -> Result<(), Refused> {
+        let mut expected = self.first;
+        for entry in entries {
+            let fits = expected <= self.last
+                && entry.index == expected
+                && log.term(expected).is_none_or(|term| term == entry.term);
+            if !fits {
+                let found = Some(entry.position());
+                return Err(Refused::WrongEntries { number: self.number, expected, found });
+            }
+            expected = expected.next();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,3 @@
+//! Former names of public items, kept so that existing code compiles.
+
+pub use crate::status::ProgressState as Feed;

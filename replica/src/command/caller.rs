@@ -1,0 +1,66 @@
+//! The identity of a request's sender, carried from the API layer to the state machine.
+
+use crate::command::entry::Author;
+
+/// The auth revision that marks [`Caller::Internal`] in an entry. No real auth store reaches it.
+const INTERNAL_AUTH_REVISION: u64 = u64::MAX;
+
+/// The identity of a request's sender.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Caller {
+    /// No identity: authentication is disabled, or the call has no credentials.
+    #[default]
+    Anonymous,
+    /// An authenticated user.
+    User {
+        /// The user's name.
+        name: String,
+        /// The auth revision at which the API layer authenticated the user.
+        auth_revision: u64,
+    },
+    /// The cluster itself, when it expires a lease or cleans up after an abandoned call.
+    Internal,
+}
+
+impl From<&Caller> for Author {
+    fn from(caller: &Caller) -> Self {
+        match caller {
+            Caller::Anonymous => Self::default(),
+            Caller::User { name, auth_revision } => {
+                Self { user: name.clone(), auth_revision: *auth_revision }
+            }
+            Caller::Internal => Self { user: String::new(), auth_revision: INTERNAL_AUTH_REVISION },
+        }
+    }
+}
+
+impl From<&Author> for Caller {
+    fn from(author: &Author) -> Self {
+        match (author.user.as_str(), author.auth_revision) {
+            ("", INTERNAL_AUTH_REVISION) => Self::Internal,
+            // A user with an empty name (from a certificate without a common name) has an auth
+            // revision.
+            ("", 0) => Self::Anonymous,
+            (name, auth_revision) => Self::User { name: name.to_owned(), auth_revision },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::entry;
+    use crate::{Command, RequestId};
+
+    #[test]
+    fn a_caller_round_trips_through_an_entry() {
+        let user = Caller::User { name: "ada".to_owned(), auth_revision: 7 };
+        let nameless = Caller::User { name: String::new(), auth_revision: 1 };
+        for caller in [Caller::Anonymous, user, nameless, Caller::Internal] {
+            let command = Command::LeaseRevoke { id: 1 };
+            let bytes = entry::encode(&command, RequestId(1), &Author::from(&caller));
+            let decoded = entry::decode(&bytes).unwrap();
+            assert_eq!(Caller::from(&decoded.author), caller);
+        }
+    }
+}

@@ -1,0 +1,536 @@
+//! Consensus: the Raft core combined with the WAL that makes its decisions durable.
+//!
+//! [`Consensus`] accepts proposals, messages, ticks and job results. It returns entries to persist
+//! (as a job), messages to send, and committed entries in log order. Each call to
+//! [`Consensus::take`] batches all pending proposals into one append and one sync.
+//!
+//! This member's own proposals are cached as decoded commands, so that applying them needs no
+//! decoding. A cached command is used only if both index *and* term match the committed entry,
+//! because another leader may have put a different entry at the same index.
+
+pub mod proposals;
+pub mod reads;
+pub mod single_member;
+pub mod slow_disk;
+pub mod wire;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use revd_raft::{
+    Configuration, Entry, EntryKind, Index, Input, Install, Message, NodeId, PeerStatus, Position,
+    ProgressState, Raft, ReadId, ReadReady, Refused, Role, RoleChange, SnapshotOutcome,
+    SnapshotRequest, Status,
+};
+
+use crate::command::caller::Caller;
+use crate::command::entry::{self, Author, Decoded, EntryError};
+use crate::command::{Command, RequestId};
+use crate::error::Fatal;
+use crate::job::{
+    EndRefillJob, FetchJob, Job, LogDone, LogUpkeepJob, PersistJob, Prepared, ReleaseJob,
+};
+use crate::planted::{Bug, planted};
+use crate::raft_log::store::LogStore;
+use crate::recovery::from_peers::PeerRecovery;
+use crate::snapshot::Outgoing;
+use crate::state::machine::Reconfigured;
+
+/// How much of the Raft log to retain, and how often to preallocate WAL space.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// The number of applied entries to retain for lagging followers. etcd retains 5,000.
+    pub entries: u64,
+    /// The maximum number of bytes to retain for followers. It caps both [`Retention::entries`] and
+    /// the entries kept for followers that are receiving entries or a snapshot. While a larger
+    /// snapshot is being sent, the limit is that snapshot's size.
+    pub bytes: u64,
+    /// The number of bytes to append before preallocating more WAL space.
+    pub upkeep_bytes: usize,
+    /// Disables the cache of decoded commands, so that every entry is decoded from its bytes. For
+    /// tests: the result must be the same either way.
+    pub decode_again: bool,
+}
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self { entries: 5_000, bytes: 1 << 30, upkeep_bytes: 256 << 10, decode_again: false }
+    }
+}
+
+/// A snapshot being sent to a peer. The entries after the snapshot are retained until the peer has
+/// installed it.
+#[derive(Clone, Copy, Debug)]
+struct SnapshotTransfer {
+    index: Index,
+    bytes: u64,
+}
+
+/// The bytes of the last WAL segment that are reserved for deletions and compactions when the disk
+/// is full.
+const LOG_RESERVE_BYTES: u64 = 4 << 20;
+
+/// A committed entry, to be applied.
+#[derive(Debug)]
+pub struct Committed {
+    /// The index and term of the entry.
+    pub position: Position,
+    /// The Raft entry kind.
+    pub kind: EntryKind,
+    /// The encoded command.
+    pub data: Bytes,
+    /// The cached command, if this member proposed it.
+    decoded: Option<Decoded>,
+}
+
+impl Committed {
+    /// Wraps an entry that was read from the log.
+    pub(crate) fn read(entry: Entry) -> Self {
+        Self { position: entry.position(), kind: entry.kind, data: entry.data, decoded: None }
+    }
+
+    /// Returns the cached command if there is one, and otherwise decodes the entry.
+    ///
+    /// # Errors
+    /// [`EntryError`] if this version cannot decode the entry.
+    pub fn decode(&mut self) -> Result<Decoded, EntryError> {
+        match self.decoded.take() {
+            Some(mut kept) => {
+                if let Command::Put(put) = &mut kept.command
+                    && planted(Bug::ForgetLeaseOfOwn)
+                {
+                    put.lease = 0;
+                }
+                if !planted(Bug::KeepAcrossTerms) && !planted(Bug::ForgetLeaseOfOwn) {
+                    debug_assert_eq!(
+                        entry::decode(&self.data).map(|d| d.command).as_ref(),
+                        Ok(&kept.command),
+                        "the cached command for {:?} differs from the one in the log",
+                        self.position
+                    );
+                }
+                Ok(kept)
+            }
+            None => entry::decode(&self.data),
+        }
+    }
+
+    /// Caches a decoded command for the next [`Committed::decode`].
+    pub(crate) fn keep(&mut self, decoded: Decoded) {
+        self.decoded = Some(decoded);
+    }
+}
+
+/// Work for the driver. The parts may be handled concurrently and in any order.
+#[derive(Debug, Default)]
+#[must_use = "this work is returned only once, and is lost if the output is dropped"]
+pub struct Output {
+    /// Run this job, and feed its result back, before any job in `jobs`.
+    pub persist: Option<PersistJob>,
+    /// Other blocking work.
+    pub jobs: Vec<Job>,
+    /// Messages to send to other members.
+    pub messages: Vec<Message>,
+    /// Entries to apply, in this order.
+    pub committed: Vec<Committed>,
+    /// Reads that may be served once their index is applied.
+    pub reads: Vec<ReadReady>,
+    /// Read index requests that failed because the leader was lost. Retry them.
+    pub reads_failed: Vec<ReadId>,
+    /// Members that need a snapshot, because the entries they lack are no longer in the log.
+    pub snapshots: Vec<SnapshotRequest>,
+    /// A received snapshot that must replace the state machine and the log.
+    pub install: Option<Install>,
+    /// The new term, role and leader, if one of them has changed.
+    pub role: Option<RoleChange>,
+}
+
+/// One member's Raft state and log.
+#[derive(Debug)]
+pub struct Consensus {
+    raft: Raft,
+    log: Arc<LogStore>,
+    retention: Retention,
+    /// This member's uncommitted proposals as decoded commands, sorted by index.
+    proposed: VecDeque<(Position, Decoded)>,
+    /// Bytes persisted since WAL space was last preallocated; `None` while that job is running.
+    bytes_since_prepare: Option<usize>,
+    /// Whether the last preallocation found the disk full.
+    prepare_hit_full_disk: bool,
+    /// The first entry that was retained when the log was last truncated.
+    released: Index,
+    /// The last entry that no checkpoint needs any more.
+    checkpointed: Index,
+    /// Members that are receiving or installing a snapshot.
+    transfers: BTreeMap<NodeId, SnapshotTransfer>,
+    /// Set while this member is recovering from its peers.
+    peer_recovery: Option<PeerRecovery>,
+    jobs: Vec<Job>,
+}
+
+impl Consensus {
+    pub(crate) fn new(
+        raft: Raft,
+        log: Arc<LogStore>,
+        retention: Retention,
+        peer_recovery: Option<PeerRecovery>,
+    ) -> Self {
+        let released = Index(log.wal().bounds().0);
+        // Makes the first `take` schedule preallocation, so that space is ready from the start.
+        let bytes_since_prepare = Some(retention.upkeep_bytes);
+        Self {
+            raft,
+            log,
+            retention,
+            proposed: VecDeque::new(),
+            bytes_since_prepare,
+            prepare_hit_full_disk: false,
+            released,
+            checkpointed: Index(0),
+            transfers: BTreeMap::new(),
+            peer_recovery,
+            jobs: Vec::new(),
+        }
+    }
+
+    /// Adds a command to the next batch. A follower forwards the command to the leader once, and it
+    /// may be lost in transit. Lease expiries and lease checkpoints are never forwarded, because
+    /// they are valid only for the leader that proposed them.
+    ///
+    /// # Errors
+    /// [`Refused`] if no leader is known, if too many proposals are pending, or, on the leader, if
+    /// a membership change is not allowed now.
+    pub fn propose(&mut self, entry: Bytes, decoded: Decoded) -> Result<(), Refused> {
+        let is_leader = self.raft.status().role == Role::Leader;
+        let position = match &decoded.command {
+            Command::Membership(change) if is_leader => {
+                self.raft.propose_configuration(&change.change(), entry)?
+            }
+            Command::Membership(change) => {
+                let change = change.change();
+                return self.raft.step(Input::ProposeConfiguration { change, data: entry });
+            }
+            Command::LeaseExpire { .. } if planted(Bug::ExpireDeposed) && !is_leader => {
+                return self.raft.step(Input::Propose(entry));
+            }
+            // Term 0 marks a token key change, which any member may propose.
+            Command::LeaseExpire { .. } | Command::LeaseCheckpoint { term: 1.., .. } => {
+                self.raft.propose(entry)?
+            }
+            _ if is_leader => self.raft.propose(entry)?,
+            _ => {
+                if planted(Bug::ProposeTwice) {
+                    self.raft.step(Input::Propose(entry.clone()))?;
+                }
+                return self.raft.step(Input::Propose(entry));
+            }
+        };
+        if !self.retention.decode_again {
+            // Another leader has overwritten this member's earlier proposals from this index on.
+            while self.proposed.pop_back_if(|(at, _)| at.index >= position.index).is_some() {}
+            self.proposed.push_back((position, decoded));
+        }
+        Ok(())
+    }
+
+    /// Proposes an internal command, for which no call waits.
+    ///
+    /// # Errors
+    /// See [`Consensus::propose`].
+    pub fn propose_own(&mut self, command: Command) -> Result<(), Refused> {
+        let (author, request) = (Author::from(&Caller::Internal), RequestId(0));
+        let bytes = entry::encode(&command, request, &author);
+        self.propose(bytes, Decoded { request, author, command })
+    }
+
+    /// Passes any other input to Raft.
+    ///
+    /// # Errors
+    /// [`Refused`]; the input had no effect.
+    pub fn step(&mut self, input: Input) -> Result<(), Refused> {
+        self.raft.step(input)
+    }
+
+    /// Reports the result of a job from [`Consensus::take`].
+    ///
+    /// # Errors
+    /// [`Fatal`] if no such job is in flight.
+    pub fn done(&mut self, done: LogDone) -> Result<(), Fatal> {
+        let input = match done {
+            LogDone::Persisted(number) => Input::Persisted(number),
+            LogDone::Fetched(fetched) => Input::Fetched(fetched),
+            LogDone::Released => return Ok(()),
+            LogDone::Refilled => {
+                self.raft.recovered();
+                return Ok(());
+            }
+            LogDone::Upkeep(prepared) => {
+                let is_due = prepared == Prepared::More;
+                self.bytes_since_prepare =
+                    Some(if is_due { self.retention.upkeep_bytes } else { 0 });
+                self.prepare_hit_full_disk = prepared == Prepared::Full;
+                return Ok(());
+            }
+        };
+        self.step_internal(input)
+    }
+
+    /// Reports that all entries up to `index` are applied and published. If the last one was a
+    /// configuration change, `reconfigured` is its result.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the entry was never returned as committed.
+    pub fn applied(
+        &mut self,
+        index: Index,
+        reconfigured: Option<Reconfigured>,
+    ) -> Result<(), Fatal> {
+        self.step_internal(match reconfigured {
+            None => Input::Applied(index),
+            Some(Reconfigured::To(configuration)) => {
+                Input::ConfigurationApplied { index, configuration }
+            }
+            Some(Reconfigured::Rejected) => Input::ConfigurationRejected { index },
+        })
+    }
+
+    /// Reports that no checkpoint on disk needs the entries up to `index` any more. They are
+    /// removed from the log unless they are retained for followers.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the entry is not applied.
+    pub fn checkpointed(&mut self, index: Index) -> Result<(), Fatal> {
+        self.checkpointed = index;
+        let kept = self.first_retained();
+        self.release(kept)
+    }
+
+    /// The first entry to retain, for followers or for a checkpoint.
+    fn first_retained(&mut self) -> Index {
+        let peers: Vec<PeerStatus> = self.raft.peers().collect();
+        let has_snapshot = |id, transfers: &SnapshotTransfer| {
+            peers
+                .iter()
+                .find(|peer| peer.id == id)
+                .is_none_or(|peer| peer.matched >= transfers.index)
+        };
+        self.transfers.retain(|id, transfers| !has_snapshot(*id, transfers));
+        let replicating =
+            peers.iter().filter(|peer| peer.active && peer.feed == ProgressState::Replicate);
+        let needed = replicating
+            .map(|peer| peer.matched)
+            .chain(self.transfers.values().map(|transfers| transfers.index));
+        let spare = Index(self.checkpointed.0.saturating_sub(self.retention.entries));
+        let wanted = needed.chain([spare]).min().unwrap_or(spare).next();
+        let largest = self.transfers.values().map(|transfers| transfers.bytes).max();
+        let bytes = self.retention.bytes.max(largest.unwrap_or(0));
+        let bounded = Index(self.log.wal().first_within(bytes));
+        wanted.max(bounded).min(self.checkpointed.next())
+    }
+
+    /// Reports that a snapshot is being sent to a member, so that the entries after it are
+    /// retained.
+    pub fn sending(&mut self, outgoing: &Outgoing) {
+        let transfers =
+            SnapshotTransfer { index: outgoing.position().index, bytes: outgoing.bytes() };
+        self.transfers.insert(outgoing.to(), transfers);
+    }
+
+    /// Reports whether a snapshot has reached the member that needed it.
+    pub fn sent(&mut self, to: NodeId, outcome: SnapshotOutcome) {
+        if outcome == SnapshotOutcome::Failed {
+            self.transfers.remove(&to);
+        }
+        let reported = self.raft.step(Input::SnapshotReport { to, outcome });
+        debug_assert!(reported.is_ok(), "Raft always accepts a snapshot transfer's result");
+    }
+
+    /// Reports that the received snapshot is installed, and that the log now starts after it.
+    ///
+    /// # Errors
+    /// [`Fatal`] if consensus did not request this installation.
+    pub fn installed(&mut self, position: Position) -> Result<(), Fatal> {
+        self.step_internal(Input::Installed(position))?;
+        self.proposed.clear();
+        self.checkpointed = position.index;
+        self.released = position.index.next();
+        Ok(())
+    }
+
+    /// Makes the next [`Consensus::take`] retry WAL preallocation if it last found the disk full.
+    pub fn prepare(&mut self) {
+        if self.prepare_hit_full_disk
+            && let Some(since) = &mut self.bytes_since_prepare
+        {
+            *since = self.retention.upkeep_bytes;
+        }
+    }
+
+    /// Releases the entries that are retained only for followers, to free space for new entries.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the reported checkpoint is ahead of the applied entries.
+    pub fn give_up_spare(&mut self) -> Result<(), Fatal> {
+        self.release(self.checkpointed.next())
+    }
+
+    /// Whether the WAL has space for `bytes` of entries, in addition to the reserve for deletions
+    /// and compactions. Always true unless the last preallocation found the disk full.
+    pub fn has_space(&self, bytes: u64) -> bool {
+        if !self.prepare_hit_full_disk {
+            return true;
+        }
+        let stats = self.log.wal().stats();
+        let left = stats.capacity_bytes.saturating_sub(stats.used_bytes);
+        stats.spares > 0 || left >= bytes.saturating_add(LOG_RESERVE_BYTES)
+    }
+
+    fn release(&mut self, keep_from: Index) -> Result<(), Fatal> {
+        if keep_from > self.released {
+            self.step_internal(Input::Checkpointed(keep_from.previous()))?;
+            self.released = keep_from;
+            let log = Arc::clone(&self.log);
+            self.jobs.push(Job::Release(ReleaseJob { log, before: keep_from }));
+        }
+        Ok(())
+    }
+
+    /// Returns all work that has become due since the last call.
+    pub fn take(&mut self) -> Output {
+        let output = self.raft.take();
+        let mut jobs = std::mem::take(&mut self.jobs);
+        // Recovery from peers is complete only once its marker file is durably removed. Until then
+        // this member neither votes nor acknowledges entries.
+        if let Some(peer_recovery) = self.peer_recovery.take_if(|_| self.raft.has_recovered()) {
+            jobs.push(Job::EndRefill(EndRefillJob { peer_recovery }));
+        }
+        let log = &self.log;
+        jobs.extend(
+            output
+                .fetches
+                .into_iter()
+                .map(|fetch| Job::Fetch(FetchJob { log: Arc::clone(log), fetch })),
+        );
+        let persist =
+            output.persist.map(|persist| PersistJob { log: Arc::clone(&self.log), persist });
+        if let Some(prepare_job) = self.prepare_job(persist.as_ref()) {
+            jobs.push(prepare_job);
+        }
+        let committed = output.committed.into_iter().map(|entry| self.committed(entry)).collect();
+        Output {
+            persist,
+            jobs,
+            messages: output.messages,
+            committed,
+            reads: output.reads,
+            reads_failed: output.reads_failed,
+            snapshots: output.snapshots,
+            install: output.install,
+            role: output.role,
+        }
+    }
+
+    /// Term, role, leader and progress of this member.
+    pub fn status(&self) -> Status {
+        self.raft.status()
+    }
+
+    /// The voters and learners as of the last entry applied on this member.
+    pub fn configuration(&self) -> &Configuration {
+        self.raft.configuration()
+    }
+
+    /// Whether this is a single-member cluster.
+    pub fn is_lone(&self) -> bool {
+        self.configuration().is_lone(self.raft.status().id)
+    }
+
+    /// Whether a leader is accepting proposals: one is known, and this member is not transferring
+    /// leadership.
+    pub fn is_led(&self) -> bool {
+        let status = self.raft.status();
+        status.leader.is_some() && status.transferring.is_none()
+    }
+
+    /// Whether this member is the leader and has recently heard from a quorum.
+    pub fn has_quorum(&self) -> bool {
+        self.raft.has_quorum()
+    }
+
+    /// The leader's view of the other members.
+    pub fn peers(&self) -> impl Iterator<Item = PeerStatus> + '_ {
+        self.raft.peers()
+    }
+
+    /// The best target for a leadership transfer: the responsive voter with the longest log,
+    /// preferring voters that are being replicated to normally. `None` in a joint configuration.
+    pub fn successor(&self) -> Option<NodeId> {
+        self.successor_among(|_| true)
+    }
+
+    /// Like [`Consensus::successor`], among the members for which `is_connected` is true. The
+    /// driver may learn before Raft does that a member has stopped.
+    pub fn successor_among(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let configuration = self.configuration();
+        let is_eligible = |peer: &PeerStatus| {
+            let is_voter = configuration.is_voter(peer.id) && !configuration.is_joint();
+            peer.active && is_voter && is_connected(peer.id)
+        };
+        let best = self.peers().filter(is_eligible);
+        best.max_by_key(|peer| (peer.feed == ProgressState::Replicate, peer.matched))
+            .map(|peer| peer.id)
+    }
+
+    /// Injects a bug into the Raft core, for tests.
+    #[cfg(feature = "planted-bugs")]
+    pub fn plant(&mut self, bug: revd_raft::Bug) {
+        self.raft.plant(bug);
+    }
+
+    /// Checks whether this leader would accept a proposal to promote the learner now.
+    ///
+    /// # Errors
+    /// [`Refused`] if this member is not the leader, or the learner lags too far behind.
+    pub fn check_promotion(&self, learner: NodeId) -> Result<(), Refused> {
+        self.raft.check_promotion(learner)
+    }
+
+    /// The WAL and the vote file.
+    pub fn log(&self) -> &Arc<LogStore> {
+        &self.log
+    }
+
+    /// Passes Raft an input that only the local driver can have produced, so a rejection is fatal.
+    fn step_internal(&mut self, input: Input) -> Result<(), Fatal> {
+        self.raft.step(input).map_err(|error| Fatal::Consensus(error.to_string()))
+    }
+
+    /// Attaches the cached command to a committed entry, if this member proposed it.
+    fn committed(&mut self, entry: Entry) -> Committed {
+        let position = entry.position();
+        let mut decoded = None;
+        while let Some((front, _)) = self.proposed.front() {
+            if front.index > position.index {
+                break;
+            }
+            let (at, kept) = self.proposed.pop_front().expect("the queue is not empty");
+            if at == position || (at.index == position.index && planted(Bug::KeepAcrossTerms)) {
+                decoded = Some(kept);
+            }
+        }
+        Committed { position, kind: entry.kind, data: entry.data, decoded }
+    }
+
+    /// Returns a WAL preallocation job if enough bytes were appended since the last one.
+    fn prepare_job(&mut self, persist: Option<&PersistJob>) -> Option<Job> {
+        let bytes = self.bytes_since_prepare.as_mut()?;
+        // An append takes at least one block.
+        *bytes += persist.map_or(0, |job| job.bytes().max(revd_disk::BLOCK));
+        if *bytes < self.retention.upkeep_bytes {
+            return None;
+        }
+        self.bytes_since_prepare = None;
+        Some(Job::LogUpkeep(LogUpkeepJob { log: Arc::clone(&self.log) }))
+    }
+}

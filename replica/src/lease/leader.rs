@@ -1,0 +1,259 @@
+//! Lease renewal and expiry on the leader. A leader that may have been deposed confirms its
+//! leadership before it renews or expires a lease.
+//!
+//! [`Lessor`] keeps the deadlines. [`Leases`] connects the lessor to Raft and holds the renewals
+//! that cannot complete yet. A renewal waits while leadership is being confirmed. It also waits
+//! while a proposed entry that affects its lease is not yet applied: the lease's expiry, or a lease
+//! checkpoint (which records the remaining TTL for the next leader).
+
+use std::collections::BTreeMap;
+
+use revd_mvcc::{Lease, LeaseId, Store};
+use revd_raft::{Input, Position, ReadId, Role, RoleChange};
+
+use crate::command::Command;
+use crate::consensus::Consensus;
+use crate::lease::lessor::{Due, Lessor, Now, Options, Renewal};
+use crate::planted::{Bug, planted};
+use crate::state::machine::LeaseChange;
+
+/// The base of the read index ids used to confirm leadership. The ids of [`crate::Reads`] start at
+/// 1.
+const FIRST_CONFIRMATION_ID: u64 = 1 << 62;
+
+/// This member is not the leader, and only the leader renews leases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotLeader;
+
+/// The result of a renewal: the new TTL in seconds, or `None` if there is no such lease.
+pub type Renewed = Result<Option<i64>, NotLeader>;
+
+/// A member's leases and pending renewals. `C` is the handle used to respond to a call. The driver
+/// bounds the number of waiting calls.
+#[derive(Debug)]
+pub struct Leases<C> {
+    options: Options,
+    lessor: Lessor,
+    /// Renewals, by lease, that wait until the lease is revoked or its checkpoint is reset.
+    waiting: BTreeMap<i64, Vec<C>>,
+    /// Renewals that wait until leadership is confirmed.
+    unconfirmed: Vec<(i64, C)>,
+    /// The pending read index request that will confirm leadership, and when it was made.
+    confirmation: Option<(ReadId, Now)>,
+    confirmations: u64,
+    /// Whether leadership was confirmed since the last quorum check.
+    is_confirmed: bool,
+    /// Whether the last confirmation took longer than [`Options::longest_gap`], so that the process
+    /// may have been paused meanwhile.
+    was_slow: bool,
+    responses: Vec<(C, Renewed)>,
+}
+
+impl<C> Leases<C> {
+    /// Creates the lease tracker of a member that was just opened.
+    pub fn new(options: Options, leases: impl IntoIterator<Item = (i64, Lease)>) -> Self {
+        Self {
+            options,
+            lessor: Lessor::new(options, leases),
+            waiting: BTreeMap::new(),
+            unconfirmed: Vec::new(),
+            confirmation: None,
+            confirmations: 0,
+            is_confirmed: false,
+            was_slow: false,
+            responses: Vec::new(),
+        }
+    }
+
+    /// The lessor, which has the deadlines.
+    pub fn lessor(&self) -> &Lessor {
+        &self.lessor
+    }
+
+    /// The number of leadership confirmations requested so far.
+    pub fn confirmations(&self) -> u64 {
+        self.confirmations
+    }
+
+    /// Replaces all leases with those from a snapshot.
+    pub fn replace(&mut self, leases: impl IntoIterator<Item = (i64, Lease)>) {
+        self.lessor.replace(leases);
+    }
+
+    /// Renews a lease for a call. The result is delivered through [`Leases::answers`].
+    pub fn renew(&mut self, consensus: &mut Consensus, id: i64, call: C, now: Now) {
+        match self.lessor.renew(id, now) {
+            Renewal::Renewed(ttl) => self.responses.push((call, Ok(Some(ttl)))),
+            Renewal::Unknown => self.responses.push((call, Ok(None))),
+            Renewal::Expired => self.waiting.entry(id).or_default().push(call),
+            Renewal::Checkpointed { term } => {
+                self.waiting.entry(id).or_default().push(call);
+                let remaining = vec![(id, 0)];
+                // If the proposal is rejected or lost, the client retries the renewal.
+                let _ = consensus.propose_own(Command::LeaseCheckpoint { remaining, term });
+            }
+            Renewal::Unconfirmed => {
+                self.unconfirmed.push((id, call));
+                self.confirm(consensus, now);
+            }
+            Renewal::Following => self.responses.push((call, Err(NotLeader))),
+        }
+    }
+
+    /// Fast path: renews a lease if that needs no waiting. On `None`, call [`Leases::renew`].
+    pub fn renew_at_once(&mut self, id: i64, now: Now) -> Option<i64> {
+        match self.lessor.renew(id, now) {
+            Renewal::Renewed(ttl) => Some(ttl),
+            _ => None,
+        }
+    }
+
+    /// Reports the lease changes of an applied batch. `term_start` is the first entry of a leader's
+    /// term, if the batch contains one.
+    pub fn applied(
+        &mut self,
+        consensus: &mut Consensus,
+        changes: Vec<LeaseChange>,
+        term_start: Option<Position>,
+        role: RoleChange,
+        now: Now,
+    ) {
+        for change in changes {
+            match change {
+                LeaseChange::Granted { id, ttl } => self.lessor.granted(id, ttl, now),
+                LeaseChange::Checkpointed { id, remaining } => {
+                    self.lessor.checkpointed(id, remaining);
+                    self.retry_renewals(consensus, id, now);
+                }
+                LeaseChange::Revoked { id } => {
+                    self.lessor.revoked(id);
+                    self.retry_renewals(consensus, id, now);
+                }
+                LeaseChange::Stopped => self.lessor.stop(),
+                LeaseChange::Resumed => self.lessor.resume(now),
+            }
+        }
+        // This must come after the changes, since those from earlier terms predate this term.
+        if let Some(term_start) = term_start
+            && role.role == Role::Leader
+            && term_start.term == role.term
+        {
+            self.lessor.lead(term_start.term.0, now);
+            // The acknowledgements that committed the entry may predate a pause.
+            self.lessor.doubt();
+        }
+    }
+
+    fn retry_renewals(&mut self, consensus: &mut Consensus, id: i64, now: Now) {
+        for call in self.waiting.remove(&id).into_iter().flatten() {
+            self.renew(consensus, id, call, now);
+        }
+    }
+
+    /// Proposes the expiries and lease checkpoints that are due.
+    pub fn expire(&mut self, consensus: &mut Consensus, now: Now) {
+        self.check_quorum(consensus);
+        let due = self.lessor.due(now);
+        self.handle_due(consensus, due, now);
+    }
+
+    /// Like [`Leases::expire`], but with smaller batches if the leases have many keys in `store`.
+    pub fn expire_by_keys(&mut self, consensus: &mut Consensus, store: &Store, now: Now) {
+        self.check_quorum(consensus);
+        let due = self.lessor.due_by_keys(now, |id| store.lease_key_count(LeaseId(id)));
+        self.handle_due(consensus, due, now);
+    }
+
+    /// Requires a new confirmation if the quorum has not been heard from recently: a new leader may
+    /// be elected as soon as this one is partitioned, and would not know about renewals made here.
+    /// A fresh confirmation is trusted once even if it was slow; otherwise no lease would ever
+    /// expire in a cluster with high latency.
+    fn check_quorum(&mut self, consensus: &Consensus) {
+        let is_confirmed = std::mem::take(&mut self.is_confirmed) && !planted(Bug::DoubtAgain);
+        if !is_confirmed && (self.was_slow || !consensus.has_quorum()) {
+            self.lessor.doubt();
+        }
+    }
+
+    fn handle_due(&mut self, consensus: &mut Consensus, due: Due, now: Now) {
+        match due {
+            Due::Nothing => {}
+            Due::Propose { expired, checkpoints: remaining, term } => {
+                let expiries = expired.into_iter().map(|id| Command::LeaseExpire { id, term });
+                for command in expiries {
+                    // A rejected or lost expiry is retried when it becomes due again.
+                    let _ = consensus.propose_own(command);
+                }
+                if !remaining.is_empty() {
+                    let checkpoint = Command::LeaseCheckpoint { remaining, term };
+                    if consensus.propose_own(checkpoint).is_err() {
+                        self.lessor.checkpoint_refused();
+                    }
+                }
+            }
+            Due::Confirm => self.confirm(consensus, now),
+        }
+    }
+
+    /// When [`Leases::expire`] next has work. `None` while leadership is being confirmed.
+    pub fn next_deadline(&self) -> Option<Now> {
+        self.lessor.next_deadline().filter(|_| self.confirmation.is_none())
+    }
+
+    /// Requests a read index, which confirms leadership with a quorum.
+    fn confirm(&mut self, consensus: &mut Consensus, now: Now) {
+        if self.confirmation.is_some() {
+            return;
+        }
+        self.confirmations += 1;
+        let id = ReadId(FIRST_CONFIRMATION_ID + self.confirmations);
+        match consensus.step(Input::Read(id)) {
+            Ok(()) => self.confirmation = Some((id, now)),
+            Err(_) => self.fail_all(),
+        }
+    }
+
+    /// Reports a read index. If it is the pending confirmation, leadership is confirmed.
+    pub fn read_known(&mut self, consensus: &mut Consensus, id: ReadId, now: Now) {
+        let Some((_, requested)) = self.confirmation.take_if(|(requested, _)| *requested == id)
+        else {
+            return;
+        };
+        let took = now.0.saturating_sub(requested.0);
+        // Another leader may have been elected right after the request. It allows for renewals made
+        // here for only one election timeout.
+        if took > self.options.election_timeout {
+            return self.confirm(consensus, now);
+        }
+        self.lessor.confirm(now);
+        self.is_confirmed = true;
+        self.was_slow = took > self.options.longest_gap;
+        for (lease, call) in std::mem::take(&mut self.unconfirmed) {
+            self.renew(consensus, lease, call, now);
+        }
+    }
+
+    /// Reports that a read index request has failed.
+    pub fn read_failed(&mut self, id: ReadId) {
+        if self.confirmation.take_if(|(requested, _)| *requested == id).is_some() {
+            self.fail_all();
+        }
+    }
+
+    /// Reports that this member is not the leader, and fails all pending renewals.
+    pub fn follow(&mut self) {
+        self.lessor.follow();
+        self.fail_all();
+    }
+
+    fn fail_all(&mut self) {
+        let unconfirmed = std::mem::take(&mut self.unconfirmed).into_iter().map(|(_, call)| call);
+        let waiting = std::mem::take(&mut self.waiting).into_values().flatten();
+        self.responses.extend(unconfirmed.chain(waiting).map(|call| (call, Err(NotLeader))));
+    }
+
+    /// Drains the results of completed renewals.
+    pub fn answers(&mut self) -> impl Iterator<Item = (C, Renewed)> {
+        self.responses.drain(..)
+    }
+}

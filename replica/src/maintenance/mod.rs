@@ -1,0 +1,6 @@
+//! Maintenance: automatic compaction, backups, the corruption check and the NOSPACE alarm.
+
+pub mod auto_compaction;
+pub mod backup;
+pub mod corruption_check;
+pub mod space_alarm;

@@ -1,0 +1,142 @@
+//! Decides when a member raises and clears its own NOSPACE alarm, given the current time and the
+//! free space.
+//!
+//! All members must apply a committed entry in the same way, so a member cannot reject one because
+//! its own disk is full. Instead, the member that is out of space raises the alarm through the Raft
+//! log, and all members then reject the same entries. In etcd an operator must clear the alarm;
+//! here the member that raised it proposes to clear it, once it has had enough free space for 60 s.
+
+use crate::lease::lessor::Now;
+
+const SECOND: u64 = 1_000_000_000;
+/// How long there must be ample space before the alarm is cleared.
+const CLEAR_AFTER_NANOS: u64 = 60 * SECOND;
+/// The interval after which a proposal that had no effect is retried.
+const RETRY_INTERVAL_NANOS: u64 = 5 * SECOND;
+/// The interval between free space checks while the alarm is active.
+const CHECK_INTERVAL_NANOS: u64 = SECOND;
+
+/// What the member should propose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Propose nothing.
+    Nothing,
+    /// Raise this member's NOSPACE alarm.
+    Raise,
+    /// Clear this member's NOSPACE alarm.
+    Clear,
+}
+
+/// Decides when to raise and clear this member's NOSPACE alarm.
+#[derive(Clone, Debug, Default)]
+pub struct SpaceAlarm {
+    /// Whether a write ran out of space, and the alarm has not been raised since.
+    is_wanted: bool,
+    /// The start of the current period of ample space.
+    ample_since: Option<Now>,
+    /// The time of the last proposal.
+    proposed: Option<Now>,
+    next_check: Now,
+}
+
+impl SpaceAlarm {
+    /// Reports that a request was rejected, or that an entry has stalled, for lack of space.
+    pub fn refused(&mut self) {
+        self.is_wanted = true;
+        self.next_check = Now(0);
+    }
+
+    /// Whether it is time to call [`SpaceAlarm::look`]. `is_active` is the state of this member's
+    /// alarm.
+    #[must_use]
+    pub fn is_due(&self, now: Now, is_active: bool) -> bool {
+        self.deadline(is_active).is_some_and(|at| at <= now)
+    }
+
+    /// When to call [`SpaceAlarm::look`] next; `None` if there is no need.
+    #[must_use]
+    pub fn deadline(&self, is_active: bool) -> Option<Now> {
+        (is_active || self.is_wanted).then_some(self.next_check)
+    }
+
+    /// Returns what to propose. `is_ample` says whether there is enough space to clear the alarm.
+    pub fn look(&mut self, now: Now, is_active: bool, is_ample: bool) -> Verdict {
+        self.next_check = Now(now.0 + CHECK_INTERVAL_NANOS);
+        if !is_active {
+            self.ample_since = None;
+            return self.propose(now, self.is_wanted, Verdict::Raise);
+        }
+        if self.is_wanted {
+            // The requested alarm is active. An earlier proposal to clear it is obsolete.
+            self.is_wanted = false;
+            self.proposed = None;
+            self.ample_since = None;
+        }
+        if !is_ample {
+            self.ample_since = None;
+            return Verdict::Nothing;
+        }
+        let since = *self.ample_since.get_or_insert(now);
+        self.propose(now, now.0 - since.0 >= CLEAR_AFTER_NANOS, Verdict::Clear)
+    }
+
+    fn propose(&mut self, now: Now, is_due: bool, action: Verdict) -> Verdict {
+        let waits = self.proposed.is_some_and(|at| now.0 < at.0 + RETRY_INTERVAL_NANOS);
+        if !is_due || waits {
+            return Verdict::Nothing;
+        }
+        self.proposed = Some(now);
+        action
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Now {
+        Now(seconds * SECOND)
+    }
+
+    #[test]
+    fn the_alarm_is_raised_once_and_again_if_the_proposal_was_lost() {
+        let mut alarm = SpaceAlarm::default();
+        assert_eq!(alarm.deadline(false), None);
+        assert_eq!(alarm.look(at(0), false, false), Verdict::Nothing);
+        alarm.refused();
+        assert!(alarm.is_due(at(1), false));
+        assert_eq!(alarm.look(at(1), false, false), Verdict::Raise);
+        alarm.refused();
+        assert_eq!(alarm.look(at(2), false, false), Verdict::Nothing);
+        assert_eq!(alarm.look(at(6), false, false), Verdict::Raise);
+        assert_eq!(alarm.look(at(7), true, false), Verdict::Nothing);
+    }
+
+    #[test]
+    fn the_alarm_is_cleared_after_a_full_minute_of_ample_space() {
+        let mut alarm = SpaceAlarm::default();
+        for second in 0..30 {
+            assert_eq!(alarm.look(at(second), true, true), Verdict::Nothing);
+        }
+        assert_eq!(alarm.look(at(30), true, false), Verdict::Nothing);
+        for second in 31..91 {
+            assert_eq!(alarm.look(at(second), true, true), Verdict::Nothing, "{second}");
+        }
+        assert_eq!(alarm.look(at(91), true, true), Verdict::Clear);
+        assert_eq!(alarm.look(at(92), true, true), Verdict::Nothing);
+        assert_eq!(alarm.look(at(96), true, true), Verdict::Clear);
+        assert_eq!(alarm.look(at(97), false, true), Verdict::Nothing);
+        assert_eq!(alarm.deadline(false), None);
+    }
+
+    #[test]
+    fn a_new_lack_of_space_restarts_the_minute() {
+        let mut alarm = SpaceAlarm::default();
+        alarm.look(at(0), true, true);
+        alarm.refused();
+        for second in 1..61 {
+            assert_eq!(alarm.look(at(second), true, true), Verdict::Nothing);
+        }
+        assert_eq!(alarm.look(at(61), true, true), Verdict::Clear);
+    }
+}

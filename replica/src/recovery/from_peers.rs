@@ -1,0 +1,229 @@
+//! Recovery from peers: a member that has lost data quarantines its corrupt files and receives the
+//! missing data from the other members. File names call this a *refill*. Below, the *tree* is the
+//! member's database file.
+//!
+//! ```text
+//! <data dir>/refill     marker: a recovery is in progress
+//! <data dir>/damaged/   the quarantined files, kept until the next recovery
+//! ```
+//!
+//! If the WAL is on a separate disk, its files are renamed in place to `*.damaged`.
+//!
+//! | lost | quarantined | the member restarts |
+//! |---|---|---|
+//! | the WAL | the WAL | from the state in its tree |
+//! | the tree | the tree and the WAL | empty, but with its own id, term and vote |
+//!
+//! In both cases the log lacks entries that the member has acknowledged. Until recovery is
+//! complete, across any number of restarts, the member therefore does not vote, acknowledge entries
+//! or campaign (see recovery in `revd_raft`).
+//!
+//! An intact tree whose state hash differs from the majority's is treated as lost, too. A lost tree
+//! is never rebuilt from an intact WAL: the WAL alone does not identify the cluster's members, and
+//! one recovery path is simpler than two.
+//!
+//! The marker records which files still have to be quarantined. Each step is idempotent, so it can
+//! be repeated after a crash:
+//!
+//! 1. The files quarantined by the previous recovery are deleted. Then the marker is persisted.
+//! 2. The corrupt files are moved one by one, without overwriting files that were already moved.
+//! 3. The marker is updated to say that all files are moved. Any tree or WAL found later is new.
+//! 4. When Raft reports that the member has caught up, the marker is removed. Recovery is complete
+//!    once that removal is durable. Only then may the member help others to recover.
+//!
+//! Only data that a majority also has is discarded. A member is never recovered this way if it is
+//! the only member, or if the others need it for a quorum ([`is_spare`]).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use revd_disk::{Access, Disk, Kind, Open};
+use revd_raft::{Configuration, NodeId};
+
+use crate::raft_log::store;
+use crate::recovery::recover::TREE_FILE;
+
+/// The name of the marker file in the data directory.
+const MARKER_FILE: &str = "refill";
+/// The name of the quarantine directory for corrupt files.
+pub const DAMAGED: &str = "damaged";
+/// The suffix of a corrupt file that is quarantined in place.
+const QUARANTINE_SUFFIX: &str = ".damaged";
+
+/// The part of its data that a member has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lost {
+    /// The WAL, or part of it. The tree is intact.
+    Log,
+    /// The tree: it is corrupt, or its state has diverged.
+    Tree,
+}
+
+impl Lost {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::Log => "log",
+            Self::Tree => "tree",
+        }
+    }
+}
+
+/// Whether the other members form a quorum without this one, which recovery from peers requires. A
+/// member whose configuration has no voters has joined a cluster that worked without it.
+#[must_use]
+pub fn is_spare(configuration: &Configuration, member: NodeId) -> bool {
+    let is_spare = |voters: &[NodeId]| {
+        let others = voters.iter().filter(|voter| **voter != member).count();
+        2 * others > voters.len() || voters.is_empty()
+    };
+    let (voters, outgoing) = (configuration.voters(), configuration.outgoing());
+    is_spare(voters) && is_spare(outgoing)
+}
+
+/// Marks a stopped member for recovery from peers at its next start.
+///
+/// # Errors
+/// An I/O error. The member is then either unchanged or marked for recovery.
+pub fn begin(disk: &dyn Disk, dir: &Path, lost: Lost) -> Result<(), revd_disk::Error> {
+    let marked = read(disk, dir)?;
+    if marked.is_none() {
+        let quarantine_dir = dir.join(DAMAGED);
+        disk.create_dir(&quarantine_dir)?;
+        for name in disk.list(&quarantine_dir)? {
+            disk.remove(&quarantine_dir.join(name))?;
+        }
+        disk.sync_dir(&quarantine_dir)?;
+        let log = dir.join(store::FOLDER);
+        let names = if disk.exists(&log)? { disk.list(&log)? } else { Vec::new() };
+        for name in names.iter().filter(|name| name.ends_with(QUARANTINE_SUFFIX)) {
+            disk.remove(&log.join(name))?;
+        }
+    }
+    let lost = match marked {
+        Some(Some(Lost::Tree)) => Lost::Tree,
+        _ => lost,
+    };
+    write(disk, dir, Some(lost))
+}
+
+/// Whether recovery from peers is in progress.
+///
+/// # Errors
+/// An I/O error.
+pub fn is_under_way(disk: &dyn Disk, dir: &Path) -> Result<bool, revd_disk::Error> {
+    disk.exists(&dir.join(MARKER_FILE))
+}
+
+/// A recovery from peers that is in progress.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerRecovery {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+}
+
+impl PeerRecovery {
+    /// Resumes a recovery by quarantining the remaining corrupt files. `None` if none is in
+    /// progress.
+    pub(crate) fn open(disk: &Arc<dyn Disk>, dir: &Path) -> Result<Option<Self>, revd_disk::Error> {
+        let Some(lost) = read(&**disk, dir)? else { return Ok(None) };
+        if let Some(lost) = lost {
+            if lost == Lost::Tree {
+                quarantine(&**disk, dir, dir, &[TREE_FILE.to_owned()])?;
+            }
+            let log = dir.join(store::FOLDER);
+            if disk.exists(&log)? {
+                quarantine(&**disk, dir, &log, &disk.list(&log)?)?;
+            }
+            write(&**disk, dir, None)?;
+        }
+        Ok(Some(Self { disk: Arc::clone(disk), dir: dir.to_owned() }))
+    }
+
+    /// Durably records that recovery is complete.
+    pub(crate) fn end(&self) -> Result<(), revd_disk::Error> {
+        self.disk.remove(&self.dir.join(MARKER_FILE))?;
+        self.disk.sync_dir(&self.dir)
+    }
+}
+
+/// Moves files from `source_dir` into quarantine, skipping those that do not exist.
+fn quarantine(
+    disk: &dyn Disk,
+    dir: &Path,
+    source_dir: &Path,
+    names: &[String],
+) -> Result<(), revd_disk::Error> {
+    let quarantine_dir = dir.join(DAMAGED);
+    for name in names.iter().filter(|name| !name.ends_with(QUARANTINE_SUFFIX)) {
+        let (from, to) = (source_dir.join(name), quarantine_dir.join(name));
+        if !disk.exists(&from)? {
+            continue;
+        }
+        if disk.exists(&to)? {
+            disk.remove(&from)?;
+            continue;
+        }
+        match disk.rename(&from, &to) {
+            Err(error) if error.kind() == Kind::OtherDisk => {
+                disk.rename(&from, &source_dir.join(format!("{name}{QUARANTINE_SUFFIX}")))?;
+            }
+            moved => moved?,
+        }
+    }
+    disk.sync_dir(&quarantine_dir)?;
+    disk.sync_dir(source_dir)
+}
+
+/// Reads the marker. `None`: there is no marker. `Some(None)`: all corrupt files are quarantined. A
+/// corrupt marker does not say what was lost, so both the tree and the WAL are quarantined.
+fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Option<Lost>>, revd_disk::Error> {
+    let path = dir.join(MARKER_FILE);
+    if !disk.exists(&path)? {
+        return Ok(None);
+    }
+    let file = disk.open(&path, Open::read())?;
+    let mut bytes = vec![0; usize::try_from(file.len()?.min(16)).unwrap_or(0)];
+    file.read_exact_at(&mut bytes, 0)?;
+    let lost = if bytes == Lost::Log.text().as_bytes() { Lost::Log } else { Lost::Tree };
+    Ok(Some(Some(lost).filter(|_| !bytes.is_empty())))
+}
+
+fn write(disk: &dyn Disk, dir: &Path, lost: Option<Lost>) -> Result<(), revd_disk::Error> {
+    let temporary = dir.join("refill.new");
+    if disk.exists(&temporary)? {
+        disk.remove(&temporary)?;
+    }
+    let file = disk.open(&temporary, Open::new_file(Access::Buffered))?;
+    file.write_at(lost.map_or("", Lost::text).as_bytes(), 0)?;
+    file.sync_data()?;
+    disk.rename(&temporary, &dir.join(MARKER_FILE))?;
+    disk.sync_dir(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+    use super::*;
+
+    #[test]
+    fn a_wal_on_another_disk_is_quarantined_in_place() {
+        let (dir, other) = (tempfile::tempdir_in("/var/tmp"), tempfile::tempdir_in("/dev/shm"));
+        let (Ok(dir), Ok(other)) = (dir, other) else { return };
+        let disk: Arc<dyn Disk> = Arc::new(revd_disk::Real::new());
+        let log = dir.path().join(store::FOLDER);
+        disk.link_dir(&log, other.path()).unwrap();
+        for round in 0..2 {
+            drop(disk.open(&log.join("1.wal"), Open::new_file(Access::Buffered)).unwrap());
+            begin(&*disk, dir.path(), Lost::Log).unwrap();
+            // The second time, the files are already quarantined.
+            for _ in 0..2 {
+                let peer_recovery = PeerRecovery::open(&disk, dir.path()).unwrap().unwrap();
+                assert_eq!(disk.list(&log).unwrap(), ["1.wal.damaged"], "round {round}");
+                write(&*disk, dir.path(), Some(Lost::Log)).unwrap();
+                drop(peer_recovery);
+            }
+            disk.remove(&dir.path().join(MARKER_FILE)).unwrap();
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Applies live migration steps, and rejects other writes while a migration is running.
+
+use revd_mvcc::{Growth, LeaseRepeated};
+
+use super::{auth, changes_keys_or_leases};
+use crate::MigrationState;
+use crate::command::{Answer, Command, Rejected};
+use crate::error::Fatal;
+use crate::migration::step::{self, Batch, Follow};
+use crate::planted::{Bug, planted};
+use crate::state::machine::{Application, LeaseChange, Machine};
+use crate::v2::LONG_BYTES;
+
+type Done = Result<Result<Answer, Rejected>, Fatal>;
+
+/// Rejects a command that would change data that the source cluster owns.
+pub(super) fn check(machine: &Machine, command: &Command) -> Result<(), Rejected> {
+    let is_owned_by_source = match command {
+        Command::Follow(_) => false,
+        Command::LeaseCheckpoint { .. } | Command::Auth(_) => true,
+        command => changes_keys_or_leases(command),
+    };
+    match machine.members.source() {
+        Some(_) if is_owned_by_source => Err(Rejected::Following),
+        _ => Ok(()),
+    }
+}
+
+/// Applies a step that was committed in `term`.
+pub(super) fn step(
+    machine: &mut Machine,
+    step: &Follow,
+    term: u64,
+    result: &mut Application,
+) -> Done {
+    let source = machine.members.source();
+    match step {
+        Follow::Begin { source: text } if let Some(state) = MigrationState::parse(text) => {
+            store_state(machine, state, text, result)
+        }
+        Follow::Begin { source: new } => match source {
+            None => {
+                reset_lease_checkpoints(machine, new, result)?;
+                machine.members.follow(&mut machine.store, Some(new.clone()))?;
+                result.leases.push(LeaseChange::Stopped);
+                result.facts_changed = true;
+                Ok(Ok(Answer::Done))
+            }
+            Some(source) if source == new => Ok(Ok(Answer::Done)),
+            Some(_) => Ok(Err(Rejected::Following)),
+        },
+        _ if source.is_none() => Ok(Err(Rejected::NotFollowing)),
+        Follow::Batch(batch) => apply_batch(machine, batch, result),
+        Follow::Account { after, change } => match machine.auth.revision() == *after {
+            true => auth::change(machine, change),
+            false => Ok(Err(Rejected::Overtaken)),
+        },
+        Follow::EndIn { term: at } if *at != term => Ok(Err(Rejected::Overtaken)),
+        Follow::End | Follow::EndIn { .. } => {
+            step::drop_parts(&mut machine.store)?;
+            machine.members.follow(&mut machine.store, None)?;
+            result.leases.push(LeaseChange::Resumed);
+            result.facts_changed = true;
+            Ok(Ok(Answer::Done))
+        }
+    }
+}
+
+/// Stores the next migration state. The first state starts the migration.
+fn store_state(
+    machine: &mut Machine,
+    state: MigrationState,
+    text: &str,
+    result: &mut Application,
+) -> Done {
+    let is_next = state.sequence == machine.members.migration().map_or(0, |last| last.sequence) + 1;
+    if !is_next || machine.members.has_followed() || machine.has_own_data() {
+        return Ok(Err(Rejected::Overtaken));
+    }
+    machine.members.set_migration(&mut machine.store, state, text)?;
+    result.leases.push(LeaseChange::Stopped);
+    result.facts_changed = true;
+    Ok(Ok(Answer::Done))
+}
+
+/// Resets all lease checkpoints, so that leases have their full TTL after cutover.
+fn reset_lease_checkpoints(
+    machine: &mut Machine,
+    source: &str,
+    result: &mut Application,
+) -> Result<(), Fatal> {
+    let leases = machine.store.leases().filter(|(_, lease)| lease.remaining > 0);
+    let leases: Vec<_> = leases.map(|(id, _)| id).collect();
+    let long = u64::from(source.len() > LONG_BYTES);
+    // Reserve first, so that all leases change or none does: the state hash counts them.
+    machine.store.reserve_leases(leases.iter().copied())?;
+    // For the row that names the source cluster.
+    machine.store.admit_records(Growth { records: 1, bytes: source.len() as u64, long })?;
+    for id in leases {
+        if machine.store.set_remaining(id, 0)?.is_ok() {
+            result.leases.push(LeaseChange::Checkpointed { id: id.0, remaining: 0 });
+        }
+    }
+    Ok(())
+}
+
+fn apply_batch(machine: &mut Machine, batch: &Batch, result: &mut Application) -> Done {
+    let store = &mut machine.store;
+    let is_next = (store.revision().0 == batch.after || planted(Bug::TakeOvertaken))
+        && (batch.parts == 0 || step::has_parts(store, batch.parts)?);
+    if !is_next {
+        return Ok(Err(Rejected::Overtaken));
+    }
+    if batch.is_part {
+        if batch.parts == 0 {
+            step::drop_parts(store)?;
+        }
+        step::store_part(store, batch.parts, &batch.changes)?;
+        return Ok(Ok(Answer::Done));
+    }
+    let repeated = if batch.parts == 0 {
+        store.repeat(&batch.repeat())?
+    } else {
+        let mut whole = Batch { changes: step::stored_changes(store)?, ..batch.clone() };
+        whole.changes.extend_from_slice(&batch.changes);
+        store.repeat(&whole.repeat())?
+    };
+    if store.revision().0 != batch.after {
+        step::drop_parts(store)?;
+    }
+    Ok(repeated.map_err(Rejected::KeySpace).map(|leases| {
+        result.leases.extend(leases.into_iter().map(|lease| match lease {
+            LeaseRepeated::Granted(id, ttl) => LeaseChange::Granted { id: id.0, ttl },
+            LeaseRepeated::Gone(id) => LeaseChange::Revoked { id: id.0 },
+        }));
+        Answer::Done
+    }))
+}

@@ -1,0 +1,790 @@
+//! The replicated state machine, which applies committed entries in log order.
+//!
+//! Applying is deterministic: an entry has the same effect on every member, or every member rejects
+//! it for the same reason. Nothing local (a clock, a flag, disk space) changes the effect. A
+//! storage error is neither an effect nor a rejection: it stops the member.
+//!
+//! A batch of entries is applied and then made visible (*published*) atomically to readers and
+//! watchers. Responses are sent after that, so a client that has its response can also read the
+//! effect.
+//!
+//! If the disk is full when an entry is applied, the state machine *stalls*: that entry and all
+//! later entries wait, with no visible effect, while reads continue. The entry cannot be skipped or
+//! rejected, because other members may have applied it. It is retried when there may be space.
+//!
+//! Applying does not sync the database. A later *checkpoint* does, atomically with a
+//! [`CheckpointMeta`] that records the last applied entry.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Weak};
+
+use revd_btree::Key;
+use revd_mvcc::{self as mvcc, Growth, Hub, ScrubAt, Store, View};
+use revd_raft::{Change, Configuration, EntryKind, Index, NodeId, Position, SnapshotRequest};
+
+use crate::auth::{Auth, PublishedPermissions};
+use crate::command::entry::{Decoded, EntryError};
+use crate::command::{
+    Alarm, AlarmType, Answer, Applied, Command, CommandKind, Rejected, RequestId,
+};
+use crate::consensus::Committed;
+use crate::error::Fatal;
+use crate::job::{CheckpointJob, Job, ScrubJob, Scrubbed, TreeDone};
+use crate::maintenance::backup;
+use crate::maintenance::corruption_check::HashHistory;
+use crate::planted::{Bug, planted};
+use crate::raft_log::store::LogStore;
+use crate::recovery::from_peers::{self, Lost};
+use crate::snapshot::{InstallJob, Installation, Installed, Outgoing, Received, TreeFile};
+use crate::state::apply::{self, Demand};
+use crate::state::checkpoint_meta::{CheckpointMeta, Origin};
+use crate::state::hash::{Effects, StateHash};
+use crate::state::members::{ALARMS, Members};
+use crate::state::responses::{BatchReads, Responses};
+use crate::v2;
+
+/// A change to a lease, for the [`crate::Lessor`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseChange {
+    /// The lease was granted.
+    Granted {
+        /// The lease.
+        id: i64,
+        /// The TTL in seconds.
+        ttl: i64,
+    },
+    /// A lease checkpoint recorded the remaining TTL.
+    Checkpointed {
+        /// The lease.
+        id: i64,
+        /// The remaining TTL in seconds; 0 means the full TTL.
+        remaining: i64,
+    },
+    /// The lease was removed.
+    Revoked {
+        /// The lease.
+        id: i64,
+    },
+    /// Lease expiry is suspended for a live migration.
+    Stopped,
+    /// Lease expiry resumes after cutover, with the full TTL.
+    Resumed,
+}
+
+/// The result of applying a batch of entries.
+#[derive(Debug, Default)]
+pub struct Application {
+    /// The results of commands that have a request id, for the calls waiting on this member.
+    pub answers: Vec<(RequestId, Result<Applied, Rejected>)>,
+    /// Lease changes, in log order.
+    pub leases: Vec<LeaseChange>,
+    /// For each [`CommandKind`], the number of rejected and of successful commands.
+    pub commands: [[u64; 2]; CommandKind::COUNT],
+    /// The first entry of the latest leader's term, if the batch contains one.
+    pub term_begun: Option<Position>,
+    /// True if members, alarms or the cluster version may have changed.
+    pub facts_changed: bool,
+    /// The disk-full error that has stalled the state machine, if any.
+    pub stalled_by: Option<Fatal>,
+    /// The result of a configuration change, if the last entry was one. Consensus waits for it.
+    pub reconfigured: Option<Reconfigured>,
+    /// Whether the last of `answers` belongs to that change. Internal changes have no waiting call.
+    pub is_change_answered: bool,
+}
+
+/// The result of a configuration change, the same on every member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reconfigured {
+    /// The new configuration.
+    To(Configuration),
+    /// The change was rejected, and the configuration stays the same.
+    Rejected,
+}
+
+/// Counts of the operations applied since startup, for metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Applications {
+    /// Puts, including those within transactions.
+    pub puts: u64,
+    /// Delete ranges, including those within transactions.
+    pub deletes: u64,
+    /// Transactions.
+    pub txns: u64,
+    /// Bytes of the keys and values that were put.
+    pub put_bytes: u64,
+}
+
+/// The replicated state machine: key space, leases, members, alarms, users and the v2 store.
+#[derive(Debug)]
+pub struct Machine {
+    pub(crate) store: Store,
+    pub(crate) members: Members,
+    pub(crate) alarms: BTreeSet<Alarm>,
+    pub(crate) auth: Arc<Auth>,
+    /// Whether the auth state has changed since it was published.
+    pub(crate) is_auth_new: bool,
+    permissions: PublishedPermissions,
+    pub(crate) v2: v2::Store,
+    pub(crate) counted: Applications,
+    pub(crate) responses: Responses,
+    /// Committed entries that are stalled by a full disk. Bounded, because Raft limits the
+    /// committed entries that it returns ahead of the applied index.
+    backlog: VecDeque<Committed>,
+    /// The configuration after the last applied entry.
+    pub(crate) configuration: Configuration,
+    applied: Position,
+    /// The state hash after the entry `applied`.
+    hash: StateHash,
+    hash_history: HashHistory,
+    /// The location of the tree's file.
+    file: TreeFile,
+    /// The applied index of the newest durable checkpoint, and of the previous one, to which the
+    /// tree may fall back. The log retains all entries after the older of the two.
+    checkpoints: [Index; 2],
+    /// Cloned into each backup in progress, to count them.
+    backups: Arc<()>,
+    /// Where the next scrub step starts.
+    scrub_at: ScrubAt,
+    /// Upgradable while a scrub step is in flight.
+    scrubbing: Weak<()>,
+    installing: Option<Installing>,
+}
+
+/// The result of an entry, for the state hash.
+#[derive(Clone, Copy, Debug)]
+struct Outcome {
+    changes_only_keys: bool,
+    rejected: Result<(), Rejected>,
+    /// The hash of a change to the v2 store.
+    v2: Option<u64>,
+}
+
+impl Outcome {
+    /// The outcome of a successful entry that has no command.
+    const DONE: Self = Self { changes_only_keys: false, rejected: Ok(()), v2: None };
+}
+
+/// A snapshot that will replace the store. No other store job is started meanwhile.
+#[derive(Debug)]
+enum Installing {
+    /// Waits until the store's running jobs are done.
+    Waiting(Box<InstallJob>),
+    Running,
+}
+
+/// The maximum number of snapshots sent at once. Each holds back compaction and uses disk and
+/// network bandwidth. A snapshot that is turned down is requested again.
+const CONCURRENT_SNAPSHOTS_MAX: usize = 2;
+
+/// The maximum number of concurrent backups, for the same reasons.
+const CONCURRENT_BACKUPS_MAX: usize = 2;
+
+impl Machine {
+    /// Creates the state machine for an opened store.
+    pub(crate) fn new(
+        store: Store,
+        meta: CheckpointMeta,
+        file: TreeFile,
+    ) -> Result<Self, revd_mvcc::Fatal> {
+        let members = Members::load(&store)?;
+        let alarms = match planted(Bug::ForgetAlarms) {
+            true => BTreeSet::new(),
+            false => load_alarms(&store)?,
+        };
+        let auth = Arc::new(Auth::load(&store)?);
+        Ok(Self {
+            permissions: PublishedPermissions::new(Arc::clone(&auth)),
+            v2: v2::Store::load(&store, &auth)?,
+            auth,
+            is_auth_new: false,
+            store,
+            members,
+            alarms,
+            counted: Applications::default(),
+            responses: Responses::default(),
+            backlog: VecDeque::new(),
+            applied: meta.applied,
+            hash: StateHash::from_meta(meta.hash_algorithm, meta.state_hash),
+            hash_history: HashHistory::default(),
+            configuration: meta.configuration,
+            file,
+            checkpoints: [meta.applied.index, Index(0)],
+            backups: Arc::default(),
+            scrub_at: ScrubAt::default(),
+            scrubbing: Weak::new(),
+            installing: None,
+        })
+    }
+
+    /// Applies entries, after any stalled ones from earlier calls, and publishes their effects. A
+    /// full disk stalls the remaining entries: see [`Machine::is_stalled`].
+    ///
+    /// This builds every response in full, however large. A driver that serves clients uses
+    /// [`Machine::apply_deferred`].
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop. Unpublished effects are lost, but their entries are in the
+    /// log.
+    pub fn apply(&mut self, entries: Vec<Committed>) -> Result<Application, Fatal> {
+        let (mut result, reads) = self.apply_deferred(entries, &|_| true)?;
+        let mut answers = result.answers.iter_mut();
+        for (request, reads) in reads {
+            if let Some((_, Ok(applied))) = answers.find(|(id, _)| *id == request) {
+                applied.answer.complete(&reads)?;
+            }
+        }
+        Ok(result)
+    }
+
+    /// Like [`Machine::apply`], but the responses omit range results and previous values. The reads
+    /// that fetch them are returned for the requests for which `is_awaited` is true. The response
+    /// to any other request may be [`Answer::Done`].
+    ///
+    /// # Errors
+    /// See [`Machine::apply`].
+    pub fn apply_deferred(
+        &mut self,
+        entries: Vec<Committed>,
+        is_awaited: &dyn Fn(RequestId) -> bool,
+    ) -> Result<(Application, BatchReads), Fatal> {
+        let mut result = Application::default();
+        self.backlog.extend(entries);
+        while let Some(mut entry) = self.backlog.pop_front() {
+            assert_eq!(
+                entry.position.index,
+                self.applied.index.next(),
+                "entries must be applied in order and without gaps"
+            );
+            let first_response = result.answers.len();
+            match self.apply_one(&mut entry, &mut result) {
+                Ok(()) => {
+                    self.responses.finish(result.answers.get_mut(first_response), is_awaited);
+                    self.applied = entry.position;
+                }
+                Err(fatal) if fatal.is_full() && planted(Bug::SkipStalled) => {
+                    self.applied = entry.position;
+                }
+                Err(fatal) if fatal.is_full() => {
+                    self.backlog.push_front(entry);
+                    result.stalled_by = Some(fatal);
+                    break;
+                }
+                Err(fatal) => return Err(fatal),
+            }
+        }
+        if planted(Bug::ShowKeysFirst) {
+            self.store.publish();
+        }
+        let is_auth_new = std::mem::take(&mut self.is_auth_new);
+        if is_auth_new {
+            self.permissions.publish(Arc::clone(&self.auth));
+        }
+        self.store.publish();
+        self.v2.publish(&self.auth, is_auth_new);
+        Ok((result, self.responses.take()))
+    }
+
+    fn apply_one(&mut self, entry: &mut Committed, result: &mut Application) -> Result<(), Fatal> {
+        let (changes, leases) = (self.store.unpublished().len(), result.leases.len());
+        let outcome = match entry.kind {
+            EntryKind::Empty => {
+                self.v2.finish_import(&mut self.store)?;
+                result.term_begun = Some(entry.position);
+                // The new leader may have restarted since the live migration began.
+                result.leases.extend(self.members.source().map(|_| LeaseChange::Stopped));
+                Outcome::DONE
+            }
+            EntryKind::Normal => self.apply_normal(entry, result)?,
+            EntryKind::Configuration => self.apply_configuration(entry, result)?,
+        };
+        self.hash.add(Effects {
+            index: entry.position.index,
+            kind: entry.kind,
+            outcome: outcome.rejected,
+            leases: result.leases.len() - leases,
+            members: self.members.iter().len(),
+            alarms: self.alarms.len(),
+            revision: self.store.revision().0,
+            changes: &self.store.unpublished()[changes..],
+            entry: if outcome.changes_only_keys { &[] } else { &entry.data },
+            v2: outcome.v2,
+        });
+        if let Some(hash) = self.hash.value() {
+            self.hash_history.push(entry.position.index.0, hash);
+        }
+        let puts = self.store.unpublished()[changes..].iter().filter(|change| change.is_put);
+        self.counted.put_bytes +=
+            puts.map(|put| (put.kv.key.len() + put.kv.value.len()) as u64).sum::<u64>();
+        Ok(())
+    }
+
+    fn apply_normal(
+        &mut self,
+        entry: &mut Committed,
+        result: &mut Application,
+    ) -> Result<Outcome, Fatal> {
+        let decoded = entry.decode()?;
+        if matches!(decoded.command, Command::Membership(_)) {
+            // Raft must learn of every membership change, and would miss this one.
+            return Err(EntryError::Misplaced.into());
+        }
+        self.execute(entry, decoded, result)
+    }
+
+    fn apply_configuration(
+        &mut self,
+        entry: &mut Committed,
+        result: &mut Application,
+    ) -> Result<Outcome, Fatal> {
+        assert!(result.reconfigured.is_none(), "a batch has two configuration changes");
+        let before = self.configuration.clone();
+        let mut outcome = Outcome::DONE;
+        if entry.data.is_empty() {
+            // Raft itself proposed this entry, to leave a joint configuration.
+            self.configuration = before.changed(&Change::Leave).unwrap_or(before.clone());
+        } else {
+            let decoded = entry.decode()?;
+            if !matches!(decoded.command, Command::Membership(_)) {
+                return Err(EntryError::Misplaced.into());
+            }
+            let answers = result.answers.len();
+            outcome = self.execute(entry, decoded, result)?;
+            result.is_change_answered = result.answers.len() > answers;
+        }
+        result.reconfigured = Some(match &self.configuration {
+            now if *now == before => Reconfigured::Rejected,
+            now => Reconfigured::To(now.clone()),
+        });
+        Ok(outcome)
+    }
+
+    fn execute(
+        &mut self,
+        entry: &mut Committed,
+        decoded: Decoded,
+        result: &mut Application,
+    ) -> Result<Outcome, Fatal> {
+        let at = entry.position;
+        let done =
+            match apply::command(self, (&decoded.command, &decoded.author), at.term.0, result) {
+                Ok(done) => done,
+                Err(fatal) => {
+                    entry.keep(decoded);
+                    return Err(fatal);
+                }
+            };
+        result.commands[decoded.command.kind() as usize][usize::from(done.is_ok())] += 1;
+        let changes_only_keys = apply::changes_only_keys(&decoded.command);
+        let rejected = done.as_ref().map(drop).map_err(|rejected| *rejected);
+        let v2 = matches!(done, Ok(Answer::V2(_))).then(|| self.v2.effect());
+        let drops_response = done.is_err() && planted(Bug::ForgetRejected);
+        if decoded.request != RequestId(0) && !drops_response {
+            let revision = self.store.revision().0;
+            let answer = done.map(|answer| Applied { answer, revision, term: at.term.0 });
+            result.answers.push((decoded.request, answer));
+        }
+        Ok(Outcome { changes_only_keys, rejected, v2 })
+    }
+
+    /// Whether a committed entry is waiting for disk space. Each call to [`Machine::apply`] retries
+    /// it, even without new entries.
+    pub fn is_stalled(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    /// Whether `demand` fits in the quota, and on the disk without using the reserve.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    pub fn has_space(&mut self, demand: Demand, quota: Option<u64>) -> Result<bool, Fatal> {
+        let used = self.store.bytes_in_use().saturating_add(demand.cost);
+        Ok(quota.is_none_or(|quota| used < quota) && self.store.has_space(demand.growth)?)
+    }
+
+    /// Whether there is enough space to clear a NOSPACE alarm: 10% of the quota is free, and the
+    /// disk has twice the reserve.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    pub fn has_ample_space(&mut self, quota: Option<u64>) -> Result<bool, Fatal> {
+        if quota.is_some_and(|quota| self.store.bytes_in_use() > quota - quota / 10) {
+            return Ok(false);
+        }
+        self.store.recheck_space();
+        let bytes = self.store.stats().tree.reserve_bytes;
+        Ok(self.store.has_space(Growth { bytes, ..Growth::default() })?)
+    }
+
+    /// Makes the next change request space from the file system again, even if the disk was full.
+    pub fn look_for_room(&mut self) {
+        self.store.recheck_space();
+    }
+
+    /// Forces the next checkpoint even if nothing was applied since the last one. It replaces the
+    /// older fallback checkpoint, so that more of the log can be released.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    pub fn renew_checkpoint(&mut self) -> Result<(), Fatal> {
+        if self.checkpoints[0] != self.checkpoints[1] && !self.is_checkpointing() {
+            self.store.touch()?;
+        }
+        Ok(())
+    }
+
+    /// Whether a checkpoint may start: none is in flight, no snapshot is being installed, and the
+    /// log is durable up to the last applied entry. The tree must never be ahead of the local WAL.
+    pub fn can_checkpoint(&self, durable: Index) -> bool {
+        let is_ahead = durable < self.applied.index && !planted(Bug::CheckpointAheadOfLog);
+        !self.is_checkpointing() && !is_ahead && self.installing.is_none()
+    }
+
+    /// Returns a job that checkpoints the published state. `None` if a checkpoint may not start
+    /// ([`Machine::can_checkpoint`]), or if all applied entries are already durable in the tree and
+    /// no space can be freed.
+    ///
+    /// # Errors
+    /// If [`Fatal::is_full`], the disk has no space for a checkpoint now. After any other [`Fatal`]
+    /// the member must stop.
+    pub fn checkpoint(&mut self, durable: Index) -> Result<Option<Job>, Fatal> {
+        if !self.can_checkpoint(durable) {
+            return Ok(None);
+        }
+        Auth::save(&mut self.auth, &mut self.store)?;
+        let applied = self.applied.index;
+        // Even if the tree came from a snapshot, the WAL has been reset to follow it by now.
+        let meta = self.checkpoint_meta(Origin::Grown);
+        Ok(self.store.checkpoint(&meta.encode())?.map(|checkpoint| {
+            let checkpoint = Box::new(checkpoint);
+            Job::Checkpoint(CheckpointJob { checkpoint, applied })
+        }))
+    }
+
+    /// Returns the next bounded job for removing compacted history, unless one is in flight.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    pub fn sweep(&mut self) -> Result<Option<Job>, Fatal> {
+        if self.installing.is_some() {
+            return Ok(None);
+        }
+        Ok(self.store.sweep().map(Job::Sweep))
+    }
+
+    /// Returns the next step of the scrub, which re-reads and verifies the whole tree. `None` while
+    /// a step is in flight. After the last step the scrub starts over.
+    pub fn scrub(&mut self, max_bytes: u64) -> Option<Job> {
+        if self.is_scrubbing() || self.installing.is_some() {
+            return None;
+        }
+        let in_flight = Arc::new(());
+        self.scrubbing = Arc::downgrade(&in_flight);
+        let scrub = mvcc::ScrubJob::new(self.store.view(), self.scrub_at, max_bytes);
+        Some(Job::Scrub(ScrubJob { scrub, in_flight }))
+    }
+
+    /// Whether the scrub is between two passes, so that its next step is the first.
+    pub fn has_scrubbed_all(&self) -> bool {
+        self.scrub_at == ScrubAt::default()
+    }
+
+    /// Reports the result of a tree job. After a checkpoint, returns the last log index that no
+    /// checkpoint needs any more.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    pub fn done(&mut self, done: TreeDone) -> Result<Option<Index>, Fatal> {
+        match done {
+            TreeDone::Checkpointed { written, applied } => {
+                self.store.checkpointed(written);
+                self.checkpoints = [applied, self.checkpoints[0]];
+                Ok(Some(self.checkpoints[1]))
+            }
+            TreeDone::Unwritten(_) => Ok(None),
+            TreeDone::Swept(swept) => {
+                self.store.swept(swept)?;
+                // Publishing removes the swept records from the index that readers see.
+                self.store.publish();
+                Ok(None)
+            }
+            TreeDone::Scrubbed(Scrubbed { next, in_flight, .. }) => {
+                drop(in_flight);
+                self.scrub_at = next.unwrap_or_default();
+                Ok(None)
+            }
+        }
+    }
+
+    /// The metadata for a checkpoint or snapshot of the current state.
+    fn checkpoint_meta(&self, origin: Origin) -> CheckpointMeta {
+        let (mut applied, configuration) = (self.applied, self.configuration.clone());
+        if planted(Bug::CheckpointBehind) {
+            applied.index = applied.index.previous();
+        }
+        let (hash_algorithm, state_hash) = self.hash.to_meta();
+        CheckpointMeta { origin, applied, hash_algorithm, state_hash, configuration }
+    }
+
+    /// Starts a snapshot of the current state for a lagging member. `None` if too many snapshots
+    /// are being sent, if the state is older than the request needs, or if the disk is full.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    pub fn export(&mut self, request: &SnapshotRequest) -> Result<Option<Outgoing>, Fatal> {
+        // A backup may still be counted after an installed snapshot has ended its export.
+        let exports = self.store.exports().saturating_sub(self.backups());
+        if exports >= CONCURRENT_SNAPSHOTS_MAX || self.applied.index < request.after {
+            return Ok(None);
+        }
+        let Some(export) = self.export_store()? else { return Ok(None) };
+        let bytes = self.store.bytes_in_use();
+        Ok(Some(Outgoing::new(export, request, self.applied, bytes)))
+    }
+
+    /// Starts an export. `None` if the disk has no space for the deferred auth rows.
+    fn export_store(&mut self) -> Result<Option<mvcc::Export>, Fatal> {
+        match Auth::save(&mut self.auth, &mut self.store) {
+            Err(fatal) if fatal.is_full() => return Ok(None),
+            saved => saved?,
+        }
+        Ok(Some(self.store.export(&self.checkpoint_meta(Origin::Installed).encode())?))
+    }
+
+    /// The number of backups in progress.
+    fn backups(&self) -> usize {
+        Arc::strong_count(&self.backups) - 1
+    }
+
+    /// Captures the current state for a backup. `None` if too many are running or the disk is full.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    pub fn backup(&mut self) -> Result<Option<backup::Source>, Fatal> {
+        if self.backups() >= CONCURRENT_BACKUPS_MAX {
+            return Ok(None);
+        }
+        let Some(export) = self.export_store()? else { return Ok(None) };
+        Ok(Some(backup::Source::new(export, &self.backups)))
+    }
+
+    /// The location of the tree file, next to which snapshots are received.
+    pub fn file(&self) -> &TreeFile {
+        &self.file
+    }
+
+    /// Marks this member, which is about to stop, for recovery from peers at its next start. Does
+    /// nothing and returns false if the other members have no quorum without it.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn begin_refill(&self, own: NodeId, lost: Lost) -> Result<bool, revd_disk::Error> {
+        let TreeFile { disk, path, .. } = &self.file;
+        let dir = path.parent().expect("the database path has a parent directory");
+        let is_spare = from_peers::is_spare(&self.configuration, own);
+        if is_spare {
+            from_peers::begin(&**disk, dir, lost)?;
+        }
+        Ok(is_spare)
+    }
+
+    /// Starts replacing the store and the log with a received snapshot, as requested by
+    /// [`Output::install`](crate::Output::install). [`Machine::installation`] returns the job.
+    ///
+    /// # Panics
+    /// If another snapshot is being installed, or an entry is stalled. Raft requests an
+    /// installation only when nothing else is in flight.
+    pub fn install(&mut self, received: Received, log: &Arc<LogStore>) {
+        assert!(
+            self.installing.is_none() && !self.is_stalled(),
+            "cannot install a snapshot during another installation or while waiting for disk space"
+        );
+        let (file, log) = (self.file.clone(), Arc::clone(log));
+        let job = Box::new(InstallJob { received, file, log });
+        self.installing = Some(Installing::Waiting(job));
+    }
+
+    /// Returns the job that installs the snapshot, once no other store job is in flight. The store
+    /// is read-only until the job's result is passed to [`Machine::installed`].
+    pub fn installation(&mut self) -> Option<Job> {
+        let is_busy = self.is_checkpointing() || self.is_sweeping() || self.is_scrubbing();
+        if is_busy || !matches!(self.installing, Some(Installing::Waiting(_))) {
+            return None;
+        }
+        match self.installing.replace(Installing::Running) {
+            Some(Installing::Waiting(job)) => Some(Job::Install(job)),
+            _ => None,
+        }
+    }
+
+    /// Whether the job from [`Machine::installation`] is in flight.
+    pub fn is_installing(&self) -> bool {
+        matches!(self.installing, Some(Installing::Running))
+    }
+
+    /// Switches to the installed snapshot, with its members, alarms, leases and configuration.
+    /// Views and watchers continue on the new state.
+    ///
+    /// # Errors
+    /// [`Fatal`]: the member must stop.
+    ///
+    /// # Panics
+    /// If the snapshot is not newer than the applied state.
+    pub fn installed(&mut self, installation: Installation) -> Result<Installed, Fatal> {
+        assert!(self.is_installing(), "`installed` was called, but no snapshot is being installed");
+        let Installation { store, meta } = installation;
+        assert!(
+            meta.applied.index > self.applied.index,
+            "the snapshot at index {} is not newer than the applied index {}",
+            meta.applied.index,
+            self.applied.index
+        );
+        if !planted(Bug::InstallWithoutMembers) {
+            self.members = Members::load(&store)?;
+        }
+        self.alarms = load_alarms(&store)?;
+        if !planted(Bug::InstallWithoutUsers) {
+            self.auth = Arc::new(Auth::load(&store)?);
+        }
+        if !planted(Bug::InstallWithoutV2) {
+            self.v2.replace(&store, &self.auth)?;
+        }
+        let leases = store.leases().map(|(id, lease)| (id.0, lease)).collect();
+        // From here until the store is replaced, reads may have to be retried.
+        self.permissions.publish(Arc::clone(&self.auth));
+        let retired = self.store.replace(store);
+        self.configuration = meta.configuration;
+        self.applied = meta.applied;
+        self.hash = StateHash::from_meta(meta.hash_algorithm, meta.state_hash);
+        self.hash_history = HashHistory::default();
+        self.checkpoints = [meta.applied.index, Index(0)];
+        self.scrub_at = ScrubAt::default();
+        self.installing = None;
+        Ok(Installed { position: meta.applied, leases, retired })
+    }
+
+    /// Whether a job for removing compacted history is due or in flight.
+    pub fn is_compacting(&self) -> bool {
+        self.is_sweeping() || self.store.is_compacting()
+    }
+
+    /// Whether a checkpoint is in flight. A dropped job does not count.
+    pub fn is_checkpointing(&self) -> bool {
+        self.store.is_checkpointing()
+    }
+
+    /// Whether a job for removing compacted history is in flight. A dropped job does not count.
+    pub fn is_sweeping(&self) -> bool {
+        self.store.is_sweeping()
+    }
+
+    fn is_scrubbing(&self) -> bool {
+        self.scrubbing.strong_count() > 0
+    }
+
+    /// The position of the last applied entry.
+    pub fn applied(&self) -> Position {
+        self.applied
+    }
+
+    /// The state hash after the last applied entry; `None` if unknown.
+    pub fn state_hash(&self) -> Option<u64> {
+        self.hash.value()
+    }
+
+    /// Recent state hashes, for comparison with other members.
+    pub fn hash_history(&self) -> &HashHistory {
+        &self.hash_history
+    }
+
+    /// The last entry included in the newest durable checkpoint.
+    pub fn checkpointed(&self) -> Index {
+        self.checkpoints[0]
+    }
+
+    /// The Raft configuration: the voters and learners.
+    pub fn configuration(&self) -> &Configuration {
+        &self.configuration
+    }
+
+    /// The members of the cluster.
+    pub fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// Whether the cluster has, or ever had, keys, leases or users that no live migration brought.
+    pub fn has_own_data(&self) -> bool {
+        let has_data = self.store.revision().0 > 1
+            || !self.auth.is_untouched()
+            || self.store.leases().next().is_some();
+        has_data && self.members.source().is_none() && !self.members.has_followed()
+    }
+
+    /// The active alarms, sorted by member.
+    pub fn alarms(&self) -> impl Iterator<Item = Alarm> {
+        self.alarms.iter().copied()
+    }
+
+    /// Counts of the operations applied since startup.
+    pub fn counted(&self) -> Applications {
+        self.counted
+    }
+
+    /// Users, roles and permissions, as of the published key space.
+    pub fn permissions(&self) -> PublishedPermissions {
+        self.permissions.clone()
+    }
+
+    /// The v2 store.
+    pub fn v2(&self) -> &v2::Store {
+        &self.v2
+    }
+
+    /// The published key space.
+    pub fn view(&self) -> View {
+        self.store.view()
+    }
+
+    /// The hub for creating watches.
+    pub fn hub(&self) -> Hub {
+        self.store.hub()
+    }
+
+    /// The store, for metrics.
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Whether any member has an active alarm of this type.
+    pub(crate) fn has_alarm(&self, alarm: AlarmType) -> bool {
+        self.alarms.iter().any(|active| active.alarm == alarm)
+    }
+
+    /// Rejects a command that an active alarm forbids.
+    pub(crate) fn check_alarms(&self, command: &Command) -> Result<(), Rejected> {
+        if self.alarms.is_empty() {
+            return Ok(());
+        }
+        if self.has_alarm(AlarmType::Corrupt) && apply::changes_keys_or_leases(command) {
+            return Err(Rejected::Corrupt);
+        }
+        if self.has_alarm(AlarmType::NoSpace) && apply::cost(command) > 0 {
+            return Err(Rejected::NoSpace);
+        }
+        Ok(())
+    }
+}
+
+/// The key of an alarm's row in the tree.
+pub(crate) fn alarm_key(alarm: Alarm) -> Key {
+    Key { main: alarm.member, sub: u64::from(alarm.alarm.number()), kind: 0 }
+}
+
+fn load_alarms(store: &Store) -> Result<BTreeSet<Alarm>, revd_mvcc::Fatal> {
+    let mut alarms = BTreeSet::new();
+    store.scan(ALARMS, Key { main: 0, sub: 0, kind: 0 }, &mut |key, _| {
+        let alarm = i32::try_from(key.sub).ok().and_then(AlarmType::from_number);
+        alarms.extend(alarm.map(|alarm| Alarm { member: key.main, alarm }));
+        true
+    })?;
+    Ok(alarms)
+}

@@ -1,0 +1,9 @@
+//! The replicated state machine: applies committed entries ([`machine`]), and stores the membership
+//! ([`members`]), the state hash ([`hash`]) and the checkpoint metadata ([`checkpoint_meta`]).
+
+pub(crate) mod apply;
+pub mod checkpoint_meta;
+pub mod hash;
+pub mod machine;
+pub mod members;
+pub(crate) mod responses;

@@ -1,0 +1,74 @@
+//! Deferred reads: the key-value pairs that a write's response contains are read only after the
+//! write's log entry has been applied.
+//!
+//! Applying an entry does not read a transaction's ranges or the previous values (`prev_kv`).
+//! Otherwise a small entry could make every member read an unbounded amount of data, and read it
+//! again whenever the log is replayed. See [`DeferredReads`].
+
+use revd_mvcc::{self as mvcc, DeferredReads, OpDone};
+
+use crate::command::{Answer, Applied, Rejected, RequestId};
+
+/// The deferred reads for a batch's responses, in log order.
+pub type BatchReads = Vec<(RequestId, DeferredReads)>;
+
+/// Collects the deferred reads of a batch.
+#[derive(Debug, Default)]
+pub(crate) struct Responses {
+    /// The reads of the command that is being applied.
+    current: Option<DeferredReads>,
+    batch: BatchReads,
+}
+
+impl Responses {
+    pub(crate) fn defer(&mut self, reads: Option<DeferredReads>) {
+        self.current = reads;
+    }
+
+    /// Finishes an entry. Unless a call is waiting for it, its reads and its response are dropped
+    /// immediately, so that they do not accumulate over a batch.
+    pub(crate) fn finish(
+        &mut self,
+        response: Option<&mut (RequestId, Result<Applied, Rejected>)>,
+        is_awaited: &dyn Fn(RequestId) -> bool,
+    ) {
+        let reads = self.current.take();
+        let Some((request, Ok(Applied { answer, .. }))) = response else { return };
+        if reads.is_none() && !matches!(answer, Answer::Txn(_) | Answer::V2(_)) {
+            return;
+        }
+        if is_awaited(*request) {
+            self.batch.extend(reads.map(|reads| (*request, reads)));
+        } else {
+            *answer = Answer::Done;
+        }
+    }
+
+    pub(crate) fn take(&mut self) -> BatchReads {
+        std::mem::take(&mut self.batch)
+    }
+}
+
+impl Answer {
+    /// Executes this response's deferred reads and adds the records to it. All of them are held in
+    /// memory.
+    ///
+    /// # Errors
+    /// [`mvcc::Fatal`] if storage fails.
+    pub fn complete(&mut self, reads: &DeferredReads) -> Result<(), mvcc::Fatal> {
+        let mut done = match self {
+            Self::Put(done) => OpDone::Put(std::mem::take(done)),
+            Self::Deleted(done) => OpDone::Deleted(std::mem::take(done)),
+            Self::Txn(done) => OpDone::Txn(std::mem::take(done)),
+            _ => return Ok(()),
+        };
+        let read = reads.complete(&mut done);
+        *self = match done {
+            OpDone::Put(done) => Self::Put(done),
+            OpDone::Deleted(done) => Self::Deleted(done),
+            OpDone::Txn(done) => Self::Txn(done),
+            OpDone::Range(_) => unreachable!("a write's response cannot become a range response"),
+        };
+        read
+    }
+}

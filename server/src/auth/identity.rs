@@ -1,0 +1,92 @@
+//! The identity of a caller, and the access level that each method requires.
+
+use std::ops::Deref;
+
+use revd_replica::Caller;
+
+use crate::errors::EtcdError;
+
+/// What a method requires of its caller while authentication is enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AccessLevel {
+    /// Nothing: credentials are ignored.
+    Public,
+    /// Any authenticated user. The service may require more.
+    User,
+    /// Permissions for the keys in the request, which the service checks.
+    Keys,
+    /// The `root` role.
+    Admin,
+}
+
+/// A source of the caller's identity other than the call's metadata.
+#[derive(Clone, Debug)]
+pub(crate) enum IdentitySource {
+    /// The common name of the client certificate (mutual TLS), if certificate authentication is
+    /// enabled.
+    Certificate(String),
+    /// An in-process call that another service makes on behalf of this caller. The caller's
+    /// credentials are not checked again.
+    Service(CallerIdentity),
+}
+
+/// A method's name and access level.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct MethodInfo {
+    pub(crate) name: &'static str,
+    pub(crate) level: AccessLevel,
+}
+
+/// The caller of a request, or the reason why its credentials are invalid.
+///
+/// The default is the anonymous caller. Other values are boxed, because every pending call holds
+/// one.
+#[derive(Clone, Debug, Default)]
+pub struct CallerIdentity(Option<Box<Result<Caller, EtcdError>>>);
+
+impl CallerIdentity {
+    /// Returns the caller.
+    ///
+    /// # Errors
+    ///
+    /// The caller's credentials are invalid.
+    pub fn known(&self) -> Result<&Caller, EtcdError> {
+        match self.0.as_deref() {
+            None => Ok(&Caller::Anonymous),
+            Some(Ok(caller)) => Ok(caller),
+            Some(Err(error)) => Err(*error),
+        }
+    }
+}
+
+impl CallerIdentity {
+    /// The identity of the server itself.
+    pub(crate) fn internal() -> Self {
+        Ok(Caller::Internal).into()
+    }
+
+    /// The same caller at another auth revision.
+    pub(crate) fn at(&self, revision: u64) -> Self {
+        match self.0.as_deref() {
+            Some(Ok(Caller::User { name, .. })) => {
+                Ok(Caller::User { name: name.clone(), auth_revision: revision }).into()
+            }
+            _ => self.clone(),
+        }
+    }
+}
+
+impl From<Result<Caller, EtcdError>> for CallerIdentity {
+    fn from(identity: Result<Caller, EtcdError>) -> Self {
+        Self((identity != Ok(Caller::Anonymous)).then(|| Box::new(identity)))
+    }
+}
+
+/// A caller with invalid credentials dereferences to the anonymous caller.
+impl Deref for CallerIdentity {
+    type Target = Caller;
+
+    fn deref(&self) -> &Caller {
+        self.known().unwrap_or(&Caller::Anonymous)
+    }
+}

@@ -1,0 +1,283 @@
+//! etcd's error table, and the conversion of revd's errors to gRPC statuses.
+//!
+//! Clients identify an error by its code *and* its message: etcd's Go client selects its typed
+//! error by the message only. Both are therefore part of the API, byte for byte. [`EtcdError`]
+//! lists every etcd error that a member can return, in the order in which etcd declares them.
+//! Request validation, the replicated state machine and the member's Raft event loop each have
+//! their own error type, which is mapped to an [`EtcdError`] here. Errors that only revd has
+//! ([`not_built`], a failed storage read) have separate functions, so that they are not mistaken
+//! for etcd's.
+
+use revd_member::{CallError, Handle};
+use revd_mvcc as mvcc;
+use revd_replica as replica;
+use revd_replica::auth::Refused;
+
+use crate::limits::Exhausted;
+use crate::status::{Code, Status};
+
+macro_rules! etcd_errors {
+    ($($name:ident => $code:ident, $text:literal;)+) => {
+        /// An error that etcd defines. There is one variant for each message.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum EtcdError {
+            $(#[doc = concat!("`", $text, "`")] $name,)+
+        }
+
+        impl EtcdError {
+            /// All variants, in etcd's order.
+            pub const ALL: &[Self] = &[$(Self::$name,)+];
+
+            /// The gRPC status code.
+            pub const fn code(self) -> Code {
+                match self { $(Self::$name => Code::$code,)+ }
+            }
+
+            /// The gRPC status message.
+            pub const fn text(self) -> &'static str {
+                match self { $(Self::$name => $text,)+ }
+            }
+        }
+    };
+}
+
+// `MemberNotEnoughStarted` and `TooManyRequests` have the code `Unknown`, although their names
+// suggest another one. That is the code etcd sends.
+etcd_errors! {
+    EmptyKey => InvalidArgument, "etcdserver: key is not provided";
+    KeyNotFound => InvalidArgument, "etcdserver: key not found";
+    ValueProvided => InvalidArgument, "etcdserver: value is provided";
+    LeaseProvided => InvalidArgument, "etcdserver: lease is provided";
+    TooManyOps => InvalidArgument, "etcdserver: too many operations in txn request";
+    DuplicateKey => InvalidArgument, "etcdserver: duplicate key given in txn request";
+    InvalidClientApiVersion => InvalidArgument, "etcdserver: invalid client api version";
+    InvalidSortOption => InvalidArgument, "etcdserver: invalid sort option";
+    Compacted => OutOfRange, "etcdserver: mvcc: required revision has been compacted";
+    FutureRevision => OutOfRange, "etcdserver: mvcc: required revision is a future revision";
+    NoSpace => ResourceExhausted, "etcdserver: mvcc: database space exceeded";
+    LeaseNotFound => NotFound, "etcdserver: requested lease not found";
+    LeaseExists => FailedPrecondition, "etcdserver: lease already exists";
+    LeaseTtlTooLarge => OutOfRange, "etcdserver: too large lease TTL";
+    WatchCanceled => Cancelled, "etcdserver: watch canceled";
+    MemberExists => FailedPrecondition, "etcdserver: member ID already exist";
+    PeerUrlExists => FailedPrecondition, "etcdserver: Peer URLs already exists";
+    MemberNotEnoughStarted => Unknown,
+        "etcdserver: re-configuration failed due to not enough started members";
+    MemberBadUrls => InvalidArgument, "etcdserver: given member URLs are invalid";
+    MemberNotFound => NotFound, "etcdserver: member not found";
+    MemberNotLearner => FailedPrecondition, "etcdserver: can only promote a learner member";
+    LearnerNotReady => FailedPrecondition,
+        "etcdserver: can only promote a learner member which is in sync with leader";
+    TooManyLearners => FailedPrecondition, "etcdserver: too many learner members in cluster";
+    RequestTooLarge => InvalidArgument, "etcdserver: request is too large";
+    TooManyRequests => Unknown, "etcdserver: too many requests";
+    RootUserNotExist => FailedPrecondition, "etcdserver: root user does not exist";
+    RootRoleNotExist => FailedPrecondition, "etcdserver: root user does not have root role";
+    UserAlreadyExists => FailedPrecondition, "etcdserver: user name already exists";
+    UserEmpty => InvalidArgument, "etcdserver: user name is empty";
+    UserNotFound => FailedPrecondition, "etcdserver: user name not found";
+    RoleAlreadyExists => FailedPrecondition, "etcdserver: role name already exists";
+    RoleNotFound => FailedPrecondition, "etcdserver: role name not found";
+    RoleEmpty => InvalidArgument, "etcdserver: role name is empty";
+    AuthFailed => InvalidArgument,
+        "etcdserver: authentication failed, invalid user ID or password";
+    PermissionNotGiven => InvalidArgument, "etcdserver: permission not given";
+    PermissionDenied => PermissionDenied, "etcdserver: permission denied";
+    RoleNotGranted => FailedPrecondition, "etcdserver: role is not granted to the user";
+    PermissionNotGranted => FailedPrecondition,
+        "etcdserver: permission is not granted to the role";
+    AuthNotEnabled => FailedPrecondition, "etcdserver: authentication is not enabled";
+    InvalidAuthToken => Unauthenticated, "etcdserver: invalid auth token";
+    InvalidAuthManagement => InvalidArgument, "etcdserver: invalid auth management";
+    AuthOldRevision => InvalidArgument, "etcdserver: revision of auth store is old";
+    NoLeader => Unavailable, "etcdserver: no leader";
+    NotLeader => FailedPrecondition, "etcdserver: not leader";
+    LeaderChanged => Unavailable, "etcdserver: leader changed";
+    NotCapable => FailedPrecondition, "etcdserver: not capable";
+    Stopped => Unavailable, "etcdserver: server stopped";
+    Timeout => Unavailable, "etcdserver: request timed out";
+    TimeoutLeaderFailed => Unavailable,
+        "etcdserver: request timed out, possibly due to previous leader failure";
+    TimeoutConnectionLost => Unavailable,
+        "etcdserver: request timed out, possibly due to connection lost";
+    TimeoutWaitApplied => Unavailable,
+        "etcdserver: request timed out, waiting for the applied index took too long";
+    Unhealthy => Unavailable, "etcdserver: unhealthy cluster";
+    Corrupt => DataLoss, "etcdserver: corrupt cluster";
+    NotSupportedForLearner => FailedPrecondition, "etcdserver: rpc not supported for learner";
+    BadLeaderTransferee => FailedPrecondition, "etcdserver: bad leader transferee";
+    WrongDowngradeVersionFormat => InvalidArgument,
+        "etcdserver: wrong downgrade target version format";
+    InvalidDowngradeTarget => InvalidArgument, "etcdserver: invalid downgrade target version";
+    ClusterVersionUnavailable => FailedPrecondition,
+        "etcdserver: cluster version not found during downgrade";
+    DowngradeInProcess => FailedPrecondition,
+        "etcdserver: cluster has a downgrade job in progress";
+    RequestCanceled => Cancelled, "etcdserver: request canceled";
+    RangeStreamSort => Unimplemented, "RangeStream does not support custom sort orders";
+    RangeStreamFilter => Unimplemented, "RangeStream does not support revision filters";
+    NoPasswordUser => Unknown,
+        "auth: authentication failed, password was given for no password user";
+    PasswordTooLong => Unknown, "bcrypt: password length exceeds 72 bytes";
+    UnknownMethod => Unknown, "etcdserver: unknown method";
+    TransferTimeout => Unknown, "etcdserver: request timed out, leader transfer took too long";
+    NotPrimaryLessor => Unknown, "not a primary lessor";
+    ProposalDropped => Unknown, "raft proposal dropped";
+    ElectionNoLeader => Unknown, "election: no leader";
+    ElectionNotLeader => Unknown, "election: not leader";
+    ElectionLeaderMissing => Unknown, "\"leader\" field must be provided";
+    SessionExpired => Unknown, "mutex: session is expired";
+    LostWatcher => Unknown, "lost watcher waiting for delete";
+    DeadlineExceeded => DeadlineExceeded, "context deadline exceeded";
+}
+
+impl From<EtcdError> for Status {
+    fn from(error: EtcdError) -> Self {
+        Self::new(error.code(), error.text())
+    }
+}
+
+/// The status for a request that is invalid regardless of the store's state.
+pub fn invalid(why: mvcc::Invalid) -> Status {
+    match why {
+        mvcc::Invalid::EmptyKey => EtcdError::EmptyKey.into(),
+        mvcc::Invalid::ValueProvided => EtcdError::ValueProvided.into(),
+        mvcc::Invalid::LeaseProvided => EtcdError::LeaseProvided.into(),
+        mvcc::Invalid::TooManyOps => EtcdError::TooManyOps.into(),
+        mvcc::Invalid::DuplicateKey => EtcdError::DuplicateKey.into(),
+        // etcd reports an empty transaction operation as "key not found".
+        mvcc::Invalid::EmptyOperation => EtcdError::KeyNotFound.into(),
+        mvcc::Invalid::SortOption => EtcdError::InvalidSortOption.into(),
+        mvcc::Invalid::TooLarge => EtcdError::RequestTooLarge.into(),
+        other => Status::new(Code::InvalidArgument, other.to_string()),
+    }
+}
+
+/// The status for a request that the key space rejects.
+pub fn rejected(why: mvcc::Rejected) -> Status {
+    match why {
+        mvcc::Rejected::KeyNotFound => EtcdError::KeyNotFound.into(),
+        mvcc::Rejected::LeaseNotFound => EtcdError::LeaseNotFound.into(),
+        mvcc::Rejected::LeaseExists => EtcdError::LeaseExists.into(),
+        mvcc::Rejected::LeaseTtlTooLarge => EtcdError::LeaseTtlTooLarge.into(),
+        mvcc::Rejected::Compacted => EtcdError::Compacted.into(),
+        mvcc::Rejected::FutureRevision => EtcdError::FutureRevision.into(),
+        mvcc::Rejected::Invalid(why) => invalid(why),
+        other => Status::new(Code::Unknown, other.to_string()),
+    }
+}
+
+/// The etcd error for a denied request or a rejected change to users and roles.
+pub const fn refused(why: Refused) -> EtcdError {
+    match why {
+        Refused::Anonymous | Refused::NamelessUser => EtcdError::UserEmpty,
+        Refused::OldRevision => EtcdError::AuthOldRevision,
+        Refused::Denied => EtcdError::PermissionDenied,
+        Refused::UserNotFound => EtcdError::UserNotFound,
+        Refused::RoleNotFound => EtcdError::RoleNotFound,
+        Refused::UserExists => EtcdError::UserAlreadyExists,
+        Refused::RoleExists => EtcdError::RoleAlreadyExists,
+        Refused::NamelessRole => EtcdError::RoleEmpty,
+        Refused::NoRootUser => EtcdError::RootUserNotExist,
+        Refused::NoRootRole => EtcdError::RootRoleNotExist,
+        Refused::Invalid => EtcdError::InvalidAuthManagement,
+        Refused::RoleNotGranted => EtcdError::RoleNotGranted,
+        Refused::PermissionNotGranted => EtcdError::PermissionNotGranted,
+        Refused::TooLarge => EtcdError::RequestTooLarge,
+    }
+}
+
+/// The status for a failed proposal, read barrier or other call to the member.
+pub fn call_failed(why: CallError) -> Status {
+    match why {
+        CallError::Rejected(replica::Rejected::KeySpace(why)) => rejected(why),
+        CallError::Rejected(replica::Rejected::NoSpace) => EtcdError::NoSpace.into(),
+        CallError::Rejected(replica::Rejected::Auth(why)) => refused(why).into(),
+        CallError::Rejected(replica::Rejected::Corrupt) => EtcdError::Corrupt.into(),
+        CallError::Rejected(replica::Rejected::MemberNotFound) => EtcdError::MemberNotFound.into(),
+        CallError::Rejected(replica::Rejected::MemberExists) => EtcdError::MemberExists.into(),
+        CallError::Rejected(replica::Rejected::PeerUrlExists) => EtcdError::PeerUrlExists.into(),
+        CallError::Rejected(replica::Rejected::NotLearner) => EtcdError::MemberNotLearner.into(),
+        CallError::Rejected(replica::Rejected::LastVoter) => {
+            EtcdError::MemberNotEnoughStarted.into()
+        }
+        // A live migration started or ended while the write was in flight. The client retries, and
+        // its write is then routed to the right cluster.
+        CallError::Rejected(
+            replica::Rejected::Following
+            | replica::Rejected::NotFollowing
+            | replica::Rejected::Overtaken,
+        ) => EtcdError::Unhealthy.into(),
+        CallError::NoLeaderInTime => EtcdError::DeadlineExceeded.into(),
+        CallError::Dropped => EtcdError::ProposalDropped.into(),
+        CallError::NotCaughtUp => EtcdError::LearnerNotReady.into(),
+        CallError::NotLeader => EtcdError::NotLeader.into(),
+        CallError::Unhealthy => EtcdError::Unhealthy.into(),
+        CallError::NotEnoughStarted => EtcdError::MemberNotEnoughStarted.into(),
+        CallError::TooManyLearners => EtcdError::TooManyLearners.into(),
+        CallError::Unanswered => EtcdError::TimeoutConnectionLost.into(),
+        CallError::BadTransferee => EtcdError::BadLeaderTransferee.into(),
+        CallError::TransferTimeout => EtcdError::TransferTimeout.into(),
+        CallError::TooLarge => EtcdError::RequestTooLarge.into(),
+        CallError::TooManyRequests => EtcdError::TooManyRequests.into(),
+        CallError::Timeout => EtcdError::Timeout.into(),
+        CallError::NoLeader => EtcdError::NoLeader.into(),
+        CallError::LeaderChanged => EtcdError::LeaderChanged.into(),
+        CallError::NotPrimary => EtcdError::NotPrimaryLessor.into(),
+        CallError::Stopped => EtcdError::Stopped.into(),
+    }
+}
+
+/// The status for a failed read.
+pub fn read_failed(handle: &Handle, why: mvcc::ReadError) -> Status {
+    match why {
+        mvcc::ReadError::Rejected(why) => rejected(why),
+        // The client has disconnected or canceled, so it does not see this status.
+        mvcc::ReadError::Abandoned => EtcdError::RequestCanceled.into(),
+        mvcc::ReadError::Fatal(why) => broken(handle, why),
+        why => Status::internal(why.to_string()),
+    }
+}
+
+/// [`read_failed`] as a closure that can be sent to another thread.
+pub fn of_read(handle: &Handle) -> impl FnOnce(mvcc::ReadError) -> Status + Send + use<> {
+    let handle = handle.clone();
+    move |why| read_failed(&handle, why)
+}
+
+/// The status for a read that failed in the storage layer.
+///
+/// An I/O error or corruption is logged and returned to the client as `DATA_LOSS`, and corruption
+/// is also reported to the member. A closed key space means that the member has stopped.
+pub fn broken(handle: &Handle, why: mvcc::Fatal) -> Status {
+    if matches!(why, mvcc::Fatal::Closed) {
+        return EtcdError::Stopped.into();
+    }
+    if matches!(why, mvcc::Fatal::EventsTooLarge { .. }) {
+        return Status::new(Code::ResourceExhausted, format!("revd: {why}"));
+    }
+    tracing::error!(error = %why, "failed to read the key space");
+    let status = Status::new(Code::DataLoss, format!("failed to read the key space: {why}"));
+    if why.is_damage() {
+        handle.damaged(why);
+    }
+    status
+}
+
+/// The status for a result whose type does not match the proposed command. This is a bug in revd.
+pub fn misanswered() -> Status {
+    Status::internal("internal error: the result of the proposal does not match its request type")
+}
+
+/// The status for a call that exceeds the client memory budget.
+pub fn exhausted(why: Exhausted) -> Status {
+    Status::new(Code::ResourceExhausted, format!("revd: {why}"))
+}
+
+/// The status for a method that revd does not implement.
+pub fn not_built(what: &str) -> Status {
+    Status::new(Code::Unimplemented, format!("{what} is not supported by this version of revd"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,85 @@
+//! The startup gate, which delays gRPC connections until the member is ready to serve them.
+//!
+//! A gRPC client considers a server connected once it receives the server's first HTTP/2 frame, and
+//! sends calls only to connected servers. A starting member therefore stays silent on HTTP/2
+//! connections, and clients use the other members meanwhile. HTTP/1.1 connections, which carry
+//! probes and metrics, are served immediately.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use revd_net::connection::Connection;
+use tokio::sync::SetOnce;
+
+/// How often a waiting connection checks whether its client has disconnected.
+const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A gate that starts closed and opens once. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Gate(Arc<SetOnce<()>>);
+
+impl Gate {
+    /// Opens the gate permanently.
+    pub fn open(&self) {
+        // An error means that it is open already.
+        let _ = self.0.set(());
+    }
+
+    /// Whether the gate is open.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.0.initialized()
+    }
+
+    /// Waits up to `time` for the gate to open. Returns whether it is open.
+    pub(crate) async fn opens_within(&self, time: Duration) -> bool {
+        self.is_open() || tokio::time::timeout(time, self.0.wait()).await.is_ok()
+    }
+
+    /// Waits until the gate opens or the client disconnects.
+    pub async fn pass(&self, connection: &Connection) {
+        let gone = async {
+            while !connection.is_closed().await {
+                tokio::time::sleep(DISCONNECT_CHECK_INTERVAL).await;
+            }
+        };
+        if !self.is_open() {
+            tokio::select! {
+                _ = self.0.wait() => {}
+                () = gone => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+
+    /// Connects and sends `bytes`. Returns the client's and the server's end.
+    async fn dialled(bytes: &[u8]) -> (TcpStream, Connection) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        client.write_all(bytes).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        (client, Connection::accepted(stream.into_std().unwrap()).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_connection_waits_until_the_gate_opens_or_it_closes() {
+        let gate = Gate::default();
+        let (client, gone) = dialled(b"PRI * HTTP/2.0\r\n").await;
+        drop(client);
+        gate.pass(&gone).await;
+        let (_client, mut grpc) = dialled(b"PRI * HTTP/2.0\r\n").await;
+        let early = tokio::time::timeout(Duration::from_millis(50), gate.pass(&grpc)).await;
+        assert!(early.is_err(), "HTTP/2 has passed the closed gate");
+        gate.open();
+        gate.pass(&grpc).await;
+        let mut first = [0; 5];
+        grpc.read_exact(&mut first).await.unwrap();
+        assert_eq!(&first, b"PRI *", "the gate consumed no input");
+    }
+}

@@ -1,0 +1,418 @@
+//! Startup and graceful shutdown of one server instance, from locking the data directory to
+//! unlocking it.
+//!
+//! Startup has these steps:
+//!
+//! 1. lock the data directory;
+//! 2. open the ports, so that a port conflict is reported before any file changes, and health
+//!    checks work from then on;
+//! 3. determine the member and cluster ids;
+//! 4. open the member's files and start its threads;
+//! 5. serve peers;
+//! 6. publish the member's attributes to the cluster;
+//! 7. serve clients.
+//!
+//! Step 6 needs a leader. If there is none after three election timeouts, clients are admitted
+//! anyway, and can make requests that need no leader.
+//!
+//! Graceful shutdown transfers leadership, stops accepting connections, drains the calls in flight,
+//! writes a final checkpoint of the database, and releases the lock.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use revd_disk::Disk;
+use revd_member::driver::{self, Bootstrap, CallError, Driver, DriverError, Ended, Handle};
+use revd_member::peer::Origin;
+use revd_member::{Options, consistency, names};
+use revd_net::tls::Dialler;
+use revd_replica::raft_log::vote::VoteFile;
+use revd_replica::{Lost, OpenError, Report, refill};
+use tokio::task::JoinSet;
+
+use super::ports::Ports;
+use super::{StartError, blocking, exposure, import, peer_check, report};
+use crate::ETCD_VERSION;
+use crate::bootstrap::{self, DataDir};
+use crate::config::{ClusterState, Config, InitialCluster};
+use crate::migration::Migration;
+use crate::tls::ServerTls;
+use crate::transport::listen;
+
+/// How long connections stay open after shutdown, to flush the last responses and the final status
+/// of streams.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// How often startup checks whether a leader has been elected. An election takes two disk syncs.
+const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// After this many election timeouts without a leader, the peers are presumed down. Members that
+/// start together have elected a leader by then.
+const LEADER_WAIT_ELECTIONS: u32 = 3;
+
+/// How often shutdown checks whether a quorum is still connected.
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The configuration, and the dialler for peer connections with its TLS settings.
+type Settings<'a> = (&'a Config, &'a Dialler);
+
+/// One run of a server's member, with its ports and background tasks.
+pub(super) struct ServerInstance {
+    config: Arc<Config>,
+    member: Handle,
+    driver: Driver,
+    ports: Ports,
+    /// Background tasks, such as the corruption check and certificate expiry warnings. Dropping the
+    /// set cancels them.
+    _background: JoinSet<()>,
+    /// Locked for as long as the threads may use the files.
+    directory: DataDir,
+    /// Dropped last, when no request can be denied any more.
+    _audit: crate::auth::audit::FlushOnDrop,
+}
+
+impl ServerInstance {
+    /// Starts everything, and returns when clients are served.
+    ///
+    /// # Errors
+    /// [`StartError`]. Nothing is left running.
+    pub(super) async fn start(
+        disk: Arc<dyn Disk>,
+        config: Config,
+    ) -> Result<ServerInstance, StartError> {
+        let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
+        report::directory(&directory);
+        let (config, limit) = (Arc::new(config), listen::client_limit());
+        let limit = limit.ok_or_else(too_few_descriptors)?;
+        let security = ServerTls::open(&config, &directory)?;
+        exposure::warn_of_shared_ca(&config, &security);
+        report::small_budget(&config);
+        let dialler = security.members.dialler().with_source_address(config.peer_source_address);
+        let ports = Ports::open(&config, security.clone(), limit).await?;
+        report::config(&config, &directory);
+        let mut background = JoinSet::new();
+        let running =
+            bring_up(disk, (&config, &dialler), (&directory, &ports), &mut background).await;
+        let (member, driver) = match running {
+            Ok(running) => running,
+            Err(error) => {
+                // The next instance needs the ports.
+                ports.close(FLUSH_TIMEOUT).await;
+                return Err(error);
+            }
+        };
+        tracing::info!("ready to serve client requests");
+        ports.admit_clients();
+        ports.report_clients();
+        background.spawn(consistency::compare(member.clone()));
+        background.spawn(security.warn_of_expiry());
+        background.spawn(exposure::warn_of_open_peer_port(&config, &member));
+        let audit = crate::auth::audit::FlushOnDrop;
+        Ok(ServerInstance {
+            config,
+            member,
+            driver,
+            ports,
+            _background: background,
+            directory,
+            _audit: audit,
+        })
+    }
+
+    pub(super) fn member(&self) -> &Handle {
+        &self.member
+    }
+
+    pub(super) fn ports(&self) -> &Ports {
+        &self.ports
+    }
+
+    /// Resolves when the member has stopped on its own. Cancel safe.
+    ///
+    /// # Errors
+    /// The reason, if the member has failed.
+    pub(super) async fn ended(&mut self) -> Result<Ended, String> {
+        self.driver.ended().await
+    }
+
+    /// Shuts down gracefully, in the reverse order of startup.
+    pub(super) async fn stop(self) {
+        // Bound first, so that it is dropped last if the shutdown is cancelled.
+        let ServerInstance { directory, config, member, driver, ports, .. } = self;
+        report::shutdown(&config, "closing etcd server");
+        transfer_leadership(&member).await;
+        let peer_endpoints = ports.peer_endpoints();
+        let Ports { stopper, peer_stopper, workers, .. } = ports;
+        let connections = stopper.stop_accepting_until(drain_deadline(&member)).await;
+        for address in &peer_endpoints {
+            tracing::info!(address, "stopping serving peer traffic");
+        }
+        let streams = peer_stopper.stop_accepting(Duration::ZERO).await;
+        // Stopping the driver blocks until the last checkpoint is written.
+        if let Err(error) = blocking::run_to_completion(move || driver.stop()).await {
+            tracing::error!(error = %error, "failed to stop the member");
+        }
+        drop(directory);
+        connections.ended(FLUSH_TIMEOUT).await;
+        streams.ended(FLUSH_TIMEOUT).await;
+        drop(workers);
+        for address in &peer_endpoints {
+            tracing::info!(address, "stopped serving peer traffic");
+        }
+        report::shutdown(&config, "closed etcd server");
+    }
+}
+
+/// Opens the member, attaches it to the ports, and publishes it to its cluster.
+async fn bring_up(
+    disk: Arc<dyn Disk>,
+    (config, dialler): Settings<'_>,
+    (directory, ports): (&DataDir, &Ports),
+    background: &mut JoinSet<()>,
+) -> Result<(Handle, Driver), StartError> {
+    record_initial_names(config);
+    let (files, initial) = match import::convert(config, directory, ports).await? {
+        Some(files) => (files, Bootstrap::default()),
+        None => {
+            let (layout, initial) =
+                (directory.layout(), bootstrap_member((config, dialler)).await?);
+            layout.create((!initial.founders.is_empty()).then_some(Origin::Empty))?;
+            (layout.state(), initial)
+        }
+    };
+    let origin = Origin::load(&*disk, &files).map_err(|e| DriverError::Open(e.into()))?;
+    if let Some(origin @ Origin::Snapshot(_)) = origin
+        && !config.force_new_cluster
+    {
+        check_restored((config, dialler), directory, &files, origin).await?;
+    }
+    let is_joining = !initial.met.is_empty();
+    ports.set_startup_step("opening the data directory");
+    let (member, mut driver, report) = open((config, dialler), disk, &files, initial).await?;
+    if config.initial_election_tick_advance {
+        member.advance_first_election();
+    }
+    let migration = Migration::new(&member, config, ports.source_tls(), &files);
+    let own_data = || StartError::FollowWithOwnData { path: directory.path().to_owned() };
+    if migration.conflicts_with_own_data() {
+        return Err(own_data());
+    }
+    background.spawn(migration.clone().run());
+    ports.attach(&member, migration.clone());
+    report::serving(config, &member);
+    // A member that is joining or recovering from peers has no data to serve yet.
+    let has_data = !is_joining && !report.is_refilled;
+    let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
+    tokio::select! {
+        published = publish(&member, &mut driver) => published?,
+        conflict = &mut peer_check => return Err(conflict.into()),
+        never = serve_without_leader(&member, ports), if has_data => match never {},
+    }
+    // A member that has been part of a quorum keeps running, and only logs what the check finds.
+    background.spawn(async { drop(peer_check.await) });
+    // Only now does the member have everything that its cluster has committed.
+    if migration.conflicts_with_own_data() {
+        return Err(own_data());
+    }
+    report::alarms(&member);
+    Ok((member, driver))
+}
+
+/// Checks before a restored member first takes part that its previous cluster has stopped. The
+/// members of that cluster may have no origin, so the stream handshake is not enough.
+async fn check_restored(
+    (config, dialler): Settings<'_>,
+    directory: &DataDir,
+    files: &Path,
+    origin: Origin,
+) -> Result<(), StartError> {
+    if import::has_seen_election(directory.layout(), files).map_err(DriverError::Open)? {
+        return Ok(());
+    }
+    // A member with data does not need valid bootstrap flags.
+    let Ok(initial) = bootstrap::found(config) else { return Ok(()) };
+    let identity = VoteFile::open(&**directory.layout().disk(), files);
+    let identity = identity.map_err(DriverError::Open)?.identity();
+    Ok(bootstrap::check_first_start(&Bootstrap { identity, ..initial }, origin, dialler).await?)
+}
+
+/// Admits clients if there is no leader for [`LEADER_WAIT_ELECTIONS`] election timeouts.
+async fn serve_without_leader(member: &Handle, ports: &Ports) -> Infallible {
+    let election = Duration::from_millis(u64::from(member.options().election_timeout));
+    loop {
+        tokio::time::sleep(LEADER_WAIT_ELECTIONS * election).await;
+        if member.status().leader == 0 {
+            report::no_leader(member);
+            ports.admit_clients();
+            return std::future::pending().await;
+        }
+    }
+}
+
+/// Resolves when shutdown should stop draining calls: the request timeout has passed, or the quorum
+/// is lost and nothing can be committed.
+async fn drain_deadline(member: &Handle) {
+    let quorum_lost = async {
+        loop {
+            let members = member.members();
+            let voters = members.iter().filter(|member| !member.is_learner);
+            let connected = voters.clone().filter(|voter| member.is_connected(voter.id)).count();
+            if 2 * connected <= voters.count() {
+                return;
+            }
+            tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
+        }
+    };
+    // Either outcome ends the drain.
+    let _ = tokio::time::timeout(member.request_timeout(), quorum_lost).await;
+}
+
+/// If this member is the leader, transfers leadership to another voter, so that the cluster need
+/// not wait for an election timeout.
+async fn transfer_leadership(handle: &Handle) {
+    let status = handle.status();
+    let local = format!("{:x}", status.member_id);
+    let is_single_voter = handle.members().iter().filter(|member| !member.is_learner).count() == 1;
+    if !is_single_voter && status.leader == status.member_id {
+        // Raft aborts a leadership transfer after one election timeout.
+        let limit = Duration::from_millis(u64::from(handle.options().election_timeout));
+        let outcome = tokio::time::timeout(limit, handle.transfer_to_best_voter()).await;
+        if let Err(error) = outcome.unwrap_or(Err(CallError::TransferTimeout)) {
+            let error = crate::errors::call_failed(error);
+            let error = error.message();
+            tracing::warn!("local-member-id" = local, error, "failed to transfer leadership");
+        }
+        return;
+    }
+    let why = if is_single_voter {
+        "skipped leadership transfer for single voting member cluster"
+    } else {
+        "skipped leadership transfer; local server is not leader"
+    };
+    tracing::info!(
+        "local-member-id" = local,
+        "current-leader-member-id" = %format_args!("{:x}", status.leader),
+        "{why}"
+    );
+}
+
+fn too_few_descriptors() -> StartError {
+    let limit = listen::descriptor_limit().unwrap_or_default();
+    StartError::Descriptors { limit, reserved: listen::RESERVED_DESCRIPTORS }
+}
+
+/// Opens the member's files and starts its threads. A corrupt database is set aside if the member
+/// can recover from its peers.
+async fn open(
+    (config, dialler): Settings<'_>,
+    disk: Arc<dyn Disk>,
+    files: &Path,
+    initial: Bootstrap,
+) -> Result<(Handle, Driver, Report), StartError> {
+    let settings = (config, dialler);
+    match open_files(settings, Arc::clone(&disk), files, initial.clone()).await {
+        Err(StartError::Driver(DriverError::Open(damage)))
+            if damage.lost() == Some(Lost::Tree) && !config.force_new_cluster =>
+        {
+            begin_recovery_from_peers(settings, &*disk, files, damage).await?;
+            open_files(settings, disk, files, initial).await
+        }
+        opened => opened,
+    }
+}
+
+/// Marks the database as lost, so that the next open sets it aside and recovers from the peers.
+async fn begin_recovery_from_peers(
+    (config, dialler): Settings<'_>,
+    disk: &dyn Disk,
+    files: &Path,
+    damage: OpenError,
+) -> Result<(), StartError> {
+    tracing::error!(error = %damage, "the database is corrupt; trying to recover from peers");
+    let identity = VoteFile::open(disk, files).map_err(DriverError::from)?.identity();
+    if let Err(why) = bootstrap::check_spare(config, identity, dialler).await {
+        return Err(StartError::Damaged { damage, why });
+    }
+    refill::begin(disk, files, Lost::Tree).map_err(|e| DriverError::Open(e.into()))?;
+    Ok(())
+}
+
+/// Opens the files on a blocking thread: replaying the WAL can take seconds, and the runtime must
+/// stay responsive meanwhile.
+async fn open_files(
+    (config, dialler): Settings<'_>,
+    disk: Arc<dyn Disk>,
+    files: &Path,
+    initial: Bootstrap,
+) -> Result<(Handle, Driver, Report), StartError> {
+    let options = Options { dialler: dialler.clone(), ..config.member_options() };
+    let path = files.to_owned();
+    Ok(blocking::run_to_completion(move || driver::start(options, disk, &path, initial)).await??)
+}
+
+/// Determines a new member's identity and peers, by discovery, joining or bootstrapping.
+async fn bootstrap_member((config, dialler): Settings<'_>) -> Result<Bootstrap, StartError> {
+    let mut config = config.clone();
+    bootstrap::discover(&mut config).await?;
+    record_initial_names(&config);
+    let config = bootstrap::with_listed_urls(config).await?;
+    if config.initial_cluster_state == ClusterState::Existing {
+        return Ok(bootstrap::join(&config, dialler).await?);
+    }
+    let initial = bootstrap::found(&config)?;
+    bootstrap::check_unknown(&initial, dialler).await?;
+    Ok(initial)
+}
+
+/// Lets log lines name the initial members, even those that have not started yet.
+fn record_initial_names(config: &Config) {
+    // A member with data does not need a valid initial cluster.
+    let Ok(cluster) = InitialCluster::parse(&config.initial_cluster) else { return };
+    for (name, urls) in cluster.iter() {
+        names::record(bootstrap::member_id(urls, &config.initial_cluster_token), name);
+    }
+}
+
+/// Publishes the member's attributes to the cluster, retrying until that succeeds or the member
+/// stops.
+async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError> {
+    loop {
+        wait_for_leader(handle).await;
+        let started = Instant::now();
+        let error = match handle.publish(ETCD_VERSION).await {
+            Ok(()) => return Ok(()),
+            Err(error) => error,
+        };
+        let text = crate::errors::call_failed(error.clone()).message().to_owned();
+        match error {
+            CallError::Stopped => {
+                let reason = match driver.ended().await {
+                    Ok(Ended::Removed) => return Err(StartError::Removed),
+                    Ok(Ended::Lost) => return Err(StartError::Lost),
+                    Ok(Ended::Stopped) => String::new(),
+                    Err(reason) => reason,
+                };
+                return Err(StartError::Stopped(reason));
+            }
+            CallError::Timeout
+            | CallError::NoLeader
+            | CallError::NoLeaderInTime
+            | CallError::Dropped
+            | CallError::LeaderChanged => report::not_published(handle, &text, started.elapsed()),
+            _ => return Err(StartError::Publish(text)),
+        }
+    }
+}
+
+/// Waits until there is a leader, at most for the request timeout.
+async fn wait_for_leader(handle: &Handle) {
+    let elected = async {
+        while handle.status().leader == 0 && handle.failure().is_none() {
+            tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
+        }
+    };
+    // Without a leader, the caller's next attempt reports it.
+    let _ = tokio::time::timeout(handle.request_timeout(), elected).await;
+}

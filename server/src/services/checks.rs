@@ -1,0 +1,381 @@
+//! The admission and authorization checks that all gRPC services share.
+//!
+//! Admission follows etcd's order: a learner rejects most calls, the `client-api-version` metadata
+//! must be valid UTF-8, and `hasleader: true` requires a known leader. Finally, the caller must
+//! have the access level that the method requires, such as being a user or an administrator.
+//!
+//! A stream that was opened with `hasleader` also fails if the member stays without a leader. One
+//! task checks for a leader once per election timeout, and fails all such streams after three
+//! consecutive checks without one.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http::HeaderMap;
+use revd_member::Handle;
+use revd_mvcc::ReadError;
+use revd_replica::auth::{Needs, Pass, Refused};
+use revd_replica::{Auth, Caller, Command};
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
+use tokio::time::MissedTickBehavior;
+
+use super::ServerContext;
+use super::header::Header;
+use crate::auth::IdentitySource;
+use crate::auth::{AccessLevel, Authenticator, CallerIdentity, MethodInfo, NotYetApplied};
+use crate::auth::{deny, verified_caller};
+use crate::config::Config;
+use crate::errors::{self, EtcdError};
+use crate::grpc::Traffic;
+use crate::grpc::call::Call;
+use crate::status::Status;
+
+/// The number of consecutive checks without a leader after which `hasleader` streams fail.
+const LEADERLESS_CHECKS_MAX: u32 = 3;
+
+/// The maximum number of attempts at a read while users or roles change concurrently.
+const READ_ATTEMPTS_MAX: u32 = 5;
+
+/// Exponential backoff between those attempts: retry `n` first sleeps for this duration times 2^n.
+const READ_BACKOFF_BASE: Duration = Duration::from_micros(50);
+
+/// The state that all services share: the member, the response header and the admission checks.
+#[derive(Clone)]
+pub struct ServiceContext {
+    /// The handle to the member.
+    pub member: Handle,
+    /// The server configuration.
+    pub config: Arc<Config>,
+    /// The constant fields of every response header.
+    pub header: Header,
+    pub(crate) authenticator: Arc<Authenticator>,
+    traffic: Arc<Traffic>,
+    leader_monitor: Arc<LeaderMonitor>,
+}
+
+impl ServiceContext {
+    /// Creates the context for a member. Must be called in a tokio runtime, because it spawns the
+    /// task that monitors the leader.
+    pub fn new(server: ServerContext) -> Self {
+        let ServerContext { member, config, traffic, .. } = server;
+        let (header, leader_monitor) = (Header::of(&member), LeaderMonitor::start(&member));
+        let authenticator = Arc::new(Authenticator::new(&member, &config.auth));
+        Self { member, config, header, authenticator, traffic, leader_monitor }
+    }
+
+    /// Admits a unary call and returns its caller.
+    ///
+    /// # Errors
+    ///
+    /// One of the admission checks in the module documentation fails.
+    pub fn admit<T>(&self, call: &Call<T>) -> Result<CallerIdentity, Status> {
+        if self.member.status().is_learner {
+            return Err(EtcdError::NotSupportedForLearner.into());
+        }
+        self.admit_to_learner(call)
+    }
+
+    /// Admits a unary call that learners also serve.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`ServiceContext::admit`], without the learner check.
+    pub fn admit_to_learner<T>(&self, call: &Call<T>) -> Result<CallerIdentity, Status> {
+        self.check(call, false)?;
+        self.check_level(call)
+    }
+
+    /// Admits a streaming call, and returns a future that resolves when the stream must fail for
+    /// lack of a leader. If the access level is `AccessLevel::Keys`, the service must authorize
+    /// each message itself.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`ServiceContext::admit`].
+    pub fn admit_stream<T>(&self, call: &Call<T>) -> Result<LeaderLoss, Status> {
+        if self.member.status().is_learner {
+            return Err(EtcdError::NotSupportedForLearner.into());
+        }
+        let needs_leader = self.check(call, true)?;
+        self.check_level(call)?;
+        Ok(if needs_leader { self.leader_monitor.leader_loss() } else { LeaderLoss::never() })
+    }
+
+    /// Identifies the caller from its credentials.
+    ///
+    /// # Errors
+    ///
+    /// [`NotYetApplied`]: retry with [`ServiceContext::identify_after_barrier`].
+    pub(crate) fn identify<T>(&self, call: &Call<T>) -> Result<CallerIdentity, NotYetApplied> {
+        self.authenticator.identify(&call.metadata, call.identity_source.as_deref())
+    }
+
+    /// Identifies the caller after a read barrier, so that this member has applied the entries that
+    /// the token depends on.
+    pub(crate) async fn identify_after_barrier<T: Sync>(&self, call: &Call<T>) -> CallerIdentity {
+        // If the barrier fails, a token that still cannot be verified counts as invalid.
+        let _ = self.member.barrier().await;
+        self.current_identity(call)
+    }
+
+    /// Identifies the caller against the current state. A stream's token may have expired or been
+    /// revoked since the stream was opened.
+    pub(crate) fn current_identity<T>(&self, call: &Call<T>) -> CallerIdentity {
+        self.authenticator.identify_now(&call.metadata, call.identity_source.as_deref())
+    }
+
+    /// Checks that the caller is authenticated.
+    ///
+    /// # Errors
+    ///
+    /// [`EtcdError::UserEmpty`] for an anonymous caller, or the reason why its credentials are
+    /// invalid.
+    pub fn check_identity(
+        &self,
+        caller: &CallerIdentity,
+        method: &'static str,
+    ) -> Result<(), EtcdError> {
+        self.authenticator.check_identity(caller, method)
+    }
+
+    /// Checks that the caller has the method's access level, regardless of the request.
+    fn check_level<T>(&self, call: &Call<T>) -> Result<CallerIdentity, Status> {
+        let MethodInfo { name: method, level } = call.method;
+        if *level == AccessLevel::Public {
+            return Ok(CallerIdentity::default());
+        }
+        let identity = call.identity.clone();
+        match level {
+            // etcd reports an invalid request before an invalid token, so the service checks both.
+            AccessLevel::Public | AccessLevel::Keys => {}
+            AccessLevel::User => self.check_identity(&identity, method)?,
+            AccessLevel::Admin => self.check_admin(&identity, method)?,
+        }
+        Ok(identity)
+    }
+
+    /// Checks that the caller has the `root` role. For methods that require it only for some
+    /// requests.
+    ///
+    /// # Errors
+    ///
+    /// The caller is not authenticated or lacks the role.
+    pub fn check_admin(
+        &self,
+        caller: &CallerIdentity,
+        method: &'static str,
+    ) -> Result<(), EtcdError> {
+        self.authenticator.check_admin(caller, method)
+    }
+
+    /// Authorizes a request for keys. The authorization of a read must be confirmed after the read:
+    /// see [`ServiceContext::read`].
+    ///
+    /// # Errors
+    ///
+    /// The caller is not authenticated or lacks a permission, or the keys of a lease cannot be
+    /// read.
+    pub fn authorize(
+        &self,
+        caller: &CallerIdentity,
+        method: &'static str,
+        request: &impl Needs,
+    ) -> Result<Pass, Status> {
+        let pass = self.member.rights().pass();
+        if let Some(auth) = pass.auth() {
+            let caller = verified_caller(caller, method)?;
+            let checked = auth.check(caller, request, self.member.view());
+            let checked = checked.map_err(|why| errors::read_failed(&self.member, why))?;
+            checked.map_err(|why| deny(caller, method, why))?;
+        }
+        Ok(pass)
+    }
+
+    /// Authorizes and executes a read. `read` returns its result and the revision that it saw. If
+    /// users or roles change concurrently, both steps are retried with backoff.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`ServiceContext::authorize`] and of the read, or [`EtcdError::AuthOldRevision`] if
+    /// the retries run out.
+    pub fn read<T>(
+        &self,
+        caller: &CallerIdentity,
+        method: &'static str,
+        request: &impl Needs,
+        read: impl Fn() -> Result<(T, i64), ReadError>,
+    ) -> Result<T, Status> {
+        for attempt in 0..READ_ATTEMPTS_MAX {
+            if attempt > 0 {
+                // The core thread publishes the keys right after the users, so a short sleep is
+                // enough.
+                std::thread::sleep(READ_BACKOFF_BASE * (1 << attempt));
+            }
+            let pass = self.authorize(caller, method, request)?;
+            // A JWT may carry an auth revision that this member has not reached.
+            let is_same_revision = |auth: &Auth| match &**caller {
+                Caller::User { auth_revision, .. } => *auth_revision == auth.revision(),
+                Caller::Anonymous | Caller::Internal => true,
+            };
+            if !pass.auth().is_none_or(is_same_revision) {
+                break;
+            }
+            let done = read();
+            let (done, revision) = done.map_err(|why| errors::read_failed(&self.member, why))?;
+            if self.member.rights().hold(&pass, revision) {
+                return Ok(done);
+            }
+        }
+        Err(deny(caller, method, Refused::OldRevision).into())
+    }
+
+    /// Validates a call's metadata and counts the call. Returns whether it requires a leader.
+    fn check<T>(&self, call: &Call<T>, is_stream: bool) -> Result<bool, Status> {
+        let (version, needs_leader) = parse_metadata(&call.metadata)?;
+        if !matches!(call.identity_source.as_deref(), Some(IdentitySource::Service(_))) {
+            self.traffic.requests.count(version, is_stream);
+        }
+        if needs_leader && self.member.status().leader == 0 {
+            return Err(EtcdError::NoLeader.into());
+        }
+        Ok(needs_leader)
+    }
+
+    /// Rejects a command that would exceed the storage quota or the free disk space.
+    ///
+    /// # Errors
+    ///
+    /// [`EtcdError::NoSpace`].
+    pub fn check_space(&self, command: &Command) -> Result<(), Status> {
+        if self.member.has_space(revd_replica::cost(command)) {
+            Ok(())
+        } else {
+            Err(EtcdError::NoSpace.into())
+        }
+    }
+}
+
+/// Returns the client's API version, and whether the call requires a leader.
+fn parse_metadata(metadata: &HeaderMap) -> Result<(Option<&str>, bool), Status> {
+    let version = metadata.get("client-api-version");
+    let version = version.map(|version| std::str::from_utf8(version.as_bytes())).transpose();
+    let version = version.map_err(|_| EtcdError::InvalidClientApiVersion)?;
+    let needs_leader = metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true");
+    Ok((version, needs_leader))
+}
+
+/// Notifies all `hasleader` streams when the member stays without a leader.
+#[derive(Debug, Default)]
+struct LeaderMonitor {
+    lost: Arc<Notify>,
+}
+
+impl LeaderMonitor {
+    fn start(handle: &Handle) -> Arc<Self> {
+        let leader_monitor = Arc::new(Self::default());
+        let period = Duration::from_millis(u64::from(handle.options().election_timeout).max(1));
+        tokio::spawn(monitor_leader(handle.clone(), Arc::downgrade(&leader_monitor), period));
+        leader_monitor
+    }
+
+    fn leader_loss(&self) -> LeaderLoss {
+        LeaderLoss(Some(Box::pin(Arc::clone(&self.lost).notified_owned())))
+    }
+}
+
+/// Checks for a leader once per `period`, until the services are dropped.
+async fn monitor_leader(handle: Handle, leader_monitor: Weak<LeaderMonitor>, period: Duration) {
+    let mut ticks = tokio::time::interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut without_leader = 0;
+    loop {
+        ticks.tick().await;
+        let Some(leader_monitor) = leader_monitor.upgrade() else { return };
+        without_leader = if handle.status().leader == 0 { without_leader + 1 } else { 0 };
+        if without_leader >= LEADERLESS_CHECKS_MAX {
+            leader_monitor.lost.notify_waiters();
+        }
+    }
+}
+
+/// A future that resolves when the member has had no leader for three consecutive checks. It never
+/// resolves for a stream that was opened without `hasleader`.
+#[derive(Debug)]
+pub struct LeaderLoss(Option<Pin<Box<OwnedNotified>>>);
+
+impl LeaderLoss {
+    const fn never() -> Self {
+        Self(None)
+    }
+}
+
+impl Future for LeaderLoss {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        match &mut self.0 {
+            Some(lost) => lost.as_mut().poll(cx),
+            None => Poll::Pending,
+        }
+    }
+}
+
+/// The former name of [`ServiceContext`].
+#[deprecated(note = "renamed to `ServiceContext`")]
+pub type Door = ServiceContext;
+
+impl ServiceContext {
+    /// The former name of [`Self::authorize`].
+    ///
+    /// # Errors
+    /// Those of [`Self::authorize`].
+    #[deprecated(note = "renamed to `authorize`")]
+    pub fn judge(
+        &self,
+        caller: &CallerIdentity,
+        method: &'static str,
+        request: &impl Needs,
+    ) -> Result<Pass, Status> {
+        self.authorize(caller, method, request)
+    }
+
+    /// The former name of [`Self::check_space`].
+    ///
+    /// # Errors
+    /// Those of [`Self::check_space`].
+    #[deprecated(note = "renamed to `check_space`")]
+    pub fn check_room(&self, command: &Command) -> Result<(), Status> {
+        self.check_space(command)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::HeaderValue;
+
+    fn metadata(name: &'static str, value: &[u8]) -> HeaderMap {
+        HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_bytes(value).unwrap())])
+    }
+
+    #[test]
+    fn only_hasleader_true_requires_a_leader() {
+        assert_eq!(parse_metadata(&HeaderMap::new()).unwrap(), (None, false));
+        assert!(parse_metadata(&metadata("hasleader", b"true")).unwrap().1);
+        for other in [&b"false"[..], b"1", b"True", b""] {
+            assert!(!parse_metadata(&metadata("hasleader", other)).unwrap().1, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn client_api_version_must_be_utf8() {
+        let named = metadata("client-api-version", "3.7 é".as_bytes());
+        assert_eq!(parse_metadata(&named).unwrap().0, Some("3.7 é"));
+        let status = parse_metadata(&metadata("client-api-version", b"3.\xff")).unwrap_err();
+        assert_eq!(status.message(), EtcdError::InvalidClientApiVersion.text());
+    }
+}

@@ -1,0 +1,504 @@
+//! The `etcdserverpb.KV` service: ranges, puts, deletions, transactions and compaction.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use revd_api::etcdserverpb as pb;
+use revd_member::memory::MemoryGuard;
+use revd_member::metric::Operation;
+use revd_mvcc::{
+    Op, OpDone, Range, Ranged, ReadError, RemainingRecords, SortOrder, SortTarget, View,
+};
+use revd_replica::{Answer, Command, convert};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::checks::ServiceContext;
+use super::deferred::{self, PrepareError, Reply, ResponseOutline};
+use super::read_limit::ReadLimit;
+use super::slow_requests::RequestSummary;
+use super::{large_response, range_stream, responses, slow_requests};
+use crate::auth::CallerIdentity;
+use crate::errors;
+use crate::grpc::call::{Call, LargeResponse};
+use crate::limits::Account;
+use crate::status::Status;
+
+/// A range of at most this many records is read on the connection's task. Longer reads can take
+/// milliseconds and run on a blocking thread, so that they do not delay other calls.
+const INLINE_RECORDS_MAX: i64 = 128;
+
+/// The memory that each transaction operation needs at apply time, for its response and its
+/// deferred read.
+const APPLIED_OPERATION_BYTES: usize = 512;
+
+/// Apply-time memory up to this size is covered by the fixed charge for each call.
+const UNCHARGED_APPLY_BYTES: usize = 2 << 10;
+
+/// Method names for the audit log.
+const RANGE: &str = "Range";
+const TXN: &str = "Txn";
+
+/// The handlers of the KV service.
+pub(crate) struct KvService {
+    context: ServiceContext,
+    max_txn_ops: usize,
+}
+
+impl KvService {
+    pub(super) fn new(context: ServiceContext) -> Self {
+        let max_txn_ops = context.config.max_txn_ops as usize;
+        Self { context, max_txn_ops }
+    }
+
+    /// Checks disk space, the request and the permissions, in that order: a member that is out of
+    /// space reports this even for an invalid request. Permissions are checked again at apply time,
+    /// but a write that is denied here adds nothing to the Raft log.
+    fn check(&self, caller: &CallerIdentity, command: &Command) -> Result<(), Status> {
+        self.context.check_space(command)?;
+        match command {
+            Command::Put(put) => put.check(),
+            Command::DeleteRange(delete) => delete.check(),
+            Command::Txn(txn) => txn.check(self.max_txn_ops),
+            _ => Ok(()),
+        }
+        .map_err(errors::invalid)?;
+        match command {
+            Command::Put(put) => self.context.authorize(caller, "Put", put),
+            Command::DeleteRange(delete) => self.context.authorize(caller, "DeleteRange", delete),
+            Command::Txn(txn) if !txn.is_read_only() => self.context.authorize(caller, TXN, txn),
+            _ => return Ok(()),
+        }
+        .map(drop)
+    }
+
+    /// Charges the memory needed to apply a command, beyond the size of its request.
+    fn charge_apply(
+        &self,
+        account: &Account,
+        command: &Command,
+    ) -> Result<Option<MemoryGuard>, Status> {
+        let view = self.context.member.view();
+        let bytes = match command {
+            Command::Put(put) if put.ignore_value => kept_value_bytes(view, put),
+            Command::Txn(txn) if !txn.is_read_only() => applied_bytes(view, txn),
+            _ => 0,
+        };
+        if bytes <= UNCHARGED_APPLY_BYTES {
+            return Ok(None);
+        }
+        Ok(Some(MemoryGuard::with_current(account.charge(bytes).map_err(errors::exhausted)?)))
+    }
+
+    async fn ensure_linearizable(&self) -> Result<(), Status> {
+        self.context.member.ensure_linearizable().await.map_err(errors::call_failed)?;
+        // If a live migration started while the read waited, the source may have newer data.
+        match self.context.member.is_following() {
+            true => Err(Status::new(
+                crate::status::Code::Unavailable,
+                "a live migration started during the read; retry the call",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Reads a range. A linearizable range first waits until this member has applied all
+    /// acknowledged writes.
+    async fn ranged(
+        &self,
+        query: &(CallerIdentity, Range),
+        account: &Account,
+    ) -> Result<(Ranged, Option<RemainingRecords>), Status> {
+        let (caller, range) = query;
+        if !range.serializable {
+            self.ensure_linearizable().await?;
+        }
+        let started = Instant::now();
+        let done = if is_short(range) {
+            self.context.read(caller, RANGE, range, || {
+                let view = self.context.member.view();
+                let done = match range.range_end.is_empty() {
+                    true => (view.range(range)?, None),
+                    false => view.long_range(range, large_response::FIRST_CHUNK_BYTES)?,
+                };
+                let revision = done.0.revision.0;
+                Ok((done, revision))
+            })
+        } else {
+            Box::pin(self.read(query.clone(), account)).await
+        };
+        self.context.member.durations().ranged(done.is_ok(), started.elapsed());
+        done
+    }
+
+    async fn read(
+        &self,
+        (caller, range): (CallerIdentity, Range),
+        account: &Account,
+    ) -> Result<(Ranged, Option<RemainingRecords>), Status> {
+        let (context, owned_account) = (self.context.clone(), account.clone());
+        cancelable(account, move |canceled| {
+            let view = context.member.view().until(Arc::clone(&canceled));
+            let limit = ReadLimit::new(&owned_account, Some(&canceled));
+            let done = context.read(&caller, RANGE, &range, || {
+                let done = match is_in_key_order(&range) {
+                    true => view.long_range(&range, large_response::FIRST_CHUNK_BYTES)?,
+                    false => sorted_range(&view, &range, &limit)?,
+                };
+                let revision = done.0.revision.0;
+                Ok((done, revision))
+            });
+            limit.stopped().map_or(done, |why| Err(PrepareError::from(why).status(&context.member)))
+        })
+        .await
+    }
+
+    /// Serves a read-only transaction, which bypasses the Raft log.
+    async fn read_only(
+        &self,
+        caller: CallerIdentity,
+        txn: revd_mvcc::Txn,
+        account: Account,
+    ) -> Result<LargeResponse<Reply<pb::TxnResponse>>, Status> {
+        let started = Instant::now();
+        let read = async {
+            if !txn.is_serializable() {
+                self.ensure_linearizable().await?;
+            }
+            let (context, owned_account) = (self.context.clone(), account.clone());
+            cancelable(&account, move |canceled| {
+                let view = context.member.view().until(Arc::clone(&canceled));
+                let (done, reads) = context.read(&caller, TXN, &txn, || {
+                    let done = view.txn_deferred(&txn)?;
+                    let revision = done.0.revision.0;
+                    Ok((done, revision))
+                })?;
+                let header = context.header.at(done.revision.0, context.member.status().term);
+                let outline = ResponseOutline { header, done: OpDone::Txn(done), reads };
+                outline
+                    .prepare(&owned_account, Some(&canceled))
+                    .map_err(|why| why.status(&context.member))
+            })
+            .await
+        };
+        let done = read.await;
+        let durations = self.context.member.durations();
+        durations.requested(Operation::ReadOnlyTxn, done.is_ok(), started.elapsed());
+        let done = done?;
+        self.context.member.meters().txns.add(1);
+        Ok(done.send(&self.context.member))
+    }
+}
+
+/// Makes a proposal that holds `charge` until it is applied, even if its call is canceled.
+fn with_memory_guard<T>(charge: Option<&MemoryGuard>, propose: impl FnOnce() -> T) -> T {
+    match charge {
+        Some(charge) => charge.clone().sync_scope(propose),
+        None => propose(),
+    }
+}
+
+fn is_short(range: &Range) -> bool {
+    let is_bounded = range.limit > 0 && range.limit <= INLINE_RECORDS_MAX;
+    let is_sorted = range.sort_order != SortOrder::None || !is_in_key_order(range);
+    let visits_all = is_sorted || range.has_filters();
+    range.range_end.is_empty() || range.count_only || (is_bounded && !visits_all)
+}
+
+fn is_in_key_order(range: &Range) -> bool {
+    range.sort_target == SortTarget::Key && range.sort_order != SortOrder::Descend
+}
+
+/// Sorts a range within `limit`, and copies its first records.
+fn sorted_range(
+    view: &View,
+    range: &Range,
+    limit: &ReadLimit<'_>,
+) -> Result<(Ranged, Option<RemainingRecords>), ReadError> {
+    let (Ranged { revision, .. }, reads) = view.range_deferred(range)?;
+    let measured = reads.measure(0, &|cost| limit.allows(cost))?;
+    let (done, mut rest) = measured.expect("a Range request has exactly one read, at index 0");
+    let kvs = rest.next(large_response::FIRST_CHUNK_BYTES)?;
+    Ok((Ranged { kvs, revision, ..done }, Some(rest).filter(|rest| rest.bytes() > 0)))
+}
+
+/// A put with `ignore_value` rewrites the old value. Until the next checkpoint, the member holds
+/// one copy of it for readers and one for the tree.
+fn kept_value_bytes(view: &View, put: &revd_mvcc::Put) -> usize {
+    2 * view.value_len(&put.key).unwrap_or(0)
+}
+
+/// The memory needed to apply the larger branch of a transaction.
+fn applied_bytes(view: &View, txn: &revd_mvcc::Txn) -> usize {
+    let of_operation = |op: &Op| match op {
+        Op::Put(put) if put.ignore_value => APPLIED_OPERATION_BYTES + kept_value_bytes(view, put),
+        Op::Txn(nested) => APPLIED_OPERATION_BYTES + applied_bytes(view, nested),
+        _ => APPLIED_OPERATION_BYTES,
+    };
+    let of_branch = |ops: &[Op]| ops.iter().map(of_operation).sum::<usize>();
+    of_branch(&txn.success).max(of_branch(&txn.failure))
+}
+
+/// Runs a potentially long read on a blocking thread.
+///
+/// The read first acquires a permit, which bounds the number of such threads (see `limits`). It
+/// stops early if the returned future is dropped, for example when the client cancels the call.
+pub(super) async fn run_blocking_read<T: Send + 'static>(
+    account: &Account,
+    view: &View,
+    read: impl FnOnce(View) -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    let view = view.clone();
+    cancelable(account, move |is_canceled| read(view.until(is_canceled))).await
+}
+
+/// Like [`run_blocking_read`], but passes `read` a flag that is set when the call is dropped.
+pub(super) async fn cancelable<T: Send + 'static>(
+    account: &Account,
+    read: impl FnOnce(Arc<AtomicBool>) -> Result<T, Status> + Send + 'static,
+) -> Result<T, Status> {
+    let _turn = account.long_read().await;
+    let guard = CancelOnDrop::default();
+    let is_canceled = Arc::clone(&guard.is_canceled);
+    match tokio::task::spawn_blocking(move || read(is_canceled)).await {
+        Ok(result) => result,
+        Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
+    }
+}
+
+/// Sets a read's cancellation flag when its caller is dropped.
+#[derive(Default)]
+struct CancelOnDrop {
+    is_canceled: Arc<AtomicBool>,
+}
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.is_canceled.store(true, Ordering::Relaxed);
+    }
+}
+
+impl KvService {
+    pub(crate) async fn range(
+        &self,
+        call: Call<pb::RangeRequest>,
+    ) -> Result<LargeResponse<pb::RangeResponse>, Status> {
+        let (stats, query, account) = {
+            // A learner serves serializable reads, because they need no quorum.
+            let caller = match call.message.serializable {
+                true => self.context.admit_to_learner(&call)?,
+                false => self.context.admit(&call)?,
+            };
+            let Call { message: request, account, .. } = call;
+            let summary = RequestSummary::range(&request);
+            let stats =
+                slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Range", summary);
+            (stats, (caller, convert::range(request)), account)
+        };
+        query.1.check().map_err(errors::invalid)?;
+        let timer = slow_requests::RangeTimer::start();
+        let done = self.ranged(&query, &account).await;
+        timer.ended(&self.context, &query.1, &done);
+        let (done, rest) = done?;
+        stats.succeeded(done.count);
+        self.context.member.meters().ranges.add(1);
+        let term = self.context.member.status().term;
+        let header = self.context.header.at(done.revision.0, term);
+        large_response::ranged((&self.context.member, &account), header, done, rest)
+    }
+
+    pub(crate) async fn range_stream(
+        &self,
+        call: Call<pb::RangeRequest>,
+    ) -> Result<ReceiverStream<Result<pb::RangeStreamResponse, Status>>, Status> {
+        let leader_loss = self.context.admit_stream(&call)?;
+        let (caller, range) = (call.identity, convert::range(call.message));
+        range_stream::check(&range)?;
+        if !range.serializable {
+            self.ensure_linearizable().await?;
+        }
+        // One authorization covers all chunks, because they are read at the same revision.
+        let pass = self.context.authorize(&caller, "RangeStream", &range)?;
+        Ok(range_stream::start(&self.context, (range, pass), leader_loss, call.account))
+    }
+
+    // The write handlers confine the request to an inner scope. Everything in scope at an `await`
+    // is stored in the future, and very many calls may be waiting at once.
+
+    pub(crate) async fn put(
+        &self,
+        call: Call<pb::PutRequest>,
+    ) -> Result<LargeResponse<Reply<pb::PutResponse>>, Status> {
+        let (stats, account, proposed) = {
+            let caller = self.context.admit(&call)?;
+            let Call { message: request, account, .. } = call;
+            let summary = RequestSummary::put(&request);
+            let stats =
+                slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Put", summary);
+            let command = Command::Put(convert::put(request));
+            self.check(&caller, &command)?;
+            let charge = self.charge_apply(&account, &command)?;
+            let propose = || self.context.member.propose_deferred(&caller, command);
+            (stats, account, with_memory_guard(charge.as_ref(), propose))
+        };
+        let response = {
+            let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
+            stats.succeeded(0);
+            let Answer::Put(done) = applied.answer else { return Err(errors::misanswered()) };
+            let header = self.context.header.at(applied.revision, applied.term);
+            let Some(reads) = reads else { return Ok(responses::put(header, done).into()) };
+            let outline = ResponseOutline { header, done: OpDone::Put(done), reads };
+            Box::pin(deferred::respond(&self.context.member, &account, outline))
+        };
+        response.await
+    }
+
+    pub(crate) async fn delete_range(
+        &self,
+        call: Call<pb::DeleteRangeRequest>,
+    ) -> Result<LargeResponse<Reply<pb::DeleteRangeResponse>>, Status> {
+        let (stats, account, proposed) = {
+            let caller = self.context.admit(&call)?;
+            let Call { message: request, account, .. } = call;
+            let summary = RequestSummary::delete(&request);
+            let stats = slow_requests::CallTimer::start(
+                &self.context,
+                "/etcdserverpb.KV/DeleteRange",
+                summary,
+            );
+            let command = Command::DeleteRange(convert::delete_range(request));
+            self.check(&caller, &command)?;
+            (stats, account, self.context.member.propose_deferred(&caller, command))
+        };
+        let response = {
+            let (applied, reads) = proposed.await.map_err(errors::call_failed)?;
+            let Answer::Deleted(done) = applied.answer else { return Err(errors::misanswered()) };
+            stats.succeeded(done.deleted);
+            let header = self.context.header.at(applied.revision, applied.term);
+            let Some(reads) = reads else { return Ok(responses::deleted(header, done).into()) };
+            let outline = ResponseOutline { header, done: OpDone::Deleted(done), reads };
+            Box::pin(deferred::respond(&self.context.member, &account, outline))
+        };
+        response.await
+    }
+
+    pub(crate) async fn txn(
+        &self,
+        call: Call<pb::TxnRequest>,
+    ) -> Result<LargeResponse<Reply<pb::TxnResponse>>, Status> {
+        let (stats, account, _charge, proposed) = {
+            let caller = self.context.admit(&call)?;
+            let Call { message: request, account, .. } = call;
+            let summary = RequestSummary::txn(&request);
+            let stats =
+                slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Txn", summary);
+            let command = Command::Txn(convert::txn(request));
+            self.check(&caller, &command)?;
+            let charge = self.charge_apply(&account, &command)?;
+            let proposed = match command {
+                Command::Txn(txn) if txn.is_read_only() => {
+                    Err(Box::pin(self.read_only(caller, txn, account.clone())))
+                }
+                writing => Ok(with_memory_guard(charge.as_ref(), || {
+                    self.context.member.propose_deferred(&caller, writing)
+                })),
+            };
+            (stats, account, charge, proposed)
+        };
+        let response = {
+            let (applied, reads) = match proposed {
+                Ok(proposed) => proposed.await.map_err(errors::call_failed)?,
+                Err(read) => return read.await,
+            };
+            let Answer::Txn(done) = applied.answer else { return Err(errors::misanswered()) };
+            stats.succeeded(0);
+            let header = self.context.header.at(applied.revision, applied.term);
+            let Some(reads) = reads else { return Ok(responses::txn(header, done).into()) };
+            let outline = ResponseOutline { header, done: OpDone::Txn(done), reads };
+            Box::pin(deferred::respond(&self.context.member, &account, outline))
+        };
+        response.await
+    }
+
+    pub(crate) async fn compact(
+        &self,
+        call: Call<pb::CompactionRequest>,
+    ) -> Result<pb::CompactionResponse, Status> {
+        let caller = self.context.admit(&call)?;
+        let pb::CompactionRequest { revision, physical } = call.message;
+        let compact = Command::Compact { revision, physical };
+        let result = self.context.member.propose_for(&caller, compact).await;
+        // As in etcd, even a rejected compaction waits for the earlier ones.
+        if physical {
+            let waited = self.context.member.physically_compacted().await;
+            waited.map_err(errors::call_failed)?;
+        }
+        let applied = result.map_err(errors::call_failed)?;
+        // The call may have waited for a long time, so the header reports the current revision.
+        let revision = self.context.member.view().revision().0.max(applied.revision);
+        let header = self.context.header.at(revision, applied.term);
+        Ok(pb::CompactionResponse { header })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use revd_disk::Sim;
+    use revd_mvcc::{Options, Store};
+
+    use super::*;
+
+    /// glibc's allocator has a fast path for blocks of up to 1,032 bytes. The dispatcher adds 16
+    /// bytes and a second copy of the call to each future.
+    #[test]
+    fn a_pending_call_fits_in_a_small_allocation() {
+        fn size<'a, Q, F>(_: fn(&'a KvService, Call<Q>) -> F) -> usize {
+            size_of::<Call<Q>>() + size_of::<F>()
+        }
+        let sizes = [
+            size(KvService::put),
+            size(KvService::delete_range),
+            size(KvService::txn),
+            size(KvService::range),
+        ];
+        assert!(sizes.iter().all(|size| *size <= 1_032 - 16), "{sizes:?}");
+    }
+
+    #[tokio::test]
+    async fn rule_2_26_canceling_a_call_stops_its_read() {
+        let mut options = Options::new([3; 16]);
+        options.map_bytes = 1 << 30;
+        let disk = Arc::new(Sim::new(1));
+        let store = Store::create(disk, Path::new("tree"), options, b"").unwrap();
+        let (account, view) = (Account::unlimited(), store.view());
+        let all = || Range { key: "\0".into(), range_end: "\0".into(), ..Range::default() };
+        assert_eq!(
+            run_blocking_read(&account, &view, move |view| Ok(view.range(&all()).unwrap().count))
+                .await
+                .unwrap(),
+            0
+        );
+
+        let (started, wait_started) = tokio::sync::oneshot::channel();
+        let (ended, wait_ended) = tokio::sync::oneshot::channel();
+        let call = run_blocking_read(&account, &view, move |view| {
+            started.send(()).unwrap();
+            // Repeat the read until it is canceled.
+            let error = loop {
+                if let Err(error) = view.range(&all()) {
+                    break error;
+                }
+                std::thread::yield_now();
+            };
+            ended.send(error).unwrap();
+            Ok(())
+        });
+        tokio::select! {
+            result = call => panic!("the call was not cancelled: {result:?}"),
+            started = wait_started => started.unwrap(),
+        }
+        assert!(matches!(wait_ended.await.unwrap(), ReadError::Abandoned));
+    }
+}

@@ -1,0 +1,327 @@
+//! The `etcdserverpb.Lease` service: grants, renews, revokes and lists leases.
+//!
+//! Applying an entry must be deterministic, so everything that depends on a flag or a clock is
+//! resolved here, before the proposal: server-generated lease IDs and the minimum TTL.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use revd_api::etcdserverpb as pb;
+use revd_member::CallError;
+use revd_mvcc::LeaseId;
+use revd_replica::auth::{Need, Needs};
+use revd_replica::{Answer, Command};
+use tokio_stream::Stream;
+
+use super::checks::{LeaderLoss, ServiceContext};
+use super::kv::run_blocking_read;
+use crate::auth::CallerIdentity;
+use crate::errors::{self, EtcdError};
+use crate::grpc::call::{Call, Messages};
+use crate::limits::Account;
+use crate::status::Status;
+
+/// Method names for the audit log.
+const TIME_TO_LIVE: &str = "LeaseTimeToLive";
+const KEEP_ALIVE: &str = "LeaseKeepAlive";
+
+/// The handlers of the Lease service.
+pub(crate) struct LeaseService {
+    context: ServiceContext,
+    ttl_min: i64,
+    ids: LeaseIds,
+}
+
+impl LeaseService {
+    pub(super) fn new(context: ServiceContext) -> Self {
+        let config = context.member.options();
+        let ttl_min = ttl_min(config.election_timeout.into(), config.heartbeat_interval.into());
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let ids = LeaseIds::new(context.member.status().member_id, now.as_millis() as u64);
+        Self { context, ttl_min, ids }
+    }
+}
+
+/// The minimum TTL: 1.5 election timeouts, counted in whole ticks and rounded up to seconds.
+fn ttl_min(election_ms: u64, heartbeat_ms: u64) -> i64 {
+    let heartbeat_ms = heartbeat_ms.max(1);
+    let ticks = election_ms / heartbeat_ms;
+    (3 * ticks / 2 * heartbeat_ms).div_ceil(1000) as i64
+}
+
+/// Generates lease IDs: two bytes of the member ID, followed by a counter that starts at the Unix
+/// time in units of 1/256 ms. The timestamp keeps IDs increasing across restarts, and the prefix
+/// separates the IDs of different members.
+#[derive(Debug)]
+struct LeaseIds {
+    member: u64,
+    count: AtomicU64,
+}
+
+impl LeaseIds {
+    const COUNT_BITS: u32 = 48;
+
+    const fn new(member_id: u64, unix_ms: u64) -> Self {
+        Self { member: member_id << Self::COUNT_BITS, count: AtomicU64::new(unix_ms << 8) }
+    }
+
+    fn next(&self) -> i64 {
+        loop {
+            let count = self.count.fetch_add(1, Ordering::Relaxed) & ((1 << Self::COUNT_BITS) - 1);
+            let id = ((self.member | count) & i64::MAX as u64) as i64;
+            // 0 is reserved: in a request, it asks the server to generate an ID.
+            if id != 0 {
+                return id;
+            }
+        }
+    }
+}
+
+/// Requires read permission for each of these keys.
+struct ReadKeys<'a>(&'a [Bytes]);
+
+impl Needs for ReadKeys<'_> {
+    fn each(&self, check: &mut dyn FnMut(Need<'_>) -> bool) -> bool {
+        self.0.iter().all(|key| check(Need::Read { key, range_end: b"" }))
+    }
+}
+
+impl LeaseService {
+    /// Returns the keys attached to a lease, if the caller may read all of them.
+    async fn keys(
+        &self,
+        caller: CallerIdentity,
+        id: i64,
+        account: &Account,
+    ) -> Result<Vec<Bytes>, Status> {
+        let context = self.context.clone();
+        run_blocking_read(account, self.context.member.view(), move |view| {
+            let keys = context.read(&caller, TIME_TO_LIVE, &Need::ReadLeased(id), || {
+                let revision = view.revision().0;
+                Ok((view.lease_keys(LeaseId(id))?, revision))
+            })?;
+            // A key may have been attached between the authorization and the read.
+            context.authorize(&caller, TIME_TO_LIVE, &ReadKeys(&keys))?;
+            Ok(keys)
+        })
+        .await
+    }
+
+    pub(crate) async fn lease_grant(
+        &self,
+        call: Call<pb::LeaseGrantRequest>,
+    ) -> Result<pb::LeaseGrantResponse, Status> {
+        let caller = self.context.admit(&call)?;
+        let pb::LeaseGrantRequest { id, ttl } = call.message;
+        let id = if id == 0 { self.ids.next() } else { id };
+        let command = Command::LeaseGrant { id, ttl: ttl.max(self.ttl_min) };
+        self.context.check_space(&command)?;
+        let applied = self.context.member.propose_for(&caller, command).await;
+        let applied = applied.map_err(errors::call_failed)?;
+        let Answer::Granted { id, ttl } = applied.answer else { return Err(errors::misanswered()) };
+        Ok(pb::LeaseGrantResponse {
+            header: self.context.header.at(applied.revision, applied.term),
+            id,
+            ttl,
+            error: String::new(),
+        })
+    }
+
+    pub(crate) async fn lease_revoke(
+        &self,
+        call: Call<pb::LeaseRevokeRequest>,
+    ) -> Result<pb::LeaseRevokeResponse, Status> {
+        let caller = self.context.admit(&call)?;
+        let pb::LeaseRevokeRequest { id } = call.message;
+        self.context.authorize(&caller, "LeaseRevoke", &Need::WriteLeased(id))?;
+        let revoke = Command::LeaseRevoke { id };
+        let applied = self.context.member.propose_for(&caller, revoke).await;
+        let applied = applied.map_err(errors::call_failed)?;
+        let header = self.context.header.at(applied.revision, applied.term);
+        Ok(pb::LeaseRevokeResponse { header })
+    }
+
+    pub(crate) async fn lease_keep_alive(
+        &self,
+        call: Call<Messages<pb::LeaseKeepAliveRequest>>,
+    ) -> Result<KeepAliveStream, Status> {
+        let leader_loss = self.context.admit_stream(&call)?;
+        let (context, (credentials, requests)) = (self.context.clone(), call.take());
+        Ok(KeepAliveStream {
+            context,
+            credentials,
+            requests,
+            leader_loss,
+            pending: None,
+            is_finished: false,
+        })
+    }
+
+    pub(crate) async fn lease_time_to_live(
+        &self,
+        call: Call<pb::LeaseTimeToLiveRequest>,
+    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+        let caller = self.context.admit(&call)?;
+        let pb::LeaseTimeToLiveRequest { id, keys } = call.message;
+        if keys {
+            self.context.authorize(&caller, TIME_TO_LIVE, &Need::ReadLeased(id))?;
+        }
+        let handle = &self.context.member;
+        let found = handle.time_to_live(id).await.map_err(errors::call_failed)?;
+        let header = self.context.header.now(handle);
+        // As in etcd, an unknown lease is not an error: it has a TTL of -1.
+        let Some((ttl, granted_ttl)) = found else {
+            let response =
+                pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+            return Ok(response);
+        };
+        let keys = if keys { self.keys(caller, id, &call.account).await? } else { Vec::new() };
+        Ok(pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys })
+    }
+
+    pub(crate) async fn lease_leases(
+        &self,
+        call: Call<pb::LeaseLeasesRequest>,
+    ) -> Result<pb::LeaseLeasesResponse, Status> {
+        let caller = self.context.admit(&call)?;
+        // The list of all leases is not charged until it is sent, so limit concurrent calls.
+        let _permit = call.account.long_read().await;
+        let ids = self.context.member.lease_ids().await.map_err(errors::call_failed)?;
+        for id in &ids {
+            self.context.authorize(&caller, "LeaseLeases", &Need::ReadLeased(*id))?;
+        }
+        let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
+        let header = self.context.header.now(&self.context.member);
+        Ok(pb::LeaseLeasesResponse { header, leases })
+    }
+}
+
+/// The response stream of `LeaseKeepAlive`. It renews leases in request order, until the client
+/// half-closes the stream.
+pub(crate) struct KeepAliveStream {
+    context: ServiceContext,
+    /// The credentials with which the stream was opened. They are checked again for each renewal.
+    credentials: Call<()>,
+    requests: Messages<pb::LeaseKeepAliveRequest>,
+    leader_loss: LeaderLoss,
+    /// The renewal in flight.
+    pending: Option<PendingRenewal>,
+    is_finished: bool,
+}
+
+type RenewalResult = Result<Option<i64>, CallError>;
+
+struct PendingRenewal {
+    /// The response, still without its TTL.
+    response: pb::LeaseKeepAliveResponse,
+    granted: Pin<Box<dyn Future<Output = RenewalResult> + Send>>,
+}
+
+impl KeepAliveStream {
+    /// Checks that the client may renew a lease.
+    fn check(&self, id: i64) -> Result<(), Status> {
+        if self.context.member.rights().is_enabled() {
+            let caller = self.context.current_identity(&self.credentials);
+            self.context.check_identity(&caller, KEEP_ALIVE)?;
+            self.context.authorize(&caller, KEEP_ALIVE, &Need::WriteLeased(id))?;
+        }
+        Ok(())
+    }
+
+    /// Renews a lease. Returns `None` if the renewal has to wait and is now pending.
+    fn renew(&mut self, id: i64) -> Option<pb::LeaseKeepAliveResponse> {
+        let member = &self.context.member;
+        // Built before the renewal, so its revision may be too low but never too high.
+        let header = self.context.header.now(member);
+        let response = pb::LeaseKeepAliveResponse { header, id, ttl: 0 };
+        if let Some(ttl) = member.keep_alive_at_once(id) {
+            return Some(pb::LeaseKeepAliveResponse { ttl, ..response });
+        }
+        let member = member.clone();
+        let granted = Box::pin(async move { member.keep_alive(id).await });
+        self.pending = Some(PendingRenewal { response, granted });
+        None
+    }
+
+    fn poll_response(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<pb::LeaseKeepAliveResponse, Status>>> {
+        if Pin::new(&mut self.leader_loss).poll(cx).is_ready() {
+            return Poll::Ready(Some(Err(EtcdError::NoLeader.into())));
+        }
+        if self.pending.is_none() {
+            match ready!(Pin::new(&mut self.requests).poll_next(cx)) {
+                None => return Poll::Ready(None),
+                Some(Err(status)) => return Poll::Ready(Some(Err(status))),
+                Some(Ok(request)) => {
+                    self.check(request.id)?;
+                    if let Some(response) = self.renew(request.id) {
+                        return Poll::Ready(Some(Ok(response)));
+                    }
+                }
+            }
+        }
+        let pending =
+            self.pending.as_mut().expect("`pending` holds the lease renewal being polled");
+        let granted = ready!(pending.granted.as_mut().poll(cx)).map_err(errors::call_failed);
+        let Some(PendingRenewal { response, .. }) = self.pending.take() else {
+            unreachable!("`pending` holds the lease renewal being polled")
+        };
+        // As in etcd, an unknown lease has a TTL of 0, and the stream stays open.
+        let ttl = granted.map(|granted| granted.unwrap_or(0));
+        Poll::Ready(Some(ttl.map(|ttl| pb::LeaseKeepAliveResponse { ttl, ..response })))
+    }
+}
+
+impl Stream for KeepAliveStream {
+    type Item = Result<pb::LeaseKeepAliveResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.is_finished {
+            return Poll::Ready(None);
+        }
+        let response = ready!(self.poll_response(cx));
+        self.is_finished = !matches!(response, Some(Ok(_)));
+        Poll::Ready(response)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn minimum_ttl_depends_on_the_election_timeout() {
+        for (election, heartbeat, seconds) in
+            [(1000, 100, 2), (500, 50, 1), (1000, 300, 2), (5000, 500, 8), (50_000, 1, 75)]
+        {
+            assert_eq!(ttl_min(election, heartbeat), seconds, "{election}/{heartbeat} ms");
+        }
+    }
+
+    #[test]
+    fn rule_1_24_generated_ids_encode_member_and_time() {
+        let (member, unix_ms) = (0x8e9e_05c5_2164_f94d, 0x0198_d5a1_c0fe);
+        let ids = LeaseIds::new(member, unix_ms);
+        // Two bytes of member ID without the top bit, five bytes of time, one of counter.
+        let first = 0x794d_98d5_a1c0_fe00;
+        let chosen: Vec<i64> = (0..257).map(|_| ids.next()).collect();
+        assert_eq!((chosen[0], chosen[1], chosen[255]), (first, first + 1, first + 0xff));
+        assert_eq!(chosen[256], 0x794d_98d5_a1c0_ff00, "the counter carries into the timestamp");
+    }
+
+    #[test]
+    fn rule_1_24_generated_ids_are_positive_and_increasing() {
+        for member in [0, 1, 0x8e9e_05c5_2164_694d, u64::MAX] {
+            let ids = LeaseIds::new(member, 1_700_000_000_000);
+            let (first, second) = (ids.next(), ids.next());
+            assert!(first > 0 && second > first, "{first} {second} of member {member:x}");
+        }
+        assert_eq!(LeaseIds::new(0, 0).next(), 1, "zero is skipped");
+    }
+}

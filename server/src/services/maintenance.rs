@@ -1,0 +1,255 @@
+//! The `etcdserverpb.Maintenance` service: alarms, status, defragmentation, hashes, snapshots,
+//! leadership transfer and downgrade.
+
+use std::time::Instant;
+
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::downgrade_request::DowngradeAction;
+use revd_mvcc::View;
+use revd_replica::{AlarmAction, AlarmType, Answer, Command};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::backup;
+use super::checks::ServiceContext;
+use super::kv::run_blocking_read;
+use crate::ETCD_VERSION;
+use crate::auth::audit;
+use crate::errors::{self, EtcdError};
+use crate::grpc::call::Call;
+use crate::status::Status;
+
+/// The method name for the audit log.
+const ALARM: &str = "Alarm";
+
+/// The handlers of the Maintenance service.
+pub(crate) struct MaintenanceService {
+    context: ServiceContext,
+}
+
+impl MaintenanceService {
+    pub(super) const fn new(context: ServiceContext) -> Self {
+        Self { context }
+    }
+
+    /// The `errors` field of a Status response: a missing leader, then each active alarm.
+    fn status_errors(&self, leader: u64) -> Vec<String> {
+        let mut status_errors = Vec::new();
+        if leader == 0 {
+            status_errors.push(EtcdError::NoLeader.text().to_owned());
+        }
+        for active in self.context.member.alarms().iter() {
+            // The trailing space matches etcd.
+            status_errors.push(format!("memberID:{} alarm:{} ", active.member, name(active.alarm)));
+        }
+        status_errors
+    }
+
+    /// Checks that a downgrade to `version` would be allowed.
+    fn check_downgrade(&self, version: &str) -> Result<(), Status> {
+        let Some(cluster) = self.context.member.cluster_version() else {
+            return Err(EtcdError::ClusterVersionUnavailable.into());
+        };
+        let target = major_minor(version).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
+        let current = major_minor(&cluster);
+        match current {
+            Some((major, minor)) if Some(target) == minor.checked_sub(1).map(|m| (major, m)) => {
+                Ok(())
+            }
+            _ => Err(EtcdError::InvalidDowngradeTarget.into()),
+        }
+    }
+}
+
+const fn name(alarm: AlarmType) -> &'static str {
+    match alarm {
+        AlarmType::None => "NONE",
+        AlarmType::NoSpace => "NOSPACE",
+        AlarmType::Corrupt => "CORRUPT",
+    }
+}
+
+/// Parses `MAJOR.MINOR` or `MAJOR.MINOR.PATCH`.
+fn major_minor(version: &str) -> Option<(u64, u64)> {
+    let numbers: Vec<u64> = version.split('.').map(str::parse).collect::<Result<_, _>>().ok()?;
+    match numbers[..] {
+        [major, minor] | [major, minor, _] => Some((major, minor)),
+        _ => None,
+    }
+}
+
+impl MaintenanceService {
+    pub(crate) async fn alarm(
+        &self,
+        call: Call<pb::AlarmRequest>,
+    ) -> Result<pb::AlarmResponse, Status> {
+        let caller = self.context.admit(&call)?;
+        let pb::AlarmRequest { action, member_id, alarm } = call.message;
+        // An unknown value crashes etcd. Here it must not reach the Raft log.
+        let action = match action {
+            0 => AlarmAction::Get,
+            1 => AlarmAction::Activate,
+            2 => AlarmAction::Deactivate,
+            _ => return Err(EtcdError::UnknownMethod.into()),
+        };
+        let alarm = AlarmType::from_number(alarm).ok_or(EtcdError::UnknownMethod)?;
+        let command = Command::Alarm { action, member: member_id, alarm };
+        if action != AlarmAction::Get {
+            self.context.check_admin(&caller, ALARM)?;
+        }
+        let proposal = self.context.member.propose_for(&caller, command);
+        let proposal = async { proposal.await.map_err(errors::call_failed) };
+        let applied = if action == AlarmAction::Get {
+            proposal.await?
+        } else {
+            let subject = format!("{action:?} {} of {member_id:x}", name(alarm));
+            audit::recorded(&caller, ALARM, &subject, proposal).await?
+        };
+        let Answer::Alarms(found) = applied.answer else { return Err(errors::misanswered()) };
+        let alarms = found.into_iter().map(|active| pb::AlarmMember {
+            member_id: active.member,
+            alarm: i32::from(active.alarm.number()),
+        });
+        let header = self.context.header.at(applied.revision, applied.term);
+        Ok(pb::AlarmResponse { header, alarms: alarms.collect() })
+    }
+
+    pub(crate) async fn status(
+        &self,
+        call: Call<pb::StatusRequest>,
+    ) -> Result<pb::StatusResponse, Status> {
+        self.context.admit_to_learner(&call)?;
+        let handle = &self.context.member;
+        let (status, sizes) = (handle.status(), handle.sizes());
+        Ok(pb::StatusResponse {
+            header: self.context.header.now(handle),
+            version: ETCD_VERSION.to_owned(),
+            db_size: sizes.db_size,
+            leader: status.leader,
+            raft_index: status.commit,
+            raft_term: status.term,
+            raft_applied_index: status.applied,
+            errors: self.status_errors(status.leader),
+            db_size_in_use: sizes.db_in_use,
+            is_learner: status.is_learner,
+            storage_version: ETCD_VERSION.to_owned(),
+            db_size_quota: sizes.quota,
+            downgrade_info: Some(pb::DowngradeInfo::default()),
+        })
+    }
+
+    /// Waits until all compacted data has been removed from disk. Other requests are not blocked,
+    /// because a member reclaims space continuously.
+    pub(crate) async fn defragment(
+        &self,
+        call: Call<pb::DefragmentRequest>,
+    ) -> Result<pb::DefragmentResponse, Status> {
+        self.context.admit(&call)?;
+        let (meters, started) = (self.context.member.meters(), Instant::now());
+        let in_progress = meters.defragmentations.hold();
+        self.context.member.physically_compacted().await.map_err(errors::call_failed)?;
+        drop(in_progress);
+        meters.defragmentation.record(started.elapsed());
+        Ok(pb::DefragmentResponse::default())
+    }
+
+    /// Returns the state hash, which covers all replicated state and which members also use for
+    /// corruption checks. It is equal on members that have applied the same entries. As in etcd, it
+    /// is comparable only between members of the same implementation and version.
+    pub(crate) async fn hash(
+        &self,
+        call: Call<pb::HashRequest>,
+    ) -> Result<pb::HashResponse, Status> {
+        self.context.admit(&call)?;
+        let (member, started) = (&self.context.member, Instant::now());
+        let hashes = member.hashes().await.map_err(errors::call_failed)?;
+        member.meters().hash.record(started.elapsed());
+        // The field has 32 bits, so fold the 64-bit hash.
+        let hash = hashes.last().map_or(0, |newest| (newest.hash ^ newest.hash >> 32) as u32);
+        Ok(pb::HashResponse { header: self.context.header.now(member), hash })
+    }
+
+    pub(crate) async fn hash_kv(
+        &self,
+        call: Call<pb::HashKvRequest>,
+    ) -> Result<pb::HashKvResponse, Status> {
+        self.context.admit(&call)?;
+        let pb::HashKvRequest { revision } = call.message;
+        let failed = errors::of_read(&self.context.member);
+        let read = move |view: View| view.hash_kv(revision).map_err(failed);
+        let started = Instant::now();
+        let found = run_blocking_read(&call.account, self.context.member.view(), read).await?;
+        self.context.member.meters().hash_kv.record(started.elapsed());
+        Ok(pb::HashKvResponse {
+            header: self.context.header.now(&self.context.member),
+            hash: found.hash,
+            compact_revision: found.compact_revision,
+            hash_revision: found.hash_revision,
+        })
+    }
+
+    pub(crate) async fn snapshot(
+        &self,
+        call: Call<pb::SnapshotRequest>,
+    ) -> Result<ReceiverStream<Result<pb::SnapshotResponse, Status>>, Status> {
+        self.context.admit_to_learner(&call)?;
+        let is_native_format = call.metadata.contains_key(backup::NATIVE_FORMAT_HEADER);
+        backup::start(self.context.member.clone(), call.account, is_native_format).await
+    }
+
+    pub(crate) async fn move_leader(
+        &self,
+        call: Call<pb::MoveLeaderRequest>,
+    ) -> Result<pb::MoveLeaderResponse, Status> {
+        self.context.admit(&call)?;
+        let pb::MoveLeaderRequest { target_id } = call.message;
+        let status = self.context.member.status();
+        if status.leader != status.member_id {
+            return Err(EtcdError::NotLeader.into());
+        }
+        let members = self.context.member.members();
+        if !members.iter().any(|member| member.id == target_id && !member.is_learner) {
+            return Err(EtcdError::BadLeaderTransferee.into());
+        }
+        self.context.member.transfer(target_id).await.map_err(errors::call_failed)?;
+        Ok(pb::MoveLeaderResponse::default())
+    }
+
+    pub(crate) async fn downgrade(
+        &self,
+        call: Call<pb::DowngradeRequest>,
+    ) -> Result<pb::DowngradeResponse, Status> {
+        self.context.admit(&call)?;
+        let pb::DowngradeRequest { action, version } = call.message;
+        let handle = &self.context.member;
+        match DowngradeAction::try_from(action) {
+            Ok(DowngradeAction::Validate | DowngradeAction::Enable) => {
+                major_minor(&version).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
+                handle.barrier().await.map_err(errors::call_failed)?;
+                self.check_downgrade(&version)?;
+                if action == DowngradeAction::Enable as i32 {
+                    return Err(errors::not_built("Downgrade"));
+                }
+            }
+            // A downgrade cannot be enabled, so there is nothing to cancel. This is not an error.
+            Ok(DowngradeAction::Cancel) => {}
+            Err(_) => return Err(EtcdError::UnknownMethod.into()),
+        }
+        let minor = |text: &str| text.rsplit_once('.').map_or(text, |(minor, _)| minor).to_owned();
+        let version = handle.cluster_version().map_or_else(String::new, |text| minor(&text));
+        Ok(pb::DowngradeResponse { header: self.context.header.now(handle), version })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_have_two_or_three_numbers() {
+        assert_eq!(major_minor("3.6"), Some((3, 6)));
+        assert_eq!(major_minor("3.6.0"), Some((3, 6)));
+        for bad in ["", "3", "3.6.0.1", "3.x", "v3.6", "3.6.0-rc.0", "3.-6"] {
+            assert_eq!(major_minor(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Logs etcd's warnings for slow KV requests: "apply request took too long" and "request stats".
+
+use std::borrow::Cow;
+use std::fmt;
+use std::time::{Instant, SystemTime};
+
+use bytes::Bytes;
+use revd_api::etcdserverpb as pb;
+use revd_mvcc::{Range, Ranged, RemainingRecords};
+
+use revd_member::metric::Operation;
+use revd_net::fields::{timestamp, took};
+
+use super::checks::ServiceContext;
+use crate::limits::{QUOTED_BYTES_MAX, truncate_lossy};
+use crate::status::Status;
+
+/// Truncates a key for a log line.
+fn quoted(key: &[u8]) -> Cow<'_, str> {
+    truncate_lossy(key, QUOTED_BYTES_MAX)
+}
+
+/// Measures how long a range takes.
+pub(super) struct RangeTimer(Instant);
+
+impl RangeTimer {
+    /// Starts the timer. Call this before the range waits for anything.
+    pub(super) fn start() -> Self {
+        Self(Instant::now())
+    }
+
+    /// Records the duration, and logs a warning if the range succeeded but took longer than
+    /// `--warning-apply-duration`.
+    pub(super) fn ended(
+        self,
+        context: &ServiceContext,
+        range: &Range,
+        done: &Result<(Ranged, Option<RemainingRecords>), Status>,
+    ) {
+        let (elapsed, limit) = (self.0.elapsed(), context.config.warning_apply);
+        context.member.durations().requested(Operation::Range, done.is_ok(), elapsed);
+        let Some((done, rest)) = done.as_ref().ok().filter(|_| elapsed > limit) else { return };
+        context.member.meters().slow_applies.add(1);
+        let Range { key, range_end, limit: key_limit, serializable, .. } = range;
+        tracing::warn!(
+            took = took(elapsed),
+            "expected-duration" = took(limit),
+            prefix = "read-only range ",
+            request = %format_args!(
+                "key:{:?} range_end:{:?} limit:{key_limit} serializable:{serializable}",
+                quoted(key),
+                quoted(range_end),
+            ),
+            response = %format_args!(
+                "range_response_count:{} size:{}",
+                done.returned,
+                done.kvs.len() + rest.as_ref().map_or(0, RemainingRecords::bytes)
+            ),
+            "apply request took too long"
+        );
+    }
+}
+
+/// A summary of a request for log output, without its values.
+#[derive(Debug)]
+pub(super) enum RequestSummary {
+    /// A range or a deletion.
+    Keys { key: Bytes, range_end: Bytes },
+    /// A put, with the size of its value.
+    Value { key: Bytes, bytes: usize },
+    /// A transaction, with the number of compares and of operations in each branch.
+    Txn { compares: usize, success: usize, failure: usize },
+}
+
+impl RequestSummary {
+    pub(super) fn range(request: &pb::RangeRequest) -> Self {
+        Self::Keys { key: request.key.clone(), range_end: request.range_end.clone() }
+    }
+
+    pub(super) fn put(request: &pb::PutRequest) -> Self {
+        Self::Value { key: request.key.clone(), bytes: request.value.len() }
+    }
+
+    pub(super) fn delete(request: &pb::DeleteRangeRequest) -> Self {
+        Self::Keys { key: request.key.clone(), range_end: request.range_end.clone() }
+    }
+
+    pub(super) fn txn(request: &pb::TxnRequest) -> Self {
+        let pb::TxnRequest { compare, success, failure } = request;
+        Self::Txn { compares: compare.len(), success: success.len(), failure: failure.len() }
+    }
+}
+
+impl fmt::Display for RequestSummary {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Keys { key, range_end } => {
+                write!(f, "key:{:?} range_end:{:?}", quoted(key), quoted(range_end))
+            }
+            Self::Value { key, bytes } => write!(f, "key:{:?} value_size:{bytes}", quoted(key)),
+            Self::Txn { compares, success, failure } => {
+                write!(
+                    f,
+                    "compare_count:{compares} success_count:{success} failure_count:{failure}"
+                )
+            }
+        }
+    }
+}
+
+/// Measures a call from its admission until it succeeds, fails or is canceled.
+pub(super) struct CallTimer<'a> {
+    context: &'a ServiceContext,
+    started: Instant,
+    method: &'static str,
+    summary: RequestSummary,
+    /// The number of records in the response; -1 if there is no response, as in etcd.
+    records: i64,
+}
+
+impl<'a> CallTimer<'a> {
+    /// Starts the timer.
+    pub(super) fn start(
+        context: &'a ServiceContext,
+        method: &'static str,
+        summary: RequestSummary,
+    ) -> Self {
+        Self { context, started: Instant::now(), method, summary, records: -1 }
+    }
+
+    /// Stops the timer for a call that returns `records` records.
+    pub(super) fn succeeded(mut self, records: i64) {
+        self.records = records;
+    }
+}
+
+impl Drop for CallTimer<'_> {
+    /// Warns if the call took longer than `--warning-unary-request-duration`.
+    fn drop(&mut self) {
+        let elapsed = self.started.elapsed();
+        if elapsed <= self.context.config.warning_request {
+            return;
+        }
+        let started = SystemTime::now().checked_sub(elapsed).unwrap_or(SystemTime::UNIX_EPOCH);
+        tracing::warn!(
+            "start time" = timestamp(started),
+            "time spent" = took(elapsed),
+            "response type" = self.method,
+            "response count" = self.records,
+            "request content" = %self.summary,
+            "request stats"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_keys_are_truncated_in_warnings() {
+        let long = Bytes::from(vec![b'k'; 1 << 20]);
+        let shown = "k".repeat(QUOTED_BYTES_MAX) + "...";
+        let range = RequestSummary::Keys { key: long.clone(), range_end: long.clone() };
+        assert_eq!(range.to_string(), format!("key:{shown:?} range_end:{shown:?}"));
+        let put = RequestSummary::Value { key: long, bytes: 3 };
+        assert_eq!(put.to_string(), format!("key:{shown:?} value_size:3"));
+    }
+}

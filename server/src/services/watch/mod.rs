@@ -1,0 +1,412 @@
+//! The `etcdserverpb.Watch` service: multiplexes any number of watchers on one gRPC stream.
+//!
+//! `revd_mvcc::WatchStream` does most of the work: it responds to requests in order, and sends each
+//! watcher the past events that it requested, followed by new events as they are applied. This
+//! module connects it to a gRPC stream and adds what needs a clock: progress notifications, and
+//! failing the stream after a prolonged loss of the leader.
+//!
+//! A stream has no task or queue of its own: the connection polls the watch stream directly, as the
+//! body of the gRPC response. It does so only when it has capacity to send, which provides
+//! backpressure. Each poll first processes the client's requests, and then the pending events. If a
+//! client stops reading, the queue limits in `revd_mvcc` bound the events that wait for it. The
+//! memory of a watcher is charged to its connection ([`limits`](crate::limits)).
+//!
+//! An event is sent only if the current users and roles permit it. After the member has applied log
+//! entries, readers see the changes to users and roles before they see the changes to keys, so a
+//! watcher never sees a write that was made after its user lost the permission.
+
+mod auth_changes;
+mod watchers;
+
+use std::future::{Future, poll_fn};
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use prost::Message;
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::watch_request::RequestUnion;
+use revd_mvcc as mvcc;
+use revd_replica::Caller;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio_stream::Stream;
+
+use super::checks::{LeaderLoss, ServiceContext};
+use super::receive_bytes_max;
+use crate::errors::{self, EtcdError};
+use crate::grpc::call::{Call, Messages};
+use crate::grpc::{self, BATCH_BYTES, PREFIX, Streamed};
+use crate::limits::{Reservation, WatchQueueBudget};
+use crate::status::{Code, Status};
+use auth_changes::{AuthChanges, Subscription};
+use watchers::{Disposition, Watchers};
+
+/// The default interval between progress notifications, without jitter.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(600);
+/// The minimum interval between progress notifications, without jitter.
+const PROGRESS_PERIOD_MIN: Duration = Duration::from_millis(100);
+/// Longer intervals effectively mean never, and are clamped so that timers do not overflow.
+const PROGRESS_PERIOD_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+/// The maximum jitter, as a fraction of the interval. It keeps streams that were opened together
+/// from sending at the same moment.
+const PROGRESS_JITTER: f64 = 0.1;
+
+/// The maximum encoded size of the `watch_id` field.
+const ID_BYTES_MAX: usize = 11;
+
+const NO_PUT: i32 = pb::watch_create_request::FilterType::Noput as i32;
+const NO_DELETE: i32 = pb::watch_create_request::FilterType::Nodelete as i32;
+
+/// The handler of the Watch service.
+pub(crate) struct WatchService {
+    context: ServiceContext,
+    options: mvcc::WatchOptions,
+    auth_changes: AuthChanges,
+}
+
+impl WatchService {
+    pub(super) fn new(context: ServiceContext) -> Self {
+        let options = mvcc::WatchOptions {
+            fragment_bytes: receive_bytes_max(&context.member),
+            ..mvcc::WatchOptions::default()
+        };
+        Self { auth_changes: AuthChanges::start(context.member.rights()), context, options }
+    }
+}
+
+impl WatchService {
+    pub(crate) async fn watch(
+        &self,
+        call: Call<Messages<pb::WatchRequest>>,
+    ) -> Result<ResponseStream, Status> {
+        let watchers = Watchers::of(call.account.clone());
+        let leader_loss = self.context.admit_stream(&call)?;
+        let queue_budget = Box::new(WatchQueueBudget::new(&call.account));
+        let buffered = Reservation::new(&call.account);
+        let (credentials, requests) = call.take();
+        let mut stream = ResponseStream {
+            registered: watchers,
+            auth_changes: self.auth_changes.subscribe(),
+            auth_version: self.context.member.rights().version(),
+            credentials,
+            context: self.context.clone(),
+            requests: Some(requests),
+            watchers: self
+                .context
+                .member
+                .hub()
+                .stream(self.options.clone())
+                .with_budget(queue_budget),
+            buffered,
+            progress: None,
+            leader_loss,
+            is_finished: false,
+        };
+        // Register the first watchers now, so that they see every write after this call even if the
+        // client starts reading later.
+        poll_fn(|cx| Poll::Ready(stream.process_requests(cx))).await?;
+        Ok(stream)
+    }
+}
+
+/// The response stream of one Watch call.
+pub(crate) struct ResponseStream {
+    context: ServiceContext,
+    /// The credentials with which the stream was opened. They are checked again for each watcher.
+    credentials: Call<()>,
+    /// `None` after the client has half-closed the stream, which does not cancel its watchers.
+    requests: Option<Messages<pb::WatchRequest>>,
+    watchers: mvcc::WatchStream,
+    /// The memory reservation for the responses that `watchers` has buffered.
+    buffered: Reservation,
+    registered: Watchers,
+    auth_changes: Subscription,
+    /// The version of the users and roles against which all watchers were last authorized.
+    auth_version: u64,
+    /// Starts when the first watcher requests progress notifications.
+    progress: Option<Interval>,
+    leader_loss: LeaderLoss,
+    is_finished: bool,
+}
+
+/// A response, and the IDs of the other watchers on the stream that receive the same events.
+pub(crate) struct SharedResponse {
+    response: pb::WatchResponse,
+    others: Vec<i64>,
+}
+
+impl Streamed for SharedResponse {
+    fn size(&self) -> usize {
+        self.response.encoded_len() * (1 + self.others.len())
+    }
+
+    fn append(self, buffer: &mut BytesMut) -> Result<(), Status> {
+        let Self { mut response, others } = self;
+        if others.is_empty() {
+            return grpc::append(&response, 0, buffer);
+        }
+        // Only the watch ID differs, so the fields before and after it are encoded once.
+        let first = std::mem::take(&mut response.watch_id);
+        let header = response.header.take();
+        let prefix = pb::WatchResponse { header, ..Default::default() }.encode_to_vec();
+        let suffix = response.encode_to_vec();
+        let length = prefix.len() + ID_BYTES_MAX + suffix.len();
+        buffer.reserve((PREFIX + length) * (1 + others.len()));
+        for watch_id in std::iter::once(first).chain(others) {
+            let id = pb::WatchResponse { watch_id, ..Default::default() };
+            let length = prefix.len() + id.encoded_len() + suffix.len();
+            grpc::begin(length, length, buffer)?;
+            buffer.put_slice(&prefix);
+            id.encode(buffer).expect("encoding into a growable buffer cannot fail");
+            buffer.put_slice(&suffix);
+        }
+        Ok(())
+    }
+}
+
+impl Stream for ResponseStream {
+    type Item = Result<SharedResponse, Status>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.is_finished {
+            return Poll::Ready(None);
+        }
+        let response = ready!(self.poll_response(cx));
+        self.is_finished = response.is_err();
+        Poll::Ready(Some(response))
+    }
+}
+
+impl ResponseStream {
+    /// The next response, or the error that ends the stream.
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<SharedResponse, Status>> {
+        if Pin::new(&mut self.leader_loss).poll(cx).is_ready() {
+            return Poll::Ready(Err(EtcdError::NoLeader.into()));
+        }
+        self.process_requests(cx)?;
+        if let Some(progress) = &mut self.progress {
+            while progress.poll_tick(cx).is_ready() {
+                self.watchers.notify_progress();
+            }
+        }
+        loop {
+            let mut others = Vec::new();
+            // Events are charged while they are read. Afterwards the connection charges them.
+            let mut reading = None;
+            let mut reserve = |bytes| {
+                let reading =
+                    reading.get_or_insert_with(|| Reservation::new(&self.credentials.account));
+                reading.resize(bytes).is_ok()
+            };
+            let polled =
+                self.watchers.poll_within(cx.waker(), BATCH_BYTES, &mut others, &mut reserve);
+            drop(reading);
+            // A cancellation wakes the task again.
+            self.reauthorize();
+            let Poll::Ready(response) = polled else {
+                self.auth_changes.wake_on_change(cx);
+                return Poll::Pending;
+            };
+            let response = response.map_err(|why| errors::broken(&self.context.member, why))?;
+            self.buffered.resize(self.watchers.buffered_bytes()).map_err(errors::exhausted)?;
+            if let Some(shared) = self.authorized(response, others) {
+                return Poll::Ready(Ok(shared));
+            }
+        }
+    }
+
+    /// Cancels the watchers that have lost their permission since the last call.
+    fn reauthorize(&mut self) {
+        let permissions = self.context.member.rights();
+        let version = permissions.version();
+        if std::mem::replace(&mut self.auth_version, version) != version
+            && let Some(auth) = permissions.pass().auth()
+        {
+            self.registered.reauthorize(auth).into_iter().for_each(|id| self.watchers.cancel(id));
+        }
+    }
+
+    /// Drops revoked watchers from a response's recipients. Returns `None` if no recipient is left.
+    fn authorized(
+        &mut self,
+        mut response: mvcc::WatchResponse,
+        mut others: Vec<i64>,
+    ) -> Option<SharedResponse> {
+        others.retain(|id| !self.registered.is_revoked(*id));
+        match self.registered.track(&response) {
+            Disposition::Send => {}
+            Disposition::SendAndCancel => self.watchers.cancel(response.watch_id),
+            Disposition::SendRevoked(why) => response.cancel_reason = reason(&why.into()).into(),
+            Disposition::Discard => response.watch_id = others.pop()?,
+        }
+        Some(SharedResponse { response: self.message(response), others })
+    }
+
+    /// Processes the client's requests while the stream has capacity for their responses.
+    fn process_requests(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
+        while let Some(requests) = &mut self.requests {
+            if self.watchers.poll_ready(cx.waker()).is_pending() {
+                return Ok(());
+            }
+            match Pin::new(requests).poll_next(cx) {
+                Poll::Pending => return Ok(()),
+                Poll::Ready(None) => self.requests = None,
+                Poll::Ready(Some(Ok(request))) => self.process_request(request),
+                Poll::Ready(Some(Err(status))) => return Err(request_error_status(status)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the client may read the watched keys. Returns the user's name and ID if
+    /// authentication is enabled.
+    fn check(&self, request: &pb::WatchCreateRequest) -> Result<Option<(String, u64)>, Status> {
+        // A negative start revision is rejected later, with its own error.
+        if request.start_revision < 0 || !self.context.member.rights().is_enabled() {
+            return Ok(None);
+        }
+        let caller = self.context.current_identity(&self.credentials);
+        let need = watchers::need(&request.key, &request.range_end);
+        let pass = self.context.authorize(&caller, "Watch", &need)?;
+        let Caller::User { name, .. } = &*caller else { return Ok(None) };
+        Ok(pass.auth().and_then(|auth| auth.user(name)).map(|user| (name.clone(), user.id())))
+    }
+
+    fn process_request(&mut self, request: pb::WatchRequest) {
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(request)) => {
+                if request.progress_notify && self.progress.is_none() {
+                    self.progress =
+                        Some(progress_timer(self.context.config.watch_progress_interval));
+                }
+                let user = match self.check(&request) {
+                    Ok(user) => user,
+                    Err(status) => {
+                        self.registered.reject();
+                        return self.watchers.refuse(reason(&status));
+                    }
+                };
+                match self.registered.create(&request, user) {
+                    Ok(()) => self.watchers.create(watch(request)),
+                    Err(exhausted) => self.watchers.refuse(exhausted.to_string()),
+                }
+            }
+            Some(RequestUnion::CancelRequest(request)) => self.watchers.cancel(request.watch_id),
+            Some(RequestUnion::ProgressRequest(_)) => self.watchers.request_progress(),
+            // As in etcd, an empty request is ignored.
+            None => {}
+        }
+    }
+
+    fn message(&self, response: mvcc::WatchResponse) -> pb::WatchResponse {
+        pb::WatchResponse {
+            header: self.context.header.at(response.revision, self.context.member.status().term),
+            watch_id: response.watch_id,
+            created: response.created,
+            canceled: response.canceled,
+            compact_revision: response.compact_revision,
+            cancel_reason: response.cancel_reason.into_owned(),
+            fragment: response.fragment,
+            events: response.events,
+        }
+    }
+}
+
+/// Formats a status as the `cancel_reason` that etcd clients match on.
+fn reason(status: &Status) -> String {
+    format!("rpc error: code = {} desc = {}", status.code().text(), status.message())
+}
+
+fn watch(request: pb::WatchCreateRequest) -> mvcc::Watch {
+    mvcc::Watch {
+        key: request.key,
+        range_end: request.range_end,
+        start_revision: request.start_revision,
+        watch_id: request.watch_id,
+        prev_kv: request.prev_kv,
+        fragment: request.fragment,
+        progress_notify: request.progress_notify,
+        // As in etcd, unknown filters are ignored.
+        no_put: request.filters.contains(&NO_PUT),
+        no_delete: request.filters.contains(&NO_DELETE),
+    }
+}
+
+/// The status that ends a stream whose requests cannot be read. Cancellation by the client becomes
+/// etcd's "watch canceled".
+fn request_error_status(status: Status) -> Status {
+    match status.code() {
+        Code::Cancelled => EtcdError::WatchCanceled.into(),
+        _ => status,
+    }
+}
+
+fn progress_timer(interval: Duration) -> Interval {
+    let jitter_fraction = RandomState::new().build_hasher().finish() as f64 / u64::MAX as f64;
+    let period = if interval.is_zero() { PROGRESS_PERIOD } else { interval };
+    let period = period.clamp(PROGRESS_PERIOD_MIN, PROGRESS_PERIOD_MAX);
+    let period = period.mul_f64(1.0 + PROGRESS_JITTER * jitter_fraction);
+    let mut timer = interval_at(Instant::now() + period, period);
+    timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    timer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn progress_period_is_at_least_100_ms_plus_up_to_10_percent_jitter() {
+        for (set, minimum) in
+            [(600_000, 600_000), (5_000, 5_000), (100, 100), (9, 100), (0, 600_000)]
+        {
+            for _ in 0..20 {
+                let period = progress_timer(Duration::from_millis(set)).period().as_millis();
+                assert!((minimum..=minimum + minimum / 10).contains(&period), "{set}: {period} ms");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_huge_progress_period_does_not_overflow() {
+        assert!(progress_timer(Duration::MAX).period() >= PROGRESS_PERIOD_MAX);
+    }
+
+    #[test]
+    fn client_cancellation_maps_to_watch_canceled() {
+        let status = request_error_status(Status::new(Code::Cancelled, "h2 protocol error"));
+        assert_eq!(
+            (status.code(), status.message()),
+            (Code::Cancelled, "etcdserver: watch canceled")
+        );
+        assert_eq!(request_error_status(Status::internal("x")).message(), "x");
+    }
+
+    #[test]
+    fn a_shared_response_encodes_like_one_response_per_watcher() {
+        let response = |watch_id| pb::WatchResponse {
+            header: Some(pb::ResponseHeader { revision: 1 << 40, ..Default::default() }),
+            watch_id,
+            events: vec![vec![7; 300].into()],
+            ..Default::default()
+        };
+        let others = vec![0, -1, i64::MAX, 300];
+        let (mut buffer, mut separate) = (BytesMut::new(), BytesMut::new());
+        for watcher in std::iter::once(5).chain(others.iter().copied()) {
+            grpc::append(&response(watcher), 0, &mut separate).unwrap();
+        }
+        SharedResponse { response: response(5), others }.append(&mut buffer).unwrap();
+        assert_eq!(buffer, separate);
+    }
+
+    #[test]
+    fn unknown_filters_are_ignored() {
+        let request = pb::WatchCreateRequest { filters: vec![7, NO_DELETE], ..Default::default() };
+        let watch = watch(request);
+        assert!(watch.no_delete);
+        assert!(!watch.no_put);
+    }
+}

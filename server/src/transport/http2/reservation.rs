@@ -1,0 +1,72 @@
+//! The memory that an HTTP/2 connection reserves in the client memory budget for its open calls and
+//! buffered data.
+
+use crate::limits::{Charge, Exhausted};
+
+/// The fixed charge for one call. It is enough for a watch stream with its first watchers.
+pub(super) const CALL_BYTES: usize = 20 * 1024;
+
+/// A charge with headroom, so that most calls need not update the shared account.
+#[derive(Debug)]
+pub(super) struct MemoryReservation {
+    charge: Charge,
+    covered: usize,
+}
+
+impl MemoryReservation {
+    pub(super) const fn new(charge: Charge) -> Self {
+        Self { charge, covered: 0 }
+    }
+
+    /// Ensures that at least `bytes` are reserved, with 12.5% headroom if the budget allows it.
+    ///
+    /// # Errors
+    /// [`Exhausted`] if the connection would exceed its share.
+    pub(super) fn cover(&mut self, bytes: usize) -> Result<(), Exhausted> {
+        if bytes <= self.covered {
+            return Ok(());
+        }
+        let with_headroom = bytes + bytes / 8;
+        let fits = self.charge.resize(with_headroom).is_ok();
+        if !fits {
+            self.charge.resize(bytes)?;
+        }
+        self.covered = if fits { with_headroom } else { bytes };
+        Ok(())
+    }
+
+    /// The amount by which `bytes` exceeds the reservation.
+    pub(super) const fn shortfall(&self, bytes: usize) -> usize {
+        bytes.saturating_sub(self.covered)
+    }
+
+    /// Shrinks the reservation to `bytes`, if that is less than half of it.
+    pub(super) fn shrink_to(&mut self, bytes: usize) {
+        if bytes < self.covered / 2 {
+            self.charge.resize(bytes).expect("reducing a memory reservation never fails");
+            self.covered = bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::Budget;
+
+    #[test]
+    fn a_reservation_grows_with_headroom_and_shrinks_lazily() {
+        let budget = Budget::new(1 << 20);
+        let mut reservation = MemoryReservation::new(budget.open().unwrap().charge(0).unwrap());
+        let before = budget.held();
+        reservation.cover(800).unwrap();
+        reservation.cover(850).unwrap();
+        assert_eq!(budget.held() - before, 900);
+        reservation.shrink_to(700);
+        assert_eq!(budget.held() - before, 900);
+        assert_eq!(reservation.cover(1 << 20), Err(Exhausted));
+        assert_eq!((reservation.shortfall(800), reservation.shortfall(1000)), (0, 100));
+        reservation.shrink_to(0);
+        assert_eq!(budget.held(), before);
+    }
+}

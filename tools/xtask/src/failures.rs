@@ -1,0 +1,89 @@
+//! Repeats the output of failed tests after a test run, because CI systems often show only the end
+//! of a long log.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::process::{Command, ExitStatus, Stdio};
+
+const TESTS_MAX: usize = 6;
+const LINES_PER_TEST_MAX: usize = 24;
+const LINE_CHARACTERS_MAX: usize = 240;
+
+/// Runs `cargo test`, passes its output through, and then prints the failures again.
+pub(crate) fn run(cargo: &mut Command) -> io::Result<ExitStatus> {
+    let mut child = cargo.stdout(Stdio::piped()).spawn()?;
+    let stdout = child.stdout.take().ok_or_else(|| io::Error::other("no standard output"))?;
+    let mut failures = Failures::default();
+    for line in BufReader::new(stdout).split(b'\n') {
+        let line = String::from_utf8_lossy(&line?).into_owned();
+        writeln!(io::stdout(), "{line}")?;
+        failures.read(&line);
+    }
+    let status = child.wait()?;
+    eprint!("{}", failures.render());
+    Ok(status)
+}
+
+#[derive(Default)]
+struct Failures {
+    /// Each failed test's name, and the lines from the start of its last panic.
+    tests: Vec<(String, Vec<String>)>,
+    is_in_section: bool,
+}
+
+impl Failures {
+    fn read(&mut self, line: &str) {
+        let name = line.strip_prefix("---- ").and_then(|rest| rest.strip_suffix(" stdout ----"));
+        match (line, name, self.tests.last_mut()) {
+            // libtest prints this heading twice: before the outputs, and before the list of names.
+            ("failures:", ..) => self.is_in_section = !self.is_in_section,
+            _ if !self.is_in_section => {}
+            (_, Some(name), _) => self.tests.push((name.to_owned(), Vec::new())),
+            (_, None, Some((_, lines))) => {
+                if line.starts_with("thread '") && line.contains(" panicked at ") {
+                    lines.clear();
+                }
+                if lines.len() < LINES_PER_TEST_MAX {
+                    lines.push(line.chars().take(LINE_CHARACTERS_MAX).collect());
+                }
+            }
+            (_, None, None) => {}
+        }
+    }
+
+    fn render(&self) -> String {
+        let mut text = String::new();
+        for (name, lines) in self.tests.iter().take(TESTS_MAX) {
+            text += &format!("---- {name} ----\n{}\n", lines.join("\n"));
+        }
+        text.extend(self.tests.iter().map(|(name, _)| format!("FAILED: {name}\n")));
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn summarize(log: &str) -> String {
+        let mut failures = Failures::default();
+        log.lines().for_each(|line| failures.read(line));
+        failures.render()
+    }
+
+    #[test]
+    fn only_the_panics_of_failed_tests_are_repeated() {
+        let log = "successes:\n---- good stdout ----\nseed 1\nfailures:\n\n---- bad stdout ----\n\
+                   seed 2\nthread 'bad' (7) panicked at a.rs:1:1:\nwhy\nfailures:\n    bad\n\
+                   successes:\n---- later stdout ----\n";
+        let expected = "---- bad ----\nthread 'bad' (7) panicked at a.rs:1:1:\nwhy\nFAILED: bad\n";
+        assert_eq!(summarize(log), expected);
+    }
+
+    #[test]
+    fn the_output_is_limited_but_names_every_test() {
+        let test = format!("---- bad stdout ----\n{}", "line\n".repeat(100));
+        let summary = summarize(&format!("failures:\n{}", test.repeat(10)));
+        assert_eq!(summary.matches("line\n").count(), TESTS_MAX * LINES_PER_TEST_MAX);
+        assert_eq!(summary.matches("FAILED: bad\n").count(), 10);
+    }
+}
