@@ -1,7 +1,7 @@
 //! Linux-specific file operations: direct I/O, synchronous writes, `fallocate` and `memfd`.
 
-use std::fs::{File, OpenOptions, read_to_string};
-use std::io;
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -17,6 +17,8 @@ use crate::BLOCK;
 /// The `si_code` values of a SIGBUS that was caused by the thread's own memory access.
 pub(crate) const BUS_FAULTS: [libc::c_int; 3] =
     [libc::BUS_ADRALN, libc::BUS_ADRERR, libc::BUS_MCEERR_AR];
+
+const LOCK_LIST_ATTEMPTS: usize = 4;
 
 const BTRFS: u64 = 0x9123_683e;
 
@@ -109,11 +111,16 @@ pub(crate) fn lock_holder(file: &File) -> Option<u32> {
     let metadata = file.metadata().ok()?;
     let (major, minor) = (rustix::fs::major(metadata.dev()), rustix::fs::minor(metadata.dev()));
     let wanted = format!("{major:02x}:{minor:02x}:{}", metadata.ino());
-    // A line looks like this: `1: FLOCK  ADVISORY  WRITE 1234 fe:00:5678 0 EOF`
-    read_to_string("/proc/locks").ok()?.lines().find_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let (kind, process) = (fields.next()?, fields.nth(2)?);
-        (kind == "FLOCK" && fields.next()? == wanted).then(|| process.parse().ok())?
+    // The kernel generates the list anew for each read call, so a reader misses a line when an
+    // earlier lock is released between two calls. Large reads and retries make that unlikely.
+    (0..LOCK_LIST_ATTEMPTS).find_map(|_| {
+        let list = BufReader::with_capacity(64 << 10, File::open("/proc/locks").ok()?);
+        // A line looks like this: `1: FLOCK  ADVISORY  WRITE 1234 fe:00:5678 0 EOF`
+        list.lines().map_while(Result::ok).find_map(|line| {
+            let mut fields = line.split_whitespace().skip(1);
+            let (kind, process) = (fields.next()?, fields.nth(2)?);
+            (kind == "FLOCK" && fields.next()? == wanted).then(|| process.parse().ok())?
+        })
     })
 }
 
