@@ -116,7 +116,8 @@ fn run(plan: &Plan, lines: &[&str], ports: [u16; 4], tool: fn(&str) -> PathBuf) 
 
 fn mask(output: &[u8], leases: &str) -> String {
     let lines = output.split(|byte| *byte == b'\n').map(|line| line.escape_ascii().to_string());
-    let mut output = lines.collect::<Vec<_>>().join("\n");
+    // Go's protobuf library prints one or two spaces here, depending on the program's checksum.
+    let mut output = lines.collect::<Vec<_>>().join("\n").replace("  alarm:", " alarm:");
     for (name, value) in leases.lines().filter_map(|line| line.split_once(' ')) {
         let Ok(id) = i64::from_str_radix(value, 16) else { continue };
         output = output.replace(&format!("{id:016x}"), &format!("${name}"));
