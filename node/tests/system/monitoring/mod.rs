@@ -2,6 +2,7 @@
 //! starting from a configuration file.
 
 mod audit;
+mod dashboards;
 mod logs;
 mod members;
 mod metrics;
