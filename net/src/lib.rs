@@ -20,8 +20,11 @@ pub mod fields;
 mod socket;
 #[cfg(feature = "srv")]
 pub mod srv;
+mod static_libc;
 pub mod tls;
 pub mod url;
+
+pub use static_libc::use_builtin_name_lookup;
 
 /// Compiles the examples of the README.
 #[cfg(doctest)]

@@ -98,6 +98,8 @@ pub use revd_member as member;
 pub use revd_member::auto_compaction;
 #[doc(hidden)]
 pub use revd_net::fields;
+#[doc(hidden)]
+pub use revd_net::use_builtin_name_lookup;
 pub use server::{Server, StartError};
 
 /// Compiles the examples of the README.

@@ -48,6 +48,7 @@ struct Cli {
 /// tool.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     revd_disk::report_bus_errors();
+    revd_net::use_builtin_name_lookup();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.map_err(|error| Failure::from_error(&error)).and_then(|runtime| {
         let outcome = runtime.block_on(run(&arguments));
