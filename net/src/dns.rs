@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -78,7 +78,14 @@ pub async fn lookup(host: &str, port: u16) -> Result<Vec<SocketAddr>, ResolveErr
 
 /// The addresses of a host, with port 0.
 pub(crate) fn lookup_blocking(host: &str) -> Addresses {
-    let found = (host, 0).to_socket_addrs().map_err(|error| ResolveError::new(host, error))?;
+    let found = match (host, 0).to_socket_addrs() {
+        Ok(found) => found,
+        // The default URLs have this name (RFC 6761), and a minimal root has no hosts file.
+        Err(_) if host.eq_ignore_ascii_case("localhost") => {
+            return Ok(vec![(Ipv4Addr::LOCALHOST, 0).into()]);
+        }
+        Err(error) => return Err(ResolveError::new(host, error)),
+    };
     let mut addresses = Vec::new();
     for address in found {
         if !addresses.contains(&address) {

@@ -4,7 +4,7 @@
 //! default port or adding a slash would produce different IDs than etcd's.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::dns::{self, ResolveError};
 
@@ -222,10 +222,8 @@ impl Url {
         if self.socket().is_some() {
             return self.text.clone();
         }
-        let Ok(found) = (self.host.as_str(), self.port).to_socket_addrs() else {
-            return self.text.clone();
-        };
-        let mut found: Vec<SocketAddr> = found.collect();
+        let mut found = crate::dns::lookup_blocking(&self.host).unwrap_or_default();
+        found.iter_mut().for_each(|address| address.set_port(self.port));
         found.sort_by_key(SocketAddr::is_ipv6);
         match found.first() {
             Some(address) => format!("{}://{address}", self.scheme.text()),
