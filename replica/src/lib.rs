@@ -71,6 +71,8 @@ pub mod v2;
 
 // Startup, recovery, snapshots and maintenance.
 #[doc(hidden)]
+pub mod downgrade;
+#[doc(hidden)]
 pub mod maintenance;
 #[doc(hidden)]
 pub mod recovery;

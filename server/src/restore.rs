@@ -1,19 +1,22 @@
-//! Offline operations on a data directory: restore a snapshot, or revert to etcd.
+//! Offline operations on a data directory: restore a snapshot, revert to etcd, or downgrade.
 //!
 //! [`restore`] creates a member of a new cluster. Start the server afterwards with the same
-//! configuration. [`revert_to_etcd`] undoes the import of an etcd data directory.
+//! configuration. [`revert_to_etcd`] undoes the import of an etcd data directory. [`downgrade`]
+//! prepares a directory for the previous release.
 
 use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use revd_disk::{Disk, Real};
+use revd_disk::{Disk, Open, Real};
 use revd_etcd::{NewCluster, Progress};
 use revd_member::Bootstrap;
 use revd_member::peer::Origin;
+pub use revd_replica::downgrade::NewerFeatures;
 use revd_replica::recovery::import;
 
 use crate::bootstrap::{self, DataDir, DirectoryError};
+pub use crate::bootstrap::{DowngradeError, PREVIOUS_RELEASE};
 use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Config};
 
@@ -94,6 +97,8 @@ pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> 
     }
     let Bootstrap { identity, founders, .. } =
         bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
+    // A mistyped name must not leave an unfinished restore, which would block the next start.
+    disk.open(&file, Open::read()).map_err(revd_etcd::Error::from)?;
     let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
     if !directory.is_new() || directory.has_etcd() {
         return Err(RestoreError::NotEmpty(config.data_dir.clone()));
@@ -136,4 +141,23 @@ pub fn revert_to_etcd(config: &Config) -> Result<Option<PathBuf>, DirectoryError
         return Err(DirectoryError::NoEtcdFiles(config.data_dir.clone()));
     }
     bootstrap::lock_layout(&disk, &config.data_dir, config.wal_dir.as_deref())?.0.revert()
+}
+
+/// Moves the files of the stopped member in the data directory of `config` to where
+/// [`PREVIOUS_RELEASE`] expects them. Starting this release moves them back.
+///
+/// # Errors
+/// [`DowngradeError`]. No file is lost, and this release can still start.
+pub fn downgrade(config: &Config) -> Result<NewerFeatures, DowngradeError> {
+    let disk: Arc<dyn Disk> = Arc::new(Real::new());
+    // Checked before the lock, which would create a file in the wrong directory.
+    let has_vote = ["vote", "member/revd/vote"].iter().any(|name| {
+        // An error, such as a missing permission, is reported with its cause below.
+        config.data_dir.join(name).try_exists().unwrap_or(true)
+    });
+    if !has_vote || config.data_dir.canonicalize().is_ok_and(|dir| dir.ends_with("member/revd")) {
+        return Err(DowngradeError::NoMember(config.data_dir.clone()));
+    }
+    let (layout, _) = bootstrap::lock_layout(&disk, &config.data_dir, config.wal_dir.as_deref())?;
+    bootstrap::downgrade(&layout)
 }

@@ -556,6 +556,7 @@ impl Core {
         }
         cluster.alarms = Arc::new(self.machine.alarms().collect());
         cluster.cluster_version = members.version().map(Arc::from);
+        cluster.downgrade_target = members.downgrade_target().map(Arc::from);
         cluster.is_following = members.source().is_some();
         cluster.has_followed = members.has_followed();
         cluster.migration = members.migration().cloned().map(Arc::new);

@@ -87,6 +87,11 @@ impl Handle {
         self.shared.cluster.read().cluster_version.clone()
     }
 
+    /// Returns the target version, while a downgrade is enabled.
+    pub fn downgrade_target(&self) -> Option<Arc<str>> {
+        self.shared.cluster.read().downgrade_target.clone()
+    }
+
     /// Returns whether a live migration is in progress. Until cutover, only the source cluster can
     /// change keys, leases and users.
     pub fn is_following(&self) -> bool {

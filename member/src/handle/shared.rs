@@ -66,6 +66,7 @@ pub(crate) struct ClusterState {
     pub(crate) removed: Arc<Vec<u64>>,
     pub(crate) alarms: Arc<Vec<Alarm>>,
     pub(crate) cluster_version: Option<Arc<str>>,
+    pub(crate) downgrade_target: Option<Arc<str>>,
     /// Whether a live migration is in progress.
     pub(crate) is_following: bool,
     /// Whether a live migration has been cut over.

@@ -10,6 +10,8 @@
 //!   verifies tokens with those keys.
 //! - `migration_state` means that the member applies entries that record the progress of a live
 //!   migration from etcd, a [`revd_replica::MigrationState`].
+//!
+//! While a downgrade is enabled, a member responds as the previous release does.
 
 use std::time::Duration;
 
@@ -34,8 +36,8 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 pub enum Unready {
     /// The member with this ID does not support it.
     #[error(
-        "member {} runs an earlier release of revd, which cannot read this change: upgrade it \
-         first",
+        "member {} runs an earlier release of revd, which cannot read this change, or is \
+         prepared for one: upgrade it first, or run `revctl downgrade cancel`",
         crate::names::label(*.0)
     )]
     Earlier(u64),
@@ -87,6 +89,9 @@ async fn check_all(
     is_supported: impl Fn(&Value) -> bool + Copy + Send + 'static,
 ) -> Result<(), Unready> {
     let (me, mut requests) = (handle.status().member_id, JoinSet::new());
+    if !is_supported(&support(handle)) {
+        return Err(Unready::Earlier(me));
+    }
     for member in handle.members().iter().filter(|member| member.id != me) {
         let (calls, urls, id) = (handle.calls().clone(), handle.routes().to(member.id), member.id);
         requests.spawn(async move {
@@ -105,10 +110,18 @@ async fn check_all(
     Ok(())
 }
 
+/// What this member supports.
+fn support(handle: &Handle) -> Value {
+    match handle.downgrade_target() {
+        Some(_) => json!({ "newest": Kind::Follow as u8 }),
+        None => {
+            json!({ "newest": Kind::NEWEST as u8, "token_keys": true, "migration_state": true })
+        }
+    }
+}
+
 /// Handles the RPC. Returns `None` if the request is for a different one.
-pub(super) fn respond<B>(request: &Request<B>) -> Option<Reply> {
+pub(super) fn respond<B>(handle: &Handle, request: &Request<B>) -> Option<Reply> {
     let matches = request.uri().path() == ENTRIES && request.method() == Method::POST;
-    let support =
-        || json!({ "newest": Kind::NEWEST as u8, "token_keys": true, "migration_state": true });
-    matches.then(|| reply::json(support().to_string()))
+    matches.then(|| reply::json(support(handle).to_string()))
 }

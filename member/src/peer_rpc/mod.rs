@@ -50,7 +50,8 @@ where
     if let Some(reply) = hashes::answer(handle, &request).await {
         return reply;
     }
-    if let Some(reply) = entries::respond(&request).or_else(|| migration::respond(handle, &request))
+    if let Some(reply) =
+        entries::respond(handle, &request).or_else(|| migration::respond(handle, &request))
     {
         return reply;
     }

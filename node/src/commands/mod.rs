@@ -6,14 +6,16 @@
 //!
 //! | command | parser | exit code after an invalid flag |
 //! | --- | --- | --- |
-//! | the server, `follow`, `restore`, `revert-to-etcd` | [`crate::config`], with Go's flag syntax | 2 |
-//! | `follow-status`, `take-over`, `snapshot`, `rotate-token-keys` | clap | 2 |
+//! | the server, `follow`, `restore`, `revert-to-etcd`, `downgrade` | [`crate::config`], with Go's flag syntax | 2 |
+//! | `follow-status`, `take-over`, `snapshot`, `rotate-token-keys`, `man`, `completion` | clap | 2 |
 //! | `gateway`, `grpc-proxy` | clap | 1 |
 
 mod client;
+mod downgrade;
 #[cfg(test)]
 mod flags_page_tests;
 mod follow;
+mod generate;
 mod help;
 mod memory_lock;
 mod process;
@@ -43,22 +45,25 @@ enum Runner {
     Client,
     /// The subcommand starts a proxy.
     Proxy,
-    /// `revd help`.
-    Help,
+    /// The subcommand describes the program, and parses the arguments after its name itself.
+    Local(fn(&[OsString]) -> ExitCode),
 }
 
 /// The definition and the runner of each subcommand, in the order of `revd --help`.
-const SUBCOMMANDS: [(fn() -> Command, Runner); 10] = [
+const SUBCOMMANDS: [(fn() -> Command, Runner); 13] = [
     (follow::command, Runner::ServerFlags(follow::main)),
     (client::follow_status::command, Runner::Client),
     (client::take_over::command, Runner::Client),
     (client::snapshot::command, Runner::Client),
     (restore::command, Runner::ServerFlags(restore::main)),
     (revert::command, Runner::ServerFlags(revert::main)),
+    (downgrade::command, Runner::ServerFlags(downgrade::main)),
     (client::rotate_token_keys::command, Runner::Client),
     (proxies::gateway_command, Runner::Proxy),
     (proxies::grpc_proxy_command, Runner::Proxy),
-    (help::command, Runner::Help),
+    (generate::man_command, Runner::Local(generate::man)),
+    (generate::completion_command, Runner::Local(generate::completion)),
+    (help::command, Runner::Local(help::main)),
 ];
 
 /// The command tree. Its root is the server.
@@ -86,10 +91,9 @@ pub fn dispatch() -> ExitCode {
         Some(Runner::ServerFlags(_)) if help::is_requested(arguments) => {
             help::print(&arguments[..1])
         }
-        Some(Runner::ServerFlags(main)) => main(&arguments[1..]),
+        Some(Runner::ServerFlags(main) | Runner::Local(main)) => main(&arguments[1..]),
         Some(Runner::Client) => client::main(arguments),
         Some(Runner::Proxy) => proxies::main(arguments),
-        Some(Runner::Help) => help::main(&arguments[1..]),
     }
 }
 

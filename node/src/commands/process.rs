@@ -50,9 +50,11 @@ pub(super) fn report_stop(stop: &Stop) -> ExitCode {
         }
         Stop::Refused(error) => reject_config(error),
         Stop::Checked { report, notices } => {
+            // The warnings come last, because the report is longer than a screen.
+            let exit_code = print(report);
             log::start(log::Settings::default());
             notices.iter().for_each(config::Notice::log);
-            print(report)
+            exit_code
         }
     }
 }

@@ -69,7 +69,7 @@ pub(crate) const NO_EFFECT: &[NoEffectOption] = &[
         "downgrade-check-time",
         Kind::Duration,
         "5000000000ns",
-        "revd has no downgrade procedure whose progress could be checked.",
+        "A downgrade stays enabled until it is cancelled.",
     ),
     not_needed(
         "log-package-levels",

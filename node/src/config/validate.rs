@@ -2,7 +2,7 @@
 //! result.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use revd_server::config::{InitialCluster, Spans};
@@ -137,7 +137,12 @@ fn data_dir(values: &OptionValues, name: &str, notices: &mut Vec<Notice>) -> Pat
     match values.text("data-dir").filter(|path| !path.is_empty()) {
         Some(path) => PathBuf::from(path),
         None => {
-            let path = format!("{name}.revd");
+            let mut path = format!("{name}.revd");
+            // In place of etcd, as in the container image, revd must find etcd's data.
+            let program = std::env::args_os().next().map(PathBuf::from);
+            if program.is_some_and(|name| name.ends_with("etcd")) && !Path::new(&path).exists() {
+                path = format!("{name}.etcd");
+            }
             notices.push(Notice::DefaultDataDir(path.clone()));
             PathBuf::from(path)
         }

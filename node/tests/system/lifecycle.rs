@@ -1,6 +1,7 @@
 //! Tests a server's lifecycle: its startup log output, its HTTP endpoints, restarts and graceful
 //! shutdown.
 
+mod downgrade;
 mod help;
 mod member;
 mod peers;

@@ -347,6 +347,15 @@ impl Auth {
         Ok(next)
     }
 
+    /// Revokes all tokens, and returns to a shared secret, which the next login creates.
+    pub(crate) fn abandon_token_keys(&self, store: &mut Store) -> Result<Self, Fatal> {
+        let mut next = Self { secret: Secret::default(), ..self.clone() };
+        next.token_keys.revoke_all();
+        next.token_keys.is_in_use = false;
+        next.write(store, &[])?;
+        Ok(next)
+    }
+
     /// Writes the deferred rows. Must be called before each checkpoint and export of the store.
     ///
     /// # Errors

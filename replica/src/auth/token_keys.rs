@@ -16,6 +16,8 @@
 //! | `Expire` | (2, 0) | the public key in two pairs |
 //! | `RetireSecret` | (3, 0) | |
 //! | `Rotate` | (4, 0) | |
+//!
+//! The module `downgrade` uses the numbers 5 and 6.
 
 use std::sync::Arc;
 

@@ -56,8 +56,17 @@ pub fn read_log(
     dir: &Path,
     visit: &mut dyn FnMut(Position, Option<Command>),
 ) -> Result<(), OpenError> {
-    let log = open_log(disk, dir)?;
-    for record in log.wal().replay(log.wal().bounds().0)? {
+    visit_log(&open_log(disk, dir)?, 0, visit)
+}
+
+/// Calls `visit` for the entries from index `first` on.
+pub(crate) fn visit_log(
+    log: &LogStore,
+    first: u64,
+    visit: &mut dyn FnMut(Position, Option<Command>),
+) -> Result<(), OpenError> {
+    let (oldest, last) = log.wal().bounds();
+    for record in log.wal().replay(first.clamp(oldest, last + 1))? {
         let (index, record) = record?;
         let entry = store::decode(index, record).ok_or(OpenError::NoEntry { index })?;
         let decoded = (!entry.data.is_empty()).then(|| entry::decode(&entry.data)).transpose()?;
@@ -66,7 +75,7 @@ pub fn read_log(
     Ok(())
 }
 
-fn open_log(disk: &Arc<dyn Disk>, dir: &Path) -> Result<LogStore, OpenError> {
+pub(crate) fn open_log(disk: &Arc<dyn Disk>, dir: &Path) -> Result<LogStore, OpenError> {
     let vote = VoteFile::open(&**disk, dir)?;
     let (log, recovery) = LogStore::open(Arc::clone(disk), dir, vote, Default::default())?;
     if recovery.created {

@@ -9,6 +9,7 @@
 //! | [`CLUSTER`] | (0, 0, 1) | `--force-new-cluster` count, u64 little-endian; absent for 0 |
 //! | [`CLUSTER`] | (0, 0, 2) | the live migration's source cluster, as text; empty after cutover |
 //! | [`CLUSTER`] | (0, 0, 3) | the [`MigrationState`], as text |
+//! | [`CLUSTER`] | (0, 0, 4) | the target version, as text, while a downgrade is enabled |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,8 +34,9 @@ const REMOVED: u8 = 1;
 
 const VERSION_KEY: Key = Key { main: 0, sub: 0, kind: 0 };
 const GENERATION_KEY: Key = Key { main: 0, sub: 0, kind: 1 };
-const SOURCE_KEY: Key = Key { main: 0, sub: 0, kind: 2 };
+pub(crate) const SOURCE_KEY: Key = Key { main: 0, sub: 0, kind: 2 };
 const MIGRATION_KEY: Key = Key { main: 0, sub: 0, kind: 3 };
+const DOWNGRADE_KEY: Key = Key { main: 0, sub: 0, kind: 4 };
 
 /// One member of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,6 +63,7 @@ pub struct Members {
     generation: u64,
     source: Option<String>,
     migration: Option<MigrationState>,
+    downgrade_target: Option<String>,
 }
 
 impl Members {
@@ -84,6 +87,7 @@ impl Members {
         }
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         members.version = store.get(CLUSTER, VERSION_KEY)?.map(text);
+        members.downgrade_target = store.get(CLUSTER, DOWNGRADE_KEY)?.map(text);
         let source = store.get(CLUSTER, SOURCE_KEY)?.map(text);
         members.source = source.filter(|_| !planted(Bug::ForgetSource));
         if let Some(text) = store.get(CLUSTER, MIGRATION_KEY)?.map(text) {
@@ -151,6 +155,25 @@ impl Members {
         store.put_record(CLUSTER, VERSION_KEY, version.as_bytes())?;
         self.version = Some(version);
         Ok(())
+    }
+
+    /// Enables a downgrade to `target`, or cancels it.
+    pub(crate) fn set_downgrade_target(
+        &mut self,
+        store: &mut Store,
+        target: Option<String>,
+    ) -> Result<(), Fatal> {
+        match &target {
+            Some(target) => store.put_record(CLUSTER, DOWNGRADE_KEY, target.as_bytes())?,
+            None => drop(store.delete_record(CLUSTER, DOWNGRADE_KEY)?),
+        }
+        self.downgrade_target = target;
+        Ok(())
+    }
+
+    /// The target version, while a downgrade is enabled.
+    pub fn downgrade_target(&self) -> Option<&str> {
+        self.downgrade_target.as_deref()
     }
 
     /// Sets the source cluster of a live migration. `None` records the cutover.

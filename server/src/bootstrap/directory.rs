@@ -14,10 +14,12 @@
 //! With `--wal-dir`, `wal` is a symbolic link to `<wal dir>/wal`. A later start therefore finds the
 //! WAL even if it has different flags.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use revd_disk::{Access, Disk, Open};
+use revd_member::peer::{INCARNATIONS_FILE, Origin};
 
 use super::layout::{Contents, ETCD_ASIDE, ETCD_BLOCKER, Layout, is_etcd_wal};
 
@@ -55,15 +57,16 @@ const MEMBER_FILES: &[&str] = &[
 pub(super) const MEMBER: &str = "member";
 
 /// Names that any directory may contain. File systems create `lost+found`, and `fixtures` has the
-/// server's self-signed certificates.
-const IGNORED_NAMES: &[&str] = &["lost+found", PROBE, "fixtures"];
+/// server's self-signed certificates. A downgrade moves the last two to the top level.
+const IGNORED_NAMES: &[&str] =
+    &["lost+found", PROBE, "fixtures", Origin::FILE_NAME, INCARNATIONS_FILE];
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
     /// The directory cannot be created, listed or written.
-    #[error("cannot write to data directory {}: {source}", path.display())]
+    #[error("cannot write to data directory {}: {source}{}", path.display(), remedy(source))]
     Unwritable {
         /// The directory.
         path: PathBuf,
@@ -194,6 +197,13 @@ pub enum DirectoryError {
         .0.display()
     )]
     NoEtcdWal(PathBuf),
+    /// `member` would have to be removed for a downgrade.
+    #[error(
+        "{} is a mount point or a symbolic link, which the previous release does not accept. Move \
+         its contents into an ordinary directory of that name, or replace the member",
+        .0.display()
+    )]
+    SeparateMember(PathBuf),
     /// Files could not be moved. The next attempt resumes the operation.
     #[error(
         "cannot rearrange the files in data directory {}: {source}. No data is lost: remove the \
@@ -207,6 +217,20 @@ pub enum DirectoryError {
         #[source]
         source: revd_disk::Error,
     },
+}
+
+/// The remedy for the two causes that are common under a service manager.
+fn remedy(error: &revd_disk::Error) -> &'static str {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
+    match cause.map(std::io::Error::kind) {
+        Some(ErrorKind::PermissionDenied) => {
+            "; the directory and its files must belong to the user that runs revd (chown -R)"
+        }
+        Some(ErrorKind::ReadOnlyFilesystem) => {
+            "; mount a writable volume there, or under systemd add it to ReadWritePaths"
+        }
+        _ => "",
+    }
 }
 
 /// A data directory that is locked until this value is dropped.

@@ -8,6 +8,7 @@
 
 mod directory;
 mod discovery;
+mod downgrade;
 mod identity;
 mod join;
 mod layout;
@@ -16,6 +17,8 @@ mod names;
 pub(crate) use directory::lock_layout;
 pub use directory::{DataDir, DirectoryError};
 pub use discovery::{DiscoveryError, discover};
+pub(crate) use downgrade::downgrade;
+pub use downgrade::{DowngradeError, PREVIOUS_RELEASE};
 pub use identity::{added_member_id, cluster_id, member_id};
 pub use join::{JoinError, check_spare, check_unknown, join};
 pub(crate) use join::{check_first_start, check_origin, identify};

@@ -16,7 +16,8 @@
 //! anyway, and can make requests that need no leader.
 //!
 //! Graceful shutdown transfers leadership, stops accepting connections, drains the calls in flight,
-//! writes a final checkpoint of the database, and releases the lock.
+//! writes a final checkpoint of the database, and releases the lock. While a downgrade is enabled,
+//! it also prepares the data directory for the previous release.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -154,6 +155,14 @@ impl ServerInstance {
         if let Err(error) = blocking::run_to_completion(move || driver.stop()).await {
             tracing::error!(error = %error, "failed to stop the member");
         }
+        if member.downgrade_target().is_some() && member.failure().is_none() {
+            let layout = directory.layout().clone();
+            match blocking::run_to_completion(move || bootstrap::downgrade(&layout)).await {
+                Ok(Ok(_)) => report::downgraded(),
+                Ok(Err(error)) => report::not_downgraded(&error),
+                Err(error) => report::not_downgraded(&error),
+            }
+        }
         drop(directory);
         connections.ended(FLUSH_TIMEOUT).await;
         streams.ended(FLUSH_TIMEOUT).await;
@@ -217,6 +226,7 @@ async fn bring_up(
         return Err(own_data());
     }
     report::alarms(&member);
+    report::enabled_downgrade(&member);
     Ok((member, driver))
 }
 

@@ -6,7 +6,7 @@ use revd_member::{Handle, names};
 use revd_net::fields::{list, took};
 
 use crate::ETCD_VERSION;
-use crate::bootstrap::DataDir;
+use crate::bootstrap::{DataDir, PREVIOUS_RELEASE};
 use crate::config::Config;
 
 pub(super) fn directory(directory: &DataDir) {
@@ -158,4 +158,27 @@ pub(super) fn alarms(member: &Handle) {
         };
         tracing::warn!("member-id" = %format_args!("{:x}", alarm.member), "{message}");
     }
+}
+
+/// A downgrade stays enabled after the members are upgraded again, which is easy to forget.
+pub(super) fn enabled_downgrade(member: &Handle) {
+    if let Some(target) = member.downgrade_target() {
+        tracing::warn!(
+            "target-version" = &*target,
+            "a downgrade is enabled, so newer features are unavailable; `revctl downgrade cancel` \
+             ends it"
+        );
+    }
+}
+
+pub(super) fn downgraded() {
+    tracing::info!("the data directory is ready for revd {PREVIOUS_RELEASE}");
+}
+
+pub(super) fn not_downgraded(error: &dyn std::error::Error) {
+    tracing::error!(
+        error = %error,
+        "cannot prepare the data directory for revd {PREVIOUS_RELEASE}; remove the cause, and run \
+         `revd downgrade`"
+    );
 }

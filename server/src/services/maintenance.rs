@@ -4,14 +4,13 @@
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
-use revd_api::etcdserverpb::downgrade_request::DowngradeAction;
 use revd_mvcc::View;
 use revd_replica::{AlarmAction, AlarmType, Answer, Command};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::backup;
 use super::checks::ServiceContext;
 use super::kv::run_blocking_read;
+use super::{backup, downgrade};
 use crate::ETCD_VERSION;
 use crate::auth::audit;
 use crate::errors::{self, EtcdError};
@@ -43,21 +42,6 @@ impl MaintenanceService {
         }
         status_errors
     }
-
-    /// Checks that a downgrade to `version` would be allowed.
-    fn check_downgrade(&self, version: &str) -> Result<(), Status> {
-        let Some(cluster) = self.context.member.cluster_version() else {
-            return Err(EtcdError::ClusterVersionUnavailable.into());
-        };
-        let target = major_minor(version).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
-        let current = major_minor(&cluster);
-        match current {
-            Some((major, minor)) if Some(target) == minor.checked_sub(1).map(|m| (major, m)) => {
-                Ok(())
-            }
-            _ => Err(EtcdError::InvalidDowngradeTarget.into()),
-        }
-    }
 }
 
 const fn name(alarm: AlarmType) -> &'static str {
@@ -65,15 +49,6 @@ const fn name(alarm: AlarmType) -> &'static str {
         AlarmType::None => "NONE",
         AlarmType::NoSpace => "NOSPACE",
         AlarmType::Corrupt => "CORRUPT",
-    }
-}
-
-/// Parses `MAJOR.MINOR` or `MAJOR.MINOR.PATCH`.
-fn major_minor(version: &str) -> Option<(u64, u64)> {
-    let numbers: Vec<u64> = version.split('.').map(str::parse).collect::<Result<_, _>>().ok()?;
-    match numbers[..] {
-        [major, minor] | [major, minor, _] => Some((major, minor)),
-        _ => None,
     }
 }
 
@@ -119,7 +94,7 @@ impl MaintenanceService {
     ) -> Result<pb::StatusResponse, Status> {
         self.context.admit_to_learner(&call)?;
         let handle = &self.context.member;
-        let (status, sizes) = (handle.status(), handle.sizes());
+        let (status, sizes, target) = (handle.status(), handle.sizes(), handle.downgrade_target());
         Ok(pb::StatusResponse {
             header: self.context.header.now(handle),
             version: ETCD_VERSION.to_owned(),
@@ -133,7 +108,10 @@ impl MaintenanceService {
             is_learner: status.is_learner,
             storage_version: ETCD_VERSION.to_owned(),
             db_size_quota: sizes.quota,
-            downgrade_info: Some(pb::DowngradeInfo::default()),
+            downgrade_info: Some(pb::DowngradeInfo {
+                enabled: target.is_some(),
+                target_version: target.as_deref().unwrap_or_default().to_owned(),
+            }),
         })
     }
 
@@ -218,38 +196,10 @@ impl MaintenanceService {
         &self,
         call: Call<pb::DowngradeRequest>,
     ) -> Result<pb::DowngradeResponse, Status> {
-        self.context.admit(&call)?;
-        let pb::DowngradeRequest { action, version } = call.message;
-        let handle = &self.context.member;
-        match DowngradeAction::try_from(action) {
-            Ok(DowngradeAction::Validate | DowngradeAction::Enable) => {
-                major_minor(&version).ok_or(EtcdError::WrongDowngradeVersionFormat)?;
-                handle.barrier().await.map_err(errors::call_failed)?;
-                self.check_downgrade(&version)?;
-                if action == DowngradeAction::Enable as i32 {
-                    return Err(errors::not_built("Downgrade"));
-                }
-            }
-            // A downgrade cannot be enabled, so there is nothing to cancel. This is not an error.
-            Ok(DowngradeAction::Cancel) => {}
-            Err(_) => return Err(EtcdError::UnknownMethod.into()),
-        }
+        let (caller, handle) = (self.context.admit(&call)?, &self.context.member);
+        downgrade::run(handle, &caller, call.message).await?;
         let minor = |text: &str| text.rsplit_once('.').map_or(text, |(minor, _)| minor).to_owned();
         let version = handle.cluster_version().map_or_else(String::new, |text| minor(&text));
         Ok(pb::DowngradeResponse { header: self.context.header.now(handle), version })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_have_two_or_three_numbers() {
-        assert_eq!(major_minor("3.6"), Some((3, 6)));
-        assert_eq!(major_minor("3.6.0"), Some((3, 6)));
-        for bad in ["", "3", "3.6.0.1", "3.x", "v3.6", "3.6.0-rc.0", "3.-6"] {
-            assert_eq!(major_minor(bad), None, "{bad}");
-        }
     }
 }

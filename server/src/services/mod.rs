@@ -14,6 +14,7 @@ pub mod checks;
 mod cluster;
 mod deferred;
 mod dispatch;
+mod downgrade;
 mod election;
 mod forward;
 pub mod header;

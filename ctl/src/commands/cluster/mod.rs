@@ -36,8 +36,8 @@ pub(crate) enum Command {
         #[arg(value_name = "ID")]
         arguments: Vec<String>,
     },
-    /// Prepare an etcd cluster for running an older version
-    #[command(subcommand, after_help = "Examples:\n  revctl downgrade validate 3.6")]
+    /// Prepare the cluster for running the previous release
+    #[command(subcommand, after_help = "Examples:\n  revctl downgrade validate 0.1.1")]
     Downgrade(maintenance::Downgrade),
 }
 

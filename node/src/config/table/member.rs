@@ -17,7 +17,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "data-dir",
         Field::Custom(Kind::Text),
         "<name>.revd",
-        "Directory in which the member stores its data.",
+        "Directory in which the member stores its data. Under the program name etcd, the default \
+         is <name>.etcd, unless <name>.revd exists.",
     ),
     option(
         MEMBER,

@@ -198,17 +198,35 @@ async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollbac
     assert!(!accepts(cluster.server(1), &oldest).await);
     log_in_everywhere(&mut cluster).await;
 
-    // A clean stop checkpoints the rotation, so the earlier release starts without a secret.
-    cluster.members[0].server.take().expect("it runs").terminate();
-    start_release(&mut cluster, 0, &last);
-    assert!(!cluster.server(0).ended().await.0.success(), "it does not know the new layout");
-    // The steps of docs/operations/upgrading.md.
-    let mut steps = Command::new("sh");
-    steps.args(["-c", "mv member/revd/* . && mv member member.unused"]);
-    let status = steps.current_dir(cluster.members[0].dir.path().join("data")).status();
-    assert!(status.expect("sh runs").success());
-    start_release(&mut cluster, 0, &last);
+    // Enabling a downgrade returns to a shared secret, and keeps the cluster from adopting keys.
+    let with_key = log_in_with_key(cluster.server(1)).await;
+    assert!(downgrade(cluster.server(0), &["enable", "0.1.1"]).status.success());
+    assert!(!accepts(cluster.server(1), &with_key).await);
+    let with_secret = log_in(cluster.server(1)).await;
+    assert!(!with_secret.starts_with(WITH_KEY));
+    let output = run_as_root(cluster.server(1), &["rotate-token-keys"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("downgrade cancel"), "{output:?}");
+    for n in 0..2 {
+        cluster.members[n].server.take().expect("it runs").terminate();
+        start_release(&mut cluster, n, &last);
+        log_in_everywhere(&mut cluster).await;
+        assert!(accepts(cluster.server(n), &with_secret).await);
+    }
+
+    for n in 0..2 {
+        cluster.kill(n);
+        cluster.start_member(n);
+    }
+    assert!(!log_in(cluster.server(0)).await.starts_with(WITH_KEY));
+    assert!(downgrade(cluster.server(0), &["cancel"]).status.success());
+    log_in_with_key(cluster.server(1)).await;
     log_in_everywhere(&mut cluster).await;
+}
+
+fn downgrade(server: &Server, arguments: &[&str]) -> Output {
+    let flags = [format!("--endpoints={}", server.client_url), format!("--user=root:{PASSWORD}")];
+    let mut revctl = Command::new(env!("CARGO_BIN_EXE_revctl"));
+    revctl.arg("downgrade").args(arguments).args(flags).output().expect("revctl runs")
 }
 
 #[tokio::test]

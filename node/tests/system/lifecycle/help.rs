@@ -6,16 +6,19 @@ use std::process::Command;
 use super::member::{REVD, succeeds};
 use crate::support::scratch;
 
-const COMMANDS: [&str; 9] = [
+const COMMANDS: [&str; 12] = [
     "follow",
     "follow-status",
     "take-over",
     "snapshot",
     "restore",
     "revert-to-etcd",
+    "downgrade",
     "rotate-token-keys",
     "gateway",
     "grpc-proxy",
+    "man",
+    "completion",
 ];
 
 /// Runs `revd` in an empty directory, which must stay empty.
@@ -44,6 +47,7 @@ fn every_command_has_a_help_of_its_own() {
         "follow http://127.0.0.1:1 --name",
         "restore file --data-dir",
         "revert-to-etcd --data-dir",
+        "downgrade --data-dir",
         "snapshot file",
         "gateway start",
         "grpc-proxy start",

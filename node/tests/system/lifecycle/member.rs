@@ -126,8 +126,13 @@ impl Member {
     }
 
     pub fn revert(&self) -> Output {
+        self.offline("revert-to-etcd")
+    }
+
+    /// Runs a subcommand of revd on the data directory.
+    pub fn offline(&self, subcommand: &str) -> Output {
         let mut command = Command::new(REVD);
-        command.args(["revert-to-etcd", "--data-dir"]).arg(self.path("data"));
+        command.args([subcommand, "--data-dir"]).arg(self.path("data"));
         command.args(&self.wal_flag).output().unwrap()
     }
 }

@@ -85,6 +85,12 @@ fn install() {
 
 #[requires(curl)]
 #[test]
+fn upgrading() {
+    run("operations/upgrading.md");
+}
+
+#[requires(curl)]
+#[test]
 fn clustering() {
     run("guides/clustering.md");
 }

@@ -67,7 +67,10 @@ pub(super) fn change_keys(
     machine: &mut Machine,
     pairs: &[(i64, i64)],
 ) -> Result<Result<Answer, Rejected>, Fatal> {
-    if let Some(change) = KeyChange::decode(pairs) {
+    // During a downgrade, this discards a change that was proposed just before it was enabled.
+    if let Some(change) = KeyChange::decode(pairs)
+        && machine.members.downgrade_target().is_none()
+    {
         machine.auth = Arc::new(machine.auth.apply_key_change(&mut machine.store, &change)?);
         machine.is_auth_new = true;
     }

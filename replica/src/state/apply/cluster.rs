@@ -1,6 +1,9 @@
-//! Applies cluster-wide commands: alarms, member attributes and the cluster version.
+//! Applies cluster-wide commands: alarms, member attributes, the cluster version and downgrades.
+
+use std::sync::Arc;
 
 use crate::command::{Alarm, AlarmAction, AlarmType, Answer, Rejected};
+use crate::downgrade::DowngradeChange;
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{Application, Machine, alarm_key};
@@ -70,6 +73,25 @@ pub(super) fn attributes(
 
 pub(super) fn version(machine: &mut Machine, version: &str, result: &mut Application) -> Done {
     machine.members.set_version(&mut machine.store, version.to_owned())?;
+    result.facts_changed = true;
+    Ok(Ok(Answer::Done))
+}
+
+/// Always succeeds, as the entry does on releases that ignore it. Both writes can be repeated.
+pub(super) fn downgrade(
+    machine: &mut Machine,
+    change: DowngradeChange,
+    result: &mut Application,
+) -> Done {
+    let target = match change {
+        DowngradeChange::Enable([major, minor, patch]) => Some(format!("{major}.{minor}.{patch}")),
+        DowngradeChange::Cancel => None,
+    };
+    if target.is_some() && machine.auth.token_keys().is_in_use() {
+        machine.auth = Arc::new(machine.auth.abandon_token_keys(&mut machine.store)?);
+        machine.is_auth_new = true;
+    }
+    machine.members.set_downgrade_target(&mut machine.store, target)?;
     result.facts_changed = true;
     Ok(Ok(Answer::Done))
 }

@@ -13,6 +13,7 @@ use revd_mvcc as mvcc;
 use crate::auth::KEY_CHANGE_TERM;
 use crate::command::entry::Author;
 use crate::command::{Answer, Command, Rejected};
+use crate::downgrade::DowngradeChange;
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 use crate::state::machine::{Application, Machine};
@@ -46,7 +47,10 @@ pub(crate) fn command(
             leases::expire(machine, *id, is_same_term, result)
         }
         Command::LeaseCheckpoint { remaining, term: KEY_CHANGE_TERM } => {
-            auth::change_keys(machine, remaining)
+            match DowngradeChange::decode(remaining) {
+                Some(change) => cluster::downgrade(machine, change, result),
+                None => auth::change_keys(machine, remaining),
+            }
         }
         Command::LeaseCheckpoint { remaining, term: at } => {
             leases::checkpoint(machine, remaining, *at == term, result)

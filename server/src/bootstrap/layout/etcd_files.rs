@@ -140,6 +140,7 @@ impl Layout {
     /// etcd and earlier releases would accept it with only a part of its WAL.
     pub(super) fn move_etcd_aside(&self) -> Result<(), Error> {
         if self.has_etcd_database()? {
+            self.disk.create_dir(&self.member(ETCD_ASIDE))?;
             self.disk.rename_dir(&self.snap(), &self.member(ETCD_ASIDE).join(SNAP))?;
         }
         self.write_etcd_notice()?;
@@ -147,5 +148,19 @@ impl Layout {
             files::move_files(&*self.disk, (&dir, &aside), is_etcd_wal)?;
         }
         self.unblock_etcd()
+    }
+
+    /// The reverse of [`Layout::move_etcd_aside`], except that etcd stays blocked, and the emptied
+    /// directories remain.
+    pub(super) fn move_etcd_back(&self) -> Result<(), Error> {
+        for (dir, aside) in self.etcd_wal_dirs()? {
+            files::move_files(&*self.disk, (&aside, &dir), is_etcd_wal)?;
+        }
+        if self.has_etcd_aside()? {
+            self.block_etcd()?;
+            files::remove(&*self.disk, &self.snap())?;
+            self.disk.rename_dir(&self.member(ETCD_ASIDE).join(SNAP), &self.snap())?;
+        }
+        Ok(())
     }
 }

@@ -21,8 +21,10 @@
 //! | import from etcd | `revd.import` | etcd's `member/snap` is moved away |
 //! | restore | `revd.import` | the file `origin` appears in the staging directory |
 //! | upgrade from the flat layout of earlier releases (`upgrade.rs`) | `revd.upgrade` | the placeholder replaces the real `vote` file |
+//! | downgrade to the flat layout (`downgrade.rs`) | `revd.upgrade` | the real `vote` file replaces the placeholder |
 //! | revert to etcd (`revert.rs`) | `revd.revert` | `member/revd` is renamed to `revd.revert` |
 
+mod downgrade;
 mod etcd_files;
 mod files;
 mod revert;
@@ -145,7 +147,7 @@ impl Layout {
     ///
     /// # Errors
     /// If it contains two members or only a part of one, so that a start would have to guess.
-    pub(super) fn inspect(&self) -> Result<Contents, DirectoryError> {
+    pub(crate) fn inspect(&self) -> Result<Contents, DirectoryError> {
         self.classify().map_err(|source| self.unwritable(source))?
     }
 

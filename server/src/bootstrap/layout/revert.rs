@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use revd_disk::{Error, Kind, Operation};
 
-use super::etcd_files::SNAP;
 use super::{Contents, DirectoryError, ETCD_ASIDE, Layout, REVERT, VOTE, WAL, files, is_etcd_wal};
 
 /// The directory in `member` that keeps revd's state after a revert.
@@ -79,14 +78,9 @@ impl Layout {
         }
         files::move_dir(disk, &moving, &log)?;
 
-        for (dir, moved) in self.etcd_wal_dirs()? {
-            files::move_files(disk, (&moved, &dir), is_etcd_wal)?;
+        self.move_etcd_back()?;
+        for (_, moved) in self.etcd_wal_dirs()? {
             files::remove_if_empty(disk, &moved)?;
-        }
-        if self.has_etcd_aside()? {
-            self.block_etcd()?;
-            files::remove(disk, &self.snap())?;
-            disk.rename_dir(&aside.join(SNAP), &self.snap())?;
         }
         files::remove_if_empty(disk, &aside)?;
         self.remove_guards()?;

@@ -17,11 +17,11 @@ use revd_replica::recovery::from_peers::DAMAGED;
 use super::{DirectoryError, Layout, UPGRADE, VOTE, WAL, directory, files};
 
 /// The files that hold state, except the vote.
-const STATE_FILES: [&str; 5] =
+pub(super) const STATE_FILES: [&str; 5] =
     [TREE_FILE, "refill", revd_etcd::MARK, Origin::FILE_NAME, INCARNATIONS_FILE];
 
 /// Incomplete files of an interrupted operation, which a member never reads after a restart.
-const TEMPORARY_FILES: [&str; 6] = [
+pub(super) const TEMPORARY_FILES: [&str; 6] = [
     "tree.new",
     "tree.import",
     "tree.fresh",
@@ -95,8 +95,8 @@ impl Layout {
         self.publish(UPGRADE)?;
         tracing::info!(
             "data-dir" = %self.root.display(),
-            "moved the member's files into member/revd; earlier releases of revd no longer start \
-             on this directory"
+            "moved the member's files into member/revd; earlier releases of revd start on this \
+             directory only after a downgrade"
         );
         Ok(())
     }

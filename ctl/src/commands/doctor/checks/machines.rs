@@ -88,6 +88,23 @@ pub(super) fn versions(cluster: &Cluster, verdict: &mut Verdict) {
         let problem = "the members run different versions".to_owned();
         verdict.report(Warning, problem, list(versions), remedy.to_owned());
     }
+    downgrade(cluster, verdict);
+}
+
+/// A member misses a downgrade that is enabled or cancelled while it runs the previous release.
+fn downgrade(cluster: &Cluster, verdict: &mut Verdict) {
+    let enabled = cluster.members.iter().filter_map(|member| {
+        let info = member.status.as_ref().ok()?.downgrade_info.as_ref()?;
+        info.enabled.then(|| format!("{} to {}", member.name(), info.target_version))
+    });
+    let enabled: Vec<String> = enabled.collect();
+    if !enabled.is_empty() {
+        let (count, all) = (enabled.len(), cluster.members.len());
+        let problem = format!("a downgrade is enabled on {count} of {all} members");
+        let remedy = "to stay on this release, run `revctl downgrade cancel`; to roll back a newer \
+                      member that is not listed, run `revctl downgrade enable` again";
+        verdict.report(Warning, problem, list(enabled), remedy.to_owned());
+    }
 }
 
 pub(super) fn certificates(cluster: &Cluster, verdict: &mut Verdict) {
