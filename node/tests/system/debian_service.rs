@@ -9,7 +9,6 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -235,20 +234,4 @@ fn debians_script_for_sysv_starts_revd_and_stops_it() {
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{printed}\n{errors}");
     assert!(printed.contains("\ncolour\ngreen\n"), "{printed}\n{errors}");
-}
-
-#[requires(systemd)]
-#[test]
-fn the_unit_in_the_documentation_is_valid() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/install.md");
-    let page = fs::read_to_string(page).unwrap();
-    let unit = page.split("```ini\n").nth(1).unwrap().split("```").next().unwrap();
-    let dir = scratch();
-    let path = dir.path().join("revd.service");
-    // systemd also checks that the binary exists.
-    fs::write(&path, unit.replace("/usr/local/bin/revd", env!("CARGO_BIN_EXE_revd"))).unwrap();
-    let output = Command::new("systemd-analyze").arg("verify").arg(path).output().unwrap();
-    // Warnings do not affect the exit code.
-    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
-    assert!(output.status.success());
 }

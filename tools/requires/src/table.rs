@@ -75,6 +75,32 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     tool("python", &[Program("python3"), Program("pip3")], "apt-get install python3-pip"),
     tool("nginx", &[Program("nginx")], "apt-get install nginx"),
     tool("haproxy", &[Program("haproxy")], "apt-get install haproxy"),
+    tool("promtool", &[Program("promtool")], "apt-get install prometheus"),
+    tool(
+        "packaging",
+        &[
+            Program("dpkg-deb"),
+            Program("rpmbuild"),
+            Program("umoci"),
+            Program("crun"),
+            Program("jq"),
+        ],
+        "on Debian, apt-get install rpm umoci crun jq",
+    ),
+    tool(
+        "release_checks",
+        &[
+            Program("aarch64-linux-gnu-gcc"),
+            Program("debootstrap"),
+            Program("dnsmasq"),
+            Program("lintian"),
+            Program("qemu-aarch64-static"),
+            Program("rpmlint"),
+            Program("skopeo"),
+            Program("systemd-nspawn"),
+        ],
+        "run .ci/install long",
+    ),
     tool(
         "patroni",
         &[Program("patroni"), Shell("ls /usr/lib/postgresql/*/bin/postgres")],
@@ -94,6 +120,11 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         "network_namespaces",
         &[Shell("unshare --net ip link add type bridge && unshare --net ip link add type veth")],
         "run as root, with unshare, ip, and bridge and veth in the kernel",
+    ),
+    optional(
+        "containers",
+        &[Shell("unshare --net --pid --fork --mount-proc mount -t cgroup2 none /sys/fs/cgroup")],
+        "run as root, with unshare and cgroup2 in the kernel",
     ),
     optional(
         "memory_lock",

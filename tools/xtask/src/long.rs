@@ -10,59 +10,68 @@ use crate::Outcome;
 struct Part {
     name: &'static str,
     what: &'static str,
-    /// The arguments for cargo. Tests select the whole workspace, so that they reuse what the
-    /// standard tier has compiled.
-    cargo: &'static str,
+    /// Tests select the whole workspace, so that they reuse what the standard tier has compiled.
+    command: &'static str,
 }
 
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 11] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the standard tier runs only a sample",
-        cargo: "test --workspace --no-fail-fast --lib --test simulation --test scenarios \
-                --test files",
+        command: "cargo test --workspace --no-fail-fast --lib --test simulation --test scenarios \
+                  --test files",
     },
     Part {
         name: "system",
         what: "the system tests of the standard tier, with all their rounds",
-        cargo: "test --workspace --test system -- --skip migration::differential:: \
-                --skip migration::backups::",
+        command: "cargo test --workspace --test system -- --skip migration::differential:: \
+                  --skip migration::backups::",
     },
     Part {
         name: "revctl",
         what: "all comparisons with etcdctl, `check`, `du` on a long history, etcd 3.5 and 3.6",
-        cargo: "test --workspace --test revctl -- --include-ignored",
+        command: "cargo test --workspace --test revctl -- --include-ignored",
     },
     Part {
         name: "migration",
         what: "200 random migrations from etcd 3.4 to 3.7, and backups that each release restores",
-        cargo: "test --workspace --test system -- --include-ignored migration::differential:: \
-                migration::backups::",
+        command: "cargo test --workspace --test system -- --include-ignored \
+                  migration::differential:: migration::backups::",
     },
     Part {
         name: "clients",
         what: "clients in Java, JavaScript and Python, nginx, HAProxy and Patroni",
-        cargo: "test --workspace --test system -- --ignored clients:: --skip ::clients::",
+        command: "cargo test --workspace --test system -- --ignored clients:: --skip ::clients::",
     },
     Part {
         name: "file-systems",
         what: "a member on ext2, XFS, Btrfs, tmpfs and overlayfs; needs root",
-        cargo: "test --workspace --test system -- --ignored file_systems::",
+        command: "cargo test --workspace --test system -- --ignored file_systems::",
     },
     Part {
         name: "large-data",
         what: "Debian's package list: written, watched, listed, compacted, restarted",
-        cargo: "run --package revd --example packages",
+        command: "cargo run --package revd --example packages",
     },
     Part {
         name: "packages",
         what: "every crate from its package, outside of the checkout",
-        cargo: "xtask package",
+        command: "cargo xtask package",
+    },
+    Part {
+        name: "released-programs",
+        what: "the tests and examples of earlier releases compile against the current crates",
+        command: "bash .ci/released-programs",
+    },
+    Part {
+        name: "dist",
+        what: "the release build, twice; its packages in a clean Debian system; arm64; needs root",
+        command: "cargo test --workspace --test dist -- --ignored --test-threads=1",
     },
     Part {
         name: "soak",
         what: "all simulations with new seeds, for ten minutes",
-        cargo: "xtask soak --minutes 10",
+        command: "cargo xtask soak --minutes 10",
     },
 ];
 
@@ -70,14 +79,15 @@ const PARTS: [Part; 9] = [
 pub(crate) fn run(root: &Path, names: &[&str]) -> Outcome {
     let mut results = Vec::new();
     for part in select(names)? {
-        eprintln!("long: {}: REVD_LONG=1 cargo {}", part.name, part.cargo);
+        eprintln!("long: {}: REVD_LONG=1 {}", part.name, part.command);
         let begun = Instant::now();
-        let status = Command::new("cargo")
-            .args(part.cargo.split(' '))
+        let (program, arguments) = part.command.split_once(' ').expect("a command has arguments");
+        let status = Command::new(program)
+            .args(arguments.split(' '))
             .env("REVD_LONG", "1")
             .current_dir(root)
             .status()
-            .map_err(|error| format!("cannot run cargo {}: {error}", part.cargo))?;
+            .map_err(|error| format!("cannot run {}: {error}", part.command))?;
         results.push((part.name, status.success(), begun.elapsed()));
     }
     eprintln!();

@@ -3,6 +3,7 @@
 mod api;
 mod check;
 mod cluster;
+mod dist;
 mod failures;
 mod fuzz;
 mod long;
@@ -26,6 +27,7 @@ usage: cargo xtask <command>
   long [<part>...]  run the long test tier, or only these parts of it
   tidy              check the project conventions that rustfmt and clippy do not cover
   package           package all crates, and build and run samples against the packages
+  dist --out <dir>  build the tarballs, packages and container images of a release
   api [<commit>]    compare the public API of all crates with the last release, or with <commit>
   last-release      build the last release, for the mixed-version cluster tests
   soak --hours <n>  run all simulations with new seeds on all cores (or --minutes <n>)
@@ -39,7 +41,8 @@ type Outcome = Result<bool, Box<dyn Error>>;
 fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let usage = format!("{USAGE}\n\nparts of the long tier:\n\n{}", long::list());
+    let usage =
+        format!("{USAGE}\n\n{}\n\nparts of the long tier:\n\n{}", dist::USAGE, long::list());
     if arguments.iter().any(|argument| ["--help", "-h"].contains(argument)) {
         println!("{usage}");
         return ExitCode::SUCCESS;
@@ -50,6 +53,7 @@ fn main() -> ExitCode {
         ["long", ref parts @ ..] => long::run(root(), parts),
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),
+        ["dist", ref options @ ..] => dist::run(root(), options),
         ["api"] => api::run(root(), release::LAST),
         ["api", commit] => api::run(root(), commit),
         ["last-release"] => release::build_last(root()),

@@ -10,11 +10,11 @@ use cargo_metadata::MetadataCommand;
 
 use crate::Outcome;
 
-/// The baseline of the API comparison and of mixed-version clusters. docs/operations/upgrading.md
+/// The baseline of the API comparison and of mixed-version clusters. docs/internals/releasing.md
 /// says when to update it.
 pub(crate) const LAST: &str = "fd2efc35702ec85e2ed9f7b42906b8c96540dac5";
 
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Builds the last release's `revd` into `last-release/` of the target directory, for the tests.
 pub(crate) fn build_last(root: &Path) -> Outcome {
@@ -83,7 +83,8 @@ fn with_unique_version(line: &str, commit: &str) -> String {
     }
 }
 
-fn output(command: &mut Command) -> Result<String> {
+/// Runs a command, and returns what it printed.
+pub(crate) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().map_err(|error| format!("cannot run {command:?}: {error}"))?;
     if !output.status.success() {
         let reason = String::from_utf8_lossy(&output.stderr);
