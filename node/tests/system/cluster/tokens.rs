@@ -200,7 +200,7 @@ async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollbac
 
     // Enabling a downgrade returns to a shared secret, and keeps the cluster from adopting keys.
     let with_key = log_in_with_key(cluster.server(1)).await;
-    assert!(downgrade(cluster.server(0), &["enable", "0.1.1"]).status.success());
+    downgrade(cluster.server(0), &["enable", "0.1.1"]);
     assert!(!accepts(cluster.server(1), &with_key).await);
     let with_secret = log_in(cluster.server(1)).await;
     assert!(!with_secret.starts_with(WITH_KEY));
@@ -218,15 +218,23 @@ async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollbac
         cluster.start_member(n);
     }
     assert!(!log_in(cluster.server(0)).await.starts_with(WITH_KEY));
-    assert!(downgrade(cluster.server(0), &["cancel"]).status.success());
+    downgrade(cluster.server(0), &["cancel"]);
     log_in_with_key(cluster.server(1)).await;
     log_in_everywhere(&mut cluster).await;
 }
 
-fn downgrade(server: &Server, arguments: &[&str]) -> Output {
+/// Runs `revctl downgrade` until it succeeds, because a leader change can interrupt it.
+fn downgrade(server: &Server, arguments: &[&str]) {
     let flags = [format!("--endpoints={}", server.client_url), format!("--user=root:{PASSWORD}")];
     let mut revctl = Command::new(env!("CARGO_BIN_EXE_revctl"));
-    revctl.arg("downgrade").args(arguments).args(flags).output().expect("revctl runs")
+    revctl.args(["--dial-timeout=30s", "--command-timeout=30s"]);
+    revctl.arg("downgrade").args(arguments).args(flags);
+    let start = Instant::now();
+    while let output = revctl.output().expect("revctl runs")
+        && !output.status.success()
+    {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "{output:?}");
+    }
 }
 
 #[tokio::test]

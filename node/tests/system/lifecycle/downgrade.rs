@@ -23,13 +23,25 @@ fn previous_version() -> &'static str {
     versions.next().unwrap()
 }
 
+/// Until a member logs this, it may lack a cluster version, and SIGTERM ends it at once.
+const READY: &str = "ready to serve client requests";
+
+/// Sends a request, and repeats it after a leader change or a timeout.
 async fn downgrade(server: &mut Server, action: DowngradeAction, to: &str) -> Result<(), Status> {
+    server.logs(READY).await;
     let request = pb::DowngradeRequest { action: action.into(), version: to.to_owned() };
-    MaintenanceClient::new(server.connect().await).downgrade(request).await.map(drop)
+    let (mut client, start) = (MaintenanceClient::new(server.connect().await), Instant::now());
+    loop {
+        match client.downgrade(request.clone()).await {
+            Err(status) if status.code() == Code::Unavailable => wait_or_fail(start, &status).await,
+            result => return result.map(drop),
+        }
+    }
 }
 
 /// The target that a member reports once it has applied all acknowledged changes.
 async fn target(server: &mut Server) -> Option<String> {
+    server.logs(READY).await;
     read(server).await;
     let status = MaintenanceClient::new(server.connect().await).status(pb::StatusRequest {}).await;
     let info = status.unwrap().into_inner().downgrade_info.unwrap();
@@ -67,6 +79,7 @@ async fn a_downgrade_is_validated_and_stays_enabled_until_it_is_cancelled() {
     assert_eq!(target(&mut server).await.as_deref(), Some(previous));
     server.logs("a downgrade is enabled").await;
     let mut doctor = Command::new(env!("CARGO_BIN_EXE_revctl"));
+    doctor.args(["--dial-timeout=30s", "--command-timeout=30s"]);
     let report =
         doctor.args(["doctor", "--endpoints", &server.client_url]).output().unwrap().stdout;
     assert!(String::from_utf8_lossy(&report).contains("a downgrade is enabled on 1 of 1"));
@@ -95,8 +108,9 @@ async fn a_cluster_is_rolled_back_member_by_member_and_keeps_every_write() {
         put_with_retry(&mut cluster.kv(n).await, &format!("through {n}"), "v").await;
     }
     for n in 0..3 {
-        for key in ["before", "without 0", "without 1", "without 2", "through 0", "through 2"] {
-            assert_eq!(get(&mut cluster.kv(n).await, key, false).await.as_deref(), Some("v"));
+        let keys = (0..3).flat_map(|n| [format!("without {n}"), format!("through {n}")]);
+        for key in keys.chain(["before".to_owned()]) {
+            assert_eq!(get(&mut cluster.kv(n).await, &key, false).await.as_deref(), Some("v"));
         }
     }
 }
@@ -136,13 +150,7 @@ async fn a_live_migration_prevents_a_downgrade() {
     let follow = format!("--follow={}", etcd.client_url);
     let mut server = Server::start_with(Command::new(REVD), &member.path(""), &[&follow]);
     server.logs("began a live migration").await;
-    let start = Instant::now();
-    let status = loop {
-        match downgrade(&mut server, Enable, previous_version()).await.unwrap_err() {
-            status if status.code() == Code::Unavailable => wait_or_fail(start, &status).await,
-            status => break status,
-        }
-    };
+    let status = downgrade(&mut server, Enable, previous_version()).await.unwrap_err();
     assert!(status.message().contains("cannot continue a live migration"), "{status}");
     downgrade(&mut server, Cancel, "").await.unwrap();
     drop(server);
