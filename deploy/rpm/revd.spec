@@ -10,7 +10,8 @@
 # start would bootstrap a cluster, and unattended restarts on several machines would stop one.
 %define set_up() %{expand:
 if ! getent passwd %1 >/dev/null; then
-  useradd --system --user-group --home-dir /var/lib/%1 --shell /usr/sbin/nologin %1
+  groupadd --system --force %1
+  useradd --system --gid %1 --home-dir /var/lib/%1 --shell /usr/sbin/nologin %1
 fi
 [ -d /var/lib/%1 ] || install -d -m 700 -o %1 -g %1 /var/lib/%1
 [ ! -d /run/systemd/system ] || systemctl daemon-reload || :

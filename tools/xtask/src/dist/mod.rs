@@ -6,6 +6,7 @@ mod components;
 mod options;
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
@@ -47,7 +48,9 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     if work.exists() {
         fs::remove_dir_all(&work).map_err(about(&work))?;
     }
-    fs::create_dir_all(work.join("out")).map_err(about(&out))?;
+    fs::create_dir_all(work.join("out"))
+        .and_then(|()| set_mode(&work, 0o755))
+        .map_err(about(&out))?;
     let build = Build { root, options, target: target.into(), work, epoch };
     let result = build.all().and_then(|()| build.publish(&out));
     fs::remove_dir_all(&build.work).map_err(about(&build.work))?;
@@ -141,7 +144,7 @@ impl Build<'_> {
             (self.work.join(format!("{name}.cdx.json")), &sbom),
             (self.work.join(format!("{name}-notices.txt")), &notices),
         ] {
-            fs::write(&path, text).map_err(about(&path))?;
+            fs::write(&path, text).and_then(|()| set_mode(&path, 0o644)).map_err(about(&path))?;
         }
         Ok(())
     }
@@ -211,6 +214,11 @@ impl Progress {
         eprintln!("        done in {:.1} s", started.elapsed().as_secs_f64());
         Ok(result)
     }
+}
+
+/// Keeps the umask, and an inherited set-group-ID bit, out of the archives.
+fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))
 }
 
 /// Adds the path to an I/O error.
