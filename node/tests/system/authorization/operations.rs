@@ -277,7 +277,7 @@ pub static OPERATIONS: &[Operation] = &[
     rpc("Maintenance/HashKV", Admin, "").returns("hash").needs(Voter),
     rpc("Maintenance/Snapshot", Admin, "").returns(SECRET).needs(Files).serial(),
     rpc("Maintenance/MoveLeader", Admin, "targetID: $SELF"),
-    rpc("Maintenance/Downgrade", Admin, "action: CANCEL").needs(Voter),
+    rpc("Maintenance/Downgrade", Admin, "action: CANCEL"),
     rpc("KV/Compact", Admin, "revision: $REV").setup(&[KEY]).serial(),
 
     // Members. The v2 API adds only voters, and one that never starts would cost the quorum.
