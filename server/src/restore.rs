@@ -97,12 +97,12 @@ pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> 
     }
     let Bootstrap { identity, founders, .. } =
         bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
-    // A mistyped name must not leave an unfinished restore, which would block the next start.
-    disk.open(&file, Open::read()).map_err(revd_etcd::Error::from)?;
     let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
     if !directory.is_new() || directory.has_etcd() {
         return Err(RestoreError::NotEmpty(config.data_dir.clone()));
     }
+    // A mistyped name must not leave an unfinished restore, which would block the next start.
+    disk.open(&file, Open::read()).map_err(revd_etcd::Error::from)?;
     tracing::info!(
         path = %file.display(),
         "data-dir" = %config.data_dir.display(),

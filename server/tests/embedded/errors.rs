@@ -47,3 +47,13 @@ async fn errors_of_a_restore_name_the_fields_of_the_config() {
     let text = restore(&config, snapshot).unwrap_err().to_string();
     assert!(text.ends_with("set Config::data_dir to an empty directory"), "{text}");
 }
+
+#[tokio::test]
+async fn a_restore_of_a_missing_file_does_not_block_the_next_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config::new("n1", dir.path());
+    let snapshot = Snapshot { file: "missing".into(), bump_revision: None, skip_hash_check: false };
+    let text = restore(&config, snapshot).unwrap_err().to_string();
+    assert!(text.contains("cannot open missing"), "{text}");
+    Server::start(config).await.unwrap().stop().await;
+}
