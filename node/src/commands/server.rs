@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::ffi::OsString;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use revd_server::{Server, StartError};
 use tokio::runtime::Builder;
@@ -15,6 +16,9 @@ use crate::{log, readiness};
 
 /// The fatal log message of a member that has started, and then failed.
 const MEMBER_FAILED: &str = "the member cannot continue";
+
+/// How long a signal during startup waits for the startup to finish.
+const STARTUP_GRACE: Duration = Duration::from_secs(1);
 
 /// Why the server stopped.
 enum Outcome {
@@ -80,9 +84,14 @@ async fn serve(config: Config) -> Outcome {
     let started = tokio::select! {
         started = &mut start => started,
         number = signals.recv() => {
-            // Dropping the future would wait for a WAL replay or an import to finish. Both are
-            // crash-safe, so the process can exit at once.
-            std::mem::forget(start);
+            // The server may be serving clients already, and then it must shut down gracefully.
+            match tokio::time::timeout(STARTUP_GRACE, &mut start).await {
+                Ok(Ok(server)) => server.stop().await,
+                Ok(Err(_)) => {}
+                // Dropping the future would wait for a WAL replay or an import to finish. Both are
+                // crash-safe, so the process can exit at once.
+                Err(_) => std::mem::forget(start),
+            }
             return Outcome::Signal(number);
         }
     };
