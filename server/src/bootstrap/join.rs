@@ -4,7 +4,7 @@
 //! A joining member fetches the member list from a peer. An initial member verifies that its
 //! cluster has not been bootstrapped already.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use revd_member::Bootstrap;
 use revd_member::peer::Origin;
@@ -18,8 +18,13 @@ use crate::config::{ClusterError, Config, InitialCluster, Url, Urls};
 /// Timeout of a member list request to one peer, as in etcd.
 const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Timeout of that request while bootstrapping a new cluster, as in etcd. It is short because most
-/// peers are not running yet.
+/// How long a member list that differs from `--initial-cluster` is fetched again, and how often.
+/// The peer may not have applied this member's addition yet.
+const STALE_LIST_WAIT: Duration = Duration::from_secs(3);
+const STALE_LIST_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Timeout of a member list request while bootstrapping a new cluster, as in etcd. It is short
+/// because most peers are not running yet.
 const BOOTSTRAP_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often, and at what interval, peers that may still be starting are queried.
@@ -141,9 +146,16 @@ pub async fn join(config: &Config, dialler: &Dialler) -> Result<Bootstrap, JoinE
     let listed = InitialCluster::parse(&config.initial_cluster)?;
     let has_names = listed.iter().flat_map(|(_, urls)| urls).any(Url::has_dns_name);
     let mut retry = Retry::new(config.dns_wait);
+    let started = Instant::now();
     loop {
         let result = try_join(config, &listed, dialler).await;
         let error = match &result {
+            Err(JoinError::Count { .. } | JoinError::Unmatched { .. })
+                if started.elapsed() < STALE_LIST_WAIT =>
+            {
+                tokio::time::sleep(STALE_LIST_RETRY_INTERVAL).await;
+                continue;
+            }
             Err(error @ JoinError::Unresolved { .. }) => error,
             Err(error @ (JoinError::Unreachable(_) | JoinError::Unmatched { .. })) if has_names => {
                 error

@@ -19,11 +19,12 @@ pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Member {
     /// The client port and the peer port.
     pub ports: (u16, u16),
-    pub dir: tempfile::TempDir,
     /// The flags of the server, without ports and directory.
     pub flags: Vec<String>,
     /// None while the member is down.
     pub server: Option<Server>,
+    /// Dropped after the server, which prints its log from here if the test has failed.
+    pub dir: tempfile::TempDir,
 }
 
 impl Member {
