@@ -160,10 +160,14 @@ async fn send(
         let response =
             target.clients[&cell.caller.certificate].send(url, &request, timeout()).await;
         // The row before has turned authentication off and on at the source of a migration. The
-        // member accepts certificates again once it has replicated that.
+        // member accepts certificates again once it has replicated that. If its probe of the source
+        // ran in between, the preflight fails until it has logged in again.
+        let is_transient = |why: &String| {
+            ["cannot identify", "does not reach the source"].iter().any(|text| why.contains(text))
+        };
         let is_behind = is_migration
             && matches!(mode.expected(&cell), Expected::Success(_))
-            && response.error.as_ref().is_some_and(|why| why.contains("cannot identify"));
+            && response.error.as_ref().is_some_and(is_transient);
         if !is_behind || begun.elapsed() > WAIT_TIMEOUT {
             break response;
         }
