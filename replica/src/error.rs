@@ -144,6 +144,9 @@ pub enum Fatal {
     /// A majority of members has applied the same entries and reached a different state.
     #[error("this member's state has diverged from the majority: {0}")]
     Differs(Difference),
+    /// The log lacks entries that this member has acknowledged, so it comes from an old copy.
+    #[error("this member's data directory is an old copy: {0}")]
+    OldCopy(String),
     /// Recovery from peers has finished, but its marker file could not be removed.
     #[error("cannot record the completed recovery from peers: {0}")]
     Refill(#[source] revd_disk::Error),
@@ -177,7 +180,7 @@ impl Fatal {
             }
             Self::Reopen(error) if error.is_damage() => Some(Lost::Tree),
             Self::Differs(_) => Some(Lost::Tree),
-            Self::Log(revd_wal::Error::Corrupt(_)) => Some(Lost::Log),
+            Self::Log(revd_wal::Error::Corrupt(_)) | Self::OldCopy(_) => Some(Lost::Log),
             _ => None,
         }
     }

@@ -76,6 +76,8 @@ pub mod downgrade;
 pub mod maintenance;
 #[doc(hidden)]
 pub mod recovery;
+#[doc(hidden)]
+pub mod self_managed;
 pub mod snapshot;
 
 // Shared by all of the above.

@@ -94,6 +94,20 @@ pub enum Bug {
     V2IndexBeforeWrite,
     /// A live migration ends in memory before its row is written.
     CutoverBeforeWrite,
+    /// A self-managed process without data takes the id of the member that has its name.
+    ReuseId,
+    /// A majority of empty processes founds a cluster while the others are silent.
+    FoundOnSilence,
+    /// A founder does not wait until the other founders have accepted the same list.
+    FoundWithoutAgreement,
+    /// The leader removes a member only because it is silent.
+    RemoveOnSilence,
+    /// The leader replaces a member that it still hears from.
+    ReplaceActiveMember,
+    /// A process acts on its own size although its peers have another one.
+    IgnoreOtherSizes,
+    /// A member that has lost its quorum sets its data aside, although a leader has written to it.
+    AbandonUsedMember,
 }
 
 #[cfg(feature = "planted-bugs")]

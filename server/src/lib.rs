@@ -51,7 +51,7 @@
 //! | --- | --- |
 //! | lifecycle and routing | `server`, `restore`, `router` |
 //! | the APIs | `gateway` (JSON), `v2`, `services` (gRPC) |
-//! | operations | `observability`, `migration`, `tls`, `bootstrap` |
+//! | operations | `observability`, `self_managed`, `migration`, `tls`, `bootstrap` |
 //! | protocols | `transport`, `grpc`, `auth` |
 //! | shared definitions | `errors`, `status`, `config`, `limits` |
 
@@ -73,6 +73,7 @@ mod migration;
 mod observability;
 pub mod restore;
 mod router;
+mod self_managed;
 pub mod server;
 mod services;
 #[doc(hidden)]

@@ -2,7 +2,8 @@
 //!
 //! [`restore`] creates a member of a new cluster. Start the server afterwards with the same
 //! configuration. [`revert_to_etcd`] undoes the import of an etcd data directory. [`downgrade`]
-//! prepares a directory for the previous release.
+//! prepares a directory for the previous release. [`force_new_cluster`] is the exception: it makes
+//! a request to the self-managed member that is running on the directory.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -15,13 +16,12 @@ use revd_member::peer::Origin;
 pub use revd_replica::downgrade::NewerFeatures;
 use revd_replica::recovery::import;
 
-use crate::bootstrap::{self, DataDir, DirectoryError};
+use crate::bootstrap::{self, DataDir, DirectoryError, Layout};
 pub use crate::bootstrap::{DowngradeError, PREVIOUS_RELEASE};
 use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Config};
-
-/// Leaves room for later writes below the largest revision, 2^63 - 1.
-const BUMP_MAX: u64 = 1 << 62;
+use crate::limits::REVISION_BUMP_MAX;
+pub use crate::self_managed::force::{ForceError, force_new_cluster};
 
 /// The snapshot to restore. All members of the new cluster must use the same one.
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ impl FlagError for RestoreError {
             Self::Snapshot(error) => format!("cannot restore the snapshot: {error}"),
             Self::BumpTooLarge => format!(
                 "--bump-revision is so large that the revision could overflow; use at most \
-                 {BUMP_MAX}"
+                 {REVISION_BUMP_MAX}"
             ),
         }
     }
@@ -91,25 +91,29 @@ setting_names::impl_error!(RestoreError {
 /// start moves into place.
 pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> {
     let disk: Arc<dyn Disk> = Arc::new(Real::new());
-    let Snapshot { file, bump_revision: bump, skip_hash_check } = snapshot;
-    if bump.is_some_and(|bump| bump > BUMP_MAX) {
+    if snapshot.bump_revision.is_some_and(|bump| bump > REVISION_BUMP_MAX) {
         return Err(RestoreError::BumpTooLarge);
     }
-    let Bootstrap { identity, founders, .. } =
-        bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
+    let initial = bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
     let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
     if !directory.is_new() || directory.has_etcd() {
         return Err(RestoreError::NotEmpty(config.data_dir.clone()));
     }
+    restore_into(directory.layout(), initial, snapshot)
+}
+
+/// Creates an initial member from a snapshot, in a directory that has no member.
+pub(crate) fn restore_into(
+    layout: &Layout,
+    Bootstrap { identity, founders, .. }: Bootstrap,
+    Snapshot { file, bump_revision: bump, skip_hash_check }: Snapshot,
+) -> Result<(), RestoreError> {
+    let (disk, data_dir) = (Arc::clone(layout.disk()), layout.root().display());
     // A mistyped name must not leave an unfinished restore, which would block the next start.
     disk.open(&file, Open::read()).map_err(revd_etcd::Error::from)?;
-    tracing::info!(
-        path = %file.display(),
-        "data-dir" = %config.data_dir.display(),
-        "restoring snapshot"
-    );
+    tracing::info!(path = %file.display(), "data-dir" = %data_dir, "restoring snapshot");
     let cluster = NewCluster { identity, founders, bump, skip_hash_check };
-    let staging = directory.layout().begin_import(false)?;
+    let staging = layout.begin_import(false)?;
     let mut copied = 0;
     revd_etcd::restore(&disk, &file, &staging, cluster, &mut |progress| {
         if let Progress::Records(records) = progress {
@@ -117,9 +121,9 @@ pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> 
         }
     })?;
     let fingerprint = import::fingerprint(disk, &staging).map_err(revd_etcd::Error::from)?;
-    directory.layout().commit_import(Origin::Snapshot(fingerprint))?;
+    layout.commit_import(Origin::Snapshot(fingerprint))?;
     tracing::info!(
-        "data-dir" = %config.data_dir.display(),
+        "data-dir" = %data_dir,
         "local-member-id" = %format_args!("{:x}", identity.member),
         "cluster-id" = %format_args!("{:x}", identity.cluster),
         records = copied,

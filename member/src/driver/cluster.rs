@@ -7,6 +7,7 @@
 //! may count votes by the old set of voters, and so need the vote of a removed member. A removed
 //! member therefore keeps running until it learns that the seal is committed, but for at most 10 s.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use revd_raft::{Input, NodeId, Refused, Role};
@@ -61,6 +62,12 @@ impl Core {
         }
         match event {
             Event::Message(message) => match self.consensus.step(Input::Message(message)) {
+                Err(Refused::Forgotten { last, acknowledged })
+                    if self.shared.recovers_old_copy.load(Relaxed) =>
+                {
+                    let why = format!("its log ends at {last}, but it acknowledged {acknowledged}");
+                    return Err(Fatal::OldCopy(why));
+                }
                 Err(lost @ Refused::Forgotten { .. }) => {
                     return Err(Fatal::Consensus(lost.to_string()));
                 }

@@ -541,6 +541,7 @@ impl Core {
             ..cluster.status
         };
         cluster.has_own_data = self.machine.has_own_data();
+        cluster.is_log_unused = raft.last.term.0 <= 1 && !raft.recovering;
         drop(cluster);
         self.shared.bytes_in_use.store(self.machine.store().bytes_in_use(), Relaxed);
         self.shared.meters.operations(self.machine.counted());

@@ -109,6 +109,13 @@ impl Handle {
         self.shared.cluster.read().has_own_data
     }
 
+    /// Returns whether no leader has written to this member's log, which then ends in the term of
+    /// the bootstrap or the restore.
+    #[doc(hidden)] // Public for `revd_server`.
+    pub fn is_log_unused(&self) -> bool {
+        self.shared.cluster.read().is_log_unused
+    }
+
     /// Returns the replicated state of the running or completed live migration. `None` if there
     /// never was one, or if an earlier release started it.
     pub fn migration(&self) -> Option<Arc<MigrationState>> {

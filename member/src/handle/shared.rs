@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) has_had_leader: AtomicBool,
     /// See [`Handle::advance_first_election`](super::Handle::advance_first_election).
     pub(crate) fast_forward_election: AtomicBool,
+    /// See [`Handle::recover_if_old_copy`](super::Handle::recover_if_old_copy).
+    pub(crate) recovers_old_copy: AtomicBool,
     next_request: AtomicU64,
 }
 
@@ -72,6 +74,8 @@ pub(crate) struct ClusterState {
     /// Whether a live migration has been cut over.
     pub(crate) has_followed: bool,
     pub(crate) has_own_data: bool,
+    /// See [`Handle::is_log_unused`](super::Handle::is_log_unused).
+    pub(crate) is_log_unused: bool,
     pub(crate) migration: Option<Arc<revd_replica::MigrationState>>,
     /// Why the member stopped, unless the application stopped it.
     pub(crate) failure: Option<Arc<str>>,
@@ -114,6 +118,7 @@ impl Shared {
             opened_at: Instant::now(),
             has_had_leader: AtomicBool::new(false),
             fast_forward_election: AtomicBool::new(false),
+            recovers_old_copy: AtomicBool::new(false),
             next_request: AtomicU64::new(first_request),
         }
     }

@@ -25,6 +25,13 @@ impl Handle {
         pushed != Err(PushError::Closed)
     }
 
+    /// Makes the member recover from its peers, instead of stopping, if the leader knows of
+    /// acknowledgements that its log lacks. Call it before serving the peer port.
+    #[doc(hidden)] // Public for `revd_server`.
+    pub fn recover_if_old_copy(&self) {
+        self.shared.recovers_old_copy.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// Returns the client for peer RPCs.
     #[doc(hidden)]
     pub fn calls(&self) -> &Calls {

@@ -9,6 +9,7 @@
 //! | `POST /revd/hashes` | any member | [`hashes`] |
 //! | `POST /revd/entries` | any member | [`entries`] |
 //! | `POST /revd/migration` | any member | [`migration`] |
+//! | `POST /revd/self-managed` | any self-managed process | [`self_managed`] |
 //! | `GET /members` | any member | [`members`] |
 //! | `GET /version` | any member | [`version`] |
 //!
@@ -29,6 +30,7 @@ pub mod lease;
 pub mod members;
 pub mod migration;
 pub mod reply;
+pub mod self_managed;
 pub mod version;
 
 use http::Request;

@@ -7,8 +7,6 @@ use clap::{Arg, Command};
 use revd_server::restore::{self, PREVIOUS_RELEASE};
 
 use super::process;
-use crate::config::Config;
-use crate::log;
 
 const TOKEN_KEYS: &str = "\
 This member signed authentication tokens with keys, which that release does not know. Clients must
@@ -33,17 +31,12 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn main(arguments: &[OsString]) -> ExitCode {
-    let config = match Config::read(arguments.iter().cloned(), process::environment()) {
-        Ok(parsed) => parsed.config,
-        Err(stop) => return process::report_stop(&stop),
-    };
-    log::start(config.log);
-    match restore::downgrade(&config) {
+    process::with_config(arguments, |config| match restore::downgrade(config) {
         Ok(features) => process::print(&format!(
             "{} is ready for revd {PREVIOUS_RELEASE}.\n{}",
             config.data_dir.display(),
             if features.token_keys { TOKEN_KEYS } else { "" }
         )),
         Err(error) => process::fail("cannot downgrade the data directory", &error),
-    }
+    })
 }

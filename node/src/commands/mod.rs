@@ -6,7 +6,7 @@
 //!
 //! | command | parser | exit code after an invalid flag |
 //! | --- | --- | --- |
-//! | the server, `follow`, `restore`, `revert-to-etcd`, `downgrade` | [`crate::config`], with Go's flag syntax | 2 |
+//! | the server, `follow`, `restore`, `force-new-cluster`, `revert-to-etcd`, `downgrade` | [`crate::config`], with Go's flag syntax | 2 |
 //! | `follow-status`, `take-over`, `snapshot`, `rotate-token-keys`, `man`, `completion` | clap | 2 |
 //! | `gateway`, `grpc-proxy` | clap | 1 |
 
@@ -15,6 +15,7 @@ mod downgrade;
 #[cfg(test)]
 mod flags_page_tests;
 mod follow;
+mod force_new_cluster;
 mod generate;
 mod help;
 mod memory_lock;
@@ -50,12 +51,13 @@ enum Runner {
 }
 
 /// The definition and the runner of each subcommand, in the order of `revd --help`.
-const SUBCOMMANDS: [(fn() -> Command, Runner); 13] = [
+const SUBCOMMANDS: [(fn() -> Command, Runner); 14] = [
     (follow::command, Runner::ServerFlags(follow::main)),
     (client::follow_status::command, Runner::Client),
     (client::take_over::command, Runner::Client),
     (client::snapshot::command, Runner::Client),
     (restore::command, Runner::ServerFlags(restore::main)),
+    (force_new_cluster::command, Runner::ServerFlags(force_new_cluster::main)),
     (revert::command, Runner::ServerFlags(revert::main)),
     (downgrade::command, Runner::ServerFlags(downgrade::main)),
     (client::rotate_token_keys::command, Runner::Client),

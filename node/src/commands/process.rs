@@ -1,6 +1,7 @@
 //! Process-level plumbing for all commands: environment, standard streams and exit codes.
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -76,4 +77,18 @@ pub(super) fn fail(message: &str, error: &dyn Error) -> ExitCode {
 pub(super) fn fail_with_text(message: &str, reason: impl std::fmt::Display) -> ExitCode {
     log::fatal!(error = %reason, "{message}");
     ExitCode::FAILURE
+}
+
+/// Runs a subcommand that takes the server's flags, with logging started.
+pub(super) fn with_config(
+    arguments: &[OsString],
+    run: impl FnOnce(&config::Config) -> ExitCode,
+) -> ExitCode {
+    match config::Config::read(arguments.iter().cloned(), environment()) {
+        Ok(parsed) => {
+            log::start(parsed.config.log);
+            run(&parsed.config)
+        }
+        Err(stop) => report_stop(&stop),
+    }
 }

@@ -7,8 +7,6 @@ use std::process::ExitCode;
 use clap::{Arg, Command};
 
 use super::process;
-use crate::config::Config;
-use crate::log;
 
 /// The definition is only for the help: [`main`] passes the arguments to the server's parser.
 pub(super) fn command() -> Command {
@@ -31,15 +29,10 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn main(arguments: &[OsString]) -> ExitCode {
-    let config = match Config::read(arguments.iter().cloned(), process::environment()) {
-        Ok(parsed) => parsed.config,
-        Err(stop) => return process::report_stop(&stop),
-    };
-    log::start(config.log);
-    match revd_server::restore::revert_to_etcd(&config) {
+    process::with_config(arguments, |config| match revd_server::restore::revert_to_etcd(config) {
         Ok(revd_files) => process::print(&report(&config.data_dir, revd_files.as_deref())),
         Err(error) => process::fail("cannot revert to etcd", &error),
-    }
+    })
 }
 
 /// The output on success. `revd_files` is the directory to which revd's files were moved, or `None`

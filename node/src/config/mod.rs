@@ -32,6 +32,7 @@ pub(crate) mod no_effect;
 mod option_values;
 pub(crate) mod options;
 mod report;
+mod self_managed;
 pub(crate) mod table;
 mod validate;
 pub(crate) mod value;

@@ -13,7 +13,7 @@ use super::options::{self, NoEffect, NoEffectOption, Support};
 use super::table;
 use super::{
     AutoCompaction, ClusterState, CompactionMode, Config, Error, Notice,
-    RECOMMENDED_REQUEST_BYTES_MAX, Stop, Url, Urls, discovery, migration, value,
+    RECOMMENDED_REQUEST_BYTES_MAX, Stop, Url, Urls, discovery, migration, self_managed, value,
 };
 use crate::log;
 
@@ -36,8 +36,14 @@ pub(crate) fn assemble(
     config.initial_cluster = value::normalize_cluster(&config.initial_cluster);
     notices.extend(no_effect_notice(values));
     replace_zeros_with_defaults(&mut config, values);
+    config.self_managed = self_managed::assemble(values).map_err(reject)?;
+    if config.self_managed.is_some() && !values.has("name") {
+        config.name = self_managed::host_name().unwrap_or_default();
+    }
+    let path = |name| values.text(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+    config.root_password_file = path("root-password-file");
     config.data_dir = data_dir(values, &config.name, notices);
-    config.wal_dir = values.text("wal-dir").filter(|path| !path.is_empty()).map(PathBuf::from);
+    config.wal_dir = path("wal-dir");
     if values.text("initial-cluster-state") == Some("existing") {
         config.initial_cluster_state = ClusterState::Existing;
     }
@@ -190,19 +196,22 @@ pub(crate) fn check(config: &Config) -> Result<(), Stop> {
     }
     config.check_urls().map_err(|invalid| Stop::Refused(invalid.into()))?;
     config.check_tls().map_err(|invalid| Stop::Refused(invalid.into()))?;
+    config.check_self_managed().map_err(|invalid| Stop::Refused(invalid.into()))?;
     config.check_timing().map_err(|invalid| Stop::Refused(invalid.into()))
 }
 
 /// Derives the settings that were not given: the advertised URLs from the listen URLs, and the
 /// initial cluster from the member's own name and peer URLs.
 pub(crate) fn complete(config: &mut Config, values: &OptionValues, notices: &mut Vec<Notice>) {
+    let derived = self_managed::advertise(config, values);
     let (default, config) = (revd_server::Config::default(), &mut config.server);
     let host = std::cell::OnceCell::new();
     let host_of = |url: &Url| if is_wildcard(url) { *host.get_or_init(default_host) } else { None };
     // An advertised URL is derived if it is not set. It is also derived if it is set to the default
     // (localhost) while the listener has a wildcard address, which cannot be intended.
     let must_derive = |name, urls: &Urls, default: &Urls, listen: &Urls| {
-        !values.has(name) || (urls == default && listen.iter().any(is_wildcard))
+        !derived.contains(&name)
+            && (!values.has(name) || (urls == default && listen.iter().any(is_wildcard)))
     };
     let (urls, default_urls) = (&config.advertise_client_urls, &default.advertise_client_urls);
     if must_derive("advertise-client-urls", urls, default_urls, &config.listen_client_urls) {

@@ -25,8 +25,7 @@ use pool::Pool;
 use queue::Requester;
 use zeroize::Zeroizing;
 
-/// bcrypt ignores bytes beyond this length. Longer new passwords are rejected.
-const PASSWORD_BYTES_MAX: usize = 72;
+use crate::limits::PASSWORD_BYTES_MAX;
 
 /// The valid values of `--bcrypt-cost`, which is the base-2 logarithm of the number of rounds.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;

@@ -30,7 +30,7 @@ pub(super) const LOCK: &str = "lock";
 pub(super) const VOTE: &str = "vote";
 
 /// A file that is created and removed at startup, to test that the directory is writable.
-const PROBE: &str = ".touch";
+pub(super) const PROBE: &str = ".touch";
 
 /// The name of the WAL directory, both in the member's directory and in `--wal-dir`.
 pub(super) const WAL: &str = "wal";
@@ -58,8 +58,19 @@ pub(super) const MEMBER: &str = "member";
 
 /// Names that any directory may contain. File systems create `lost+found`, and `fixtures` has the
 /// server's self-signed certificates. A downgrade moves the last two to the top level.
-const IGNORED_NAMES: &[&str] =
-    &["lost+found", PROBE, "fixtures", Origin::FILE_NAME, INCARNATIONS_FILE];
+const IGNORED_NAMES: &[&str] = &[
+    "lost+found",
+    PROBE,
+    "fixtures",
+    FORCE_REQUEST,
+    FORCE_RESPONSE,
+    Origin::FILE_NAME,
+    INCARNATIONS_FILE,
+];
+
+/// The files through which `revd force-new-cluster` talks to the running member.
+pub(crate) const FORCE_REQUEST: &str = "force-new-cluster";
+pub(crate) const FORCE_RESPONSE: &str = "force-new-cluster.response";
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]

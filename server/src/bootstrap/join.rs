@@ -275,7 +275,10 @@ pub async fn check_spare(
     identity: Identity,
     dialler: &Dialler,
 ) -> Result<(), JoinError> {
-    let listed = InitialCluster::parse(&config.initial_cluster)?;
+    let listed = match &config.self_managed {
+        Some(settings) => InitialCluster::parse(&settings.as_initial_cluster())?,
+        None => InitialCluster::parse(&config.initial_cluster)?,
+    };
     let is_single_member = listed.iter().all(|(name, _)| name == config.name);
     let mut attempts_left = if is_single_member { 1 } else { ATTEMPTS_MAX };
     let list = loop {

@@ -14,8 +14,8 @@ mod join;
 mod layout;
 mod names;
 
-pub(crate) use directory::lock_layout;
 pub use directory::{DataDir, DirectoryError};
+pub(crate) use directory::{FORCE_REQUEST, FORCE_RESPONSE, lock_layout};
 pub use discovery::{DiscoveryError, discover};
 pub(crate) use downgrade::downgrade;
 pub use downgrade::{DowngradeError, PREVIOUS_RELEASE};

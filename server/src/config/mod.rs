@@ -8,6 +8,7 @@ mod cluster;
 mod discovery;
 mod migration;
 mod origin;
+mod self_managed;
 pub(crate) mod setting_names;
 mod validate;
 
@@ -23,6 +24,7 @@ pub use revd_member::DEFAULT_QUOTA;
 pub use revd_member::auto_compaction::{AutoCompaction, CompactionMode};
 pub use revd_net::tls::{Protocol, Settings as TlsSettings};
 pub use revd_net::url::{Scheme, Url, UrlError, Urls};
+pub use self_managed::{ClusterSize, SelfManaged};
 pub use setting_names::name_flags_in_errors;
 pub use validate::Invalid;
 
@@ -88,6 +90,8 @@ pub struct Config {
     pub initial_cluster: String,
     /// How to discover the initial cluster instead. Used only when the data directory is empty.
     pub discovery: Option<Discovery>,
+    /// Lets the members manage the membership themselves, in place of the initial cluster.
+    pub self_managed: Option<SelfManaged>,
     /// The credentials for [`Discovery::Registry`].
     pub registry_user: Option<RegistryUser>,
     /// The source cluster of a live migration. This cluster must have no data of its own.
@@ -165,6 +169,9 @@ pub struct Config {
     pub enable_v2: bool,
     /// Token and password settings.
     pub auth: AuthSettings,
+    /// A file with the password of the user `root`. If authentication is off, the server enables it
+    /// with that password before it admits clients.
+    pub root_password_file: Option<PathBuf>,
     /// Distributed tracing settings; `None`, the default, disables tracing.
     pub spans: Option<Spans>,
     /// A separate directory for the WAL, ideally on its own disk. By default the WAL is in the data
@@ -220,6 +227,7 @@ impl Default for Config {
             initial_advertise_peer_urls: local(2380),
             initial_cluster: "default=http://localhost:2380".to_owned(),
             discovery: None,
+            self_managed: None,
             registry_user: None,
             follow: None,
             initial_cluster_state: ClusterState::New,
@@ -255,6 +263,7 @@ impl Default for Config {
             profiling: false,
             enable_v2: false,
             auth: AuthSettings::default(),
+            root_password_file: None,
             spans: None,
             wal_dir: None,
             client_tls: TlsSettings::default(),
@@ -305,7 +314,11 @@ impl Config {
             auto_compaction: self.auto_compaction.clone(),
             lease_checkpoint: self.lease_checkpoint,
             strict_reconfig_check: self.strict_reconfig_check,
-            max_learners: self.max_learners,
+            // A learner that is down must not keep a self-managed cluster from adding others.
+            max_learners: match self.self_managed {
+                Some(_) => self.max_learners.max(revd_replica::self_managed::SIZE_MAX),
+                None => self.max_learners,
+            },
             promote_learners: self.promote_learners,
             hand_over_if_slow: self.hand_over_if_slow,
             force_new_cluster: self.force_new_cluster,

@@ -39,6 +39,7 @@ const SAME_NAME: &[&str] = &[
     "max-request-bytes",
     "name",
     "quota-backend-bytes",
+    "root-password-file",
     "self-signed-cert-validity",
     "wal-dir",
 ];
@@ -46,6 +47,11 @@ const SAME_NAME: &[&str] = &[
 const OTHER_NAME: &[(&str, &str)] = &[
     ("auth-token", "auth.token"),
     ("cipher-suites", "tls.cipher_suites"),
+    ("cluster-peers", "self_managed.peers"),
+    ("cluster-restore-bump-revision", "self_managed.restore_bump_revision"),
+    ("cluster-restore-from", "self_managed.restore_from"),
+    ("cluster-secret-file", "self_managed.secret_file"),
+    ("cluster-size-file", "self_managed.size"),
     ("discovery-endpoints", "discovery.endpoints"),
     ("discovery-password", "registry_user.password"),
     ("discovery-srv", "discovery.domain"),

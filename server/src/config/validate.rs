@@ -81,6 +81,12 @@ pub enum Invalid {
     /// The auth token settings, or the keys that they name, are invalid.
     #[error("{0}")]
     Tokens(String),
+    /// The settings of self-managed membership are invalid, or conflict with others.
+    #[error("{0}")]
+    SelfManaged(String),
+    /// A root password is set for a cluster that copies its users from another one.
+    #[error("--follow copies the source cluster's users; remove --root-password-file")]
+    RootPasswordWithFollow,
     /// A setting needs a cargo feature that this build lacks.
     #[error(
         "--{name} needs the cargo feature `{feature}` of revd-server, which this build lacks; \

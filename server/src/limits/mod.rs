@@ -55,6 +55,12 @@ pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};
 pub(crate) use text::{truncate, truncate_lossy};
 pub(crate) use watch_queue::WatchQueueBudget;
 
+/// The largest revision bump of a restore. It leaves room for later writes below 2^63.
+pub(crate) const REVISION_BUMP_MAX: u64 = 1 << 62;
+
+/// The maximum length of a password. bcrypt ignores all further bytes.
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
+
 /// How many bytes a received message may exceed the request size limit by, as in etcd. This allows
 /// for framing, metadata, and requests that never reach the Raft log.
 pub(crate) const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;

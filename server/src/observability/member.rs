@@ -4,6 +4,7 @@ use std::future::Future;
 
 use revd_member::metric::{Family, Metric};
 use revd_member::peer::LinkCounts;
+use revd_replica::self_managed::Reason;
 
 use super::HealthResults;
 use crate::grpc::Traffic;
@@ -24,6 +25,11 @@ pub trait Member: Clone + Send + Sync + 'static {
     /// Whether the member is still starting, so that failed health checks are expected.
     fn is_starting(&self) -> bool {
         self.facts().starting.is_some()
+    }
+
+    /// What self-managed membership waits for, if anything.
+    fn waits_for(&self) -> Option<Reason> {
+        None
     }
 
     /// Whether `/debug/pprof` is enabled.

@@ -4,7 +4,8 @@
 //! Each probe runs a list of named checks, and a path such as `/readyz/non_learner` runs a single
 //! one. If a check fails, the response lists all results; `?verbose` lists them on success too.
 //! `?exclude=name` skips a check. An unknown name only causes a warning, so that a probe written
-//! for another version keeps working.
+//! for another version keeps working. With self-managed membership, `/readyz` also has a line that
+//! says what the member waits for.
 
 use http::{Method, StatusCode};
 
@@ -45,7 +46,12 @@ pub(super) async fn respond(
     }
     // `exclude` does not apply to the path of a single check.
     let chosen = if name.is_none() { query.without_excluded(&chosen) } else { chosen };
-    let (lines, is_healthy) = run(member, kind, &chosen).await;
+    let (mut lines, mut is_healthy) = run(member, kind, &chosen).await;
+    if let (Kind::Readyz, None, Some(reason)) = (kind, name, member.waits_for()) {
+        is_healthy &= !reason.is_outnumbered;
+        let (sign, outcome) = if is_healthy { ('+', "ok") } else { ('-', "failed") };
+        lines += &format!("[{sign}]membership {outcome}: {reason}\n");
+    }
     if !is_healthy {
         if member.is_starting() {
             tracing::info!(path, reason = lines, "status-code" = 503, "Health check error");

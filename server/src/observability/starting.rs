@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use revd_member::metric::Metric;
+use revd_replica::self_managed::Reason;
 
 use super::HealthResults;
 use super::member::{Member, MemberFacts, PeerNumbers};
 use crate::grpc::Traffic;
+use crate::self_managed::MembershipStatus;
 
 /// Stands in for a member whose files are not open yet, and reports only the current startup step.
 /// Cheap to clone.
@@ -17,6 +19,7 @@ pub struct Starting {
     pub verdicts: Arc<HealthResults>,
     /// gRPC call counters. The running member continues these counts.
     pub traffic: Arc<Traffic>,
+    pub(crate) membership: Option<MembershipStatus>,
     step: Arc<RwLock<&'static str>>,
 }
 
@@ -25,7 +28,7 @@ impl Starting {
     #[must_use]
     pub fn new(traffic: Traffic, step: &'static str) -> Self {
         let (verdicts, traffic) = (Arc::default(), Arc::new(traffic));
-        Self { verdicts, traffic, step: Arc::new(RwLock::new(step)) }
+        Self { verdicts, traffic, membership: None, step: Arc::new(RwLock::new(step)) }
     }
 
     /// Sets the description of the current startup step.
@@ -40,7 +43,11 @@ impl Member for Starting {
     }
 
     fn metrics(&self) -> Vec<Metric> {
-        Vec::new()
+        self.membership.iter().map(MembershipStatus::metric).collect()
+    }
+
+    fn waits_for(&self) -> Option<Reason> {
+        self.membership.as_ref()?.reason()
     }
 
     fn verdicts(&self) -> &HealthResults {

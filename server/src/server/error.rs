@@ -46,6 +46,9 @@ pub enum StartError {
     Discovery(DiscoveryError),
     /// A certificate, key or other TLS file cannot be used.
     Tls(TlsError),
+    /// A file with the cluster's size, secret or snapshot, or with the root password, cannot be
+    /// used.
+    File(String),
     /// A port is in use, or an address does not belong to this machine.
     Listen(ListenError),
     /// The member's files cannot be opened, or its threads not started.
@@ -108,6 +111,7 @@ impl FlagError for StartError {
                  directories; to serve this data, remove --follow",
                 path.display()
             ),
+            Self::File(why) => why.clone(),
             Self::Descriptors { limit, reserved } => {
                 format!("file descriptor limit[{limit}] is too low; it must be above {reserved}")
             }

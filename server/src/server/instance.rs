@@ -9,7 +9,7 @@
 //! 3. determine the member and cluster ids;
 //! 4. open the member's files and start its threads;
 //! 5. serve peers;
-//! 6. publish the member's attributes to the cluster;
+//! 6. publish the member's attributes to the cluster, and apply `--root-password-file`;
 //! 7. serve clients.
 //!
 //! Step 6 needs a leader. If there is none after three election timeouts, clients are admitted
@@ -24,21 +24,24 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use revd_disk::Disk;
 use revd_member::driver::{self, Bootstrap, CallError, Driver, DriverError, Ended, Handle};
 use revd_member::peer::Origin;
-use revd_member::{Options, consistency, names};
+use revd_member::{Options, consistency};
 use revd_net::tls::Dialler;
 use revd_replica::raft_log::vote::VoteFile;
 use revd_replica::{Lost, OpenError, Report, refill};
 use tokio::task::JoinSet;
 
 use super::ports::Ports;
-use super::{StartError, blocking, exposure, import, peer_check, report};
+use super::root_password::RootPassword;
+use super::{StartError, blocking, exposure, import, locate, peer_check, report};
 use crate::ETCD_VERSION;
 use crate::bootstrap::{self, DataDir};
-use crate::config::{ClusterState, Config, InitialCluster};
+use crate::config::Config;
 use crate::migration::Migration;
+use crate::self_managed::{Participant, Restart};
 use crate::tls::ServerTls;
 use crate::transport::listen;
 
@@ -64,6 +67,8 @@ pub(super) struct ServerInstance {
     config: Arc<Config>,
     member: Handle,
     driver: Driver,
+    /// Runs self-managed membership, and resolves when the member must be restarted.
+    membership: BoxFuture<'static, ()>,
     ports: Ports,
     /// Background tasks, such as the corruption check and certificate expiry warnings. Dropping the
     /// set cancels them.
@@ -82,7 +87,9 @@ impl ServerInstance {
     pub(super) async fn start(
         disk: Arc<dyn Disk>,
         config: Config,
+        (participant, restart): (Option<&Participant>, Option<Restart>),
     ) -> Result<ServerInstance, StartError> {
+        let root_password = RootPassword::read(&config)?;
         let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
         report::directory(&directory);
         let (config, limit) = (Arc::new(config), listen::client_limit());
@@ -91,12 +98,19 @@ impl ServerInstance {
         exposure::warn_of_shared_ca(&config, &security);
         report::small_budget(&config);
         let dialler = security.members.dialler().with_source_address(config.peer_source_address);
-        let ports = Ports::open(&config, security.clone(), limit).await?;
+        let ports = Ports::open(&config, security.clone(), limit, participant).await?;
         report::config(&config, &directory);
         let mut background = JoinSet::new();
-        let running =
-            bring_up(disk, (&config, &dialler), (&directory, &ports), &mut background).await;
-        let (member, driver) = match running {
+        let (settings, opened) = ((&*config, &dialler), (&directory, &ports));
+        let running = async {
+            let located = match participant {
+                Some(it) => locate::self_managed(settings, opened, (it, restart)).await?,
+                None => locate::configured(settings, opened).await?,
+            };
+            let extras = (participant, root_password.as_ref());
+            bring_up(disk, settings, opened, located, extras, &mut background).await
+        };
+        let (member, driver, membership) = match running.await {
             Ok(running) => running,
             Err(error) => {
                 // The next instance needs the ports.
@@ -115,6 +129,7 @@ impl ServerInstance {
             config,
             member,
             driver,
+            membership,
             ports,
             _background: background,
             directory,
@@ -130,12 +145,16 @@ impl ServerInstance {
         &self.ports
     }
 
-    /// Resolves when the member has stopped on its own. Cancel safe.
+    /// Resolves when the member has stopped on its own, or must be restarted. Self-managed
+    /// membership runs only while this is awaited. Cancel safe.
     ///
     /// # Errors
     /// The reason, if the member has failed.
     pub(super) async fn ended(&mut self) -> Result<Ended, String> {
-        self.driver.ended().await
+        tokio::select! {
+            ended = self.driver.ended() => ended,
+            () = &mut self.membership => Ok(Ended::Lost),
+        }
     }
 
     /// Shuts down gracefully, in the reverse order of startup.
@@ -179,21 +198,14 @@ async fn bring_up(
     disk: Arc<dyn Disk>,
     (config, dialler): Settings<'_>,
     (directory, ports): (&DataDir, &Ports),
+    (files, initial): locate::Located,
+    (participant, root_password): (Option<&Participant>, Option<&RootPassword>),
     background: &mut JoinSet<()>,
-) -> Result<(Handle, Driver), StartError> {
-    record_initial_names(config);
-    let (files, initial) = match import::convert(config, directory, ports).await? {
-        Some(files) => (files, Bootstrap::default()),
-        None => {
-            let (layout, initial) =
-                (directory.layout(), bootstrap_member((config, dialler)).await?);
-            layout.create((!initial.founders.is_empty()).then_some(Origin::Empty))?;
-            (layout.state(), initial)
-        }
-    };
+) -> Result<(Handle, Driver, BoxFuture<'static, ()>), StartError> {
     let origin = Origin::load(&*disk, &files).map_err(|e| DriverError::Open(e.into()))?;
     if let Some(origin @ Origin::Snapshot(_)) = origin
         && !config.force_new_cluster
+        && participant.is_none()
     {
         check_restored((config, dialler), directory, &files, origin).await?;
     }
@@ -209,15 +221,29 @@ async fn bring_up(
         return Err(own_data());
     }
     background.spawn(migration.clone().run());
-    ports.attach(&member, migration.clone());
+    let mut membership: BoxFuture<'static, ()> = match participant {
+        Some(participant) => Box::pin(participant.run(member.clone(), origin)),
+        None => Box::pin(std::future::pending()),
+    };
+    let services = ports.attach(&member, migration.clone());
     report::serving(config, &member);
     // A member that is joining or recovering from peers has no data to serve yet.
     let has_data = !is_joining && !report.is_refilled;
+    let is_protected = root_password.is_none() || member.rights().is_enabled();
     let mut peer_check = Box::pin(peer_check::watch(member.clone(), origin));
+    let ready = async {
+        publish(&member, &mut driver).await?;
+        let Some(password) = root_password else { return Ok(()) };
+        tokio::select! {
+            () = password.enable(&services) => Ok(()),
+            ended = driver.ended() => Err(stopped(ended)),
+        }
+    };
     tokio::select! {
-        published = publish(&member, &mut driver) => published?,
+        ready = ready => ready?,
         conflict = &mut peer_check => return Err(conflict.into()),
-        never = serve_without_leader(&member, ports), if has_data => match never {},
+        () = &mut membership => return Err(StartError::Lost),
+        never = serve_without_leader(&member, ports), if has_data && is_protected => match never {},
     }
     // A member that has been part of a quorum keeps running, and only logs what the check finds.
     background.spawn(async { drop(peer_check.await) });
@@ -227,7 +253,7 @@ async fn bring_up(
     }
     report::alarms(&member);
     report::enabled_downgrade(&member);
-    Ok((member, driver))
+    Ok((member, driver, membership))
 }
 
 /// Checks before a restored member first takes part that its previous cluster has stopped. The
@@ -362,29 +388,6 @@ async fn open_files(
     Ok(blocking::run_to_completion(move || driver::start(options, disk, &path, initial)).await??)
 }
 
-/// Determines a new member's identity and peers, by discovery, joining or bootstrapping.
-async fn bootstrap_member((config, dialler): Settings<'_>) -> Result<Bootstrap, StartError> {
-    let mut config = config.clone();
-    bootstrap::discover(&mut config).await?;
-    record_initial_names(&config);
-    let config = bootstrap::with_listed_urls(config).await?;
-    if config.initial_cluster_state == ClusterState::Existing {
-        return Ok(bootstrap::join(&config, dialler).await?);
-    }
-    let initial = bootstrap::found(&config)?;
-    bootstrap::check_unknown(&initial, dialler).await?;
-    Ok(initial)
-}
-
-/// Lets log lines name the initial members, even those that have not started yet.
-fn record_initial_names(config: &Config) {
-    // A member with data does not need a valid initial cluster.
-    let Ok(cluster) = InitialCluster::parse(&config.initial_cluster) else { return };
-    for (name, urls) in cluster.iter() {
-        names::record(bootstrap::member_id(urls, &config.initial_cluster_token), name);
-    }
-}
-
 /// Publishes the member's attributes to the cluster, retrying until that succeeds or the member
 /// stops.
 async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError> {
@@ -397,15 +400,7 @@ async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError>
         };
         let text = crate::errors::call_failed(error.clone()).message().to_owned();
         match error {
-            CallError::Stopped => {
-                let reason = match driver.ended().await {
-                    Ok(Ended::Removed) => return Err(StartError::Removed),
-                    Ok(Ended::Lost) => return Err(StartError::Lost),
-                    Ok(Ended::Stopped) => String::new(),
-                    Err(reason) => reason,
-                };
-                return Err(StartError::Stopped(reason));
-            }
+            CallError::Stopped => return Err(stopped(driver.ended().await)),
             CallError::Timeout
             | CallError::NoLeader
             | CallError::NoLeaderInTime
@@ -413,6 +408,16 @@ async fn publish(handle: &Handle, driver: &mut Driver) -> Result<(), StartError>
             | CallError::LeaderChanged => report::not_published(handle, &text, started.elapsed()),
             _ => return Err(StartError::Publish(text)),
         }
+    }
+}
+
+/// The error for a member that has stopped during startup.
+fn stopped(ended: Result<Ended, String>) -> StartError {
+    match ended {
+        Ok(Ended::Removed) => StartError::Removed,
+        Ok(Ended::Lost) => StartError::Lost,
+        Ok(Ended::Stopped) => StartError::Stopped(String::new()),
+        Err(reason) => StartError::Stopped(reason),
     }
 }
 

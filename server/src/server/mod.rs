@@ -9,9 +9,12 @@ mod error;
 mod exposure;
 mod import;
 mod instance;
+mod locate;
 mod peer_check;
 mod ports;
 mod report;
+mod root_password;
+mod supervisor;
 mod validate;
 
 use std::net::SocketAddr;
@@ -25,7 +28,6 @@ use hyper::body::Body as HttpBody;
 use parking_lot::RwLock;
 use revd_disk::{Disk, Real};
 use revd_member::{Ended, Handle};
-use revd_net::fields::causes;
 use tokio::sync::oneshot;
 use tower_service::Service;
 
@@ -33,12 +35,9 @@ use crate::config::Config;
 use crate::grpc::{Answer, Services};
 use crate::transport::workers::Worker;
 use instance::ServerInstance;
+use supervisor::Supervisor;
 
 pub use error::StartError;
-
-/// The maximum number of instances in the lifetime of a [`Server`]. A member that keeps losing data
-/// stays down, so that an operator investigates.
-const INSTANCES_MAX: u32 = 4;
 
 /// A running server.
 ///
@@ -115,7 +114,7 @@ impl Server {
     async fn start_member(disk: Arc<dyn Disk>, config: Config) -> Result<Self, StartError> {
         config.validate()?;
         let net_thread = Worker::start("revd-net")?;
-        let mut supervisor = Supervisor { disk, config, started: 0 };
+        let mut supervisor = Supervisor::new(disk, config);
         let starting = net_thread.spawn(async move {
             let instance = supervisor.next().await;
             (supervisor, instance)
@@ -174,7 +173,7 @@ impl Server {
     }
 
     /// Resolves when the server stops on its own, because the member was removed from the cluster
-    /// or has failed. Cancel safe.
+    /// or has failed. A self-managed server keeps running after a removal. Cancel safe.
     ///
     /// # Errors
     /// The reason for the failure.
@@ -188,71 +187,6 @@ impl Server {
         // Sending fails if the server's thread has already exited.
         let _ = self.stop.send(());
         let _ = self.stopped.await;
-    }
-}
-
-/// Starts server instances, and replaces one whose member has lost data.
-struct Supervisor {
-    disk: Arc<dyn Disk>,
-    config: Config,
-    started: u32,
-}
-
-impl Supervisor {
-    /// Starts the next instance, and retries if the member detects data loss during startup.
-    ///
-    /// # Errors
-    /// [`StartError`]; [`StartError::LostTooOften`] after [`INSTANCES_MAX`] instances in total.
-    async fn next(&mut self) -> Result<ServerInstance, StartError> {
-        while self.started < INSTANCES_MAX {
-            self.started += 1;
-            match ServerInstance::start(Arc::clone(&self.disk), self.config.clone()).await {
-                Err(StartError::Lost) => {}
-                outcome => return outcome,
-            }
-        }
-        Err(StartError::LostTooOften)
-    }
-
-    /// Runs the server until it is stopped or fails.
-    async fn run(
-        mut self,
-        mut instance: ServerInstance,
-        current_instance: &RwLock<CurrentInstance>,
-        mut stopping: oneshot::Receiver<()>,
-        end: oneshot::Sender<Result<Ended, String>>,
-    ) {
-        let outcome = loop {
-            let ended = tokio::select! {
-                signal = &mut stopping => return match signal {
-                    Ok(()) => instance.stop().await,
-                    // The server was dropped. Dropping the instance unlocks the data directory.
-                    Err(_) => drop(instance),
-                },
-                ended = instance.ended() => ended,
-            };
-            if !matches!(ended, Ok(Ended::Lost)) {
-                break (Some(instance), ended);
-            }
-            instance.stop().await;
-            let next = tokio::select! {
-                _ = &mut stopping => return,
-                next = self.next() => next,
-            };
-            match next {
-                Ok(next) => instance = next,
-                Err(StartError::Removed) => break (None, Ok(Ended::Removed)),
-                Err(error) => break (None, Err(causes(&error))),
-            }
-            *current_instance.write() = CurrentInstance::of(&instance);
-        };
-        let (instance, ended) = outcome;
-        // The server may have been dropped; then `stopping` resolves at once.
-        let _ = end.send(ended);
-        let _ = stopping.await;
-        if let Some(instance) = instance {
-            instance.stop().await;
-        }
     }
 }
 

@@ -30,7 +30,8 @@ use crate::router::backend::Backend;
 use crate::router::connection::ClientPort;
 use crate::router::gate::Gate;
 use crate::router::{Offer, Router};
-use crate::services::ServerContext;
+use crate::self_managed::Participant;
+use crate::services::{ServerContext, ServiceSet};
 use crate::tls::ServerTls;
 use crate::transport::accept::{Bounds, Keepalive, Place, accept_all, serve};
 use crate::transport::http2::Http2Settings;
@@ -79,12 +80,14 @@ impl Ports {
         config: &Arc<Config>,
         tls: ServerTls,
         connections: usize,
+        participant: Option<&Participant>,
     ) -> Result<Self, StartError> {
         let [peers, clients, http, metrics] = listen(config, &tls).await?;
         let has_clients = !(clients.is_empty() && http.is_empty());
         let workers = if has_clients { Some(Workers::start(worker_count())?) } else { None };
         let traffic = Traffic::new(config.extensive_metrics);
-        let start = Starting::new(traffic, "looking for the other members");
+        let mut start = Starting::new(traffic, "looking for the other members");
+        start.membership = participant.map(|participant| participant.status().clone());
         let urls = |listeners: &[Listener]| -> Urls {
             listeners.iter().flat_map(Listener::urls).cloned().collect::<Vec<_>>().into()
         };
@@ -104,7 +107,7 @@ impl Ports {
             workers: workers.map(Arc::new),
         };
         ports.serve_metrics(metrics);
-        ports.serve_peers(peers);
+        ports.serve_peers(peers, participant);
         let bounds = ports.bounds(connections);
         let offer = if http.is_empty() { Offer::Both } else { Offer::Grpc };
         for (listeners, offer) in [(clients, offer), (http, Offer::Http)] {
@@ -121,18 +124,20 @@ impl Ports {
     }
 
     /// Routes requests to the opened member. gRPC clients wait until [`Self::admit_clients`].
-    pub(super) fn attach(&self, member: &Handle, migration: Migration) {
-        let Starting { verdicts, traffic, .. } = self.backend.start().clone();
+    pub(super) fn attach(&self, member: &Handle, migration: Migration) -> Arc<ServiceSet> {
+        let Starting { verdicts, traffic, membership, .. } = self.backend.start().clone();
         let (member, config) = (member.clone(), Arc::clone(&self.config));
         let (tls, migration) = (Some(self.tls.clone()), Some(migration));
+        let tracer = None;
         let context =
-            ServerContext { member, config, verdicts, traffic, tracer: None, tls, migration };
+            ServerContext { member, config, verdicts, traffic, tracer, tls, migration, membership };
         let context = context.with_tracing(&self.stopper);
         let port = Port::new(context.member.clone());
         self.backend.attach(context, port);
         for address in endpoints(&self.urls.peers) {
             tracing::info!(address, "serving peer traffic");
         }
+        Arc::clone(self.backend.service_set().expect("the member was just attached"))
     }
 
     /// The TLS context for the source cluster of a live migration.
@@ -196,14 +201,19 @@ impl Ports {
         }
     }
 
-    fn serve_peers(&self, listeners: Vec<Listener>) {
+    fn serve_peers(&self, listeners: Vec<Listener>, participant: Option<&Participant>) {
         let limit = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
         for listener in listeners {
             let stopping = self.peer_stopper.share();
             let (backend, streams) = (Arc::clone(&self.backend), stopping.clone());
+            let participant = participant.cloned();
             let handler = move |mut request: Request<Incoming>| {
                 let (backend, mut streams) = (Arc::clone(&backend), streams.clone());
+                let participant = participant.clone().filter(|_| Participant::serves(&request));
                 async move {
+                    if let Some(participant) = participant {
+                        return participant.respond(request).await;
+                    }
                     let Some(port) = backend.port() else {
                         let text = "the member is starting";
                         return reply::failure(StatusCode::SERVICE_UNAVAILABLE, text);

@@ -20,6 +20,7 @@ impl Config {
         crate::auth::validate_settings(&self.auth)
             .map_err(|error| Invalid::Tokens(causes(&error)))?;
         self.check_tls()?;
+        self.check_self_managed()?;
         self.check_timing()
     }
 }

@@ -5,6 +5,8 @@
 //! writes a Raft entry only when the member needs a new key for signing tokens: see
 //! `auth/tokens.rs`.
 
+mod root_password;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use revd_api::etcdserverpb as pb;
@@ -104,13 +106,15 @@ impl AuthService {
         call: Call<pb::AuthEnableRequest>,
     ) -> Result<pb::AuthEnableResponse, Status> {
         let caller = self.context.admit(&call)?;
+        Ok(pb::AuthEnableResponse { header: self.enable(&caller).await? })
+    }
+
+    async fn enable(&self, caller: &Caller) -> Result<Option<pb::ResponseHeader>, Status> {
         let secret = match self.context.authenticator.simple_tokens() {
             Some(tokens) => tokens.initial_secret().await,
             None => Secret::default(),
         };
-        let enable = Change::Enable { secret };
-        let header = self.change(("AuthEnable", ""), &caller, enable).await?;
-        Ok(pb::AuthEnableResponse { header })
+        self.change(("AuthEnable", ""), caller, Change::Enable { secret }).await
     }
 
     pub(crate) async fn auth_disable(
@@ -118,6 +122,10 @@ impl AuthService {
         call: Call<pb::AuthDisableRequest>,
     ) -> Result<pb::AuthDisableResponse, Status> {
         let caller = self.context.admit(&call)?;
+        if self.context.config.root_password_file.is_some() {
+            self.context.check_admin(&caller, call.method.name)?;
+            return Err(Status::new(Code::FailedPrecondition, root_password::STAYS_ENABLED));
+        }
         let header = self.change(("AuthDisable", ""), &caller, Change::Disable).await?;
         Ok(pb::AuthDisableResponse { header })
     }

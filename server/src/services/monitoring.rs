@@ -4,6 +4,7 @@ use bytes::Bytes;
 use revd_member::metric::{Family, Metric, Value};
 use revd_mvcc::Range;
 use revd_replica::Alarm;
+use revd_replica::self_managed::Reason;
 
 use super::ServerContext;
 use crate::config::Config;
@@ -12,6 +13,7 @@ use crate::grpc::Traffic;
 use crate::migration::Migration;
 use crate::observability::HealthResults;
 use crate::observability::member::{Member, MemberFacts, PeerNumbers};
+use crate::self_managed::MembershipStatus;
 use crate::tls::ServerTls;
 
 /// The metric family for those etcd feature gates that revd supports.
@@ -52,7 +54,12 @@ impl Member for ServerContext {
         let mut all = self.member.metrics();
         all.extend(self.tracer.iter().flat_map(|tracer| tracer.metrics()));
         all.extend(self.migration.iter().flat_map(Migration::metrics));
+        all.extend(self.membership.iter().map(MembershipStatus::metric));
         all
+    }
+
+    fn waits_for(&self) -> Option<Reason> {
+        self.membership.as_ref()?.reason()
     }
 
     fn families(&self) -> Vec<Family> {

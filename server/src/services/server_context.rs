@@ -10,6 +10,7 @@ use crate::grpc::Traffic;
 use crate::migration::Migration;
 use crate::observability::HealthResults;
 use crate::observability::traces::Tracer;
+use crate::self_managed::MembershipStatus;
 use crate::tls::ServerTls;
 use crate::transport::shutdown::Stopper;
 
@@ -30,6 +31,8 @@ pub struct ServerContext {
     pub(crate) tls: Option<ServerTls>,
     /// The member's part in a live migration; `None` for a server without listeners.
     pub(crate) migration: Option<Migration>,
+    /// What self-managed membership waits for, if it is enabled.
+    pub(crate) membership: Option<MembershipStatus>,
 }
 
 impl ServerContext {
@@ -45,6 +48,7 @@ impl ServerContext {
             tracer: None,
             tls: None,
             migration: None,
+            membership: None,
         }
     }
 

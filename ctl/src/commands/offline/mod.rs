@@ -13,6 +13,7 @@ mod inspect;
 mod maintenance;
 mod partial_file;
 mod restore;
+mod retention;
 mod save;
 mod status;
 

@@ -1,5 +1,6 @@
 //! `snapshot save`, from a running member or from a stopped data directory.
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use super::convert::write_snapshot;
 use super::destination::{check_outside, check_replaceable};
 use super::input::{Input, with_spinner};
 use super::partial_file::PartialFile;
-use super::{WalDir, download_snapshot, only_path};
+use super::{WalDir, download_snapshot, only_path, retention};
 use crate::connect::Target;
 use crate::context::{Context, interruption};
 use crate::failure::{Failure, Outcome, code};
@@ -24,6 +25,9 @@ pub(crate) struct Save {
     /// Use revd's own format. It is smaller and includes the v2 keys, but etcd cannot read it
     #[arg(long)]
     own_form: bool,
+    /// Treat FILE as a directory: name the snapshot by its time, and keep only the newest N
+    #[arg(long, value_name = "N")]
+    keep: Option<NonZeroUsize>,
     /// Read this data directory of a stopped revd or etcd, instead of connecting to a member
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -34,6 +38,8 @@ pub(crate) struct Save {
 impl Save {
     pub(super) async fn run(self, context: &mut Context) -> Outcome {
         let path = only_path("snapshot save", &self.paths)?;
+        let named_by_time = self.keep.map(|_| retention::new_path(path));
+        let path = named_by_time.as_deref().unwrap_or(path);
         let saved = match &self.data_dir {
             Some(data_dir) => self.convert(data_dir, path).await.map(|()| String::new()),
             None => {
@@ -48,6 +54,10 @@ impl Save {
         context.out.write(b"Snapshot saved at ")?;
         context.out.write(path.as_os_str().as_encoded_bytes())?;
         context.out.write(b"\n")?;
+        if let Some(keep) = self.keep {
+            let failed = |error| Failure::error(format!("cannot delete older snapshots: {error}"));
+            retention::prune(path, keep).map_err(failed)?;
+        }
         match version.is_empty() {
             true => Ok(()),
             false => context.out.line(format_args!("Server version {version}")),

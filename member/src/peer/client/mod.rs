@@ -188,13 +188,24 @@ pub(crate) async fn get(
     url: &str,
     path: &str,
 ) -> Result<Response<Bytes>, PeerRpcError> {
-    let request = request(Method::GET, url, path, Bytes::new())?;
-    let stream = dialler.dial(url).await.map_err(|error| unreachable(&error))?;
-    let response = exchange(&mut http_handshake(stream).await?, request).await?;
+    let response = send_once(dialler, Method::GET, url, path, Bytes::new()).await?;
     match response.status() {
         StatusCode::OK => Ok(response),
         other => Err(unreachable(&other)),
     }
+}
+
+/// Sends a single request on a new connection.
+pub(crate) async fn send_once(
+    dialler: &Dialler,
+    method: Method,
+    url: &str,
+    path: &str,
+    body: Bytes,
+) -> Result<Response<Bytes>, PeerRpcError> {
+    let request = request(method, url, path, body)?;
+    let stream = dialler.dial(url).await.map_err(|error| unreachable(&error))?;
+    exchange(&mut http_handshake(stream).await?, request).await
 }
 
 fn request(

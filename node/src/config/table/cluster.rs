@@ -3,6 +3,7 @@
 use super::{Field, Kind, OptionSpec, option};
 
 const CLUSTERING: &str = "Clustering";
+const SELF_MANAGED: &str = "Self-managed membership";
 const MIGRATION: &str = "Live migration";
 const DISCOVERY: &str = "Discovery";
 
@@ -86,6 +87,58 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Token from which the cluster and member IDs are derived at bootstrap. Use a unique one \
          for each cluster, so that clusters with the same URLs get different IDs.",
     ),
+    option(
+        SELF_MANAGED,
+        "cluster-peers",
+        Field::Custom(Kind::List),
+        "",
+        "Let the members found the cluster, replace lost members and resize it by themselves. One \
+         peer URL with {n} for the ordinal, one whose DNS name resolves to all members, or one for \
+         each ordinal. --name, by default the host name, must end in the ordinal, from 0.",
+    )
+    .revd_only(),
+    option(
+        SELF_MANAGED,
+        "cluster-size",
+        Field::Custom(Kind::Count),
+        "",
+        "Number of members, from 1 to 9. The membership changes only while all members agree on it.",
+    )
+    .revd_only(),
+    option(
+        SELF_MANAGED,
+        "cluster-size-file",
+        Field::Custom(Kind::Text),
+        "",
+        "File with the number of members, in place of --cluster-size. A change needs no restart.",
+    )
+    .revd_only(),
+    option(
+        SELF_MANAGED,
+        "cluster-secret-file",
+        Field::Custom(Kind::Text),
+        "",
+        "File with a secret that all members share. Required unless the peers use mutual TLS.",
+    )
+    .revd_only(),
+    option(
+        SELF_MANAGED,
+        "cluster-restore-from",
+        Field::Custom(Kind::Text),
+        "",
+        "Snapshot to restore when the cluster is founded, or a directory whose newest file to \
+         restore. With an empty directory, the cluster starts empty.",
+    )
+    .revd_only(),
+    option(
+        SELF_MANAGED,
+        "cluster-restore-bump-revision",
+        Field::Custom(Kind::Count),
+        "1000000000",
+        "How much that restore increases the revision, so that clients notice it. It also compacts \
+         the history. 0 keeps the revision and the history.",
+    )
+    .revd_only(),
     option(
         MIGRATION,
         "follow",

@@ -242,6 +242,15 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
          time. A value outside this range means 10.",
     ),
     option(
+        AUTHENTICATION,
+        "root-password-file",
+        Field::Custom(Kind::Text),
+        "",
+        "File with the password of the user root. If authentication is off, the member enables it \
+         with this password before it admits clients, and rejects requests to disable it.",
+    )
+    .revd_only(),
+    option(
         PROCESS,
         "config-file",
         Field::Custom(Kind::Text),

@@ -7,15 +7,13 @@
 use revd_disk::{Error, Kind};
 use revd_replica::recovery::from_peers::DAMAGED;
 
+use super::directory::PROBE;
 use super::etcd_files::SNAP;
 use super::upgrade::{MOVING_WAL, STATE_FILES, TEMPORARY_FILES};
 use super::{DirectoryError, ETCD_ASIDE, LOCK, Layout, MEMBER, UPGRADE, VOTE, WAL, files};
 
 /// The new name of a `member` directory that still has files of no use to the previous release.
 const UNUSED_MEMBER: &str = "member.unused";
-
-/// An empty file that tests whether files can be renamed out of `member`.
-const PROBE: &str = ".touch";
 
 impl Layout {
     /// The directory must have a member, and no unfinished transition. It may be flat already.

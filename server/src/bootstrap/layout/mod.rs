@@ -9,6 +9,7 @@
 //! member/snap                a placeholder file: etcd needs a directory here, so it cannot start
 //! member/wal/                empty; k3s and RKE2 recognize an initialized member by it
 //! member/etcd-before-revd/   etcd's `snap` and `wal` as of the import
+//! member/revd.removed/       the state that a self-managed member has last set aside
 //! ```
 //!
 //! A transition is one of the operations in the table below. Each prepares its files in a staging
@@ -28,6 +29,7 @@ mod downgrade;
 mod etcd_files;
 mod files;
 mod revert;
+mod set_aside;
 #[cfg(test)]
 mod tests;
 mod upgrade;

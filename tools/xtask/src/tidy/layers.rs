@@ -9,7 +9,7 @@ use super::source::Source;
 const SOURCES: &str = "server/src";
 
 /// From top to bottom. A module may import only those after it, so there can be no cycle.
-const ORDER: [&str; 20] = [
+const ORDER: [&str; 21] = [
     "fuzzing",
     "compat",
     "server",
@@ -19,6 +19,7 @@ const ORDER: [&str; 20] = [
     "v2",
     "services",
     "observability",
+    "self_managed",
     "migration",
     "tls",
     "bootstrap",

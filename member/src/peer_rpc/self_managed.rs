@@ -1,0 +1,26 @@
+//! The peer RPC with which self-managed processes exchange their reports.
+//!
+//! `revd-server` serves it and defines its bodies, because a process responds before it has a
+//! member.
+
+use bytes::Bytes;
+use http::{Method, Response};
+use revd_net::tls::Dialler;
+
+use super::PeerRpcError;
+use crate::peer::client;
+
+/// The path of the RPC.
+pub const PATH: &str = "/revd/self-managed";
+
+/// Sends a request on a new connection, so that it reaches the process that has the URL now.
+///
+/// # Errors
+/// [`PeerRpcError`] if there is no response.
+pub async fn request(
+    dialler: &Dialler,
+    url: &str,
+    body: Bytes,
+) -> Result<Response<Bytes>, PeerRpcError> {
+    client::send_once(dialler, Method::POST, url, PATH, body).await
+}

@@ -1,0 +1,168 @@
+//! A process without data, which founds a cluster or waits until the leader has added it.
+//!
+//! Nothing here is stored. A process that restarts before it has created its member draws a new id,
+//! and its peers treat that like a lost data directory.
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::report::{MemberView, Process, Report, State};
+use super::survey::{Reason, Survey, list_ordinals};
+use crate::planted::{Bug, planted};
+use crate::{Identity, Member};
+
+/// What a process without data does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CandidateStep {
+    /// Send the next round of requests.
+    Wait(Reason),
+    /// Create an initial member. The view's members are the founders.
+    Found(MemberView),
+    /// Create a member that receives its log from the view's members.
+    Join(MemberView),
+}
+
+/// The state of a process without data.
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    id: u64,
+    /// The cluster that this id has agreed to found.
+    accepted: Option<MemberView>,
+}
+
+impl Candidate {
+    /// A candidate whose id is a random number.
+    #[must_use]
+    pub fn new(random: u64) -> Self {
+        Self { id: random.max(1), accepted: None }
+    }
+
+    /// The report to send, and to respond with.
+    #[must_use]
+    pub fn report(&self, process: &Process) -> Report {
+        let accepted = self.accepted.as_ref().map(|view| view.identity.cluster);
+        let state = State::Empty { accepted };
+        Report { process: process.clone(), id: self.id, generation: 0, state }
+    }
+
+    /// Handles the responses to one round of requests. They must all have been sent after the
+    /// previous call. `random` is the next id, in case this one must be given up.
+    pub fn step(&mut self, process: &Process, responses: &[Report], random: u64) -> CandidateStep {
+        let own = self.report(process);
+        let survey = Survey::new(&own, responses);
+        if let Some(step) = self.start_if_listed(&survey) {
+            return step;
+        }
+        if survey.others.iter().any(|report| report.cluster().is_some()) {
+            if self.accepted.is_some() {
+                *self = Self::new(random);
+            }
+            return CandidateStep::Wait(wait_for_leader(&survey).unwrap_or_else(|reason| reason));
+        }
+        match self.found(&survey, random) {
+            Ok(view) => CandidateStep::Found(view),
+            Err(reason) => CandidateStep::Wait(reason),
+        }
+    }
+
+    fn start_if_listed(&self, survey: &Survey<'_>) -> Option<CandidateStep> {
+        let is_own = |member: &&Member| {
+            member.id == self.id
+                || (planted(Bug::ReuseId) && member.name == survey.own.process.name)
+        };
+        survey.others.iter().find_map(|report| {
+            let State::Member { cluster, members, .. } = &report.state else { return None };
+            let identity = Identity { cluster: *cluster, member: members.iter().find(is_own)?.id };
+            if let Some(view) = self.accepted.as_ref().filter(|view| view.identity == identity) {
+                return Some(CandidateStep::Found(view.clone()));
+            }
+            let view = MemberView::new(identity, members.clone());
+            Some(CandidateStep::Join(MemberView { generation: report.generation, ..view }))
+        })
+    }
+
+    /// Returns the new cluster once all founders have accepted it.
+    fn found(&mut self, survey: &Survey<'_>, random: u64) -> Result<MemberView, Reason> {
+        check_founders(survey)?;
+        let mut founders: Vec<&Report> = survey.all().collect();
+        founders.sort_by_key(|report| report.process.ordinal());
+        let mut hash = Xxh3::new();
+        founders.iter().for_each(|report| hash.update(&report.id.to_le_bytes()));
+        hash.update(&survey.own.process.snapshot.unwrap_or_default().to_le_bytes());
+        let cluster = hash.digest();
+        let accepted = |report: &Report| match report.state {
+            State::Empty { accepted } => accepted,
+            _ => unreachable!("no founder has data"),
+        };
+        match accepted(survey.own) {
+            // A peer may yet found the accepted cluster, and count on this id.
+            Some(earlier) if earlier != cluster => *self = Self::new(random),
+            // A peer that has accepted another list is about to change its id.
+            None if founders.iter().all(|it| accepted(it).is_none_or(|it| it == cluster)) => {
+                let members = founders.iter().map(|report| record(report, false)).collect();
+                let identity = Identity { cluster, member: self.id };
+                self.accepted = Some(MemberView::new(identity, members));
+            }
+            _ => {}
+        }
+        let undecided = survey.others.iter().filter(|report| accepted(report) != Some(cluster));
+        let undecided: Vec<u32> = undecided.map(|report| report.process.ordinal()).collect();
+        match &self.accepted {
+            Some(view) if undecided.is_empty() || planted(Bug::FoundWithoutAgreement) => {
+                Ok(view.clone())
+            }
+            _ => Err(Reason::waiting(format!(
+                "waiting for {} to agree on founding a cluster",
+                list_ordinals(&undecided)
+            ))),
+        }
+    }
+}
+
+/// The member list entry for a process.
+pub(super) fn record(report: &Report, is_learner: bool) -> Member {
+    let Process { name, peer_urls, .. } = report.process.clone();
+    Member { id: report.id, name, peer_urls, client_urls: Vec::new(), is_learner }
+}
+
+/// Checks that exactly the configured processes have responded, with the same settings.
+fn check_founders(survey: &Survey<'_>) -> Result<(), Reason> {
+    survey.check_settings()?;
+    survey.check_place()?;
+    let (silent, own) = (survey.silent(), &survey.own.process);
+    let has_majority = 2 * silent.len() < own.size as usize;
+    if !(silent.is_empty() || (has_majority && planted(Bug::FoundOnSilence))) {
+        return Err(Reason::waiting(format!(
+            "waiting for {} to respond; a cluster is founded only if all {} members are empty",
+            list_ordinals(&silent),
+            own.size
+        )));
+    }
+    match survey.others.iter().find(|other| other.process.snapshot != own.snapshot) {
+        None => Ok(()),
+        Some(other) => Err(Reason::blocked(format!(
+            "{} and {} would not restore the same snapshot; give all members the same \
+             --cluster-restore-from and the same file",
+            own.name, other.process.name
+        ))),
+    }
+}
+
+/// Why the existing cluster has not added this process yet.
+fn wait_for_leader(survey: &Survey<'_>) -> Result<Reason, Reason> {
+    survey.check_settings()?;
+    survey.check_one_cluster()?;
+    survey.check_place()?;
+    let with_data = survey.others.iter().filter(|report| report.cluster().is_some());
+    let ordinals: Vec<u32> = with_data.map(|report| report.process.ordinal()).collect();
+    Ok(Reason::waiting(match survey.others.iter().find(|report| report.has_leader()) {
+        Some(_) => "waiting for the leader to add this member; the leader's log and \
+                    /readyz?verbose say what it waits for"
+            .to_owned(),
+        None => format!(
+            "waiting for the existing cluster to elect a leader; its data is on {}, whose \
+             /readyz says more",
+            list_ordinals(&ordinals)
+        ),
+    }))
+}

@@ -1,0 +1,230 @@
+//! A running member. The leader makes the member list match the processes that respond, one change
+//! at a time. Every member checks whether it was removed, or whether its founding has failed.
+
+use std::collections::BTreeMap;
+
+use super::candidate::record;
+use super::report::{MemberView, Process, Report, State, ordinal};
+use super::survey::{Reason, Survey, duplicate, list_ordinals};
+use crate::planted::{Bug, planted};
+use crate::{Member, Membership, Now};
+
+/// What a member does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Action {
+    /// Nothing: the member list is as configured, as far as this member is responsible for it.
+    None,
+    /// Nothing, for this reason.
+    Wait(Reason),
+    /// Propose this change. The text says why.
+    Change(Membership, String),
+    /// Transfer leadership to the member with this id.
+    Transfer(u64),
+    /// Stop, and continue with [`after_removal`](super::after_removal).
+    Leave,
+    /// Stop. If the member is then still unused, set its data aside and start over.
+    Abandon,
+}
+
+/// The state of a running member.
+#[derive(Clone, Debug)]
+pub struct Planner {
+    /// How long a member must be silent before it is replaced, and the minimum time between the
+    /// replacements of two voters, in nanoseconds.
+    silence: u64,
+    /// When this leader last heard from each member.
+    heard_at: BTreeMap<u64, Now>,
+    replaced_at: Option<Now>,
+}
+
+impl Planner {
+    /// `silence` is how long a member must be silent before it is replaced, in nanoseconds.
+    #[must_use]
+    pub const fn new(silence: u64) -> Self {
+        Self { silence, heard_at: BTreeMap::new(), replaced_at: None }
+    }
+
+    /// Records which members have sent Raft messages since the previous call. Returns whether the
+    /// cluster looks complete, so that requests can be rare.
+    pub fn observe(&mut self, now: Now, size: u32, view: &MemberView, heard: &[u64]) -> bool {
+        let is_leader = view.leader == view.identity.member;
+        let before = std::mem::take(&mut self.heard_at);
+        // Followers send messages only to the leader.
+        let others = view.members.iter().filter(|it| is_leader && it.id != view.leader);
+        for Member { id, .. } in others {
+            let earlier = before.get(id).filter(|_| !heard.contains(id));
+            self.heard_at.insert(*id, earlier.copied().unwrap_or(now));
+        }
+        let is_voter = |n| view.members.iter().any(|it| !it.is_learner && place(it) == Some(n));
+        view.leader != 0
+            && view.members.len() == size as usize
+            && (0..size).all(is_voter)
+            && self.heard_at.values().all(|at| *at == now)
+    }
+
+    /// Handles the responses to one round of requests. Call [`Planner::observe`] first.
+    pub fn step(
+        &mut self,
+        now: Now,
+        process: &Process,
+        view: &MemberView,
+        responses: &[Report],
+    ) -> Action {
+        let own = Report::of_member(process, view, None);
+        let survey = Survey::new(&own, responses);
+        if let Some(other) = survey.others.iter().find(|other| other.has_removed_caller()) {
+            if !view.has_removed(other) {
+                return Action::Leave;
+            }
+            let text = format!(
+                "{} and {} have removed each other, because a new cluster was forced on both; \
+                 empty the data directory of one of them",
+                process.name, other.process.name
+            );
+            return Action::Wait(Reason { is_outnumbered: true, ..Reason::blocked(text) });
+        }
+        let lost = lost_quorum(view, &survey);
+        if lost.is_some() && (view.is_unused || planted(Bug::AbandonUsedMember)) {
+            return Action::Abandon;
+        }
+        let checked = survey.check_one_cluster().and_then(|()| survey.check_settings());
+        let action = checked.and_then(|()| match view.leader {
+            0 => Err(lost.unwrap_or_else(|| wait_for_election(view, &survey))),
+            leader if leader == own.id => self.lead(now, view, &survey),
+            _ => Ok(Action::None),
+        });
+        action.unwrap_or_else(Action::Wait)
+    }
+
+    /// Finishes adding one member before it starts with the next, and shrinks last.
+    fn lead(&mut self, now: Now, view: &MemberView, survey: &Survey<'_>) -> Result<Action, Reason> {
+        let size = survey.own.process.size;
+        let wanted = || (0..size).filter_map(|ordinal| survey.at(ordinal));
+        let member = |report: &Report| view.members.iter().find(|member| member.id == report.id);
+        if let Some(learner) = wanted().filter_map(member).find(|member| member.is_learner) {
+            let why = format!("{} has caught up", learner.name);
+            return Ok(Action::Change(Membership::Promote(learner.id), why));
+        }
+        if let Some(silent) = view.members.iter().find(|member| self.is_silent(now, member))
+            && planted(Bug::RemoveOnSilence)
+        {
+            return Ok(Action::Change(Membership::Remove(silent.id), String::new()));
+        }
+        let is_empty = |report: &&Report| report.state == State::Empty { accepted: None };
+        let empty = || wanted().filter(is_empty).filter(|report| member(report).is_none());
+        if let Some(new) = empty().find(|new| predecessor(view, new).is_none()) {
+            return add(view, new);
+        }
+        if let Some((new, old)) = empty().find_map(|new| Some((new, predecessor(view, new)?))) {
+            return self.replace(now, old, &new.process.name);
+        }
+        let missing = (0..size).filter(|ordinal| survey.at(*ordinal).and_then(member).is_none());
+        match missing.collect::<Vec<u32>>() {
+            missing if missing.is_empty() => Ok(shrink(view, survey)),
+            missing => Err(Reason::waiting(format!("waiting for {}", list_ordinals(&missing)))),
+        }
+    }
+
+    fn is_silent(&self, now: Now, member: &Member) -> bool {
+        self.heard_at.get(&member.id).is_some_and(|at| now.0 >= at.0 + self.silence)
+    }
+
+    /// Removes a member whose place an empty process has taken. The removal comes first, because
+    /// the two have the same URL.
+    fn replace(&mut self, now: Now, old: &Member, name: &str) -> Result<Action, Reason> {
+        if !self.is_silent(now, old) && !planted(Bug::ReplaceActiveMember) {
+            return Err(match self.heard_at.get(&old.id) == Some(&now) {
+                true => duplicate(name),
+                false => Reason::waiting(format!(
+                    "{name} has no data; waiting until its former member stays silent"
+                )),
+            });
+        }
+        if !old.is_learner {
+            if self.replaced_at.is_some_and(|at| now.0 < at.0 + self.silence) {
+                let text = format!("{name} has no data; waiting after the previous replacement");
+                return Err(Reason::waiting(text));
+            }
+            self.replaced_at = Some(now);
+        }
+        let why = format!("{name} has lost the data of this member");
+        Ok(Action::Change(Membership::Remove(old.id), why))
+    }
+}
+
+/// The ordinal of a member.
+fn place(member: &Member) -> Option<u32> {
+    ordinal(&member.name)
+}
+
+fn shares_url(member: &Member, report: &Report) -> bool {
+    member.peer_urls.iter().any(|url| report.process.peer_urls.contains(url))
+}
+
+/// Whether a process runs in the place of a member. A member that an operator has added has no name
+/// until it starts. Otherwise the URL proves nothing, because addresses are reused.
+fn is_in_place_of(member: &Member, report: &Report) -> bool {
+    place(member) == Some(report.process.ordinal())
+        || (member.name.is_empty() && shares_url(member, report))
+}
+
+fn predecessor<'a>(view: &'a MemberView, new: &Report) -> Option<&'a Member> {
+    view.members.iter().find(|member| is_in_place_of(member, new))
+}
+
+fn add(view: &MemberView, new: &Report) -> Result<Action, Reason> {
+    let name = &new.process.name;
+    match view.members.iter().find(|member| shares_url(member, new)) {
+        None => Ok(Action::Change(Membership::Add(record(new, true)), format!("{name} is new"))),
+        Some(other) => Err(Reason::blocked(format!(
+            "{name} advertises the peer URL of {}; start that member, or remove it with \
+             `revctl member remove {:x}`",
+            other.name, other.id
+        ))),
+    }
+}
+
+/// Removes the highest ordinal beyond the size. All members that stay have responded.
+fn shrink(view: &MemberView, survey: &Survey<'_>) -> Action {
+    let size = survey.own.process.size;
+    let surplus = view.members.iter().filter(|member| place(member) >= Some(size));
+    match (surplus.max_by_key(|member| place(member)), survey.at(0)) {
+        (Some(_), Some(first)) if survey.own.process.ordinal() >= size => {
+            Action::Transfer(first.id)
+        }
+        (Some(last), _) => {
+            let why = format!("{} is beyond the cluster size of {size}", last.name);
+            Action::Change(Membership::Remove(last.id), why)
+        }
+        (None, _) => Action::None,
+    }
+}
+
+/// Reports if so many voters have lost their data that the others are not a quorum.
+fn lost_quorum(view: &MemberView, survey: &Survey<'_>) -> Option<Reason> {
+    let voters = || view.members.iter().filter(|member| !member.is_learner);
+    let is_lost = |voter: &&Member| {
+        survey.all().all(|report| report.id != voter.id)
+            && survey.others.iter().any(|report| is_in_place_of(voter, report))
+    };
+    let lost: Vec<&str> = voters().filter(is_lost).map(|voter| voter.name.as_str()).collect();
+    (!lost.is_empty() && 2 * lost.len() >= voters().count()).then(|| {
+        Reason::blocked(format!(
+            "the cluster has lost its quorum, because the data of {} is gone; bring that data \
+             back, or run `revd force-new-cluster` for the member with the newest data",
+            lost.join(", ")
+        ))
+    })
+}
+
+fn wait_for_election(view: &MemberView, survey: &Survey<'_>) -> Reason {
+    let is_absent = |voter: &&Member| {
+        !voter.is_learner && survey.all().all(|it| it.id != voter.id || it.cluster().is_none())
+    };
+    let absent: Vec<&str> = view.members.iter().filter(is_absent).map(|it| &*it.name).collect();
+    Reason::waiting(match absent.is_empty() {
+        true => "waiting for the election of a leader".to_owned(),
+        false => format!("there is no leader; waiting for {}", absent.join(", ")),
+    })
+}

@@ -1,0 +1,58 @@
+//! Empties the data directory of a self-managed member that starts over. Its files move to
+//! `member/revd.removed`, and replace those that were set aside before.
+
+use std::path::{Path, PathBuf};
+
+use revd_disk::{Disk, Error};
+
+use super::{DirectoryError, ETCD_ASIDE, IMPORT, Layout, WAL, files};
+
+const SET_ASIDE: &str = "revd.removed";
+
+/// Where the files of a WAL in `--wal-dir` are kept, next to the link to that directory.
+const MOVED_WAL: &str = "wal.moved";
+
+impl Layout {
+    /// Moves the stopped member's files away, and returns where they are.
+    pub(crate) fn set_aside(&self) -> Result<PathBuf, DirectoryError> {
+        let (disk, aside) = (&*self.disk, self.member(SET_ASIDE));
+        let set_aside = || {
+            remove_tree(disk, &aside)?;
+            // Without `member/revd`, etcd's files would look like a directory that lacks its state.
+            if disk.exists(&self.member(ETCD_ASIDE))? {
+                let target = files::unused_name(disk, &self.state().join(ETCD_ASIDE))?;
+                disk.rename_dir(&self.member(ETCD_ASIDE), &target)?;
+            }
+            disk.rename_dir(&self.state(), &aside)
+        };
+        set_aside().map_err(|source| self.interrupted(source))?;
+        self.clear_leftovers()?;
+        Ok(aside)
+    }
+
+    /// In a directory without a member, completes [`Layout::set_aside`] and removes an unfinished
+    /// restore, because either may still occupy `--wal-dir`.
+    pub(crate) fn clear_leftovers(&self) -> Result<(), DirectoryError> {
+        let (disk, aside, import) = (&*self.disk, self.member(SET_ASIDE), self.member(IMPORT));
+        let clear = || {
+            if disk.link_target(&aside.join(WAL))?.is_some() {
+                files::move_files(disk, (&aside.join(WAL), &aside.join(MOVED_WAL)), |_| true)?;
+                files::remove(disk, &aside.join(WAL))?;
+            }
+            for name in files::list(disk, &import.join(WAL))? {
+                files::remove(disk, &import.join(WAL).join(name))?;
+            }
+            remove_tree(disk, &import)
+        };
+        clear().map_err(|source| self.interrupted(source))
+    }
+}
+
+/// Removes a file or a directory with its contents. Does not follow links.
+fn remove_tree(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+    if disk.link_target(path)?.is_some() || !files::is_dir(disk, path)? {
+        return files::remove(disk, path);
+    }
+    disk.list(path)?.iter().try_for_each(|name| remove_tree(disk, &path.join(name)))?;
+    disk.remove_dir(path)
+}

@@ -1,0 +1,172 @@
+//! Reads the size, the secret and the snapshot. They may change while the process runs.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use aws_lc_rs::digest::{Context, SHA256};
+use aws_lc_rs::hmac::{HMAC_SHA256, Key};
+use revd_replica::self_managed::Process;
+use zeroize::Zeroizing;
+
+use super::Participant;
+use crate::config::{ClusterSize, SelfManaged};
+
+/// The maximum length of a file with a size, a secret or a password.
+const FILE_BYTES_MAX: usize = 4_096;
+
+/// Both snapshot formats end with a checksum of at most this length.
+const SNAPSHOT_TAIL_BYTES: u64 = 32;
+
+/// A snapshot for the founders to restore.
+pub(super) struct SnapshotFile {
+    pub(super) path: PathBuf,
+    pub(super) fingerprint: u64,
+}
+
+/// Reads a short file, without the byte order mark and the line break that editors add. `flag` is
+/// the setting that names it.
+///
+/// # Errors
+/// A message for the operator, if the file cannot be read, is empty or is too long.
+pub(crate) fn read_secret(flag: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, String> {
+    let failed =
+        |why: &dyn std::fmt::Display| format!("cannot use {flag} {}: {why}", path.display());
+    let mut bytes = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX + 1));
+    let file = File::open(path).map_err(|error| failed(&error))?;
+    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| failed(&error))?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(failed(&format_args!("it is longer than {FILE_BYTES_MAX} bytes")));
+    }
+    let mut text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+    while let [rest @ .., b'\r' | b'\n'] = text {
+        text = rest;
+    }
+    if text.is_empty() { Err(failed(&"it is empty")) } else { Ok(Zeroizing::new(text.to_vec())) }
+}
+
+fn read_size(settings: &SelfManaged) -> Result<u32, String> {
+    let path = match &settings.size {
+        ClusterSize::Fixed(size) => return Ok(*size),
+        ClusterSize::File(path) => path,
+    };
+    let bytes = read_secret("--cluster-size-file", path)?;
+    // The content is not quoted, in case the operator has mixed up this file and the secret.
+    let size = std::str::from_utf8(&bytes).ok().and_then(|text| text.trim().parse().ok());
+    let size = size.ok_or_else(|| "it must contain only a number, such as 3".to_owned());
+    size.and_then(|size| settings.check_size(size))
+        .map_err(|why| format!("cannot use --cluster-size-file {}: {why}", path.display()))
+}
+
+fn read_key(settings: &SelfManaged) -> Result<Key, String> {
+    let secret = settings.secret_file.as_ref().map(|it| read_secret("--cluster-secret-file", it));
+    Ok(Key::new(HMAC_SHA256, &secret.transpose()?.unwrap_or_default()))
+}
+
+/// The newest file in a directory, except for hidden files and unfinished downloads.
+fn newest_file(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let mut newest = None;
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if !name.starts_with('.') && !name.ends_with(".part") {
+            let metadata = std::fs::metadata(entry.path())?;
+            if metadata.is_file() {
+                newest = newest.max(Some((metadata.modified()?, entry.path())));
+            }
+        }
+    }
+    Ok(newest.map(|(_, path)| path))
+}
+
+fn find_snapshot(from: &Path, bump: u64) -> io::Result<Option<SnapshotFile>> {
+    let path = if from.is_dir() { newest_file(from)? } else { Some(from.to_owned()) };
+    let Some(path) = path else { return Ok(None) };
+    let mut file = File::open(&path)?;
+    let (len, mut bytes) = (file.metadata()?.len(), Vec::new());
+    file.seek(SeekFrom::Start(len.saturating_sub(SNAPSHOT_TAIL_BYTES)))?;
+    file.take(SNAPSHOT_TAIL_BYTES).read_to_end(&mut bytes)?;
+    let mut hash = Context::new(&SHA256);
+    [&len.to_le_bytes()[..], &bump.to_le_bytes(), &bytes].iter().for_each(|it| hash.update(it));
+    let first = *hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes");
+    Ok(Some(SnapshotFile { path, fingerprint: u64::from_le_bytes(first) }))
+}
+
+impl Participant {
+    /// Runs `read` on a blocking thread, because the files may be on a network file system.
+    async fn read<T: Send + 'static>(&self, read: fn(&SelfManaged) -> T) -> T {
+        let this = self.clone();
+        let task = tokio::task::spawn_blocking(move || read(&this.0.settings));
+        match task.await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down, and drops this task next.
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Reads the size and the secret again, and returns the current settings.
+    ///
+    /// # Errors
+    /// A message for the operator. The process then stops responding, so that its peers do not take
+    /// its last size for agreement.
+    pub(super) async fn refresh(&self) -> Result<Process, String> {
+        let read = self.read(|settings| Ok((read_size(settings)?, read_key(settings)?))).await;
+        let mut state = self.0.state.lock();
+        state.key = None;
+        read.map(|(size, key)| {
+            (state.process.size, state.key) = (size, Some(key));
+            state.process.clone()
+        })
+    }
+
+    /// The snapshot that this process would restore now as a founder.
+    pub(super) async fn snapshot(&self) -> Result<Option<SnapshotFile>, String> {
+        self.read(|settings| {
+            let Some(from) = &settings.restore_from else { return Ok(None) };
+            find_snapshot(from, settings.restore_bump_revision).map_err(|error| {
+                format!("cannot read --cluster-restore-from {}: {error}", from.display())
+            })
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use super::*;
+
+    #[test]
+    fn a_secret_is_read_without_what_editors_add() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(dir.path().join("f"), bytes).unwrap();
+            read_secret("--f", &dir.path().join("f")).map(|secret| secret.to_vec())
+        };
+        assert_eq!(read(b"\xef\xbb\xbf a\xff \r\n\n").unwrap(), b" a\xff ");
+        assert_eq!(read(&[7; FILE_BYTES_MAX]).unwrap().len(), FILE_BYTES_MAX);
+        assert!(read(&[7; FILE_BYTES_MAX + 1]).unwrap_err().ends_with("than 4096 bytes"));
+        assert!(read(b"\n").unwrap_err().ends_with("it is empty"));
+    }
+
+    #[test]
+    fn the_newest_finished_file_of_a_directory_is_restored() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("lost+found")).unwrap();
+        assert!(find_snapshot(dir.path(), 0).unwrap().is_none());
+        for (name, age) in [("z.db", 9), ("a.db", 5), ("b.db.part", 1), (".nfs1", 1)] {
+            std::fs::write(dir.path().join(name), name).unwrap();
+            let time = SystemTime::now() - Duration::from_secs(age);
+            File::open(dir.path().join(name)).unwrap().set_modified(time).unwrap();
+        }
+        let found = |path: &Path, bump| find_snapshot(path, bump).unwrap().unwrap();
+        let newest = found(dir.path(), 0);
+        assert_eq!(newest.path, dir.path().join("a.db"));
+        assert_eq!(found(&newest.path, 0).fingerprint, newest.fingerprint);
+        assert_ne!(found(&newest.path, 1).fingerprint, newest.fingerprint);
+        assert_ne!(found(&dir.path().join("z.db"), 0).fingerprint, newest.fingerprint);
+        assert!(find_snapshot(&dir.path().join("missing"), 0).is_err());
+    }
+}

@@ -1,0 +1,201 @@
+//! The rounds of a running member, in which the leader changes the membership.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use revd_member::peer::Origin;
+use revd_member::{CallError, Handle, membership};
+use revd_replica::self_managed::{Action, MemberView, Planner, Process, Reason};
+use revd_replica::{Caller, Command, Identity, Membership, Now};
+
+use super::exchange::Round;
+use super::{Participant, ROUND_INTERVAL, Restart, Stage};
+
+/// The time between two rounds while the cluster is complete. They only look for misconfiguration.
+const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The minimum time for which a member must be silent before it is replaced.
+const SILENCE_MIN: Duration = Duration::from_secs(3);
+
+struct Running {
+    participant: Participant,
+    member: Handle,
+    origin: Option<Origin>,
+    planner: Planner,
+    /// The bytes received from each peer so far. An open connection proves nothing, because the
+    /// peer's machine may be gone.
+    received: BTreeMap<u64, u64>,
+    started: Instant,
+    next_idle_round: Instant,
+}
+
+impl Participant {
+    /// Starts responding as this member. The future resolves when the member must be restarted.
+    pub(crate) fn run(
+        &self,
+        member: Handle,
+        origin: Option<Origin>,
+    ) -> impl Future<Output = ()> + use<> {
+        member.recover_if_old_copy();
+        let election = Duration::from_millis(self.0.config.election_timeout.into());
+        let planner = Planner::new(SILENCE_MIN.max(2 * election).as_nanos() as u64);
+        let (participant, now) = (self.clone(), Instant::now());
+        let received = BTreeMap::new();
+        let (started, next_idle_round) = (now, now);
+        let mut running =
+            Running { participant, member, origin, planner, received, started, next_idle_round };
+        running.publish_view();
+        self.status().set(None);
+        async move {
+            loop {
+                if let Some(restart) = running.round().await {
+                    running.participant.0.state.lock().restart = Some(restart);
+                    return;
+                }
+            }
+        }
+    }
+}
+
+impl Running {
+    fn publish_view(&self) -> MemberView {
+        let (member, status) = (&self.member, self.member.status());
+        let identity = Identity { cluster: status.cluster_id, member: status.member_id };
+        let mut view = MemberView::new(identity, member.members().to_vec());
+        (view.generation, view.leader) = (member.generation(), status.leader);
+        view.removed = member.removed().to_vec();
+        self.participant.set_stage(Stage::Member(view.clone()));
+        view
+    }
+
+    /// Returns the current view, and whether the cluster looks complete.
+    fn observe(&mut self, process: &Process) -> (Now, MemberView, bool) {
+        let (now, view) = (Now(self.started.elapsed().as_nanos() as u64), self.publish_view());
+        let bytes = |id| (id, self.member.peer_traffic().counts(id).received_bytes);
+        let received = view.members.iter().map(|member| bytes(member.id)).collect();
+        let before = std::mem::replace(&mut self.received, received);
+        let heard = self.received.iter().filter(|(id, bytes)| before.get(id) != Some(bytes));
+        let heard: Vec<u64> = heard.map(|(id, _)| *id).collect();
+        let is_complete = self.planner.observe(now, process.size, &view, &heard);
+        (now, view, is_complete)
+    }
+
+    /// Performs one step, including the wait before the next one.
+    async fn round(&mut self) -> Option<Restart> {
+        let participant = self.participant.clone();
+        let (status, is_forced) = (participant.status(), participant.take_force_request());
+        let process = match participant.refresh().await {
+            Ok(process) => process,
+            Err(why) => {
+                if is_forced {
+                    participant.respond_to_force(Err(&why));
+                }
+                status.set(Some(Reason::blocked(why)));
+                tokio::time::sleep(ROUND_INTERVAL).await;
+                return None;
+            }
+        };
+        let (_, view, is_complete) = self.observe(&process);
+        let is_idle = is_complete && !is_forced && status.reason().is_none();
+        if is_idle && Instant::now() < self.next_idle_round {
+            tokio::time::sleep(ROUND_INTERVAL).await;
+            return None;
+        }
+        self.next_idle_round = Instant::now() + IDLE_ROUND_INTERVAL;
+        let mut urls = participant.urls(0..process.size).await;
+        urls.extend(view.members.iter().filter_map(|member| member.peer_urls.first().cloned()));
+        let round = participant.poll(&self.member.options().dialler, urls).await;
+        if is_forced {
+            match check_force(&self.publish_view(), &round) {
+                Ok(()) => return Some(Restart::Forced),
+                Err(why) => participant.respond_to_force(Err(why)),
+            }
+        }
+        self.act(&process, &round).await
+    }
+
+    async fn act(&mut self, process: &Process, round: &Round) -> Option<Restart> {
+        // The round may have taken seconds.
+        let (now, mut view, _) = self.observe(process);
+        view.is_unused = self.member.is_log_unused() && self.can_found_again().await;
+        let status = self.participant.status();
+        let done = match self.planner.step(now, process, &view, &round.responses) {
+            Action::Leave => return Some(Restart::Removed(view)),
+            Action::Abandon => return Some(Restart::Abandoned(self.member.clone())),
+            Action::Change(change, why) => self.change(&view, change, &why).await,
+            Action::Transfer(to) => self.member.transfer(to).await.map_err(|error| {
+                let error = crate::errors::call_failed(error);
+                Some(Reason::waiting(format!("cannot transfer leadership: {}", error.message())))
+            }),
+            Action::Wait(reason) => Err(Some(round.explain(reason))),
+            _ => Err(None),
+        };
+        match done {
+            // The next change follows at once.
+            Ok(()) => status.set(None),
+            Err(reason) => {
+                status.set(reason);
+                tokio::time::sleep(ROUND_INTERVAL).await;
+            }
+        }
+        None
+    }
+
+    /// Whether another founding would give this member the data that it began with.
+    async fn can_found_again(&self) -> bool {
+        match self.origin {
+            Some(Origin::Empty) => true,
+            Some(Origin::Snapshot(_)) => matches!(self.participant.snapshot().await, Ok(Some(_))),
+            _ => false,
+        }
+    }
+
+    async fn change(
+        &self,
+        view: &MemberView,
+        change: Membership,
+        why: &str,
+    ) -> Result<(), Option<Reason>> {
+        let (verb, done, id) = match &change {
+            Membership::Add(member) => ("add", "added a learner", member.id),
+            Membership::Remove(id) => ("remove", "removed a member", *id),
+            Membership::Promote(id) => ("promote", "promoted a learner", *id),
+            other => unreachable!("{other:?} is not a change of a running cluster"),
+        };
+        let outcome = async {
+            // A leader without a quorum must not leave the change in its log for later.
+            self.member.barrier().await?;
+            if let Membership::Promote(id) = change {
+                self.member.check_promotion(id).await?;
+                return membership::change_here(&self.member, &change, &Caller::Internal).await;
+            }
+            // Raft checks that a quorum remains. etcd's further checks guess at the same.
+            self.member.propose(Command::Membership(change)).await.map(drop)
+        };
+        let name = view.members.iter().find(|member| member.id == id).map(|member| &member.name);
+        let name = name.cloned().unwrap_or_else(|| format!("{id:x}"));
+        let text = match outcome.await {
+            Ok(()) => {
+                let id = format!("{id:x}");
+                tracing::info!("member-id" = id, reason = why, "self-managed membership {done}");
+                return Ok(());
+            }
+            Err(CallError::NotCaughtUp) => format!("waiting for the learner {name} to catch up"),
+            Err(error) => {
+                format!("cannot {verb} {name} yet: {}", crate::errors::call_failed(error).message())
+            }
+        };
+        Err(Some(Reason::waiting(text)))
+    }
+}
+
+fn check_force(view: &MemberView, round: &Round) -> Result<(), &'static str> {
+    let mut peers = round.responses.iter().filter(|it| it.cluster() == Some(view.identity.cluster));
+    if view.leader != 0 || peers.any(|report| report.has_leader()) {
+        Err("the cluster has a leader, so it has not lost its quorum")
+    } else if view.members.is_empty() {
+        Err("this member has not received any data yet; choose another one")
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! The rounds of a process that has no running member: it is empty, or its member was removed.
+
+use std::path::PathBuf;
+
+use revd_member::Bootstrap;
+use revd_net::tls::Dialler;
+use revd_replica::self_managed::{
+    Candidate, CandidateStep, MemberView, Reason, RemovedStep, SIZE_MAX, after_removal,
+};
+
+use super::{Participant, ROUND_INTERVAL, Stage, random};
+
+/// How an empty process creates its member.
+pub(crate) struct NewMember {
+    pub(crate) bootstrap: Bootstrap,
+    /// The snapshot that a founder restores.
+    pub(crate) snapshot: Option<PathBuf>,
+}
+
+impl Participant {
+    /// Checks that the files that the settings name can be used.
+    pub(crate) async fn check_files(&self) -> Result<(), String> {
+        self.refresh().await.map(drop)
+    }
+
+    /// Waits until this process founds a cluster, or a cluster has added it.
+    pub(crate) async fn find_cluster(&self, dialler: &Dialler) -> NewMember {
+        let mut candidate = Candidate::new(random());
+        self.set_stage(Stage::Empty(candidate.clone()));
+        loop {
+            self.reject_force("this member has no data");
+            match self.candidate_round(dialler, &mut candidate).await {
+                Ok(new) => return new,
+                Err(reason) => self.status().set(Some(reason)),
+            }
+            self.set_stage(Stage::Empty(candidate.clone()));
+            tokio::time::sleep(ROUND_INTERVAL / 2).await;
+        }
+    }
+
+    async fn candidate_round(
+        &self,
+        dialler: &Dialler,
+        candidate: &mut Candidate,
+    ) -> Result<NewMember, Reason> {
+        let snapshot = self.snapshot().await;
+        {
+            let process = &mut self.0.state.lock().process;
+            // A snapshot that cannot be read equals that of no peer. It does not prevent joining.
+            let fingerprint = snapshot.as_ref().map(|it| it.as_ref().map(|it| it.fingerprint));
+            process.snapshot = fingerprint.unwrap_or(Some(process.nonce));
+        }
+        let process = self.refresh().await.map_err(Reason::blocked)?;
+        let mut round = self.poll(dialler, self.urls(0..process.size).await).await;
+        if !round.has_data() {
+            // If this size is too small, the members with the data may all be beyond it.
+            let beyond = self.poll(dialler, self.urls(process.size..SIZE_MAX).await).await;
+            round.responses.extend(beyond.responses);
+        }
+        let (view, snapshot, is_founder) =
+            match (candidate.step(&process, &round.responses, random()), snapshot) {
+                (CandidateStep::Join(view), _) => (view, None, false),
+                (CandidateStep::Found(view), Ok(file)) => (view, file.map(|it| it.path), true),
+                (CandidateStep::Wait(reason), snapshot) if snapshot.is_ok() || round.has_data() => {
+                    return Err(round.explain(reason));
+                }
+                (_, Err(why)) => return Err(Reason::blocked(why)),
+                (other, _) => unreachable!("{other:?} is not a step of this release"),
+            };
+        self.set_stage(Stage::Member(view.clone()));
+        self.status().set(None);
+        Ok(NewMember { bootstrap: bootstrap(view, is_founder), snapshot })
+    }
+
+    /// Waits until a removed member can take part again. Returns whether it must first set its data
+    /// aside.
+    pub(crate) async fn wait_after_removal(&self, dialler: &Dialler, view: MemberView) -> bool {
+        self.set_stage(Stage::Removed(view.clone()));
+        loop {
+            tokio::time::sleep(ROUND_INTERVAL).await;
+            self.reject_force("this member was removed from its cluster; choose another one");
+            let reason = match self.refresh().await {
+                Err(why) => Reason::blocked(why),
+                Ok(process) => {
+                    let round = self.poll(dialler, self.urls(0..process.size).await).await;
+                    match after_removal(&process, &view, &round.responses) {
+                        RemovedStep::Wait(reason) => round.explain(reason),
+                        step => return step == RemovedStep::SetAside,
+                    }
+                }
+            };
+            self.status().set(Some(reason));
+        }
+    }
+}
+
+fn bootstrap(view: MemberView, is_founder: bool) -> Bootstrap {
+    let MemberView { identity, generation, mut members, .. } = view;
+    let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+    tracing::info!(
+        "cluster-id" = %format_args!("{:x}", identity.cluster),
+        "local-member-id" = %format_args!("{:x}", identity.member),
+        members = names.join(","),
+        "{}",
+        if is_founder { "founding a cluster" } else { "joining the cluster as a learner" }
+    );
+    if is_founder {
+        return Bootstrap { identity, founders: members, ..Bootstrap::default() };
+    }
+    members.retain(|member| member.id != identity.member);
+    Bootstrap { identity, founders: Vec::new(), met: members, generation }
+}

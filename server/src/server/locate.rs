@@ -1,0 +1,98 @@
+//! The startup step that finds the member's files, or determines how to create them.
+
+use std::path::PathBuf;
+
+use revd_member::peer::Origin;
+use revd_member::{Bootstrap, names};
+use revd_net::tls::Dialler;
+
+use super::ports::Ports;
+use super::{StartError, blocking, import};
+use crate::bootstrap::{self, Contents, DataDir, Layout};
+use crate::config::{ClusterState, Config, InitialCluster};
+use crate::restore::{self, Snapshot};
+use crate::self_managed::{NewMember, Participant, Restart};
+
+/// The directory with the member's files, and what a new member is created from.
+pub(super) type Located = (PathBuf, Bootstrap);
+
+/// Locates a member whose cluster an operator configures.
+pub(super) async fn configured(
+    (config, dialler): (&Config, &Dialler),
+    (directory, ports): (&DataDir, &Ports),
+) -> Result<Located, StartError> {
+    record_initial_names(config);
+    if let Some(files) = import::convert(config, directory, ports).await? {
+        return Ok((files, Bootstrap::default()));
+    }
+    let mut config = config.clone();
+    bootstrap::discover(&mut config).await?;
+    record_initial_names(&config);
+    let config = bootstrap::with_listed_urls(config).await?;
+    let initial = if config.initial_cluster_state == ClusterState::Existing {
+        bootstrap::join(&config, dialler).await?
+    } else {
+        let initial = bootstrap::found(&config)?;
+        bootstrap::check_unknown(&initial, dialler).await?;
+        initial
+    };
+    Ok(create(directory.layout(), initial)?)
+}
+
+/// Locates a self-managed member. `restart` is why the previous instance has stopped.
+pub(super) async fn self_managed(
+    (config, dialler): (&Config, &Dialler),
+    (directory, ports): (&DataDir, &Ports),
+    (participant, restart): (&Participant, Option<Restart>),
+) -> Result<Located, StartError> {
+    let settings = config.self_managed.as_ref().expect("a participant has its settings");
+    participant.reject_force("the member has just started; run the command again");
+    let must_set_aside = match restart {
+        Some(Restart::Removed(view)) => participant.wait_after_removal(dialler, view).await,
+        Some(Restart::Abandoned(member)) => member.is_log_unused(),
+        Some(Restart::Forced) | None => false,
+    };
+    let layout = directory.layout().clone();
+    // Without a snapshot to restore, an unfinished restore is an operator's, and is reported.
+    let is_own_restore =
+        directory.contents() == Contents::Restoring && settings.restore_from.is_some();
+    if must_set_aside {
+        let path = blocking::run_to_completion(move || layout.set_aside()).await??;
+        tracing::warn!(
+            path = %path.display(),
+            "set the data of the former member aside, and will start over; it can be deleted"
+        );
+    } else if directory.contents() == Contents::Empty || is_own_restore {
+        // A member with data starts even if these files are broken, and reports them.
+        participant.check_files().await.map_err(StartError::File)?;
+        blocking::run_to_completion(move || layout.clear_leftovers()).await??;
+    } else if let Some(files) = import::convert(config, directory, ports).await? {
+        return Ok((files, Bootstrap::default()));
+    }
+    let NewMember { bootstrap, snapshot } = participant.find_cluster(dialler).await;
+    let layout = directory.layout().clone();
+    let Some(file) = snapshot else { return Ok(create(&layout, bootstrap)?) };
+    ports.set_startup_step("restoring a snapshot");
+    let bump_revision = Some(settings.restore_bump_revision).filter(|bump| *bump > 0);
+    let snapshot = Snapshot { file: file.clone(), bump_revision, skip_hash_check: false };
+    let restore = move || restore::restore_into(&layout, bootstrap, snapshot);
+    blocking::run_to_completion(restore).await?.map_err(|error| {
+        let (file, error) = (file.display(), revd_net::fields::causes(&error));
+        StartError::File(format!("cannot found the cluster from {file}: {error}"))
+    })?;
+    Ok((directory.layout().state(), Bootstrap::default()))
+}
+
+fn create(layout: &Layout, initial: Bootstrap) -> Result<Located, bootstrap::DirectoryError> {
+    layout.create((!initial.founders.is_empty()).then_some(Origin::Empty))?;
+    Ok((layout.state(), initial))
+}
+
+/// Lets log lines name the initial members, even those that have not started yet.
+fn record_initial_names(config: &Config) {
+    // A member with data does not need a valid initial cluster.
+    let Ok(cluster) = InitialCluster::parse(&config.initial_cluster) else { return };
+    for (name, urls) in cluster.iter() {
+        names::record(bootstrap::member_id(urls, &config.initial_cluster_token), name);
+    }
+}
