@@ -54,7 +54,8 @@ impl Candidate {
             return step;
         }
         if survey.others.iter().any(|report| report.cluster().is_some()) {
-            if self.accepted.is_some() {
+            // The leader may have added and removed this id unnoticed. It cannot be added again.
+            if self.accepted.is_some() || survey.others.iter().any(|it| it.has_removed_caller()) {
                 *self = Self::new(random);
             }
             return CandidateStep::Wait(wait_for_leader(&survey).unwrap_or_else(|reason| reason));

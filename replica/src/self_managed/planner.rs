@@ -112,7 +112,8 @@ impl Planner {
             return Ok(Action::Change(Membership::Remove(silent.id), String::new()));
         }
         let is_empty = |report: &&Report| report.state == State::Empty { accepted: None };
-        let empty = || wanted().filter(is_empty).filter(|report| member(report).is_none());
+        let is_new = |report: &&Report| member(report).is_none() && !view.has_removed(report);
+        let empty = || wanted().filter(is_empty).filter(is_new);
         if let Some(new) = empty().find(|new| predecessor(view, new).is_none()) {
             return add(view, new);
         }
@@ -121,9 +122,33 @@ impl Planner {
         }
         let missing = (0..size).filter(|ordinal| survey.at(*ordinal).and_then(member).is_none());
         match missing.collect::<Vec<u32>>() {
-            missing if missing.is_empty() => Ok(shrink(view, survey)),
+            missing if missing.is_empty() => self.shrink(now, view, survey),
             missing => Err(Reason::waiting(format!("waiting for {}", list_ordinals(&missing)))),
         }
+    }
+
+    /// Removes a member beyond the size. All members that stay have responded.
+    fn shrink(&self, now: Now, view: &MemberView, survey: &Survey<'_>) -> Result<Action, Reason> {
+        let size = survey.own.process.size;
+        let surplus = view.members.iter().filter(|member| place(member) >= Some(size));
+        // A member that runs, but has not responded, may have another size.
+        let is_absent = |member: &Member| survey.all().all(|report| report.id != member.id);
+        let is_undecided = |member: &&Member| is_absent(member) && !self.is_silent(now, member);
+        if let Some(Member { name, .. }) = surplus.clone().find(is_undecided) {
+            let text = format!("waiting for {name} to confirm the size of {size}, or to stop");
+            return Err(Reason::waiting(text));
+        }
+        // Members that are down go first, because the others may be needed for the quorum.
+        Ok(match (surplus.max_by_key(|member| (is_absent(member), place(member))), survey.at(0)) {
+            (Some(_), Some(first)) if survey.own.process.ordinal() >= size => {
+                Action::Transfer(first.id)
+            }
+            (Some(last), _) => {
+                let why = format!("{} is beyond the cluster size of {size}", last.name);
+                Action::Change(Membership::Remove(last.id), why)
+            }
+            (None, _) => Action::None,
+        })
     }
 
     fn is_silent(&self, now: Now, member: &Member) -> bool {
@@ -182,22 +207,6 @@ fn add(view: &MemberView, new: &Report) -> Result<Action, Reason> {
              `revctl member remove {:x}`",
             other.name, other.id
         ))),
-    }
-}
-
-/// Removes the highest ordinal beyond the size. All members that stay have responded.
-fn shrink(view: &MemberView, survey: &Survey<'_>) -> Action {
-    let size = survey.own.process.size;
-    let surplus = view.members.iter().filter(|member| place(member) >= Some(size));
-    match (surplus.max_by_key(|member| place(member)), survey.at(0)) {
-        (Some(_), Some(first)) if survey.own.process.ordinal() >= size => {
-            Action::Transfer(first.id)
-        }
-        (Some(last), _) => {
-            let why = format!("{} is beyond the cluster size of {size}", last.name);
-            Action::Change(Membership::Remove(last.id), why)
-        }
-        (None, _) => Action::None,
     }
 }
 

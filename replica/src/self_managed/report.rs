@@ -68,9 +68,12 @@ impl MemberView {
     /// The same rule as in the handshake of peer streams.
     pub(super) fn has_removed(&self, other: &Report) -> bool {
         let is_listed = self.members.iter().any(|member| member.id == other.id);
-        other.cluster() == Some(self.identity.cluster)
-            && (self.removed.contains(&other.id)
-                || (other.generation < self.generation && !is_listed))
+        let is_outdated = other.generation < self.generation && !is_listed;
+        match other.cluster() {
+            None => self.removed.contains(&other.id),
+            Some(cluster) if cluster != self.identity.cluster => false,
+            Some(_) => self.removed.contains(&other.id) || is_outdated,
+        }
     }
 }
 

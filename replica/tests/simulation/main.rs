@@ -24,7 +24,8 @@
 //!   model.
 //!
 //! `slow_disk` is a separate experiment on leadership and write latency with slow disks as the only
-//! fault. `power_loss` is a separate crash test of a single member.
+//! fault. `power_loss` is a separate crash test of a single member. `self_managed` has its own
+//! world, in which the members found and change their cluster themselves.
 
 // Shared test code may unwrap, as tests may.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
@@ -46,6 +47,7 @@ mod plan;
 mod planted;
 mod power_loss;
 mod publish_probe;
+mod self_managed;
 mod slow_disk;
 mod snapshot;
 mod totals;

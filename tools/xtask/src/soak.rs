@@ -31,8 +31,14 @@ const fn simulation(
     Simulation { crate_dir, target, test, share }
 }
 
-const SIMULATIONS: [Simulation; 14] = [
+const SIMULATIONS: [Simulation; 15] = [
     simulation("replica", "simulation", "every_promise_holds_under_every_fault", 16),
+    simulation(
+        "replica",
+        "simulation",
+        "self_managed::one_cluster_keeps_every_write_and_converges",
+        4,
+    ),
     simulation("raft", "simulation", "every_rule_holds_under_every_fault", 8),
     simulation(
         "replica",

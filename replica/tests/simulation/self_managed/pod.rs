@@ -1,0 +1,490 @@
+//! A volume and its process, which does what `revd_server::self_managed` does.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::{Disk, Sim};
+use revd_mvcc::Put;
+use revd_raft::{Input, Message, NodeId, Position, Refused, SnapshotOutcome, SnapshotRequest};
+use revd_replica::consensus::slow_disk;
+use revd_replica::self_managed::{
+    Action, Candidate, CandidateStep, MemberView, Planner, Process, RemovedStep, Report,
+    after_removal,
+};
+use revd_replica::{
+    Caller, Command, Fatal, Identity, Incoming, Lost, Now, RequestId, Retention, Settings, recover,
+};
+use revd_sim::{Chance, Checked, Life, Time, Violation, ensure};
+
+use super::world::{Event, ORDINALS, World, note};
+use crate::driver::{Driver, Proposal, Response, Timing};
+use crate::event::{MS, SECOND};
+use crate::member::DIR;
+
+const TICK: Time = 25 * MS;
+const ELECTION_TICKS: u32 = 12;
+const ROUND_INTERVAL: Time = 300 * MS;
+
+/// How long a member must be silent before it is replaced.
+pub(super) const SILENCE: Time = SECOND;
+
+/// The call id of a membership change. Writes count up from 1.
+const CHANGE: usize = 0;
+
+/// A disk, and what the simulation knows about its contents.
+pub(super) struct Volume {
+    /// Differs for each volume that a pod has had.
+    pub(super) number: u64,
+    pub(super) disk: Sim,
+    pub(super) identity: Option<Identity>,
+    /// A position that the log has durably reached.
+    pub(super) last: Position,
+    pub(super) voters: Vec<u64>,
+    /// The member is an old copy, and has not recovered from its peers yet.
+    pub(super) is_stale: bool,
+}
+
+impl Volume {
+    pub(super) fn new(rng: &mut Chance) -> Self {
+        let (number, disk) = (rng.next(), Sim::new(rng.next()));
+        let (last, voters) = (Position::default(), Vec::new());
+        Self { number, disk, identity: None, last, voters, is_stale: false }
+    }
+
+    pub(super) fn id(&self) -> Option<u64> {
+        self.identity.map(|identity| identity.member)
+    }
+}
+
+pub(super) struct Pod {
+    pub(super) life: Life,
+    pub(super) size: u32,
+    /// Whether the pod exists, so that its process is restarted.
+    pub(super) is_wanted: bool,
+    pub(super) volume: Volume,
+    pub(super) old_copy: Option<Volume>,
+    pub(super) stage: Stage,
+    nonce: u64,
+    /// The current round: its number, the settings that it began with, and its responses.
+    round: (u64, Option<Process>, Vec<Report>),
+}
+
+pub(super) enum Stage {
+    Down,
+    /// Started with data, which is not open yet.
+    Starting,
+    Empty(Candidate),
+    /// The member is about to be created, as a founder or not.
+    Creating(MemberView, bool),
+    Member(Box<Running>),
+    Removed(MemberView),
+}
+
+pub(super) struct Running {
+    pub(super) driver: Driver,
+    pub(super) view: MemberView,
+    planner: Planner,
+    /// When each peer last sent a message.
+    pub(super) heard_at: BTreeMap<u64, Time>,
+    observed_at: Time,
+}
+
+impl Running {
+    pub(super) const fn id(&self) -> u64 {
+        self.view.identity.member
+    }
+
+    fn update_view(&mut self) {
+        let (status, members) = (self.driver.consensus.status(), self.driver.machine.members());
+        self.view.members = members.iter().cloned().collect();
+        (self.view.generation, self.view.leader) =
+            (members.generation(), status.leader.map_or(0, |id| id.0));
+        if status.sealed {
+            self.view.removed = members.removed().collect();
+        }
+        let is_founder = self.view.members.iter().any(|member| member.id == status.id.0);
+        self.view.is_unused = is_founder && status.last.term.0 <= 1 && !status.recovering;
+    }
+
+    fn propose(&mut self, call: usize, request: u64, command: Command) {
+        if self.driver.leads() && self.driver.consensus.is_led() {
+            let (request, caller) = (RequestId(request), Caller::Internal);
+            self.driver.propose(Proposal { call, request, caller, command }).unwrap();
+            // A change that must wait for another one is planned again in the next round.
+            self.driver.waiting.early.clear();
+        }
+    }
+
+    fn tick(&mut self, now: Now, rng: &mut Chance) -> Result<(), Fatal> {
+        let driver = &mut self.driver;
+        driver.tick(now);
+        driver.run(now)?;
+        while !driver.admission.unwritten.is_empty() && rng.permille(900) {
+            driver.write(now)?;
+        }
+        if !driver.jobs.is_empty() {
+            let job = driver.jobs.swap_remove(rng.place(driver.jobs.len()));
+            driver.work(job, now)?;
+        }
+        driver.drive(now)?;
+        // Only a leader proposes here, so a proposal that a leader change has lost stays lost.
+        driver.waiting.early.clear();
+        Ok(())
+    }
+}
+
+impl Pod {
+    pub(super) fn new(idx: usize, size: u32, rng: &mut Chance) -> Self {
+        Self {
+            life: Life { member: idx, incarnation: 0 },
+            size,
+            is_wanted: false,
+            volume: Volume::new(rng),
+            old_copy: None,
+            stage: Stage::Down,
+            nonce: 0,
+            round: (0, None, Vec::new()),
+        }
+    }
+
+    pub(super) const fn ordinal(&self) -> usize {
+        self.life.member % ORDINALS
+    }
+
+    pub(super) fn is_running(&self, life: Life) -> bool {
+        self.life == life && !matches!(self.stage, Stage::Down)
+    }
+
+    pub(super) fn member(&self) -> Option<&Running> {
+        if let Stage::Member(running) = &self.stage { Some(running) } else { None }
+    }
+
+    fn member_mut(&mut self) -> Option<&mut Running> {
+        if let Stage::Member(running) = &mut self.stage { Some(running) } else { None }
+    }
+
+    fn process(&self) -> Process {
+        let name = format!("pod-{}", self.ordinal());
+        Process::new(name.clone(), self.nonce, vec![format!("http://{name}")], self.size)
+    }
+
+    /// The process's report, after encoding and decoding.
+    pub(super) fn report(&self, caller: Option<&Report>) -> Option<Report> {
+        let report = match &self.stage {
+            Stage::Down | Stage::Starting => return None,
+            Stage::Empty(candidate) => candidate.report(&self.process()),
+            Stage::Creating(view, _) => Report::of_member(&self.process(), view, caller),
+            Stage::Member(running) => Report::of_member(&self.process(), &running.view, caller),
+            Stage::Removed(view) => Report::of_removed(&self.process(), view),
+        };
+        Some(Report::decode(&report.encode()).expect("what was encoded decodes"))
+    }
+
+    pub(super) fn receive(&mut self, round: u64, report: Report) {
+        if round == self.round.0 {
+            self.round.2.push(report);
+        }
+    }
+
+    /// Enters a stage, and cancels the events of the previous one.
+    pub(super) fn enter(&mut self, stage: Stage) -> Life {
+        self.stage = stage;
+        self.life.incarnation += 1;
+        self.life
+    }
+
+    pub(super) fn settings(&self, retained_entries: u64, rng: &mut Chance) -> Settings {
+        let (identity, founders) = match &self.stage {
+            Stage::Creating(view, true) => (view.identity, view.members.clone()),
+            Stage::Creating(view, false) => (view.identity, Vec::new()),
+            _ => (Identity { cluster: 0, member: 0 }, Vec::new()),
+        };
+        let mut raft = revd_raft::Config::new(NodeId(1));
+        (raft.election_ticks, raft.heartbeat_ticks) = (ELECTION_TICKS, 2);
+        let mut log = revd_wal::Options::default();
+        (log.segment_bytes, log.fill_ahead_bytes, log.salt_seed) = (64 << 10, 64 << 10, rng.next());
+        let mut store = revd_mvcc::Options::new(identity.owner());
+        (store.map_bytes, store.reserve_bytes) = (1 << 26, 16 << 10);
+        let retention = Retention {
+            entries: retained_entries,
+            bytes: 1 << 30,
+            upkeep_bytes: 8 << 10,
+            decode_again: false,
+        };
+        Settings { identity, founders, raft, log, store, retention, seed: rng.next() }
+    }
+}
+
+fn timing() -> Timing {
+    Timing {
+        checkpoint: 500 * MS,
+        scrub: 1_000 * SECOND,
+        lessor: Driver::lessor_options(u64::from(ELECTION_TICKS) * TICK, 2 * TICK, None),
+        slow_disk: slow_disk::Options { late: SECOND, patience: 10 * SECOND, rest: 10 * SECOND },
+    }
+}
+
+impl World {
+    pub(super) fn start(&mut self, idx: usize) {
+        let pod = &mut self.pods[idx];
+        if !pod.is_wanted || !matches!(pod.stage, Stage::Down) {
+            return;
+        }
+        pod.nonce = self.rng.next();
+        match pod.volume.identity {
+            Some(_) => self.reopen(idx),
+            None => self.become_empty(idx),
+        }
+    }
+
+    fn reopen(&mut self, idx: usize) {
+        let life = self.pods[idx].enter(Stage::Starting);
+        self.pods[idx].volume.disk.kill();
+        self.within(50 * MS, Event::Open(life));
+    }
+
+    fn become_empty(&mut self, idx: usize) {
+        note!(self, "{idx}: is empty");
+        let life = self.pods[idx].enter(Stage::Empty(Candidate::new(self.rng.next())));
+        self.within(MS, Event::Poll(life));
+    }
+
+    pub(super) fn open(&mut self, idx: usize) -> Checked {
+        let pod = &mut self.pods[idx];
+        let settings = pod.settings(self.plan.retained_entries, &mut self.rng);
+        let (disk, identity) = (pod.volume.disk.clone(), settings.identity);
+        let is_new = pod.volume.identity.is_none();
+        if is_new && !self.healing && self.rng.permille(60) {
+            disk.crash_at(disk.operations() + self.rng.below(40));
+        }
+        let opened = recover::open(Arc::new(disk.clone()), Path::new(DIR), settings);
+        if disk.exists(Path::new(DIR)).is_err() {
+            drop(opened);
+            self.crash(idx);
+            let is_created = disk.exists(&Path::new(DIR).join("vote")).unwrap();
+            self.pods[idx].volume.identity = is_created.then_some(identity);
+            return Ok(());
+        }
+        disk.crash_at(u64::MAX);
+        let opened = opened.map_err(|error| Violation(format!("{idx} cannot open: {error}")))?;
+        let view = MemberView::new(opened.report.identity, Vec::new());
+        note!(self, "{idx}: opens {:x?}", view.identity);
+        self.pods[idx].volume.identity = Some(view.identity);
+        if is_new {
+            self.oracle.created(view.identity)?;
+        }
+        let mut driver = Driver::new(opened, timing(), Now(self.time));
+        if driver.consensus.is_lone() {
+            driver.input(Input::Campaign);
+        }
+        let (planner, heard_at) = (Planner::new(SILENCE), BTreeMap::new());
+        let mut running = Running { driver, view, planner, heard_at, observed_at: 0 };
+        running.update_view();
+        let life = self.pods[idx].enter(Stage::Member(Box::new(running)));
+        self.within(TICK, Event::Tick(life));
+        self.within(MS, Event::Poll(life));
+        Ok(())
+    }
+
+    pub(super) fn tick(&mut self, idx: usize) -> Checked {
+        let pod = &mut self.pods[idx];
+        let Stage::Member(running) = &mut pod.stage else { unreachable!("only members tick") };
+        let done = running.tick(Now(self.time), &mut self.rng);
+        done.map_err(|fatal| Violation(format!("{idx} stops: {fatal}")))?;
+        let out = std::mem::take(&mut running.driver.out);
+        let (status, identity) = (running.driver.consensus.status(), running.view.identity);
+        if status.persisted == status.last.index {
+            pod.volume.last = status.last;
+        }
+        let voters = running.driver.machine.configuration().voters();
+        pod.volume.voters = voters.iter().map(|id| id.0).collect();
+        pod.volume.is_stale &= status.recovering || status.last.index.0 < self.oracle.committed();
+        for (position, _, data) in out.committed {
+            self.oracle.entry(identity.cluster, position, data)?;
+        }
+        self.oracle.applied(&running.driver.machine);
+        for (call, response) in out.responses {
+            if call != CHANGE && matches!(response, Response::Applied(Ok(_))) {
+                self.totals.acknowledged += 1;
+                self.oracle.acknowledge(call);
+            }
+        }
+        self.queue.push(self.time + TICK, Event::Tick(pod.life));
+        let is_removed = running.driver.machine.members().was_removed(identity.member);
+        let is_out = is_removed && status.sealed && !running.driver.leads();
+        for change in out.roles {
+            note!(self, "{idx}: is {:?} in term {}", change.role, change.term);
+        }
+        let is_raft = |it: &&Message| !matches!(it.body, revd_raft::Body::Propose { .. });
+        out.messages.iter().filter(is_raft).for_each(|it| self.send(idx, identity.cluster, it));
+        out.snapshots.iter().for_each(|request| self.send_snapshot(idx, request));
+        if is_out {
+            self.leave(idx);
+        }
+        Ok(())
+    }
+
+    /// Transfers a whole snapshot at once. The other simulation tests interrupted transfers.
+    fn send_snapshot(&mut self, from: usize, request: &SnapshotRequest) {
+        let to = self.pod_of(request.to.0).filter(|to| self.network.reaches(from, *to));
+        let mut transfer = || {
+            let mut incoming =
+                Incoming::begin(self.pods[to?].member()?.driver.machine.file()).ok()?;
+            let sender = self.pods[from].member_mut()?;
+            let mut outgoing = sender.driver.machine.export(request).ok()??;
+            sender.driver.consensus.sending(&outgoing);
+            while let Some(chunk) = outgoing.next_chunk(1 << 20).ok()? {
+                incoming.push(&chunk).ok()?;
+            }
+            let received = incoming.finish().ok()?;
+            let message = received.message(NodeId(sender.id()), request.to, outgoing.term());
+            let receiver = &mut self.pods[to?].member_mut()?.driver;
+            receiver.received = Some(received);
+            receiver.input(Input::Message(message));
+            if receiver.consensus.status().installing.is_none() {
+                receiver.received = None;
+            }
+            Some(SnapshotOutcome::Delivered(outgoing.position()))
+        };
+        let outcome = transfer().inspect(|_| self.totals.snapshots += 1);
+        let sender = self.pods[from].member_mut().expect("the sender has just ticked");
+        sender.driver.consensus.sent(request.to, outcome.unwrap_or(SnapshotOutcome::Failed));
+    }
+
+    pub(super) fn deliver(
+        &mut self,
+        to: usize,
+        from: (usize, u64),
+        cluster: u64,
+        message: Message,
+    ) {
+        // A lost volume takes the connections of its process with it.
+        let is_current = self.pods[from.0].volume.number == from.1;
+        let identity = Identity { cluster, member: message.to.0 };
+        let receiver = self.pods[to].member_mut().filter(|it| it.view.identity == identity);
+        let Some(running) = receiver.filter(|_| is_current) else { return };
+        if running.view.removed.contains(&message.from.0) {
+            // The handshake of a stream tells the sender that it was removed.
+            if self.pod_of(message.from.0) == Some(from.0) {
+                self.leave(from.0);
+            }
+            return;
+        }
+        running.heard_at.insert(message.from.0, self.time);
+        let stepped = running.driver.consensus.step(Input::Message(message));
+        if let Err(Refused::Forgotten { .. }) = stepped {
+            let is_spare = running.driver.machine.begin_refill(NodeId(running.id()), Lost::Log);
+            note!(self, "{to}: is an old copy; can recover: {is_spare:?}");
+            self.totals.copies_detected += 1;
+            self.reopen(to);
+        }
+    }
+
+    fn leave(&mut self, idx: usize) {
+        note!(self, "{idx}: learns that it was removed");
+        let view = self.pods[idx].member().expect("only a member leaves").view.clone();
+        let life = self.pods[idx].enter(Stage::Removed(view));
+        self.within(ROUND_INTERVAL, Event::Poll(life));
+    }
+
+    /// Every process that takes itself for a leader gets the write.
+    pub(super) fn write(&mut self) {
+        self.within(300 * MS, Event::Write);
+        for running in self.pods.iter_mut().filter_map(Pod::member_mut) {
+            if running.driver.leads() && !self.oracle.is_closed {
+                let call = self.oracle.next_write();
+                running.propose(call, call as u64, Command::Put(Put::new(call.to_string(), "")));
+            }
+        }
+    }
+
+    pub(super) fn poll(&mut self, idx: usize) {
+        let pod = &mut self.pods[idx];
+        pod.member_mut().into_iter().for_each(Running::update_view);
+        let (from, round) = (pod.life, self.rng.next());
+        pod.round = (round, Some(pod.process()), Vec::new());
+        let report = pod.report(None).expect("a process that polls has a report");
+        let listed = pod.member().map_or(&[][..], |running| &running.view.members);
+        let is_listed = |n| listed.iter().any(|member| member.name == format!("pod-{n}"));
+        let is_empty = matches!(pod.stage, Stage::Empty(_));
+        let ordinals =
+            (0..ORDINALS).filter(|n| *n < pod.size as usize || is_empty || is_listed(*n));
+        for to in ordinals.filter_map(|ordinal| self.dns[idx][ordinal]).collect::<Vec<_>>() {
+            self.transmit((idx, to), || Event::Request { from, round, to, report: report.clone() });
+        }
+        // A round that waits for a timeout acts on responses that are old by then.
+        let is_slow = !self.healing && self.rng.permille(150);
+        self.queue.push(self.time + if is_slow { SECOND } else { 45 * MS }, Event::Decide(from));
+    }
+
+    pub(super) fn decide(&mut self, idx: usize) -> Checked {
+        let (pod, now) = (&mut self.pods[idx], self.time);
+        let life = pod.life;
+        let (_, process, responses) = std::mem::take(&mut pod.round);
+        let process = process.expect("a round is open");
+        match &mut pod.stage {
+            Stage::Empty(candidate) => {
+                match candidate.step(&process, &responses, self.rng.next()) {
+                    CandidateStep::Found(view) => self.create(idx, view, true),
+                    CandidateStep::Join(view) => self.create(idx, view, false),
+                    _ => {}
+                }
+            }
+            Stage::Removed(view) => match after_removal(&process, view, &responses) {
+                RemovedStep::SetAside => self.set_aside(idx, |totals| &mut totals.set_aside)?,
+                RemovedStep::Resume => self.reopen(idx),
+                _ => {}
+            },
+            Stage::Member(running) => {
+                running.update_view();
+                let since = std::mem::replace(&mut running.observed_at, now);
+                let heard = running.heard_at.iter().filter(|(_, at)| **at >= since);
+                let heard: Vec<u64> = heard.map(|(id, _)| *id).collect();
+                running.planner.observe(Now(now), process.size, &running.view, &heard);
+                let action = running.planner.step(Now(now), &process, &running.view, &responses);
+                self.act(idx, process.size, action)?;
+            }
+            _ => unreachable!("the other stages send no requests"),
+        }
+        self.within(ROUND_INTERVAL, Event::Poll(life));
+        Ok(())
+    }
+
+    fn create(&mut self, idx: usize, view: MemberView, is_founder: bool) {
+        note!(self, "{idx}: creates {:x?}, founder: {is_founder}", view.identity);
+        *if is_founder { &mut self.totals.founded } else { &mut self.totals.joined } += 1;
+        let life = self.pods[idx].enter(Stage::Creating(view, is_founder));
+        self.within(400 * MS, Event::Open(life));
+    }
+
+    fn set_aside(&mut self, idx: usize, count: fn(&mut super::Totals) -> &mut u64) -> Checked {
+        let volume = &self.pods[idx].volume;
+        let is_removed = volume.id().is_some_and(|id| !self.oracle.is_member(id));
+        ensure!(is_removed || volume.last.term.0 <= 1, "{idx} sets aside data that is in use");
+        *count(&mut self.totals) += 1;
+        self.pods[idx].volume = Volume::new(&mut self.rng);
+        self.become_empty(idx);
+        Ok(())
+    }
+
+    fn act(&mut self, idx: usize, size: u32, action: Action) -> Checked {
+        match action {
+            Action::Change(change, why) => {
+                self.check_change(idx, size, &change)?;
+                note!(self, "{idx}: proposes {change:x?}: {why}");
+                let (request, leader) = (self.rng.next(), self.pods[idx].member_mut().unwrap());
+                leader.propose(CHANGE, request, Command::Membership(change));
+            }
+            Action::Transfer(to) => {
+                self.totals.transfers += 1;
+                self.pods[idx].member_mut().unwrap().driver.input(Input::Transfer(NodeId(to)));
+            }
+            Action::Leave => self.leave(idx),
+            Action::Abandon => self.set_aside(idx, |totals| &mut totals.abandoned)?,
+            Action::Wait(reason) => self.totals.blocked += u64::from(reason.needs_operator),
+            _ => {}
+        }
+        Ok(())
+    }
+}
