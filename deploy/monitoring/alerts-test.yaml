@@ -313,7 +313,7 @@ tests:
           - {labels: '{alertname="RevdNoSpaceAlarm"}', value: 1}
           - {labels: '{alertname="RevdCorruptAlarm"}', value: 1}
 
-  - name: limits are near, and a live migration lags
+  - name: limits are near, a live migration lags, and the membership is blocked
     interval: 1m
     input_series:
       - {series: 'up{job="kv",instance="a"}', values: 1x60}
@@ -325,6 +325,7 @@ tests:
       - {series: 'process_max_fds{job="kv",instance="a"}', values: 1024x60}
       - {series: 'revd_certificate_days_left{job="kv",instance="a"}', values: 29x60}
       - {series: 'revd_migration_lag_seconds{job="kv",instance="a"}', values: 0+60x60}
+      - {series: 'revd_membership_blocked{job="kv",instance="a"}', values: 1x60}
     promql_expr_test:
       - expr: *firing
         eval_time: 1h
@@ -333,3 +334,4 @@ tests:
           - {labels: '{alertname="RevdFileDescriptorsLow"}', value: 1}
           - {labels: '{alertname="RevdCertificateExpiring"}', value: 1}
           - {labels: '{alertname="RevdMigrationLagging"}', value: 1}
+          - {labels: '{alertname="RevdMembershipBlocked"}', value: 1}

@@ -64,6 +64,17 @@ groups:
             leader. Its clients' writes and linearizable reads fail.
           runbook: docs/operations/troubleshooting.md#the-cluster-has-no-leader
 
+      - alert: RevdMembershipBlocked
+        expr: revd_membership_blocked == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Self-managed membership needs an operator.
+          description: >-
+            {{ $labels.instance }} of {{ $labels.job }} reports a misconfiguration or a lost
+            quorum, so no member is added or replaced. Its /readyz?verbose has the reason.
+          runbook: docs/operations/troubleshooting.md#self-managed-membership-is-blocked
+
       # Each member that has restarted accounts for one leader change.
       - alert: RevdFrequentLeaderChanges
         expr: |

@@ -27,7 +27,7 @@ pub(crate) fn assemble(values: &OptionValues) -> Result<Option<SelfManaged>, Err
         let orphan = DEPENDENTS.into_iter().find(|name| text(name).is_some());
         return orphan.map_or(Ok(None), |it| Err(invalid(format!("--{it} needs --cluster-peers"))));
     };
-    if let Some(origin) = values.origin("initial-cluster") {
+    if let Some(origin) = text("initial-cluster").and(values.origin("initial-cluster")) {
         return Err(invalid(format!("--cluster-peers replaces {origin}; remove one of them")));
     }
     let size = match (text("cluster-size"), text("cluster-size-file")) {
@@ -74,4 +74,61 @@ pub(crate) fn advertise(config: &mut Config, values: &OptionValues) -> Vec<&'sta
         derived.push("initial-advertise-peer-urls");
     }
     derived
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Config, Stop};
+
+    const VALID: &str = "--name=db-1 --cluster-peers=http://db-{ordinal}.x:2380 --cluster-size=3 --cluster-secret-file=s";
+
+    fn read(line: &str) -> Result<Config, String> {
+        let read = Config::read(line.split_whitespace().map(Into::into), []);
+        read.map(|parsed| parsed.config).map_err(|stop| match stop {
+            Stop::Refused(error) => error.to_string(),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    #[test]
+    fn the_advertised_urls_follow_from_the_ordinal() {
+        let advertised = |more: &str| {
+            let config = read(&format!("{VALID} --listen-client-urls=http://0.0.0.0:7 {more}"));
+            let config = config.unwrap();
+            format!("{} {}", config.initial_advertise_peer_urls, config.advertise_client_urls)
+        };
+        assert_eq!(advertised(""), "http://db-1.x:2380 http://db-1.x:7");
+        let list = "--cluster-peers=http://a:1,http://[fd00::2]:2,http://c:3";
+        assert_eq!(advertised(list), "http://[fd00::2]:2 http://[fd00::2]:7");
+        let own = "--initial-advertise-peer-urls=http://p:1 --advertise-client-urls=http://c:1";
+        assert_eq!(advertised(own), "http://p:1 http://c:1");
+    }
+
+    #[test]
+    fn each_mistake_is_named() {
+        let tls = "--cluster-secret-file= --cluster-peers=https://a{ordinal}:1 --peer-cert-file=c \
+                   --peer-key-file=k --peer-trusted-ca-file=ca";
+        read(&format!("{VALID} {tls} --listen-peer-urls=https://127.0.0.1:1")).unwrap();
+        for (more, expected) in [
+            ("--cluster-peers=", "--cluster-size needs --cluster-peers"),
+            ("--cluster-size-file=f", "either --cluster-size or --cluster-size-file"),
+            ("--cluster-size=0", "from 1 to 9"),
+            ("--cluster-size=10", "from 1 to 9"),
+            ("--name=db", "must end in the member's ordinal"),
+            ("--cluster-peers=db-{ordinal}:2380", "is not a peer URL"),
+            ("--cluster-peers=http://db-{n}:2380", "with {ordinal} in place of"),
+            ("--cluster-peers=http://a{ordinal}:1,http://b:1", "only in a single URL"),
+            ("--cluster-peers=http://a:1,http://b:1", "lists only 2"),
+            ("--cluster-secret-file=", "peers must authenticate"),
+            (tls, "peers must authenticate"),
+            ("--initial-cluster=a=http://a:1", "replaces --initial-cluster"),
+            ("--discovery-srv=x", "replaces discovery"),
+            ("--force-new-cluster", "`revd force-new-cluster`"),
+            ("--follow=a:1 --cluster-restore-from=d", "remove --cluster-restore-from"),
+            ("--follow=a:1 --root-password-file=p", "remove --root-password-file"),
+        ] {
+            let error = read(&format!("{VALID} {more}")).unwrap_err();
+            assert!(error.contains(expected), "{more}: {error}");
+        }
+    }
 }

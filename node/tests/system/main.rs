@@ -32,6 +32,7 @@ mod manual;
 mod membership;
 mod migration;
 mod monitoring;
+mod self_managed;
 mod small_quota;
 mod srv;
 mod support;

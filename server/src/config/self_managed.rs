@@ -7,7 +7,7 @@ use revd_replica::self_managed::{SIZE_MAX, ordinal};
 use super::{Config, Invalid, Url};
 
 /// What a peer URL pattern has in place of the ordinal.
-const PLACEHOLDER: &str = "{n}";
+const PLACEHOLDER: &str = "{ordinal}";
 
 /// Self-managed membership: the members found their cluster, join it, replace lost members and
 /// follow changes of the size by themselves. These settings are the same on all members.
@@ -17,7 +17,7 @@ const PLACEHOLDER: &str = "{n}";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SelfManaged {
-    /// Where the members are: one peer URL with `{n}` for the ordinal, one peer URL whose DNS name
+    /// Where the members are: one peer URL with `{ordinal}` for the ordinal, one peer URL whose DNS name
     /// resolves to all members, or a peer URL for each ordinal.
     pub peers: Vec<String>,
     /// The number of members.

@@ -104,6 +104,10 @@ async fn perform(member: &impl Member, check: Check) -> Result<(), String> {
         Check::NonLearner if facts.is_learner => Err("not supported for learner".to_owned()),
         Check::DataCorruption | Check::NonLearner => Ok(()),
         Check::SerializableRead => member.read(true).await.map_err(failed),
+        // The read would wait for longer than a kubelet does, which would then not show the reason.
+        Check::LinearizableRead if facts.leader == 0 && member.waits_for().is_some() => {
+            Err("there is no leader".to_owned())
+        }
         Check::LinearizableRead => member.read(false).await.map_err(failed),
     }
 }

@@ -93,7 +93,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         Field::Custom(Kind::List),
         "",
         "Let the members found the cluster, replace lost members and resize it by themselves. One \
-         peer URL with {n} for the ordinal, one whose DNS name resolves to all members, or one for \
+         peer URL that contains {ordinal}, one whose DNS name resolves to all members, or one for \
          each ordinal. --name, by default the host name, must end in the ordinal, from 0.",
     )
     .revd_only(),

@@ -240,6 +240,8 @@ pub static OPERATIONS: &[Operation] = &[
     http(PEER, "POST /revd/confirm/members/remove/1", Public).returns("\"confirmed\":false"),
     http(PEER, "POST /revd/entries", Public).returns("newest"),
     http(PEER, "POST /revd/migration", Public).returns("has_follow"),
+    // Only a self-managed member serves it. `self_managed` tests that it needs the secret.
+    http(PEER, "POST /revd/self-managed", Public).fails_with("404 "),
     http(PEER, "POST /revd/hashes", Public).returns("hashes"),
     http(PEER, "POST /revd/lease/renew?id=1", Public).returns("3600").needs(Quorum),
     http(PEER, "POST /revd/lease/remaining?id=1", Public).returns("3600").needs(Quorum),

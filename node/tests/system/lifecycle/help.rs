@@ -6,12 +6,13 @@ use std::process::Command;
 use super::member::{REVD, succeeds};
 use crate::support::scratch;
 
-const COMMANDS: [&str; 12] = [
+const COMMANDS: [&str; 13] = [
     "follow",
     "follow-status",
     "take-over",
     "snapshot",
     "restore",
+    "force-new-cluster",
     "revert-to-etcd",
     "downgrade",
     "rotate-token-keys",

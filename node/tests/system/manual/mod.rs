@@ -70,6 +70,10 @@ fn every_guide_and_every_runnable_operations_page_has_a_test() {
     for directory in ["guides", "operations"] {
         for entry in fs::read_dir(docs().join(directory)).unwrap() {
             let page = format!("{directory}/{}", entry.unwrap().file_name().display());
+            if page == "guides/kubernetes.md" {
+                // Its commands need a Kubernetes cluster. `deploy/tests` covers what can be run.
+                continue;
+            }
             let needs_test = !examples(&page).is_empty() || directory == "guides";
             let has_test = include_str!("mod.rs").contains(&format!("({page:?});"));
             assert!(has_test || !needs_test, "add a test for docs/{page} to {}", file!());
@@ -93,6 +97,12 @@ fn upgrading() {
 #[test]
 fn clustering() {
     run("guides/clustering.md");
+}
+
+#[requires(curl)]
+#[test]
+fn self_managed() {
+    run("guides/self-managed.md");
 }
 
 #[requires(curl)]

@@ -18,9 +18,9 @@ use crate::support::scratch;
 /// The labels that Prometheus adds to every series that it scrapes.
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
 
-/// Exported only during a live migration, which needs etcd. It is looked up in the metrics
-/// reference instead, which is generated from the code.
-const MIGRATION_METRIC: &str = "revd_migration_lag_seconds";
+/// Exported only during a live migration, or with self-managed membership. They are looked up in
+/// the metrics reference instead, which is generated from the code.
+const OPTIONAL_METRICS: [&str; 2] = ["revd_migration_lag_seconds", "revd_membership_blocked"];
 
 /// The PromQL keywords that precede a list of labels.
 const GROUPINGS: [&str; 6] = ["by", "without", "on", "ignoring", "group_left", "group_right"];
@@ -183,9 +183,10 @@ async fn every_query_names_series_that_a_member_exports() {
     let rules = rules();
     let mut queries = dashboard_queries();
     queries.extend(rules.iter().map(|rule| rule["expr"].as_str().unwrap().to_owned()));
-    assert!(read("docs/reference/metrics.md").contains(&format!("| `{MIGRATION_METRIC}` |")));
+    let reference = read("docs/reference/metrics.md");
+    assert!(OPTIONAL_METRICS.iter().all(|name| reference.contains(&format!("| `{name}` |"))));
     let recorded = rules.iter().filter_map(|rule| rule["record"].as_str());
-    let not_scraped = recorded.chain(["up", MIGRATION_METRIC]);
+    let not_scraped = recorded.chain(["up"]).chain(OPTIONAL_METRICS);
     let mut metrics: Metrics = not_scraped.map(|name| (name.to_owned(), BTreeSet::new())).collect();
 
     // The round-trip time appears only after the first successful probe of a peer.

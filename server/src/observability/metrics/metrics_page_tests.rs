@@ -12,6 +12,7 @@ use crate::config::{Source, Spans, Urls};
 use crate::observability::endpoints::tests::{FakeMember, content};
 use crate::observability::health_results::{Check, Kind};
 use crate::observability::member::PeerNumbers;
+use crate::self_managed::MembershipStatus;
 use crate::{Config, Server};
 
 const UPDATE_COMMAND: &str = "UPDATE_DOCS=1 cargo test -p revd-server --lib metrics_page";
@@ -35,7 +36,7 @@ const SECTIONS: [(&str, &[&str], &str); 7] = [
         &["revd_"],
         "etcd does not have these metrics. `revd_traced_*` needs `--enable-distributed-tracing`.\n\
          `revd_migration_source_up` needs `--follow`; the other migration metrics appear until \
-         cutover.",
+         cutover.\n`revd_membership_blocked` needs `--cluster-peers`.",
     ),
 ];
 
@@ -107,7 +108,7 @@ async fn scrape_server() -> (String, Vec<Family>) {
     (response, families)
 }
 
-/// Renders the series that need a peer, an alarm, a health check or a request.
+/// Renders the series that need a peer, an alarm, a health check, a request or `--cluster-peers`.
 async fn scrape_busy_member(mut families: Vec<Family>) -> String {
     for family in families.iter_mut().filter(|family| family.rows.is_empty()) {
         let idle = IDLE_HISTOGRAMS.iter().find(|(name, _)| *name == family.name);
@@ -118,6 +119,7 @@ async fn scrape_busy_member(mut families: Vec<Family>) -> String {
     let mut member = FakeMember::leading();
     (member.families, member.peers) = (families, vec![PeerNumbers::default()]);
     member.facts.alarms = vec![(1, 1)];
+    member.metrics.push(MembershipStatus::default().metric());
     member.verdicts.of(Kind::Readyz, Check::NonLearner).count(true);
     member.traffic.requests.count(None, false);
     content(super::respond(&member)).await

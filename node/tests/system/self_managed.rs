@@ -1,0 +1,409 @@
+//! Tests self-managed membership and `--root-password-file` with real processes. The simulation in
+//! `revd-replica` covers the races; these tests cover the files, the messages and the restarts.
+
+use std::path::PathBuf;
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb::Member;
+use revd_requires::requires;
+
+use crate::support::certificates::Authority;
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry};
+use crate::support::http::{Client, Request};
+use crate::support::scratch;
+
+const REVD: &str = env!("CARGO_BIN_EXE_revd");
+
+/// Processes with the same settings, of which none runs at first.
+struct Pods {
+    cluster: Cluster,
+    shared: tempfile::TempDir,
+}
+
+impl Pods {
+    fn new(count: usize, size: u32) -> Self {
+        let mut pods = Self { cluster: Cluster::configure(count, "http", &[]), shared: scratch() };
+        let urls: Vec<String> = pods.cluster.members.iter().map(|it| it.peer_url()).collect();
+        pods.cluster.more = vec![
+            "--initial-cluster=".to_owned(),
+            format!("--cluster-peers={}", urls.join(",")),
+            format!("--cluster-size-file={}", pods.write("size", &size.to_string())),
+            format!("--cluster-secret-file={}", pods.write("secret", "s3cret\n")),
+        ];
+        pods
+    }
+
+    /// Replaces a shared file atomically, and returns its path.
+    fn write(&self, name: &str, text: &str) -> String {
+        let (path, new) = (self.shared.path().join(name), self.shared.path().join("new"));
+        std::fs::write(&new, text).unwrap();
+        std::fs::rename(new, &path).unwrap();
+        path.display().to_string()
+    }
+
+    fn start(&mut self, all: impl IntoIterator<Item = usize>) {
+        all.into_iter().for_each(|n| self.cluster.start_member(n));
+    }
+
+    fn data(&self, n: usize) -> PathBuf {
+        self.cluster.members[n].dir.path().join("data")
+    }
+
+    /// Kills a process, and deletes its data.
+    fn wipe(&mut self, n: usize) {
+        self.cluster.kill(n);
+        std::fs::remove_dir_all(self.data(n)).unwrap();
+    }
+
+    async fn request(port: u16, request: &Request) -> Option<(u16, String)> {
+        let response = Client::new(&format!("http://127.0.0.1:{port}")).send(request).await;
+        response.ok().map(|(head, body)| (head.status, String::from_utf8_lossy(&body).into_owned()))
+    }
+
+    /// Waits until a page has this status and contains the text.
+    async fn shows(&self, n: usize, path: &str, status: u16, text: &str) {
+        let request = Request { method: "GET".into(), body: None, ..Request::post(path, "") };
+        let start = Instant::now();
+        loop {
+            let response = Self::request(self.cluster.members[n].ports.0, &request).await;
+            if response.as_ref().is_some_and(|it| it.0 == status && it.1.contains(text)) {
+                return;
+            }
+            assert!(start.elapsed() < WAIT_TIMEOUT, "m{n} does not show {text:?}: {response:?}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn is_not_ready(&self, n: usize, why: &str) {
+        self.shows(n, "/readyz", 503, why).await;
+    }
+
+    /// Waits until the first `size` processes are ready and are the only members.
+    async fn settle(&mut self, size: usize) -> Vec<Member> {
+        let start = Instant::now();
+        loop {
+            for n in 0..size {
+                self.shows(n, "/readyz", 200, "ok").await;
+            }
+            let mut members = self.cluster.list_local(0).await;
+            members.sort_by(|one, other| one.name.cmp(&other.name));
+            let is_voter = |it: &Member| !it.is_learner && !it.client_urls.is_empty();
+            if members.len() == size && members.iter().all(is_voter) {
+                return members;
+            }
+            assert!(start.elapsed() < WAIT_TIMEOUT, "the members are {members:?}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Starts three members, and writes the key `k`.
+    async fn found(&mut self) -> Vec<Member> {
+        self.start(0..3);
+        let members = self.settle(3).await;
+        self.put("k").await;
+        members
+    }
+
+    async fn put(&mut self, key: &str) {
+        put_with_retry(&mut self.cluster.kv(0).await, key, "v").await;
+    }
+
+    /// Waits until a member has the key.
+    async fn has(&mut self, n: usize, key: &str) {
+        let start = Instant::now();
+        while get(&mut self.cluster.kv(n).await, key, true).await.is_none() {
+            assert!(start.elapsed() < WAIT_TIMEOUT, "m{n} lacks {key}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    fn force(&self, n: usize) -> Output {
+        let mut command = Command::new(REVD);
+        command.args(["force-new-cluster", "--data-dir"]).arg(self.data(n)).output().unwrap()
+    }
+
+    fn revctl(&self, n: usize, line: &str) -> Result<String, String> {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_revctl"));
+        command.arg(format!("--endpoints={}", self.cluster.client_urls()[n]));
+        command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
+        let Output { status, stdout, stderr } = command.args(line.split(' ')).output().unwrap();
+        let text = String::from_utf8([stdout, stderr].concat()).unwrap();
+        if status.success() { Ok(text) } else { Err(text) }
+    }
+}
+
+#[tokio::test]
+async fn silence_founds_no_cluster_and_a_lost_volume_is_replaced() {
+    let mut pods = Pods::new(3, 3);
+    pods.start(0..2);
+    pods.is_not_ready(0, "waiting for member 2 to respond").await;
+    pods.is_not_ready(0, &pods.cluster.members[2].peer_url()).await;
+    pods.shows(0, "/livez", 200, "ok").await;
+    pods.cluster.server(1).logs("waiting for member 2 to respond").await;
+    pods.start([2]);
+    let before = pods.settle(3).await;
+    pods.put("k").await;
+
+    pods.wipe(1);
+    pods.start([1]);
+    let after = pods.settle(3).await;
+    assert_eq!([0, 1, 2].map(|n| before[n].id == after[n].id), [true, false, true]);
+    pods.has(1, "k").await;
+}
+
+#[tokio::test]
+async fn the_cluster_follows_its_size_and_a_removed_member_starts_over() {
+    let mut pods = Pods::new(3, 1);
+    let wal_dir = pods.cluster.members[2].dir.path().join("wal");
+    pods.cluster.members[2].flags.push(format!("--wal-dir={}", wal_dir.display()));
+    pods.start(0..3);
+    pods.settle(1).await;
+    pods.is_not_ready(2, "m2 is not needed").await;
+    pods.put("k").await;
+    pods.write("size", "3");
+    let before = pods.settle(3).await;
+
+    pods.write("size", "three");
+    pods.shows(0, "/readyz?verbose", 200, "must contain only a number").await;
+    pods.shows(0, "/metrics", 200, "\nrevd_membership_blocked 1\n").await;
+    while pods.cluster.leader().await != 2 {
+        // An election can interrupt the transfer.
+        let leader = pods.cluster.leader().await;
+        let _ = pods.revctl(leader, &format!("move-leader {:x}", before[2].id));
+    }
+    pods.write("size", "1");
+    pods.settle(1).await;
+    pods.is_not_ready(2, "m2 is not needed").await;
+    pods.shows(0, "/metrics", 200, "\nrevd_membership_blocked 0\n").await;
+    pods.cluster.kill(2);
+    pods.start([2]);
+
+    pods.write("size", "3");
+    pods.cluster.server(2).logs("set the data of the former member aside").await;
+    let after = pods.settle(3).await;
+    assert_eq!([0, 1, 2].map(|n| before[n].id == after[n].id), [true, false, false]);
+    pods.has(2, "k").await;
+    let aside = pods.data(2).join("member/revd.removed");
+    assert!(aside.join("tree").exists() && aside.join("wal.moved").read_dir().unwrap().count() > 0);
+}
+
+#[tokio::test]
+async fn empty_members_do_not_outvote_the_data_and_only_an_operator_forces_a_cluster() {
+    let mut pods = Pods::new(3, 3);
+    pods.found().await;
+    let stderr = |output: Output| String::from_utf8(output.stderr).unwrap();
+    assert!(stderr(pods.force(0)).contains("the cluster has a leader"));
+    pods.has(0, "k").await;
+    (1..3).for_each(|n| pods.wipe(n));
+    pods.start(1..3);
+    pods.is_not_ready(0, "the cluster has lost its quorum").await;
+    pods.is_not_ready(1, "its data is on member 0").await;
+    assert!(stderr(pods.force(1)).contains("this member has no data"));
+
+    // A request that an interrupted command has left must not take effect at a later start.
+    pods.cluster.kill(0);
+    std::fs::write(pods.data(0).join("force-new-cluster"), "").unwrap();
+    pods.is_not_ready(1, "waiting for member 0 to respond").await;
+    pods.start([0]);
+    pods.is_not_ready(0, "the cluster has lost its quorum").await;
+
+    let forced = pods.force(0);
+    assert!(forced.status.success(), "{forced:?}");
+    pods.settle(3).await;
+    pods.has(2, "k").await;
+}
+
+#[tokio::test]
+async fn a_misconfigured_process_is_reported_and_replaces_nobody() {
+    let mut pods = Pods::new(3, 3);
+    let before = pods.found().await;
+    pods.cluster.kill(2);
+    let own = pods.cluster.members[2].dir.path().join("own");
+    std::fs::rename(pods.data(2), &own).unwrap();
+    let leader = pods.cluster.leader().await;
+    let (secret, size) = (pods.write("other", "other"), pods.write("two", "2"));
+    for (flag, why) in [
+        (format!("--cluster-secret-file={secret}"), "it has another secret"),
+        (format!("--cluster-size-file={size}"), "until all members have the same size"),
+        ("--name=other-1".to_owned(), "two running processes have the ordinal of"),
+    ] {
+        pods.cluster.start_member_with(2, &[&flag]);
+        pods.is_not_ready(2, why).await;
+        pods.shows(leader, "/readyz?verbose", 200, why).await;
+        pods.wipe(2);
+    }
+    let unsigned = Request::post("/revd/self-managed", [0; 64]);
+    assert_eq!(Pods::request(pods.cluster.members[0].ports.1, &unsigned).await.unwrap().0, 403);
+
+    // This volume has a quorum of its own, so only the readiness check keeps clients away.
+    let mut other = Pods::new(1, 1);
+    other.start([0]);
+    other.settle(1).await;
+    other.cluster.kill(0);
+    std::fs::rename(other.data(0), pods.data(2)).unwrap();
+    pods.start([2]);
+    pods.is_not_ready(2, "m2 has the data of cluster").await;
+    pods.shows(leader, "/readyz?verbose", 200, "m2 has the data of cluster").await;
+
+    pods.wipe(2);
+    std::fs::rename(own, pods.data(2)).unwrap();
+    pods.start([2]);
+    assert_eq!(pods.settle(3).await, before);
+}
+
+#[tokio::test]
+async fn an_empty_member_with_a_size_of_one_finds_the_cluster_beyond_it() {
+    let mut pods = Pods::new(3, 3);
+    pods.found().await;
+    pods.wipe(0);
+    let size = format!("--cluster-size-file={}", pods.write("one", "1"));
+    pods.cluster.start_member_with(0, &[&size]);
+    pods.is_not_ready(0, "the cluster size is 1 here and 3 on m1").await;
+}
+
+#[tokio::test]
+async fn an_old_copy_recovers_from_its_peers() {
+    let mut pods = Pods::new(3, 3);
+    // A new leader would not know what the member has acknowledged.
+    pods.cluster.more.push("--election-timeout=10000".to_owned());
+    let before = pods.found().await;
+    let n = if pods.cluster.leader().await == 1 { 2 } else { 1 };
+    pods.cluster.kill(n);
+    let copy = pods.cluster.members[n].dir.path().join("copy");
+    assert!(Command::new("cp").arg("-a").args([&pods.data(n), &copy]).status().unwrap().success());
+    pods.start([n]);
+    // With the other follower down, this write needs the member's acknowledgement.
+    let other = 3 - n - pods.cluster.leader().await;
+    pods.cluster.kill(other);
+    put_with_retry(&mut pods.cluster.kv(n).await, "later", "v").await;
+    pods.start([other]);
+    pods.has(other, "later").await;
+
+    pods.wipe(n);
+    std::fs::rename(copy, pods.data(n)).unwrap();
+    pods.start([n]);
+    pods.cluster.server(n).logs("data directory is an old copy").await;
+    assert_eq!(pods.settle(3).await, before);
+    pods.has(n, "later").await;
+}
+
+#[tokio::test]
+async fn after_the_loss_of_all_volumes_the_founders_restore_the_newest_snapshot() {
+    let mut pods = Pods::new(3, 3);
+    let backups = pods.shared.path().join("backups");
+    pods.cluster.more.push(format!("--cluster-restore-from={}", backups.display()));
+    pods.start(0..3);
+    pods.is_not_ready(0, "cannot read --cluster-restore-from").await;
+    std::fs::create_dir(&backups).unwrap();
+    pods.settle(3).await;
+    pods.put("k").await;
+    pods.has(0, "k").await;
+    std::fs::write(backups.join("snapshot-20200101T000000Z.db"), "outdated").unwrap();
+    pods.revctl(0, &format!("snapshot save --keep 1 {}", backups.display())).unwrap();
+    assert_eq!(backups.read_dir().unwrap().count(), 1);
+
+    (0..3).for_each(|n| pods.wipe(n));
+    pods.start(0..3);
+    pods.settle(3).await;
+    pods.has(2, "k").await;
+    assert!(pods.cluster.status(2).await.header.unwrap().revision > 1_000_000_000);
+}
+
+#[tokio::test]
+async fn with_mutual_tls_no_secret_is_needed_and_another_authority_is_not_admitted() {
+    let mut pods = Pods::new(2, 1);
+    let [own, other] = ["own", "other"].map(|name| Authority::new(pods.shared.path(), name));
+    pods.cluster.more[1] = pods.cluster.more[1].replace("http:", "https:");
+    pods.cluster.more[3] = format!("--peer-trusted-ca-file={}", own.file);
+    let start = |pods: &mut Pods, n: usize, authority: &Authority| {
+        let url = pods.cluster.members[n].peer_url().replace("http:", "https:");
+        let pair = authority.issue(&format!("m{n}"));
+        let urls = ["--listen-peer-urls", &url, "--initial-advertise-peer-urls", &url];
+        let files = ["--peer-cert-file", &pair.cert, "--peer-key-file", &pair.key];
+        pods.cluster.start_member_with(n, &[urls, files].concat());
+    };
+    start(&mut pods, 0, &own);
+    pods.settle(1).await;
+    pods.write("size", "2");
+    start(&mut pods, 1, &other);
+    pods.shows(0, "/readyz?verbose", 200, "certificate").await;
+    assert_eq!(pods.cluster.list_local(0).await.len(), 1);
+    pods.cluster.kill(1);
+    start(&mut pods, 1, &own);
+    pods.settle(2).await;
+}
+
+/// All processes have the same command line apart from their address, and take their names from
+/// their host names.
+#[requires(containers)]
+#[test]
+fn one_dns_name_leads_to_all_members() {
+    let script = r#"
+        ip link set lo up
+        printf '127.0.0.%s members\n' 1 2 3 > hosts; echo 'multi on' > host.conf; echo s > secret
+        mount --bind hosts /etc/hosts; mount --bind host.conf /etc/host.conf
+        for n in 0 1 2; do
+          at=http://127.0.0.$((3 - n))
+          unshare --uts sh -c 'hostname "$0"; exec "$@"' "db$n.example" "$1" --cluster-size=3 \
+            --cluster-peers=http://members:2380 --cluster-secret-file=secret \
+            --listen-peer-urls=$at:2380 --listen-client-urls=$at:2379 &
+        done
+        until "$2" put k v; do [ $((tries += 1)) -lt 12 ]; done
+        "$2" member list"#;
+    let (dir, mut command) = (scratch(), Command::new("unshare"));
+    command.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "bash", "-ec", script]);
+    command.args(["bash", REVD, env!("CARGO_BIN_EXE_revctl")]).current_dir(dir.path());
+    let output = command.output().unwrap();
+    let members = String::from_utf8_lossy(&output.stdout);
+    for expected in ["db0, http://127.0.0.3:2380", "db2, http://127.0.0.1:2380"] {
+        assert!(members.contains(expected), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[tokio::test]
+async fn with_a_root_password_no_anonymous_request_ever_succeeds() {
+    let mut pods = Pods::new(3, 3);
+    let flag = format!("--root-password-file={}", pods.write("password", "pa55\n"));
+    pods.cluster.more.push(flag);
+    pods.start(0..3);
+    // Each request is sent before its member admits clients, and waits for that.
+    let mut writes = tokio::task::JoinSet::new();
+    for n in 0..3 {
+        let mut kv = pods.cluster.kv(n).await;
+        writes.spawn(async move { put(&mut kv, "k", "v").await.unwrap_err() });
+    }
+    for error in writes.join_all().await {
+        assert_eq!(error.message(), "etcdserver: user name is empty");
+    }
+    assert_eq!(pods.revctl(1, "--user root:pa55 user list").unwrap(), "root\n");
+    let error = pods.revctl(1, "--user root:pa55 auth disable").unwrap_err();
+    assert!(error.contains("has --root-password-file"), "{error}");
+
+    pods.write("password", "changed");
+    pods.cluster.kill(0);
+    pods.start([0]);
+    pods.cluster.server(0).logs("root does not have the password in").await;
+    pods.revctl(0, "--user root:pa55 get k").unwrap();
+}
+
+#[tokio::test]
+async fn a_root_password_protects_existing_data_even_without_a_quorum() {
+    let mut pods = Pods { cluster: Cluster::start(2), shared: scratch() };
+    pods.put("k").await;
+    pods.revctl(0, "user add root:earlier").unwrap();
+    (0..2).for_each(|n| pods.cluster.kill(n));
+    let flag = format!("--root-password-file={}", pods.write("password", ""));
+    pods.cluster.more = vec![flag, "--election-timeout=500".to_owned()];
+    pods.start([0]);
+    assert!(pods.cluster.server(0).ended().await.1.contains("it is empty"));
+
+    pods.write("password", "pa55");
+    pods.start([0]);
+    // Without the password, the member would have admitted clients long before this line.
+    pods.cluster.server(0).logs("failed to publish local member").await;
+    let read = Request::post("/v3/kv/range", r#"{"key":"aw==","serializable":true}"#);
+    assert_eq!(Pods::request(pods.cluster.members[0].ports.0, &read).await.unwrap().0, 503);
+    pods.start([1]);
+    assert_eq!(pods.revctl(0, "--user root:pa55 get k").unwrap(), "k\nv\n");
+}
