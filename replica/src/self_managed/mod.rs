@@ -18,8 +18,8 @@
 //!
 //! 1. **An id belongs to one data directory.** A process without data draws a random id, so it
 //!    cannot have forgotten a vote or an acknowledgement.
-//! 2. **Silence never founds a cluster.** Every ordinal below the size must respond, and no response
-//!    may come from a process with data.
+//! 2. **Silence never founds a cluster.** Every ordinal below the size must respond, and no
+//!    response may come from a process with data.
 //! 3. **An id founds at most one cluster.** Every founder first accepts the list of founders, and
 //!    draws a new id before it accepts another list. So two processes with one name cannot found
 //!    two clusters with the same peers.

@@ -54,7 +54,7 @@ pub struct MemberView {
     pub removed: Vec<u64>,
     /// The leader's id, or 0.
     pub leader: u64,
-    /// Whether the member has only what founding gave it, and founding again would give it the same.
+    /// Whether the member has only the data from its founding, which another one would give it too.
     pub is_unused: bool,
 }
 

@@ -17,8 +17,8 @@ const PLACEHOLDER: &str = "{ordinal}";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SelfManaged {
-    /// Where the members are: one peer URL with `{ordinal}` for the ordinal, one peer URL whose DNS name
-    /// resolves to all members, or a peer URL for each ordinal.
+    /// Where the members are: one peer URL with `{ordinal}` for the ordinal, one peer URL whose
+    /// DNS name resolves to all members, or a peer URL for each ordinal.
     pub peers: Vec<String>,
     /// The number of members.
     pub size: ClusterSize,

@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use revd_member::peer_rpc::reply::{self, Reply};
 use revd_member::peer_rpc::{PeerRpcError, self_managed as rpc};
 use revd_net::tls::Dialler;
+use revd_replica::Member;
 use revd_replica::self_managed::{Reason, Report, SIZE_MAX};
 
 use super::{Participant, Stage, random};
@@ -115,8 +116,21 @@ impl Participant {
         TIMEOUT_MIN.max(Duration::from_millis(self.0.config.election_timeout.into()))
     }
 
+    /// Asks the processes below `size`, and the `members`, for their reports.
+    pub(super) async fn survey(&self, dialler: &Dialler, size: u32, members: &[Member]) -> Round {
+        let mut urls = self.urls(0..size).await;
+        urls.extend(members.iter().filter_map(|member| member.peer_urls.first().cloned()));
+        let mut round = self.poll(dialler, urls).await;
+        if !round.responses.iter().any(Report::has_leader) {
+            // After a decrease of the size, the data and the leader may be beyond it.
+            let beyond = self.poll(dialler, self.urls(size..SIZE_MAX).await).await;
+            round.responses.extend(beyond.responses);
+        }
+        round
+    }
+
     /// The configured URLs of these ordinals, or else all addresses of the configured DNS name.
-    pub(super) async fn urls(&self, ordinals: std::ops::Range<u32>) -> Vec<String> {
+    async fn urls(&self, ordinals: std::ops::Range<u32>) -> Vec<String> {
         let settings = &self.0.settings;
         let Some(url) = settings.shared_url().filter(|_| ordinals.start == 0) else {
             return ordinals.filter_map(|ordinal| settings.url_at(ordinal)).collect();
@@ -132,7 +146,7 @@ impl Participant {
     }
 
     /// Sends this process's report to all URLs at once.
-    pub(super) async fn poll(&self, dialler: &Dialler, urls: Vec<String>) -> Round {
+    async fn poll(&self, dialler: &Dialler, urls: Vec<String>) -> Round {
         let (mut round, mut seen) = (Round::default(), BTreeSet::new());
         let Some((key, own)) = self.own_report(None) else { return round };
         let urls = urls.into_iter().filter(|url| seen.insert(url.clone())).take(URLS_MAX);

@@ -102,9 +102,8 @@ impl Running {
             return None;
         }
         self.next_idle_round = Instant::now() + IDLE_ROUND_INTERVAL;
-        let mut urls = participant.urls(0..process.size).await;
-        urls.extend(view.members.iter().filter_map(|member| member.peer_urls.first().cloned()));
-        let round = participant.poll(&self.member.options().dialler, urls).await;
+        let dialler = &self.member.options().dialler;
+        let round = participant.survey(dialler, process.size, &view.members).await;
         if is_forced {
             match check_force(&self.publish_view(), &round) {
                 Ok(()) => return Some(Restart::Forced),

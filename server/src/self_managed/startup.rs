@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use revd_member::Bootstrap;
 use revd_net::tls::Dialler;
 use revd_replica::self_managed::{
-    Candidate, CandidateStep, MemberView, Reason, RemovedStep, SIZE_MAX, after_removal,
+    Candidate, CandidateStep, MemberView, Reason, RemovedStep, after_removal,
 };
 
 use super::{Participant, ROUND_INTERVAL, Stage, random};
@@ -51,12 +51,7 @@ impl Participant {
             process.snapshot = fingerprint.unwrap_or(Some(process.nonce));
         }
         let process = self.refresh().await.map_err(Reason::blocked)?;
-        let mut round = self.poll(dialler, self.urls(0..process.size).await).await;
-        if !round.has_data() {
-            // If this size is too small, the members with the data may all be beyond it.
-            let beyond = self.poll(dialler, self.urls(process.size..SIZE_MAX).await).await;
-            round.responses.extend(beyond.responses);
-        }
+        let round = self.survey(dialler, process.size, &[]).await;
         let (view, snapshot, is_founder) =
             match (candidate.step(&process, &round.responses, random()), snapshot) {
                 (CandidateStep::Join(view), _) => (view, None, false),
@@ -82,7 +77,7 @@ impl Participant {
             let reason = match self.refresh().await {
                 Err(why) => Reason::blocked(why),
                 Ok(process) => {
-                    let round = self.poll(dialler, self.urls(0..process.size).await).await;
+                    let round = self.survey(dialler, process.size, &view.members).await;
                     match after_removal(&process, &view, &round.responses) {
                         RemovedStep::Wait(reason) => round.explain(reason),
                         step => return step == RemovedStep::SetAside,

@@ -102,7 +102,7 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "cluster-size",
         Field::Custom(Kind::Count),
         "",
-        "Number of members, from 1 to 9. The membership changes only while all members agree on it.",
+        "Number of members, from 1 to 9. The membership changes only while all agree on it.",
     )
     .revd_only(),
     option(

@@ -405,12 +405,22 @@ impl World {
         let (from, round) = (pod.life, self.rng.next());
         pod.round = (round, Some(pod.process()), Vec::new());
         let report = pod.report(None).expect("a process that polls has a report");
-        let listed = pod.member().map_or(&[][..], |running| &running.view.members);
+        let listed = match &pod.stage {
+            Stage::Member(running) => &running.view.members[..],
+            Stage::Removed(view) => &view.members,
+            _ => &[],
+        };
         let is_listed = |n| listed.iter().any(|member| member.name == format!("pod-{n}"));
-        let is_empty = matches!(pod.stage, Stage::Empty(_));
-        let ordinals =
-            (0..ORDINALS).filter(|n| *n < pod.size as usize || is_empty || is_listed(*n));
-        for to in ordinals.filter_map(|ordinal| self.dns[idx][ordinal]).collect::<Vec<_>>() {
+        let is_asked = |n: &usize| *n < pod.size as usize || is_listed(*n);
+        // The server asks the others only once these have responded without a leader.
+        let first = (0..ORDINALS).filter(is_asked).filter_map(|ordinal| self.dns[idx][ordinal]);
+        let listed: Vec<usize> = first.collect();
+        let has_leader = |to: &usize| {
+            self.network.reaches(idx, *to)
+                && self.pods[*to].report(None).is_some_and(|report| report.has_leader())
+        };
+        let all = self.dns[idx].iter().flatten().copied().collect();
+        for to in if listed.iter().any(has_leader) { listed } else { all } {
             self.transmit((idx, to), || Event::Request { from, round, to, report: report.clone() });
         }
         // A round that waits for a timeout acts on responses that are old by then.
