@@ -31,12 +31,14 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn main(arguments: &[OsString]) -> ExitCode {
-    process::with_config(arguments, |config| match restore::downgrade(config) {
-        Ok(features) => process::print(&format!(
-            "{} is ready for revd {PREVIOUS_RELEASE}.\n{}",
-            config.data_dir.display(),
-            if features.token_keys { TOKEN_KEYS } else { "" }
-        )),
-        Err(error) => process::fail("cannot downgrade the data directory", &error),
+    process::with_config(arguments, process::environment(), |config| {
+        match restore::downgrade(config) {
+            Ok(features) => process::print(&format!(
+                "{} is ready for revd {PREVIOUS_RELEASE}.\n{}",
+                config.data_dir.display(),
+                if features.token_keys { TOKEN_KEYS } else { "" }
+            )),
+            Err(error) => process::fail("cannot downgrade the data directory", &error),
+        }
     })
 }

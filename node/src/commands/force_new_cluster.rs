@@ -18,14 +18,19 @@ pub(super) fn command() -> Command {
         .after_help(
             "Run it once, for the member with the highest Raft index. The other members then set \
              their data aside and join again, so writes that only they have are lost. The member \
-             rejects the command while its cluster has a leader. The command reads the same \
-             flags, environment variables and configuration file as the server.",
+             rejects the command while its cluster has a leader. Without --data-dir, it reads \
+             the same environment variables and configuration file as the server.",
         )
 }
 
 pub(super) fn main(arguments: &[OsString]) -> ExitCode {
-    process::with_config(arguments, |config| match restore::force_new_cluster(&config.data_dir) {
-        Ok(()) => process::print("This member is now the only one. The others will join it.\n"),
-        Err(error) => process::fail("cannot force a new cluster", &error),
+    // The variables in the member's container may be invalid without the member's other flags.
+    let has_directory = arguments.iter().any(|it| it.as_encoded_bytes().starts_with(b"--data-dir"));
+    let environment = if has_directory { Vec::new() } else { process::environment() };
+    process::with_config(arguments, environment, |config| {
+        match restore::force_new_cluster(&config.data_dir) {
+            Ok(()) => process::print("This member is now the only one. The others will join it.\n"),
+            Err(error) => process::fail("cannot force a new cluster", &error),
+        }
     })
 }

@@ -82,9 +82,10 @@ pub(super) fn fail_with_text(message: &str, reason: impl std::fmt::Display) -> E
 /// Runs a subcommand that takes the server's flags, with logging started.
 pub(super) fn with_config(
     arguments: &[OsString],
+    environment: Vec<(String, String)>,
     run: impl FnOnce(&config::Config) -> ExitCode,
 ) -> ExitCode {
-    match config::Config::read(arguments.iter().cloned(), environment()) {
+    match config::Config::read(arguments.iter().cloned(), environment) {
         Ok(parsed) => {
             log::start(parsed.config.log);
             run(&parsed.config)

@@ -29,9 +29,11 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn main(arguments: &[OsString]) -> ExitCode {
-    process::with_config(arguments, |config| match revd_server::restore::revert_to_etcd(config) {
-        Ok(revd_files) => process::print(&report(&config.data_dir, revd_files.as_deref())),
-        Err(error) => process::fail("cannot revert to etcd", &error),
+    process::with_config(arguments, process::environment(), |config| {
+        match revd_server::restore::revert_to_etcd(config) {
+            Ok(revd_files) => process::print(&report(&config.data_dir, revd_files.as_deref())),
+            Err(error) => process::fail("cannot revert to etcd", &error),
+        }
     })
 }
 

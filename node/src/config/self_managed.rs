@@ -34,7 +34,8 @@ pub(crate) fn assemble(values: &OptionValues) -> Result<Option<SelfManaged>, Err
         (Some(size), None) => ClusterSize::Fixed(size.parse().unwrap_or_default()),
         (None, Some(path)) => ClusterSize::File(path.into()),
         _ => {
-            let text = "--cluster-peers needs either --cluster-size or --cluster-size-file";
+            let text =
+                "--cluster-peers needs exactly one of --cluster-size and --cluster-size-file";
             return Err(invalid(text.to_owned()));
         }
     };
@@ -111,7 +112,7 @@ mod tests {
         read(&format!("{VALID} {tls} --listen-peer-urls=https://127.0.0.1:1")).unwrap();
         for (more, expected) in [
             ("--cluster-peers=", "--cluster-size needs --cluster-peers"),
-            ("--cluster-size-file=f", "either --cluster-size or --cluster-size-file"),
+            ("--cluster-size-file=f", "exactly one of --cluster-size and"),
             ("--cluster-size=0", "from 1 to 9"),
             ("--cluster-size=10", "from 1 to 9"),
             ("--name=db", "must end in the member's ordinal"),

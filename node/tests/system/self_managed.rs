@@ -120,12 +120,14 @@ impl Pods {
 
     fn force(&self, n: usize) -> Output {
         let mut command = Command::new(REVD);
+        // As in a pod: the variable is invalid without the member's flags.
+        command.env("ETCD_CLUSTER_RESTORE_FROM", "/snapshots");
         command.args(["force-new-cluster", "--data-dir"]).arg(self.data(n)).output().unwrap()
     }
 
     fn revctl(&self, n: usize, line: &str) -> Result<String, String> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_revctl"));
-        command.arg(format!("--endpoints={}", self.cluster.client_urls()[n]));
+        command.arg(format!("--endpoints=127.0.0.1:{}", self.cluster.members[n].ports.0));
         command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
         let Output { status, stdout, stderr } = command.args(line.split(' ')).output().unwrap();
         let text = String::from_utf8([stdout, stderr].concat()).unwrap();
@@ -233,6 +235,10 @@ async fn a_misconfigured_process_is_reported_and_replaces_nobody() {
         pods.shows(leader, "/readyz?verbose", 200, why).await;
         pods.wipe(2);
     }
+    std::fs::rename(&own, pods.data(2)).unwrap();
+    pods.cluster.start_member_with(2, &["--name=m1"]);
+    assert!(pods.cluster.server(2).ended().await.1.contains("belongs to the member m2"));
+    std::fs::rename(pods.data(2), &own).unwrap();
     let unsigned = Request::post("/revd/self-managed", [0; 64]);
     assert_eq!(Pods::request(pods.cluster.members[0].ports.1, &unsigned).await.unwrap().0, 403);
 
@@ -308,6 +314,24 @@ async fn after_the_loss_of_all_volumes_the_founders_restore_the_newest_snapshot(
     pods.settle(3).await;
     pods.has(2, "k").await;
     assert!(pods.cluster.status(2).await.header.unwrap().revision > 1_000_000_000);
+
+    // What an operator has restored by hand is not given up for the newest snapshot.
+    let chosen = pods.shared.path().join("chosen.db").display().to_string();
+    pods.revctl(0, &format!("snapshot save {chosen}")).unwrap();
+    (0..3).for_each(|n| pods.wipe(n));
+    let urls: Vec<String> = pods.cluster.members.iter().map(|it| it.peer_url()).collect();
+    let restore = format!(
+        "snapshot restore {chosen} --data-dir={} --name=m0 --initial-advertise-peer-urls={} \
+         --initial-cluster=m0={1},m1={},m2={}",
+        pods.data(0).display(),
+        urls[0],
+        urls[1],
+        urls[2]
+    );
+    pods.revctl(0, &restore).unwrap();
+    pods.start(0..3);
+    pods.is_not_ready(0, "the cluster has lost its quorum").await;
+    assert!(!pods.data(0).join("member/revd.removed").exists());
 }
 
 #[tokio::test]
@@ -406,4 +430,23 @@ async fn a_root_password_protects_existing_data_even_without_a_quorum() {
     assert_eq!(Pods::request(pods.cluster.members[0].ports.0, &read).await.unwrap().0, 503);
     pods.start([1]);
     assert_eq!(pods.revctl(0, "--user root:pa55 get k").unwrap(), "k\nv\n");
+}
+
+#[tokio::test]
+async fn a_member_with_a_root_password_serves_nobody_while_authentication_is_off() {
+    let mut pods = Pods { cluster: Cluster::start(2), shared: scratch() };
+    pods.revctl(0, "user add root --no-password").unwrap();
+    pods.cluster.kill(0);
+    let flag = format!("--root-password-file={}", pods.write("password", "pa55"));
+    pods.cluster.start_member_with(0, &[&flag, "--enable-v2"]);
+    pods.revctl(0, "--user root:pa55 put k v").unwrap();
+
+    pods.revctl(1, "--user root:pa55 auth disable").unwrap();
+    pods.is_not_ready(0, "authentication is off").await;
+    let read = Request::post("/v3/kv/range", r#"{"key":"aw=="}"#);
+    let v2 = Request { method: "GET".into(), body: None, ..Request::post("/v2/keys", "") };
+    for (request, status) in [(read, 503), (v2, 401)] {
+        let response = Pods::request(pods.cluster.members[0].ports.0, &request).await.unwrap();
+        assert_eq!(response.0, status, "{response:?}");
+    }
 }

@@ -3,9 +3,7 @@
 //! Nothing here is stored. A process that restarts before it has created its member draws a new id,
 //! and its peers treat that like a lost data directory.
 
-use xxhash_rust::xxh3::Xxh3;
-
-use super::report::{MemberView, Process, Report, State};
+use super::report::{MemberView, Process, Report, State, cluster_id};
 use super::survey::{Reason, Survey, list_ordinals};
 use crate::planted::{Bug, planted};
 use crate::{Identity, Member};
@@ -74,7 +72,10 @@ impl Candidate {
         survey.others.iter().find_map(|report| {
             let State::Member { cluster, members, .. } = &report.state else { return None };
             let identity = Identity { cluster: *cluster, member: members.iter().find(is_own)?.id };
-            if let Some(view) = self.accepted.as_ref().filter(|view| view.identity == identity) {
+            // A founder whose snapshot has changed meanwhile gets its data from the others.
+            let snapshot = survey.own.process.snapshot;
+            let is_same = |it: &&MemberView| it.identity == identity && it.is_founded_on(snapshot);
+            if let Some(view) = self.accepted.as_ref().filter(is_same) {
                 return Some(CandidateStep::Found(view.clone()));
             }
             let view = MemberView::new(identity, members.clone());
@@ -87,10 +88,8 @@ impl Candidate {
         check_founders(survey)?;
         let mut founders: Vec<&Report> = survey.all().collect();
         founders.sort_by_key(|report| report.process.ordinal());
-        let mut hash = Xxh3::new();
-        founders.iter().for_each(|report| hash.update(&report.id.to_le_bytes()));
-        hash.update(&survey.own.process.snapshot.unwrap_or_default().to_le_bytes());
-        let cluster = hash.digest();
+        let ids = founders.iter().map(|report| report.id);
+        let cluster = cluster_id(ids, survey.own.process.snapshot);
         let accepted = |report: &Report| match report.state {
             State::Empty { accepted } => accepted,
             _ => unreachable!("no founder has data"),
@@ -166,4 +165,29 @@ fn wait_for_leader(survey: &Survey<'_>) -> Result<Reason, Reason> {
             list_ordinals(&ordinals)
         ),
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_founder_whose_snapshot_has_changed_joins_instead() {
+        let process = |n: u64, snapshot| Process {
+            snapshot: Some(snapshot),
+            ..Process::new(format!("m{n}"), n, vec![format!("u{n}")], 2)
+        };
+        let (mut first, mut second) = (Candidate::new(9), Candidate::new(8));
+        let reports = [first.report(&process(0, 1)), second.report(&process(1, 1))];
+        second.step(&process(1, 1), &reports, 0);
+        let reports = [first.report(&process(0, 1)), second.report(&process(1, 1))];
+        let CandidateStep::Found(view) = first.step(&process(0, 1), &reports, 0) else {
+            panic!("both have accepted")
+        };
+        assert!(view.is_founded_on(Some(1)) && !view.is_founded_on(None));
+        let founded = [Report::of_member(&process(0, 1), &view, None)];
+        let step = |snapshot| second.clone().step(&process(1, snapshot), &founded, 0);
+        assert!(matches!(step(1), CandidateStep::Found(_)));
+        assert!(matches!(step(2), CandidateStep::Join(_)));
+    }
 }

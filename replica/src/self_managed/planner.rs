@@ -35,6 +35,8 @@ pub struct Planner {
     silence: u64,
     /// When this leader last heard from each member.
     heard_at: BTreeMap<u64, Now>,
+    /// The id of the empty process that waits for a member's place, and since when.
+    successor: Option<(u64, Now)>,
     replaced_at: Option<Now>,
 }
 
@@ -42,7 +44,7 @@ impl Planner {
     /// `silence` is how long a member must be silent before it is replaced, in nanoseconds.
     #[must_use]
     pub const fn new(silence: u64) -> Self {
-        Self { silence, heard_at: BTreeMap::new(), replaced_at: None }
+        Self { silence, heard_at: BTreeMap::new(), successor: None, replaced_at: None }
     }
 
     /// Records which members have sent Raft messages since the previous call. Returns whether the
@@ -50,6 +52,7 @@ impl Planner {
     pub fn observe(&mut self, now: Now, size: u32, view: &MemberView, heard: &[u64]) -> bool {
         let is_leader = view.leader == view.identity.member;
         let before = std::mem::take(&mut self.heard_at);
+        self.successor = self.successor.filter(|_| is_leader);
         // Followers send messages only to the leader.
         let others = view.members.iter().filter(|it| is_leader && it.id != view.leader);
         for Member { id, .. } in others {
@@ -118,7 +121,7 @@ impl Planner {
             return add(view, new);
         }
         if let Some((new, old)) = empty().find_map(|new| Some((new, predecessor(view, new)?))) {
-            return self.replace(now, old, &new.process.name);
+            return self.replace(now, old, new);
         }
         let missing = (0..size).filter(|ordinal| survey.at(*ordinal).and_then(member).is_none());
         match missing.collect::<Vec<u32>>() {
@@ -157,9 +160,12 @@ impl Planner {
 
     /// Removes a member whose place an empty process has taken. The removal comes first, because
     /// the two have the same URL.
-    fn replace(&mut self, now: Now, old: &Member, name: &str) -> Result<Action, Reason> {
+    fn replace(&mut self, now: Now, old: &Member, new: &Report) -> Result<Action, Reason> {
+        let name = &new.process.name;
+        let since = self.successor.filter(|(id, _)| *id == new.id).map_or(now, |(_, at)| at);
+        self.successor = Some((new.id, since));
         if !self.is_silent(now, old) && !planted(Bug::ReplaceActiveMember) {
-            return Err(match self.heard_at.get(&old.id) == Some(&now) {
+            return Err(match self.heard_at.get(&old.id).is_some_and(|at| at.0 > since.0) {
                 true => duplicate(name),
                 false => Reason::waiting(format!(
                     "{name} has no data; waiting until its former member stays silent"
@@ -236,4 +242,32 @@ fn wait_for_election(view: &MemberView, survey: &Survey<'_>) -> Reason {
         true => "waiting for the election of a leader".to_owned(),
         false => format!("there is no leader; waiting for {}", absent.join(", ")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Identity;
+    use crate::self_managed::Candidate;
+
+    #[test]
+    fn a_member_that_is_heard_after_its_successor_has_appeared_is_a_duplicate() {
+        let process = |n: u64| Process::new(format!("m{n}"), n, vec![format!("u{n}")], 2);
+        let empty = |id, n| Candidate::new(id).report(&process(n));
+        let members = vec![record(&empty(1, 0), false), record(&empty(2, 1), false)];
+        let mut view = MemberView::new(Identity { cluster: 7, member: 1 }, members);
+        view.leader = 1;
+        let mut planner = Planner::new(10);
+        let mut step = |now, heard: &[u64]| {
+            planner.observe(Now(now), 2, &view, heard);
+            match planner.step(Now(now), &process(0), &view, &[empty(3, 1)]) {
+                Action::Wait(reason) => Some(reason.needs_operator),
+                Action::Change(Membership::Remove(2), _) => None,
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!([step(0, &[2]), step(1, &[])], [Some(false); 2]);
+        assert_eq!([step(2, &[2]), step(3, &[])], [Some(true); 2]);
+        assert_eq!(step(12, &[]), None);
+    }
 }

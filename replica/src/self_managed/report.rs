@@ -2,6 +2,7 @@
 
 use prost::Message;
 use revd_api::etcdserverpb as pb;
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::{Identity, Member};
 
@@ -9,6 +10,13 @@ use crate::{Identity, Member};
 #[must_use]
 pub fn ordinal(name: &str) -> Option<u32> {
     name[name.trim_end_matches(|c: char| c.is_ascii_digit()).len()..].parse().ok()
+}
+
+/// The id of the cluster that these founders, in the order of their ordinals, found on a snapshot.
+pub(super) fn cluster_id(founders: impl Iterator<Item = u64>, snapshot: Option<u64>) -> u64 {
+    let mut hash = Xxh3::new();
+    founders.chain([snapshot.unwrap_or_default()]).for_each(|it| hash.update(&it.to_le_bytes()));
+    hash.digest()
 }
 
 /// The settings of one process.
@@ -63,6 +71,15 @@ impl MemberView {
     #[must_use]
     pub const fn new(identity: Identity, members: Vec<Member>) -> Self {
         Self { identity, generation: 0, members, removed: Vec::new(), leader: 0, is_unused: false }
+    }
+
+    /// Whether exactly these members have founded the cluster by themselves, on this
+    /// [snapshot](Process::snapshot).
+    #[must_use]
+    pub fn is_founded_on(&self, snapshot: Option<u64>) -> bool {
+        let mut founders: Vec<&Member> = self.members.iter().collect();
+        founders.sort_by_key(|member| ordinal(&member.name));
+        cluster_id(founders.iter().map(|member| member.id), snapshot) == self.identity.cluster
     }
 
     /// The same rule as in the handshake of peer streams.

@@ -116,7 +116,7 @@ impl Running {
     async fn act(&mut self, process: &Process, round: &Round) -> Option<Restart> {
         // The round may have taken seconds.
         let (now, mut view, _) = self.observe(process);
-        view.is_unused = self.member.is_log_unused() && self.can_found_again().await;
+        view.is_unused = self.member.is_log_unused() && self.can_found_again(&view).await;
         let status = self.participant.status();
         let done = match self.planner.step(now, process, &view, &round.responses) {
             Action::Leave => return Some(Restart::Removed(view)),
@@ -141,10 +141,14 @@ impl Running {
     }
 
     /// Whether another founding would give this member the data that it began with.
-    async fn can_found_again(&self) -> bool {
+    async fn can_found_again(&self, view: &MemberView) -> bool {
         match self.origin {
             Some(Origin::Empty) => true,
-            Some(Origin::Snapshot(_)) => matches!(self.participant.snapshot().await, Ok(Some(_))),
+            // An operator may have restored another snapshot by hand.
+            Some(Origin::Snapshot(_)) => match self.participant.snapshot().await {
+                Ok(Some(file)) => view.is_founded_on(Some(file.fingerprint)),
+                _ => false,
+            },
             _ => false,
         }
     }

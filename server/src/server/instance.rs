@@ -212,6 +212,9 @@ async fn bring_up(
     let is_joining = !initial.met.is_empty();
     ports.set_startup_step("opening the data directory");
     let (member, mut driver, report) = open((config, dialler), disk, &files, initial).await?;
+    if participant.is_some() {
+        locate::check_owner(config, &member)?;
+    }
     if config.initial_election_tick_advance {
         member.advance_first_election();
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use revd_member::peer::Origin;
-use revd_member::{Bootstrap, names};
+use revd_member::{Bootstrap, Handle, names};
 use revd_net::tls::Dialler;
 
 use super::ports::Ports;
@@ -81,6 +81,24 @@ pub(super) async fn self_managed(
         StartError::File(format!("cannot found the cluster from {file}: {error}"))
     })?;
     Ok((directory.layout().state(), Bootstrap::default()))
+}
+
+/// Rejects the data of another self-managed member. If it is a copy, two processes would vote with
+/// one id. A name that no member has is accepted, so that members can be renamed.
+#[expect(clippy::result_large_err, reason = "`StartError` is public, and a start fails once")]
+pub(super) fn check_owner(config: &Config, member: &Handle) -> Result<(), StartError> {
+    let (members, id) = (member.members(), member.status().member_id);
+    let is_taken = members.iter().any(|other| other.name == config.name);
+    match members.iter().find(|own| own.id == id && !own.name.is_empty()) {
+        Some(own) if is_taken && own.name != config.name => Err(StartError::File(format!(
+            "data directory {} belongs to the member {}, and this one is {}; mount the right \
+             volume or correct --name, or empty the directory if it is a copy",
+            config.data_dir.display(),
+            own.name,
+            config.name
+        ))),
+        _ => Ok(()),
+    }
 }
 
 fn create(layout: &Layout, initial: Bootstrap) -> Result<Located, bootstrap::DirectoryError> {

@@ -54,6 +54,8 @@ impl Supervisor {
             match (outcome, participant) {
                 (Err(StartError::Lost), _) => {}
                 (Err(StartError::Removed), Some(participant)) => participant.on_removed(),
+                // The member continues as it was, and the operator chooses another one.
+                (Err(_), _) if forced.is_some() => {}
                 (outcome, _) => return outcome,
             }
         }

@@ -32,7 +32,7 @@ use crate::config::Config;
 use crate::errors::{self, EtcdError};
 use crate::grpc::Traffic;
 use crate::grpc::call::Call;
-use crate::status::Status;
+use crate::status::{Code, Status};
 
 /// The number of consecutive checks without a leader after which `hasleader` streams fail.
 const LEADERLESS_CHECKS_MAX: u32 = 3;
@@ -235,6 +235,9 @@ impl ServiceContext {
 
     /// Validates a call's metadata and counts the call. Returns whether it requires a leader.
     fn check<T>(&self, call: &Call<T>, is_stream: bool) -> Result<bool, Status> {
+        if lacks_required_auth(&self.config, &self.member) {
+            return Err(Status::new(Code::Unavailable, AUTH_REQUIRED));
+        }
         let (version, needs_leader) = parse_metadata(&call.metadata)?;
         if !matches!(call.identity_source.as_deref(), Some(IdentitySource::Service(_))) {
             self.traffic.requests.count(version, is_stream);
@@ -257,6 +260,16 @@ impl ServiceContext {
             Err(EtcdError::NoSpace.into())
         }
     }
+}
+
+/// Why a member for which [`lacks_required_auth`] holds is not ready, and rejects all clients.
+pub(super) const AUTH_REQUIRED: &str = "this member has --root-password-file, but authentication \
+    is off; it enables authentication when it starts, and its log says what it waits for";
+
+/// Whether the member must not serve clients: it has not enabled authentication yet, or a peer
+/// without `--root-password-file` has disabled it.
+pub(super) fn lacks_required_auth(config: &Config, member: &Handle) -> bool {
+    config.root_password_file.is_some() && !member.rights().is_enabled()
 }
 
 /// Returns the client's API version, and whether the call requires a leader.

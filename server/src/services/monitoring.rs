@@ -6,7 +6,7 @@ use revd_mvcc::Range;
 use revd_replica::Alarm;
 use revd_replica::self_managed::Reason;
 
-use super::ServerContext;
+use super::{ServerContext, checks};
 use crate::config::Config;
 use crate::errors;
 use crate::grpc::Traffic;
@@ -106,6 +106,9 @@ impl Member for ServerContext {
             }
             let text = |error| errors::call_failed(error).message().to_owned();
             self.member.barrier().await.map_err(text)?;
+            if checks::lacks_required_auth(&self.config, &self.member) {
+                return Err(checks::AUTH_REQUIRED.to_owned());
+            }
             // Only linearizable probes fail while a live migration is not ready. Liveness probes
             // are serializable, so a member that is still copying is not restarted.
             let ready = self.migration.iter().try_for_each(Migration::check_ready);

@@ -37,7 +37,8 @@ pub(super) async fn authorize(
     auth: &Auth,
 ) -> Result<Caller, Unauthorized> {
     if !auth.is_enabled() {
-        return Ok(Caller::Anonymous);
+        let is_open = context.config.root_password_file.is_none();
+        return is_open.then_some(Caller::Anonymous).ok_or(Unauthorized);
     }
     let deny = |caller: &Caller, why| {
         audit::denied(caller, AUDIT_METHOD, why);

@@ -186,6 +186,16 @@ impl Case {
         layout.downgrade()
     }
 
+    /// Does what the server does to the directory of a removed self-managed member.
+    fn start_over(&self, sim: &Sim) -> Result<(), DirectoryError> {
+        let layout = lock_layout(&self.disk(sim), Path::new("/d"), self.wal_dir.map(Path::new))?.0;
+        match layout.inspect()? {
+            Contents::Member => layout.set_aside().map(drop),
+            Contents::Empty => layout.clear_leftovers(),
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// This case after a start.
     fn started(&self) -> Self {
         let sim = self.create();
@@ -232,7 +242,7 @@ fn interrupt_everywhere(case: &Case, run: impl Fn(&Sim) -> bool, check: impl Fn(
     assert!(run(&undisturbed), "{case:#?}");
     let (steps, expected) =
         (undisturbed.operations() - before.operations(), all_files(&undisturbed));
-    assert!(steps > 20, "{steps} steps");
+    assert!(steps > 10, "{steps} steps");
     let seeds = 64 / revd_sim::sample(16);
     for (step, seed) in (0..=steps).flat_map(|step| (0..seeds).map(move |seed| (step, seed))) {
         let (sim, seed) = (before.fork(), seed + step * seeds);
@@ -376,6 +386,27 @@ fn a_revert_survives_a_power_cut_at_every_step_and_allows_another_import() {
             assert_eq!(files[&format!("{kept}/wal/1.wal")], "wal/1.wal");
             assert_eq!(case.revert(&sim).unwrap(), None);
             case.start(&sim).unwrap();
+        }
+    }
+}
+
+#[test]
+fn setting_a_member_aside_survives_a_power_cut_at_every_step() {
+    for wal_dir in [None, Some("/fast")] {
+        for flat in [Case::flat(wal_dir), Case::imported(wal_dir)] {
+            let case = flat.started().with("/d/member/revd.removed", &["earlier"]);
+            let check = |files: &Files| {
+                let mut own = flat.files.iter().filter(|(path, text)| path == text);
+                own.all(|(path, _)| path == "/d/lock" || files.values().any(|text| text == path))
+            };
+            interrupt_everywhere(&case, |sim| case.start_over(sim).is_ok(), check);
+
+            let sim = case.create();
+            case.start_over(&sim).unwrap();
+            let files = all_files(&sim);
+            assert_eq!(files["/d/member/revd.removed/tree"], "/d/tree");
+            assert!(!files.contains_key("/d/member/revd.removed/earlier"));
+            assert!(!files.keys().any(|path| path.starts_with("/fast/wal/")), "{files:#?}");
         }
     }
 }

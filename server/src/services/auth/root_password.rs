@@ -48,7 +48,8 @@ impl AuthService {
         let (method, change) = match root {
             None => ("UserAdd", Change::AddUser { name, hash: hash().await?, no_password: false }),
             // A user that was created without a password can never get one.
-            Some(root) if !has_password && !root.has_no_password() => {
+            Some(root) if root.has_no_password() => ("UserDelete", Change::DeleteUser { name }),
+            Some(_) if !has_password => {
                 ("UserChangePassword", Change::SetPassword { name, hash: hash().await? })
             }
             Some(_) if auth.role(ROOT).is_none() => ("RoleAdd", Change::AddRole { name }),
