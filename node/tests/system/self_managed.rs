@@ -256,6 +256,15 @@ async fn a_misconfigured_process_is_reported_and_replaces_nobody() {
     std::fs::rename(own, pods.data(2)).unwrap();
     pods.start([2]);
     assert_eq!(pods.settle(3).await, before);
+
+    // The command is rejected until all members have been connected for a while.
+    let (start, url) = (Instant::now(), other.cluster.members[0].peer_url());
+    while let Err(error) = pods.revctl(0, &format!("member add extra --peer-urls={url}")) {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "{error}");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    let leader = pods.cluster.leader().await;
+    pods.shows(leader, "/readyz?verbose", 200, "has no name with an ordinal").await;
 }
 
 #[tokio::test]

@@ -150,7 +150,7 @@ impl Planner {
                 let why = format!("{} is beyond the cluster size of {size}", last.name);
                 Action::Change(Membership::Remove(last.id), why)
             }
-            (None, _) => Action::None,
+            (None, _) => return check_voters(view).map(|()| Action::None),
         })
     }
 
@@ -187,6 +187,18 @@ impl Planner {
 /// The ordinal of a member.
 fn place(member: &Member) -> Option<u32> {
     ordinal(&member.name)
+}
+
+/// Reports a voter that an operator has added, and that takes no ordinal's place. It raises the
+/// quorum, but is never removed automatically.
+fn check_voters(view: &MemberView) -> Result<(), Reason> {
+    match view.members.iter().find(|member| !member.is_learner && place(member).is_none()) {
+        None => Ok(()),
+        Some(Member { id, .. }) => Err(Reason::blocked(format!(
+            "the voter {id:x} has no name with an ordinal, and counts towards the quorum; remove \
+             it with `revctl member remove {id:x}`, and add members by raising the cluster size"
+        ))),
+    }
 }
 
 fn shares_url(member: &Member, report: &Report) -> bool {
@@ -237,7 +249,9 @@ fn wait_for_election(view: &MemberView, survey: &Survey<'_>) -> Reason {
     let is_absent = |voter: &&Member| {
         !voter.is_learner && survey.all().all(|it| it.id != voter.id || it.cluster().is_none())
     };
-    let absent: Vec<&str> = view.members.iter().filter(is_absent).map(|it| &*it.name).collect();
+    let name =
+        |it: &Member| if it.name.is_empty() { format!("{:x}", it.id) } else { it.name.clone() };
+    let absent: Vec<String> = view.members.iter().filter(is_absent).map(name).collect();
     Reason::waiting(match absent.is_empty() {
         true => "waiting for the election of a leader".to_owned(),
         false => format!("there is no leader; waiting for {}", absent.join(", ")),

@@ -60,7 +60,7 @@ pub(super) async fn self_managed(
         let path = blocking::run_to_completion(move || layout.set_aside()).await??;
         tracing::warn!(
             path = %path.display(),
-            "set the data of the former member aside, and will start over; it can be deleted"
+            "set the data of the former member aside, and will start over"
         );
     } else if directory.contents() == Contents::Empty || is_own_restore {
         // A member with data starts even if these files are broken, and reports them.
@@ -71,14 +71,23 @@ pub(super) async fn self_managed(
     }
     let NewMember { bootstrap, snapshot } = participant.find_cluster(dialler).await;
     let layout = directory.layout().clone();
-    let Some(file) = snapshot else { return Ok(create(&layout, bootstrap)?) };
+    let Some(file) = snapshot else {
+        if let Some(dir) = settings.restore_from.as_ref().filter(|_| !bootstrap.founders.is_empty())
+        {
+            tracing::warn!(path = %dir.display(), "found no snapshot; the new cluster is empty");
+        }
+        return Ok(create(&layout, bootstrap)?);
+    };
     ports.set_startup_step("restoring a snapshot");
     let bump_revision = Some(settings.restore_bump_revision).filter(|bump| *bump > 0);
     let snapshot = Snapshot { file: file.clone(), bump_revision, skip_hash_check: false };
     let restore = move || restore::restore_into(&layout, bootstrap, snapshot);
     blocking::run_to_completion(restore).await?.map_err(|error| {
         let (file, error) = (file.display(), revd_net::fields::causes(&error));
-        StartError::File(format!("cannot found the cluster from {file}: {error}"))
+        StartError::File(format!(
+            "cannot found the cluster from {file}: {error}. To use another snapshot, move this \
+             file away or change --cluster-restore-from"
+        ))
     })?;
     Ok((directory.layout().state(), Bootstrap::default()))
 }
