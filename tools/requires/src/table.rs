@@ -102,6 +102,20 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         "run .ci/install long",
     ),
     tool(
+        "helm",
+        &[Built("helm/bin/helm"), Program("yq")],
+        "run .ci/install, which needs micromamba",
+    ),
+    tool(
+        "kubernetes",
+        &[
+            Built("kubernetes/bin/kube-apiserver"),
+            Built("kubernetes/bin/kubeadm"),
+            Built("kubernetes/bin/kubectl"),
+        ],
+        "run .ci/install long, which needs micromamba",
+    ),
+    tool(
         "patroni",
         &[Program("patroni"), Shell("ls /usr/lib/postgresql/*/bin/postgres")],
         "apt-get install patroni postgresql",

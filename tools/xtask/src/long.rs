@@ -14,7 +14,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 12] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the standard tier runs only a sample",
@@ -66,7 +66,13 @@ const PARTS: [Part; 11] = [
     Part {
         name: "dist",
         what: "the release build, twice; its packages in a clean Debian system; arm64; needs root",
-        command: "cargo test --workspace --test dist -- --ignored --test-threads=1",
+        command: "cargo test --workspace --test dist -- --ignored --test-threads=1 --skip chart::",
+    },
+    Part {
+        name: "chart",
+        what: "the Helm chart's pods in network namespaces; Helm with a kube-apiserver; needs root",
+        command: "cargo test --workspace --test dist -- --ignored --test-threads=1 --nocapture \
+                  chart::",
     },
     Part {
         name: "soak",

@@ -121,3 +121,41 @@ fn the_release_is_reproducible() {
 fn the_release_can_be_installed_with_cargo() {
     check("cargo-install", &RELEASE);
 }
+
+mod chart {
+    use super::{FROM_TEST_BINARIES, check, requires};
+
+    #[requires(packaging, helm, promtool)]
+    #[test]
+    fn each_option_renders_a_valid_configuration() {
+        check("chart", &FROM_TEST_BINARIES);
+    }
+
+    #[requires(packaging, helm, curl, openssl, containers, network_namespaces)]
+    #[test]
+    #[ignore = "long tier: cargo xtask long chart"]
+    fn restarts_resizing_and_lost_volumes_need_no_operator() {
+        check("chart-lifecycle", &FROM_TEST_BINARIES);
+    }
+
+    #[requires(packaging, helm, curl, openssl, containers, network_namespaces)]
+    #[test]
+    #[ignore = "long tier: cargo xtask long chart"]
+    fn a_cluster_recovers_from_a_lost_quorum_and_from_a_snapshot() {
+        check("chart-recovery", &FROM_TEST_BINARIES);
+    }
+
+    #[requires(packaging, helm, curl, newest_etcd, containers, network_namespaces)]
+    #[test]
+    #[ignore = "long tier: cargo xtask long chart"]
+    fn the_pods_start_on_the_volumes_of_etcd() {
+        check("chart-bitnami", &FROM_TEST_BINARIES);
+    }
+
+    #[requires(packaging, helm, kubernetes, containers)]
+    #[test]
+    #[ignore = "long tier: cargo xtask long chart"]
+    fn an_api_server_on_revd_admits_the_chart_as_restricted() {
+        check("chart-apiserver", &FROM_TEST_BINARIES);
+    }
+}

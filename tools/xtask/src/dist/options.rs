@@ -8,7 +8,7 @@ options of dist:
 
   --out <dir>       where to put the files; it must be empty or not exist
   --arch <list>     amd64, arm64, or host; by default amd64,arm64
-  --only <list>     of the formats tarball, debian, rpm and image; by default all
+  --only <list>     of the formats tarball, debian, rpm, image and chart; by default all
   --binaries <dir>  package this machine's revd and revctl from <dir> instead of building them,
                     with little compression; for tests";
 
@@ -50,11 +50,12 @@ pub(super) struct Format {
     pub(super) needs: (&'static str, &'static str),
 }
 
-const FORMATS: [Format; 4] = [
+const FORMATS: [Format; 5] = [
     Format { name: "tarball", needs: ("tar", "tar") },
     Format { name: "debian", needs: ("dpkg-deb", "dpkg") },
     Format { name: "rpm", needs: ("rpmbuild", "rpm") },
     Format { name: "image", needs: ("/usr/share/ca-certificates/mozilla", "ca-certificates") },
+    Format { name: "chart", needs: ("tar", "tar") },
 ];
 
 #[derive(Debug)]

@@ -1,0 +1,79 @@
+{{/* "etcd" or the chart's alias, so that a release replaces the objects of Bitnami's chart. */}}
+{{- define "revd.name" -}}
+{{- .Values.nameOverride | default (ternary "etcd" .Chart.Name (eq .Chart.Name "revd")) -}}
+{{- end -}}
+
+{{- define "revd.fullname" -}}
+{{- $name := include "revd.name" . -}}
+{{- $qualified := printf "%s-%s" .Release.Name $name -}}
+{{- .Values.fullnameOverride
+  | default (ternary .Release.Name $qualified (contains $name .Release.Name)) -}}
+{{- end -}}
+
+{{/* The DNS name of the client Service. */}}
+{{- define "revd.serviceHost" -}}
+{{ include "revd.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "revd.servicePort" -}}
+{{ .Values.service.port | default .Values.service.ports.client | int }}
+{{- end -}}
+
+{{/* The DNS domain of the pods. */}}
+{{- define "revd.podDomain" -}}
+{{ include "revd.fullname" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "revd.snapshotClaim" -}}
+{{- .Values.disasterRecovery.pvc.existingClaim
+  | default (printf "%s-snapshotter" (include "revd.fullname" .)) -}}
+{{- end -}}
+
+{{/* The alert rules need one Prometheus job per cluster. */}}
+{{- define "revd.job" -}}
+{{ .Release.Namespace }}/{{ include "revd.fullname" . }}
+{{- end -}}
+
+{{- define "revd.image" -}}
+{{- $image := .Values.image -}}
+{{- $registry := (.Values.global).imageRegistry | default $image.registry -}}
+{{- list $registry $image.repository | compact | join "/" -}}
+{{- if $image.digest }}@{{ $image.digest }}
+{{- else }}:{{ $image.tag | default .Chart.AppVersion }}
+{{- end -}}
+{{- end -}}
+
+{{- define "revd.selector" -}}
+app.kubernetes.io/name: {{ include "revd.name" . | quote }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/component: etcd
+{{- end -}}
+
+{{/* Arguments: root; optionally component, and labels, which cannot replace the selector's. */}}
+{{- define "revd.labels" -}}
+{{- $root := .root -}}
+{{- $labels := include "revd.selector" $root | fromYaml -}}
+{{- $_ := set $labels "app.kubernetes.io/component" (.component | default "etcd") -}}
+{{- $_ = set $labels "app.kubernetes.io/managed-by" $root.Release.Service -}}
+{{- $_ = set $labels "app.kubernetes.io/version" $root.Chart.AppVersion -}}
+{{- $_ = set $labels "helm.sh/chart" (printf "revd-%s" $root.Chart.Version | replace "+" "_") -}}
+{{- $labels = merge $labels (.labels | default dict) ($root.Values.commonLabels | default dict) -}}
+{{- tpl (toYaml $labels) $root -}}
+{{- end -}}
+
+{{/* Arguments: those of revd.labels; optionally annotations, and suffix or name. */}}
+{{- define "revd.metadata" -}}
+{{- $root := .root -}}
+{{- $name := .name | default (print (include "revd.fullname" $root) (.suffix | default "")) -}}
+name: {{ $name | quote }}
+namespace: {{ $root.Release.Namespace | quote }}
+labels: {{- include "revd.labels" . | nindent 2 }}
+{{- with merge dict (.annotations | default dict) ($root.Values.commonAnnotations | default dict) }}
+annotations: {{- tpl (toYaml .) $root | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{/* A value as text. Helm reads numbers as floats, and would print 1000000 as 1e+06. */}}
+{{- define "revd.text" -}}
+{{- if kindIs "string" . }}{{ . }}{{ else if not (kindIs "invalid" .) }}{{ toJson . }}{{ end -}}
+{{- end -}}

@@ -1,0 +1,5 @@
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "revd.metadata" (dict "root" . "suffix" "-size") | nindent 2 }}
+data:
+  size: {{ include "revd.size" . | quote }}

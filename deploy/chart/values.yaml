@@ -1,0 +1,221 @@
+# The names are those of Bitnami's etcd chart wherever it has the option. Unknown keys are ignored,
+# because parent charts keep their own settings here.
+
+# The number of pods, from 1 to 9. 0 stops all members, and keeps their data.
+replicaCount: 3
+# The number of members; by default replicaCount. To shrink below a quorum of the current size,
+# lower this first, and replicaCount in a later upgrade.
+clusterSize: null
+
+# Objects are named RELEASE-etcd, or RELEASE if that contains "etcd". An alias replaces "etcd".
+nameOverride: ""
+fullnameOverride: ""
+clusterDomain: cluster.local
+commonLabels: {}
+commonAnnotations: {}
+
+# global.imageRegistry and global.imagePullSecrets also apply.
+image:
+  registry: localhost
+  repository: revd
+  # By default the chart's version.
+  tag: ""
+  digest: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+auth:
+  rbac:
+    # Enables authentication before the first client is admitted. Needs one of the next two values.
+    create: true
+    rootPassword: ""
+    existingSecret: ""
+    existingSecretPasswordKey: etcd-root-password
+  client:
+    # TLS. The certificate comes from existingSecret, certManager or useAutoTLS.
+    secureTransport: false
+    # Requires client certificates from the CA in caFilename.
+    enableAuthentication: false
+    existingSecret: ""
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    # By default ca.crt. Setting it also requires client certificates.
+    caFilename: ""
+    # A self-signed certificate, which encrypts but does not authenticate.
+    useAutoTLS: false
+    certManager:
+      enabled: false
+      # For example {kind: ClusterIssuer, name: internal}. By default, the chart creates a CA.
+      issuerRef: {}
+      extraDnsNames: []
+  # As for clients. With certManager, peers always authenticate each other.
+  peer:
+    secureTransport: false
+    enableAuthentication: false
+    existingSecret: ""
+    certFilename: cert.pem
+    certKeyFilename: key.pem
+    caFilename: ""
+    useAutoTLS: false
+    certManager:
+      enabled: false
+      issuerRef: {}
+      extraDnsNames: []
+
+# Authenticates a member that joins. The README describes the default.
+clusterSecret:
+  value: ""
+  existingSecret: ""
+  existingSecretKey: cluster-secret
+
+# periodic or revision.
+autoCompactionMode: ""
+autoCompactionRetention: ""
+logLevel: info
+# Any flag of revd as a variable, such as {name: ETCD_QUOTA_BACKEND_BYTES, value: 8GiB}. These
+# replace the chart's own variables.
+extraEnvVars: []
+# The name of a ConfigMap or Secret with further variables.
+extraEnvVarsCM: ""
+extraEnvVarsSecret: ""
+
+# Kubernetes does not let an upgrade change these.
+persistence:
+  enabled: true
+  # By default global.storageClass, or else the default class. "-" means no class.
+  storageClass: ""
+  accessModes: [ReadWriteOnce]
+  size: 8Gi
+  annotations: {}
+  labels: {}
+  selector: {}
+
+# Scheduled snapshots.
+disasterRecovery:
+  enabled: false
+  # Restores the newest snapshot if all volumes are lost. All pods then mount the claim, so it must
+  # be ReadWriteMany.
+  restore: true
+  cronjob:
+    schedule: "*/30 * * * *"
+    # The number of snapshots to keep.
+    snapshotHistoryLimit: 3
+    # The number of successful Jobs to keep.
+    historyLimit: 1
+    activeDeadlineSeconds: 1500
+    podLabels: {}
+    podAnnotations: {}
+    resources:
+      requests: {cpu: 50m, memory: 64Mi}
+    nodeSelector: {}
+    tolerations: []
+  pvc:
+    # Without it, the chart creates a claim, which `helm uninstall` keeps.
+    existingClaim: ""
+    storageClassName: ""
+    size: 8Gi
+    subPath: ""
+
+# Restores a snapshot whenever a cluster is founded. It takes precedence over disasterRecovery.
+startFromSnapshot:
+  enabled: false
+  # A ReadOnlyMany or ReadWriteMany claim.
+  existingClaim: ""
+  # By default the newest file.
+  snapshotFilename: ""
+  # Added to the revision, also by disasterRecovery. 0 keeps the revisions and the history.
+  bumpRevision: 1000000000
+
+containerPorts:
+  client: 2379
+  peer: 2380
+  # Plain HTTP, with only /metrics and the health checks.
+  metrics: 9090
+
+service:
+  type: ClusterIP
+  # `service.port`, which parent charts read, takes precedence.
+  ports:
+    client: 2379
+  nodePorts:
+    client: ""
+  annotations: {}
+
+networkPolicy:
+  # Admits only the members to the peer port.
+  enabled: true
+  # If false, only pods of this namespace with the label RELEASE-etcd-client: "true" reach the
+  # client port.
+  allowExternal: true
+  extraIngress: []
+
+# For the Prometheus operator.
+metrics:
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+  # revd's alert rules, for this release only. Needs serviceMonitor.
+  prometheusRule:
+    enabled: false
+    additionalLabels: {}
+    # Further rules.
+    rules: []
+
+# Created for three or more members.
+pdb:
+  create: true
+  maxUnavailable: 1
+  # Replaces maxUnavailable.
+  minAvailable: ""
+
+# One member per node: soft, hard or "". `affinity` replaces it.
+podAntiAffinityPreset: soft
+affinity: {}
+# Even spreading over zones: soft, hard or "". `topologySpreadConstraints` replaces it.
+zoneSpreadPreset: soft
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# No CPU limit, because throttling stalls a leader.
+resources:
+  requests: {cpu: 100m, memory: 256Mi}
+
+# The user is set in both contexts, because the image's own user is root and some parent charts
+# disable one of them.
+podSecurityContext:
+  enabled: true
+  runAsUser: 1001
+  runAsGroup: 1001
+  fsGroup: 1001
+  fsGroupChangePolicy: OnRootMismatch
+containerSecurityContext:
+  enabled: true
+  runAsUser: 1001
+  runAsGroup: 1001
+  runAsNonRoot: true
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+  seccompProfile:
+    type: RuntimeDefault
+
+# The startup and liveness probes use /livez, which needs no quorum. Readiness uses /readyz.
+startupProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 300}
+livenessProbe: {enabled: true, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
+readinessProbe: {enabled: true, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 3}
+
+updateStrategy:
+  type: RollingUpdate
+# A rollout waits this long after each member is ready.
+minReadySeconds: 10
+terminationGracePeriodSeconds: 30
+podLabels: {}
+podAnnotations: {}
+initContainers: []
+sidecars: []
+extraVolumes: []
+extraVolumeMounts: []
