@@ -242,7 +242,7 @@ fn interrupt_everywhere(case: &Case, run: impl Fn(&Sim) -> bool, check: impl Fn(
     assert!(run(&undisturbed), "{case:#?}");
     let (steps, expected) =
         (undisturbed.operations() - before.operations(), all_files(&undisturbed));
-    assert!(steps > 10, "{steps} steps");
+    assert!(steps > 20, "{steps} steps");
     let seeds = 64 / revd_sim::sample(16);
     for (step, seed) in (0..=steps).flat_map(|step| (0..seeds).map(move |seed| (step, seed))) {
         let (sim, seed) = (before.fork(), seed + step * seeds);
@@ -394,7 +394,8 @@ fn a_revert_survives_a_power_cut_at_every_step_and_allows_another_import() {
 fn setting_a_member_aside_survives_a_power_cut_at_every_step() {
     for wal_dir in [None, Some("/fast")] {
         for flat in [Case::flat(wal_dir), Case::imported(wal_dir)] {
-            let case = flat.started().with("/d/member/revd.removed", &["earlier"]);
+            let case = flat.started().with("/d/member/revd.removed", &["earlier", "tree", "vote"]);
+            let case = case.with("/d/member/revd.removed/wal", &["7.wal", "8.wal", "7.spare"]);
             let check = |files: &Files| {
                 let mut own = flat.files.iter().filter(|(path, text)| path == text);
                 own.all(|(path, _)| path == "/d/lock" || files.values().any(|text| text == path))
