@@ -12,7 +12,7 @@ use super::process;
 pub(super) fn command() -> Command {
     let data_dir = Arg::new("data-dir").long("data-dir").value_name("DIR");
     Command::new("force-new-cluster")
-        .about("Make a running, self-managed member the only member, after the quorum is lost")
+        .about("Recover a self-managed cluster that has lost its quorum")
         .override_usage("revd force-new-cluster --data-dir <DIR>")
         .arg(data_dir.help("The data directory of the running member."))
         .after_help(

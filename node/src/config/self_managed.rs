@@ -106,6 +106,23 @@ mod tests {
     }
 
     #[test]
+    fn each_option_is_also_read_from_its_variable() {
+        let flags = "--cluster-peers=http://db-{ordinal}.x:2380 --cluster-secret-file=s \
+                     --cluster-restore-from=d --cluster-restore-bump-revision=7";
+        for size in ["--cluster-size=3", "--cluster-size-file=f"] {
+            let flags = format!("{flags} {size}");
+            let variables = flags.split(' ').map(|flag| {
+                let (name, value) = flag[2..].split_once('=').unwrap();
+                (crate::config::options::variable(name), value.into())
+            });
+            let parsed = Config::read(["--name=db-1".into()], variables).unwrap();
+            let expected = read(&format!("--name=db-1 {flags}")).unwrap().self_managed.clone();
+            assert_eq!(expected.as_ref().unwrap().restore_bump_revision, 7);
+            assert_eq!(format!("{:?}", parsed.config.self_managed), format!("{expected:?}"));
+        }
+    }
+
+    #[test]
     fn each_mistake_is_named() {
         let tls = "--cluster-secret-file= --cluster-peers=https://a{ordinal}:1 --peer-cert-file=c \
                    --peer-key-file=k --peer-trusted-ca-file=ca";
