@@ -54,6 +54,10 @@ struct Arguments {
     /// Measure only rows of puts and gets whose name contains this text.
     #[arg(long, default_value = "")]
     rows: String,
+    /// Measure only the rows with exactly these names, separated by commas.
+    #[arg(long, value_delimiter = ',', conflicts_with = "rows")]
+    #[arg(value_parser = ROWS.map(|row| row.0))]
+    only: Vec<String>,
     /// Number of background processes during these rows. Each keeps one CPU busy.
     #[arg(long, default_value_t = 0)]
     busy: usize,
@@ -125,7 +129,8 @@ impl Arguments {
     }
 
     fn rows(&self) -> impl Iterator<Item = &'static Row> {
-        ROWS.iter().filter(|(name, ..)| name.contains(&self.rows))
+        let is_listed = |name| self.only.is_empty() || self.only.iter().any(|only| only == name);
+        ROWS.iter().filter(move |(name, ..)| name.contains(&self.rows) && is_listed(*name))
     }
 }
 
