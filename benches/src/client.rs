@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
@@ -108,6 +109,19 @@ impl Connection {
         Self::with_stream_window(address, STREAM_WINDOW).await
     }
 
+    /// Opens one connection to each address.
+    ///
+    /// # Errors
+    /// If there is no HTTP/2 server at one of them.
+    pub async fn open_each(addresses: &[impl AsRef<str>]) -> Result<Vec<Self>, String> {
+        let mut connections = Vec::new();
+        for address in addresses.iter().map(AsRef::as_ref) {
+            let connection = Self::open(address).await;
+            connections.push(connection.map_err(|e| format!("cannot connect to {address}: {e}"))?);
+        }
+        Ok(connections)
+    }
+
     /// Connects with this flow-control window for each stream: the number of bytes that the server
     /// can send to a client that does not read.
     ///
@@ -158,6 +172,21 @@ impl MethodCall {
         let (response, mut body) = self.send_headers().await?;
         body.send_data(frame(message), true)?;
         read(response.await?).await
+    }
+
+    /// As [`MethodCall::call`], with a timeout.
+    ///
+    /// # Errors
+    /// If the call fails or times out.
+    pub async fn call_within(
+        &mut self,
+        timeout: Duration,
+        message: &impl Message,
+    ) -> Result<Bytes, String> {
+        match tokio::time::timeout(timeout, self.call(message)).await {
+            Ok(response) => response.map_err(|e| format!("{}: {e}", self.uri)),
+            Err(_) => Err(format!("{}: no response within {timeout:?}", self.uri)),
+        }
     }
 
     /// Opens a bidirectional stream.
@@ -278,11 +307,20 @@ async fn read(response: http::Response<h2::RecvStream>) -> Result<Bytes, CallErr
         return Err(CallError::Status(status));
     }
     let mut body = response.into_body();
-    let mut whole = Bytes::new();
+    let (mut whole, mut later_parts) = (Bytes::new(), Vec::new());
     while let Some(part) = body.data().await {
         let part = part?;
         body.flow_control().release_capacity(part.len())?;
-        whole = if whole.is_empty() { part } else { Bytes::from([whole, part].concat()) };
+        if whole.is_empty() {
+            whole = part;
+        } else {
+            later_parts.push(part);
+        }
+    }
+    // A large response has hundreds of frames, so they are joined only once.
+    if !later_parts.is_empty() {
+        later_parts.insert(0, whole);
+        whole = later_parts.concat().into();
     }
     match body.trailers().await?.as_ref().and_then(failed) {
         Some(status) => Err(CallError::Status(status)),

@@ -9,9 +9,9 @@ use revd_api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, PutRequest, StatusRequest, StatusResponse,
 };
 use rustix::process::Signal;
-use tokio::task::LocalSet;
 
 use crate::client::Connection;
+use crate::interrupt::{self, block_on};
 use crate::process::{Seat, Server};
 
 /// The timeout for all members to agree on a leader.
@@ -38,17 +38,33 @@ impl Cluster {
     /// # Errors
     /// If a member does not start, or the members elect no leader.
     pub fn start(binary: &Path, base: &Path, size: usize) -> Result<Self, String> {
+        Self::start_with(binary, base, size, &[])
+    }
+
+    /// As [`Cluster::start`], with further flags for the initial members.
+    ///
+    /// # Errors
+    /// As [`Cluster::start`].
+    pub fn start_with(
+        binary: &Path,
+        base: &Path,
+        size: usize,
+        flags: &[String],
+    ) -> Result<Self, String> {
         let dir =
             tempfile::tempdir_in(base).map_err(|e| format!("cannot create a directory: {e}"))?;
-        let seats: Vec<Seat> =
+        let mut seats: Vec<Seat> =
             (0..size).map(|n| Seat::new(&format!("m{n}"), dir.path())).collect::<Result<_, _>>()?;
+        seats.iter_mut().for_each(|seat| seat.flags = flags.to_vec());
         let initial_cluster: Vec<String> = seats.iter().map(Seat::founder).collect();
         let initial_cluster = initial_cluster.join(",");
         let members = seats
             .iter()
             .map(|seat| seat.start(binary, &initial_cluster, "new"))
             .collect::<Result<_, _>>()?;
-        let cluster = Self { binary: binary.to_owned(), seats, members, initial_cluster, dir };
+        let mut cluster = Self { binary: binary.to_owned(), seats, members, initial_cluster, dir };
+        // A member that rejects a flag exits, which is noticed here without a timeout.
+        cluster.members.iter_mut().try_for_each(Server::wait_until_listening)?;
         cluster.leader()?;
         Ok(cluster)
     }
@@ -65,6 +81,7 @@ impl Cluster {
     pub fn leader(&self) -> Result<usize, String> {
         let start = Instant::now();
         while start.elapsed() < ELECTION_TIMEOUT {
+            interrupt::check()?;
             let known: Option<Vec<StatusResponse>> =
                 self.seats.iter().map(|seat| block_on(status(&seat.address)).ok()).collect();
             if let Some(known) = known
@@ -76,6 +93,15 @@ impl Cluster {
             std::thread::sleep(Duration::from_millis(5));
         }
         Err(format!("the members of {} elected no leader in 60 s", self.binary.display()))
+    }
+
+    /// The highest Raft term of any member.
+    ///
+    /// # Errors
+    /// If a member does not respond.
+    pub fn term(&self) -> Result<u64, String> {
+        let mut statuses = self.seats.iter().map(|seat| block_on(status(&seat.address)));
+        statuses.try_fold(0, |term, status| Ok(status?.raft_term.max(term)))
     }
 
     /// The process ids of the members.
@@ -170,11 +196,7 @@ async fn first_put_after(
     addresses: &[&str],
     signal: impl FnOnce() -> Result<(), String>,
 ) -> Result<Duration, String> {
-    let mut connections = Vec::new();
-    for address in addresses {
-        let connection = Connection::open(address).await;
-        connections.push(connection.map_err(|e| format!("cannot connect to {address}: {e}"))?);
-    }
+    let connections = Connection::open_each(addresses).await?;
     signal()?;
     let start = Instant::now();
     let (sender, mut first) = tokio::sync::mpsc::channel(1);
@@ -198,13 +220,4 @@ async fn first_put_after(
         }
     }
     Err(format!("no put succeeded within {} s", FAILOVER_TIMEOUT.as_secs()))
-}
-
-/// Runs `future` on a new runtime on this thread.
-fn block_on<T>(future: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|e| format!("cannot start a runtime: {e}"))?;
-    LocalSet::new().block_on(&runtime, future)
 }

@@ -1,12 +1,12 @@
-//! Degraded conditions for a benchmark: processes that saturate the CPUs, and throttled disks.
+//! Degraded conditions for a benchmark: processes that saturate the CPUs, CPU quotas, and throttled
+//! disks.
 
-use std::fs;
-use std::os::linux::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
-/// The mount point of the cgroup v1 controller that throttles disk I/O.
-const GROUPS: &str = "/sys/fs/cgroup/blkio";
+use crate::cgroup::Cgroup;
+use crate::usage::{device, field};
 
 /// Processes that each keep one CPU busy. Dropping this kills them.
 pub struct Busy(Vec<Child>);
@@ -25,6 +25,11 @@ impl Busy {
         }
         Ok(busy)
     }
+
+    /// The process ids.
+    pub fn processes(&self) -> Vec<u32> {
+        self.0.iter().map(Child::id).collect()
+    }
 }
 
 impl Drop for Busy {
@@ -37,10 +42,44 @@ impl Drop for Busy {
     }
 }
 
-/// Throttles the disk writes per second of some processes, until this is dropped. Each process has
-/// its own limit, as if it had its own disk.
+/// Throttles the CPU time of a process, until this is dropped.
+///
+/// A busy process shares the quota. A lightly loaded member would otherwise either never reach its
+/// quota, or get less CPU time than its load needs.
+pub struct CpuQuota {
+    group: Cgroup,
+    _busy: Busy,
+}
+
+impl CpuQuota {
+    /// Allows `quota` of CPU time in each period of 100 ms.
+    ///
+    /// # Errors
+    /// Without root, or without cgroup v1.
+    pub fn new(process: u32, quota: Duration) -> Result<Self, String> {
+        let (mut group, busy) = (Cgroup::of("cpu", process)?, Busy::start(1)?);
+        group.write("cpu.cfs_period_us", 100_000)?;
+        group.write("cpu.cfs_quota_us", quota.as_micros())?;
+        busy.processes().into_iter().try_for_each(|process| group.add(process))?;
+        Ok(Self { group, _busy: busy })
+    }
+
+    /// The number of periods in which the kernel has throttled the process (`nr_throttled`).
+    ///
+    /// # Errors
+    /// If the kernel does not report it.
+    pub fn throttled_periods(&self) -> Result<u64, String> {
+        field(&self.group.read("cpu.stat")?, "nr_throttled")
+            .ok_or_else(|| "cpu.stat has no nr_throttled".to_owned())
+    }
+}
+
+/// Throttles the disk writes of some processes, until this is dropped. Each process has its own
+/// limit, as if it had its own disk.
 pub struct SlowDisks {
-    groups: Vec<(PathBuf, u32)>,
+    groups: Vec<Cgroup>,
+    device: String,
+    limit_file: &'static str,
 }
 
 impl SlowDisks {
@@ -49,30 +88,41 @@ impl SlowDisks {
     /// # Errors
     /// Without root, or without cgroup v1.
     pub fn new(dir: &Path, writes_a_second: u32, processes: &[u32]) -> Result<Self, String> {
-        let device = fs::metadata(dir).map_err(|e| format!("{}: {e}", dir.display()))?.st_dev();
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-        let mut slow = Self { groups: Vec::new() };
-        for &process in processes {
-            let group = Path::new(GROUPS).join(format!("benches-{process}"));
-            let failed = |e| format!("cannot throttle a disk with {}: {e}", group.display());
-            fs::create_dir(&group).map_err(failed)?;
-            slow.groups.push((group.clone(), process));
-            let limit = format!("{major}:{minor} {writes_a_second}");
-            fs::write(group.join("blkio.throttle.write_iops_device"), limit).map_err(failed)?;
-            fs::write(group.join("cgroup.procs"), process.to_string()).map_err(failed)?;
-        }
+        Self::limited(dir, "blkio.throttle.write_iops_device", writes_a_second, processes)
+    }
+
+    /// Stalls the writes of these processes: one sector would take about a minute.
+    ///
+    /// # Errors
+    /// As [`SlowDisks::new`].
+    pub fn stalled(dir: &Path, processes: &[u32]) -> Result<Self, String> {
+        Self::limited(dir, "blkio.throttle.write_bps_device", 8, processes)
+    }
+
+    fn limited(
+        dir: &Path,
+        limit_file: &'static str,
+        limit: u32,
+        processes: &[u32],
+    ) -> Result<Self, String> {
+        let groups = processes.iter().map(|process| Cgroup::of("blkio", *process));
+        let slow =
+            Self { groups: groups.collect::<Result<_, _>>()?, device: device(dir)?, limit_file };
+        slow.set_limit(limit)?;
         Ok(slow)
+    }
+
+    fn set_limit(&self, limit: u32) -> Result<(), String> {
+        let limit = format!("{} {limit}", self.device);
+        self.groups.iter().try_for_each(|group| group.write(self.limit_file, &limit))
     }
 }
 
 impl Drop for SlowDisks {
     fn drop(&mut self) {
-        for (group, process) in &self.groups {
-            // A process that has exited is no longer in its cgroup.
-            let _ = fs::write(Path::new(GROUPS).join("cgroup.procs"), process.to_string());
-            if let Err(error) = fs::remove_dir(group) {
-                eprintln!("cannot remove cgroup {}: {error}", group.display());
-            }
+        // Queued writes stay in the cgroup when their process leaves it. Zero removes the limit.
+        if let Err(error) = self.set_limit(0) {
+            eprintln!("{error}");
         }
     }
 }

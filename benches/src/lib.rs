@@ -5,19 +5,27 @@
 //! Therefore [`client`] sends gRPC directly over HTTP/2, on one thread. It uses about 12 µs of CPU
 //! time per call, where a full gRPC client uses 30 µs.
 
+mod cgroup;
 pub mod client;
 pub mod cluster;
+pub mod comparison;
 pub mod degraded;
 pub mod fill;
+pub mod interrupt;
 pub mod json;
+pub mod kube;
 pub mod last_run;
 pub mod leasing;
+pub mod light_load;
 pub mod load;
+pub mod metrics;
 pub mod open_loop;
 pub mod process;
 pub mod sides;
 pub mod statistics;
+pub mod usage;
 pub mod watching;
+mod wire;
 
 #[doc(hidden)]
 pub use degraded as hard_times;

@@ -41,7 +41,7 @@ pub async fn puts(
     let latencies = Rc::new(RefCell::new(Latencies::default()));
     let value = incompressible(load.value_bytes);
     let mut calls = Vec::new();
-    let mut dues = dues(load.rate);
+    let mut dues = dues(load.rate.into(), Duration::MAX);
     while let Some((n, due)) = dues.recv().await
         && !is_over.get()
     {
@@ -61,13 +61,14 @@ pub async fn puts(
     Ok(latencies.take())
 }
 
-/// Sends the number and the due time of each put when it is due. Ends when the receiver is dropped.
-fn dues(rate: u32) -> UnboundedReceiver<(u64, Instant)> {
+/// Sends the number and the due time of each call when it is due, at `rate` calls per second. Ends
+/// after the last call that is due within `duration`, or when the receiver is dropped.
+pub(crate) fn dues(rate: f64, duration: Duration) -> UnboundedReceiver<(u64, Instant)> {
     let (sender, receiver) = unbounded_channel();
     let start = Instant::now();
     std::thread::spawn(move || {
-        for n in 0.. {
-            let due = start + Duration::from_nanos(n * 1_000_000_000 / u64::from(rate));
+        for n in 0..(rate * duration.as_secs_f64()).ceil() as u64 {
+            let due = start + Duration::from_secs_f64(n as f64 / rate);
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
             if sender.send((n, due)).is_err() {
                 return;
@@ -75,4 +76,21 @@ fn dues(rate: u32) -> UnboundedReceiver<(u64, Instant)> {
         }
     });
     receiver
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_are_due_at_even_intervals_within_the_duration() {
+        let times = |rate| {
+            let mut dues = dues(rate, Duration::from_millis(5));
+            std::iter::from_fn(|| Some(dues.blocking_recv()?.1)).collect::<Vec<_>>()
+        };
+        let (frequent, step) = (times(500.0), Duration::from_millis(2));
+        assert_eq!(frequent, [0, 1, 2].map(|n| frequent[0] + step * n));
+        assert_eq!(times(0.01).len(), 1);
+        assert_eq!(times(0.0), []);
+    }
 }

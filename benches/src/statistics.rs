@@ -26,6 +26,11 @@ impl Latencies {
         self.total += 1;
     }
 
+    /// The number of latencies.
+    pub fn count(&self) -> u64 {
+        self.total
+    }
+
     /// The latency at the given quantile; 0.5 gives the median. Zero if there are none.
     pub fn percentile(&self, share: f64) -> Duration {
         let rank = (self.total as f64 * share).ceil() as u64;
