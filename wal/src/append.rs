@@ -23,6 +23,9 @@ pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// longer ones a write and then a sync are faster.
 const SYNCHRONOUS_MAX: usize = 64 << 10;
 
+/// The number of consecutive short batches after which the writer frees its huge page.
+const SHORT_BATCHES_MAX: u64 = 1024;
+
 /// A value that can be appended as an entry. It may consist of two slices, so a caller that puts a
 /// header in front of each entry does not need to copy the entry.
 pub trait Payload {
@@ -43,6 +46,8 @@ pub(crate) struct Writer {
     pub(crate) joint: Joint,
     /// Reused for every batch.
     buffer: Buffer,
+    /// The number of batches since the last one that was longer than [`SYNCHRONOUS_MAX`].
+    short_batches: u64,
     /// The entries of a group, from when the leader takes them until they are written.
     pub(crate) gathered: Gathered,
     /// True after a failed write: it is unknown what is on the disk.
@@ -55,6 +60,7 @@ impl Writer {
             segment,
             joint,
             buffer: Buffer::new(),
+            short_batches: 0,
             gathered: Gathered::default(),
             poisoned: false,
         }
@@ -84,10 +90,7 @@ impl Writer {
     ) -> Result<(BatchHeader, u64), DiskError> {
         let header = self.header(kind, first, entries.len() as u32, bytes);
         let salt = self.segment.salt();
-        if self.buffer.capacity() == 0 {
-            self.buffer = Buffer::with_capacity(buffer_bytes(self.segment.capacity()));
-        }
-        self.buffer.clear();
+        self.prepare_buffer(header.padded());
         let (file, offset) = (self.segment.newest_file(), self.joint.offset);
         let mut pieces = Pieces { file: &*file, offset, buffer: &mut self.buffer, writes: 0 };
         let (encoded, mut chain) = header.encode(salt);
@@ -102,6 +105,22 @@ impl Writer {
         let writes = pieces.finish()?;
         self.advance(&header, chain);
         Ok((header, writes))
+    }
+
+    /// Empties the buffer, and sizes it for a batch of `bytes`. Only long writes gain from a huge
+    /// page, which is resident as a whole.
+    fn prepare_buffer(&mut self, bytes: u64) {
+        self.buffer.clear();
+        if bytes > SYNCHRONOUS_MAX as u64 {
+            self.short_batches = 0;
+            self.buffer.reserve(buffer_bytes(self.segment.capacity()));
+            return;
+        }
+        self.short_batches += 1;
+        if self.short_batches == SHORT_BATCHES_MAX {
+            self.buffer.clear_and_shrink(SYNCHRONOUS_MAX);
+        }
+        self.buffer.reserve(bytes as usize);
     }
 
     /// Writes the gathered entries as one batch, with one write; else as [`Writer::write`].

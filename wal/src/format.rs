@@ -291,6 +291,11 @@ pub(crate) fn kept_bytes(capacity: u64) -> u64 {
     (capacity >> 10).next_multiple_of(block).clamp(block, KEPT_BYTES_MAX)
 }
 
+/// The bytes that batches of entries can take after the offset `end` in a segment.
+pub(crate) fn entry_space(capacity: u64, end: u64) -> u64 {
+    capacity.saturating_sub(end + kept_bytes(capacity))
+}
+
 /// The length of a segment made for a single batch of `bytes`.
 pub(crate) fn capacity_for(bytes: u64) -> u64 {
     let least = SEGMENT_HEADER_BYTES + padded(bytes);

@@ -12,6 +12,10 @@ pub struct Options {
     /// The length of a segment file: a multiple of 4096, at least 16 KiB. A batch that does not fit
     /// gets a larger segment of its own. Default: 64 MiB.
     pub segment_bytes: u64,
+    /// The length of the first segment of a new or reset log, so that a log with few entries takes
+    /// little disk space. The same limits apply as to `segment_bytes`. Default: `None`, which means
+    /// `segment_bytes`.
+    pub first_segment_bytes: Option<u64>,
     /// The identity of the store that the log belongs to. [`Wal::open`](crate::Wal::open) rejects
     /// the log of another store, which detects mixed-up directories. Default: zeros.
     pub owner: [u8; 16],
@@ -23,6 +27,10 @@ pub struct Options {
     pub first_index: u64,
     /// The number of released segments that are kept for reuse. Others are removed. Default: 2.
     pub spares_max: usize,
+    /// The number of spare files, up to `spares_max`, that [`Wal::upkeep`](crate::Wal::upkeep)
+    /// keeps allocated once 1/8 of the first segment is used. They cost no writes, and upkeep
+    /// reports a full disk while the log still has space. Default: 0.
+    pub spares_min: usize,
     /// The number of bytes past the end of the log that [`Wal::upkeep`](crate::Wal::upkeep) fills
     /// with zeros, continuing into the next segment. Default: 8 MiB, roughly 100 ms of appending at
     /// full speed.
@@ -33,10 +41,12 @@ impl Default for Options {
     fn default() -> Options {
         Options {
             segment_bytes: 64 << 20,
+            first_segment_bytes: None,
             owner: [0; 16],
             salt_seed: 0,
             first_index: 1,
             spares_max: 2,
+            spares_min: 0,
             fill_ahead_bytes: 8 << 20,
         }
     }
@@ -52,16 +62,21 @@ impl Options {
     ///
     /// The first field that is out of its range.
     pub fn validate(&self) -> Result<(), InvalidOptions> {
-        if self.segment_bytes < SEGMENT_BYTES_MIN
-            || self.segment_bytes > NUMBER_MAX
-            || !self.segment_bytes.is_multiple_of(BLOCK as u64)
-        {
-            return Err(InvalidOptions::SegmentBytes { found: self.segment_bytes });
+        for found in [self.segment_bytes, self.origin_bytes()] {
+            if !(SEGMENT_BYTES_MIN..=NUMBER_MAX).contains(&found)
+                || !found.is_multiple_of(BLOCK as u64)
+            {
+                return Err(InvalidOptions::SegmentBytes { found });
+            }
         }
         if self.first_index == 0 || self.first_index > NUMBER_MAX {
             return Err(InvalidOptions::FirstIndex);
         }
         Ok(())
+    }
+
+    pub(crate) fn origin_bytes(&self) -> u64 {
+        self.first_segment_bytes.unwrap_or(self.segment_bytes)
     }
 }
 

@@ -9,7 +9,7 @@ use revd_disk::{Access, BLOCK, Buffer, Error as DiskError, File, Open, Operation
 
 use crate::append::HUGE_PAGE_BYTES;
 use crate::directory::Directory;
-use crate::format::{SegmentHeader, capacity_for};
+use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader, capacity_for, entry_space};
 use crate::options::Options;
 use crate::planted::{Bug, Planted};
 use crate::segment::{Segment, segment_name, spare_name};
@@ -28,6 +28,7 @@ const FILL_STEP: u64 = 1 << 20;
 pub(crate) struct Pool {
     directory: Arc<Directory>,
     options: Options,
+    /// In the order of use. Recycled files are in front, because they need no zero-filling.
     spares: VecDeque<Spare>,
     /// Segments that have left the log, but whose files still have their names. The oldest is in
     /// front.
@@ -84,6 +85,11 @@ impl Pool {
         self.spares.len()
     }
 
+    /// The bytes that batches of entries can take in all spares.
+    pub(crate) fn available_bytes(&self) -> u64 {
+        self.spares.iter().map(|spare| entry_space(spare.capacity, SEGMENT_HEADER_BYTES)).sum()
+    }
+
     /// Creates an empty, durable segment that fits a batch of `bytes`.
     ///
     /// The header is durable before the file is renamed to a segment, and the name is durable
@@ -95,7 +101,12 @@ impl Pool {
         before: Before,
         bytes: u64,
     ) -> Result<Arc<Segment>, BeginError> {
-        let capacity = self.options.segment_bytes.max(capacity_for(bytes));
+        // A reset uses a spare if there is one, because that also works on a full disk.
+        let capacity = if before == Before::Void && self.spares.is_empty() {
+            self.options.origin_bytes()
+        } else {
+            self.options.segment_bytes.max(capacity_for(bytes))
+        };
         let (header, spare) = self
             .prepare(sequence, joint, before, capacity)
             .map_err(|error| BeginError { harmless: is_harmless(&error), error })?;
@@ -132,7 +143,8 @@ impl Pool {
         before: Before,
         capacity: u64,
     ) -> Result<(SegmentHeader, Spare), DiskError> {
-        let spare = match self.spares.iter().position(|spare| spare.capacity == capacity) {
+        let position = self.spares.iter().position(|spare| spare.capacity == capacity);
+        let spare = match position {
             Some(position) => {
                 self.spares.remove(position).expect("the index from position() is in bounds")
             }
@@ -151,16 +163,18 @@ impl Pool {
             entries_before: before == Before::Entries,
             written: spare.filled,
         };
-        // A recycled file needs a block of zeros after the header, to show that there is no batch
-        // yet.
+        // In a recycled file, a block of zeros after the header shows that there is no batch yet.
         let mut block = Buffer::zeroed(if spare.stale { 2 * BLOCK } else { BLOCK });
         header.encode(&mut block);
-        let written = spare
-            .file
-            .write_at(&block, 0)
-            .and_then(|()| if spare.file.is_direct() { Ok(()) } else { spare.file.sync_data() });
+        let is_new = position.is_none();
+        let written = if spare.file.is_direct() && !is_new {
+            spare.file.write_at(&block, 0)
+        } else {
+            // This sync also makes the length of a new file durable.
+            spare.file.write_unsynced_at(&block, 0).and_then(|()| spare.file.sync_data())
+        };
         if let Err(error) = written {
-            if leaves_file_usable(&error) {
+            if leaves_file_usable(&error) && !is_new {
                 self.put_back(spare);
             } else {
                 self.discard(&spare);
@@ -170,8 +184,7 @@ impl Pool {
         Ok((header, spare))
     }
 
-    /// Removes a spare file whose handle is poisoned. If the removal fails, the next open handles
-    /// the file.
+    /// Removes a spare file that is unusable. If the removal fails, the next open handles the file.
     fn discard(&self, spare: &Spare) {
         let _ = self.directory.disk.remove(&spare.path);
     }
@@ -180,8 +193,8 @@ impl Pool {
         if spare.capacity == self.options.segment_bytes {
             self.spares.push_front(spare);
         } else {
-            // The file was made for one long batch, and suits no other. If it stays, the next open
-            // removes it.
+            // Only files of the usual length are reused. If this one stays, the next open removes
+            // it.
             let _ = self.directory.disk.remove(&spare.path);
         }
     }
@@ -197,12 +210,12 @@ impl Pool {
         Ok(mix(mix(mix(self.options.salt_seed) ^ sequence) ^ old))
     }
 
-    /// Creates a spare file, and reserves its disk space.
+    /// Creates a spare file, and reserves its disk space. The caller must sync it.
     fn create(&mut self, capacity: u64) -> Result<Spare, DiskError> {
         let path = self.directory.dir.join(spare_name(self.next_spare));
         self.next_spare += 1;
         let file = self.directory.disk.open(&path, Open::new_file(Access::Direct))?;
-        if let Err(error) = file.allocate(0, capacity).and_then(|()| file.sync_data()) {
+        if let Err(error) = file.allocate(0, capacity) {
             // Frees the space that was reserved. An error of the removal would hide the first
             // error.
             let _ = self.directory.disk.remove(&path);
@@ -252,7 +265,7 @@ impl Pool {
         self.directory.disk.sync_dir(&self.directory.dir)?;
         let file = self.directory.disk.open(&path, Open::existing(Access::Direct))?;
         let (capacity, filled) = (segment.capacity(), segment.filled());
-        self.spares.push_back(Spare { path, file, capacity, filled, stale: true });
+        self.spares.push_front(Spare { path, file, capacity, filled, stale: true });
         Ok(())
     }
 
@@ -270,6 +283,11 @@ impl Pool {
     ///
     /// The zeros only make appends faster. Correctness does not depend on them.
     pub(crate) fn fill_one(&mut self, active: &Segment) -> Result<bool, DiskError> {
+        // This comes first, so that a full disk is found even if the zeros never catch up.
+        let is_new = active.is_origin() && active.end() < self.options.origin_bytes() / 8;
+        if !is_new && self.spares.len() < self.options.spares_min.min(self.options.spares_max) {
+            return self.add_spare().map(|()| true);
+        }
         let wanted = active.end().saturating_add(self.options.fill_ahead_bytes);
         if active.filled() < wanted.min(active.capacity()) {
             let from = active.filled();
@@ -286,9 +304,7 @@ impl Pool {
             return Ok(false);
         }
         let Some(spare) = self.spares.front() else {
-            let spare = self.create(self.options.segment_bytes)?;
-            self.spares.push_back(spare);
-            return Ok(true);
+            return self.add_spare().map(|()| true);
         };
         if wanted <= spare.filled {
             return Ok(false);
@@ -308,6 +324,13 @@ impl Pool {
                 Err(error)
             }
         }
+    }
+
+    fn add_spare(&mut self) -> Result<(), DiskError> {
+        let spare = self.create(self.options.segment_bytes)?;
+        spare.file.sync_data().inspect_err(|_| self.discard(&spare))?;
+        self.spares.push_back(spare);
+        Ok(())
     }
 
     fn fill(&mut self, file: &Arc<dyn File>, from: u64, capacity: u64) -> Result<u64, DiskError> {
@@ -334,14 +357,10 @@ pub(crate) fn leaves_file_usable(error: &DiskError) -> bool {
     error.is_full() && error.operation() == Operation::Write
 }
 
-/// At least `len` zeros. For a whole step the buffer uses huge pages.
+/// At least `len` zeros. For a whole step the buffer is a mapping of its own. It takes no memory,
+/// because the kernel backs pages that are never written with its shared zero page.
 fn zeros(len: usize) -> Buffer {
-    let len = if len as u64 == FILL_STEP { HUGE_PAGE_BYTES } else { len };
-    let mut zeros = Buffer::zeroed(len);
-    // Writing makes the system allocate real memory. Before that, all pages are the same small zero
-    // page.
-    zeros.fill(0);
-    zeros
+    Buffer::zeroed(if len as u64 == FILL_STEP { HUGE_PAGE_BYTES } else { len })
 }
 
 /// Spreads a number over all bits (the finalizer of SplitMix64).

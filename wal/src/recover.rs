@@ -10,7 +10,9 @@ use revd_disk::{Access, BLOCK, Buffer, Disk, Error as DiskError, File, Open};
 
 use crate::directory::Directory;
 use crate::error::{Corruption, OpenError};
-use crate::format::{BatchHeader, NUMBER_MAX, SEGMENT_HEADER_BYTES};
+use crate::format::{
+    BatchHeader, NUMBER_MAX, SEGMENT_HEADER_BYTES, SEGMENT_HEADER_USED, SegmentHeader,
+};
 use crate::index::Index;
 use crate::options::Options;
 use crate::pool::{Before, Pool, Spare};
@@ -275,6 +277,13 @@ fn create(
     Ok(Recovered { directory, index, joint, pool, recovery })
 }
 
+/// Whether a spare was a segment, so that its blocks were probably written. A wrong result only
+/// makes the next use of the file slower.
+fn was_segment(file: &dyn File) -> bool {
+    let mut block = [0; SEGMENT_HEADER_USED];
+    file.read_at(&mut block, 0).is_ok() && SegmentHeader::decode(&block).is_ok()
+}
+
 /// Keeps the spare files that can be used, and removes all other files that do not belong to the
 /// log. If a crash undoes the removal of a spare, the next open repeats it. Void segments have to
 /// be gone durably before the origin is released, because only the origin shows that they are void.
@@ -297,8 +306,12 @@ fn collect_pool(
         let file = disk.open(&path, Open::existing(Access::Direct))?;
         let is_ours = number <= NUMBER_MAX;
         if is_ours && spares.len() < options.spares_max && file.len()? == capacity {
-            // It is unknown what the file holds, and how many of its blocks were ever written.
-            spares.push_back(Spare { path, file, capacity, filled: 0, stale: true });
+            if was_segment(&*file) {
+                spares.push_front(Spare { path, file, capacity, filled: capacity, stale: true });
+            } else {
+                // It is unknown what the file holds, and how many of its blocks were ever written.
+                spares.push_back(Spare { path, file, capacity, filled: 0, stale: true });
+            }
         } else {
             disk.remove(&path)?;
         }

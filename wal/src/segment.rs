@@ -24,8 +24,7 @@ pub(crate) struct Segment {
     /// The file system has written blocks up to this offset. At least `end` and the batch that is
     /// being appended. Raised only under the lock of the pool.
     filled: AtomicU64,
-    /// True if non-zero bytes may follow the end of the log: stale bytes of a recycled file, or a
-    /// batch that was never acknowledged.
+    /// True if non-zero bytes may follow the end of the log, such as an unacknowledged batch.
     littered: AtomicBool,
     /// True if all batches were read and found valid, or were written, since the log was opened.
     verified: AtomicBool,
@@ -46,7 +45,7 @@ impl Segment {
             header,
             end: AtomicU64::new(SEGMENT_HEADER_BYTES),
             filled: AtomicU64::new(filled.max(SEGMENT_HEADER_BYTES)),
-            littered: AtomicBool::new(header.stale),
+            littered: AtomicBool::new(false),
             verified: AtomicBool::new(true),
             truncated: AtomicBool::new(false),
         }
@@ -72,8 +71,7 @@ impl Segment {
         if let Some(expected) = owner.filter(|owner| *owner != header.owner) {
             return Err(OpenError::Foreign { path, expected, found: header.owner });
         }
-        // The length was durable before the header was written, so no crash explains a shorter
-        // file.
+        // The length was durable before the file was renamed, so no crash explains a shorter file.
         let len = file.len()?;
         if len < header.capacity {
             return Err(corruption(&path, len, "length of the file", header.capacity, len).into());
@@ -123,6 +121,11 @@ impl Segment {
         self.header.origin
     }
 
+    /// True if the file may hold bytes of an earlier use.
+    pub(crate) fn is_recycled(&self) -> bool {
+        self.header.stale
+    }
+
     /// True if the previous segment holds only entries and no truncation.
     pub(crate) fn has_entries_before(&self) -> bool {
         self.header.entries_before
@@ -160,8 +163,11 @@ impl Segment {
 
     /// The number of zeros that must follow a batch that ends at `end`. Without them, old bytes in
     /// the next block would look like a batch that was begun.
+    ///
+    /// A recycled file gets none, because they would double the bytes written for small batches.
+    /// Recovery expects old bytes there.
     pub(crate) fn clearance(&self, end: u64) -> usize {
-        let littered = self.littered.load(Ordering::Relaxed);
+        let littered = self.littered.load(Ordering::Relaxed) && !self.is_recycled();
         if littered && end < self.header.capacity { BLOCK } else { 0 }
     }
 

@@ -9,7 +9,7 @@ use revd_disk::{Disk, Error as DiskError, Real};
 use crate::append::{Payload, Writer, batch_bytes, buffer_bytes};
 use crate::directory::Directory;
 use crate::error::{Error, OpenError};
-use crate::format::{BatchHeader, BatchKind, NUMBER_MAX, kept_bytes, padded};
+use crate::format::{BatchHeader, BatchKind, NUMBER_MAX, entry_space, kept_bytes, padded};
 use crate::group::{Groups, Role};
 use crate::index::{Index, Points};
 use crate::options::Options;
@@ -223,7 +223,10 @@ impl Wal {
             pool.retire([segment]);
         }
         drop(index);
-        while pool.dispose_one()? {}
+        while pool.dispose_one()? {
+            // Each file takes a sync, and an append that needs a segment must not wait for all.
+            MutexGuard::bump(&mut pool);
+        }
         Ok(())
     }
 
@@ -365,13 +368,14 @@ impl Wal {
     /// Counters for monitoring.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let spares = self.pool.lock().spares();
+        let pool = self.pool.lock();
         let index = self.index.lock();
         let appended = index.appended;
         let active = index.active();
         Stats {
             segments: index.segments.len(),
-            spares,
+            spares: pool.spares(),
+            available_bytes: entry_space(active.capacity(), active.end()) + pool.available_bytes(),
             capacity_bytes: index.capacity_bytes(),
             used_bytes: index.segments.iter().map(|segment| segment.end()).sum(),
             filled_ahead_bytes: active.filled() - active.end(),
@@ -573,4 +577,7 @@ pub struct Stats {
     pub appended_bytes: u64,
     /// The number of write operations for these batches.
     pub writes: u64,
+    /// The allocated bytes that appends can still use on a full disk: the rest of the newest
+    /// segment, and the spares. A batch cannot span two files.
+    pub available_bytes: u64,
 }

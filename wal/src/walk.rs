@@ -157,7 +157,8 @@ impl<'a> Walk<'a> {
             }
             if block != &ZEROS[..block.len()] {
                 self.segment.set_littered();
-                if offset == start {
+                // In a recycled file, only a header or footer distinguishes a batch from old bytes.
+                if offset == start && !self.segment.is_recycled() {
                     torn = Some(BLOCK as u64);
                 }
                 let (header, footer) = witnesses(block, self.segment.salt());

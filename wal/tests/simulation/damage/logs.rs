@@ -105,6 +105,18 @@ impl Log {
             now.iter().all(|byte| *byte == 0) || self.earlier(&block).contains(&Bytes(now))
         })
     }
+
+    /// True if the last batch is in a recycled file and has lost both its header and its footer, so
+    /// that it looks like bytes of the file's earlier use.
+    pub(crate) fn last_looks_stale(&self, disk: &Sim) -> bool {
+        let (path, blocks) = &self.last;
+        let differs = |number, bytes: Range<usize>| {
+            let block = (path.clone(), number);
+            read_block(disk, &block)[bytes.clone()] != read_block(&self.disk, &block)[bytes]
+        };
+        let is_recycled = read_block(disk, &(path.clone(), 0))[76] & 2 != 0;
+        is_recycled && differs(blocks.start, 0..40) && differs(blocks.end - 1, BLOCK - 16..BLOCK)
+    }
 }
 
 /// Logs with files of 16 KiB, small enough to try every damage.

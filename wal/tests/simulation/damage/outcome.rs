@@ -103,7 +103,9 @@ impl Outcomes {
             Class::Torn
         } else if damage.is_of_names() && is_file_lost(log, &content) {
             Class::FileLost
-        } else if content == log.before_last && log.last_is_gone(disk) {
+        } else if content == log.before_last
+            && (log.last_is_gone(disk) || log.last_looks_stale(disk))
+        {
             Class::LastLost
         } else {
             let (held, whole, last) = (content.len(), log.whole.len(), &log.last);

@@ -34,6 +34,8 @@ pub(crate) fn options(seed: u64) -> Options {
     options.fill_ahead_bytes = random.one_of(&[8 << 10, 16 << 10, 48 << 10]);
     options.spares_max = random.one_of(&[0, 1, 2]);
     options.salt_seed = random.below(3);
+    options.first_segment_bytes = random.one_of(&[None, None, Some(16 << 10)]);
+    options.spares_min = random.one_of(&[0, 0, 2]);
     options.owner = *b"a store in tests";
     options
 }

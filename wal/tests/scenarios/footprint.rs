@@ -1,0 +1,118 @@
+//! Tests of the disk space that a WAL takes, and of the bytes that it writes.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::{BLOCK, Disk, Effect, Fault, Open, Operation, Sim};
+use revd_wal::{End, Options, Wal};
+
+const DIR: &str = "/data/wal";
+const FIRST_BYTES: u64 = 128 << 10;
+const SEGMENT_BYTES: u64 = 256 << 10;
+
+fn options() -> Options {
+    let mut options = Options::default();
+    options.segment_bytes = SEGMENT_BYTES;
+    options.first_segment_bytes = Some(FIRST_BYTES);
+    options.fill_ahead_bytes = 32 << 10;
+    (options.spares_min, options.spares_max) = (2, 8);
+    options
+}
+
+fn open(disk: &Sim, options: Options) -> Wal {
+    let (wal, recovery) = Wal::open(Arc::new(disk.clone()), Path::new(DIR), options).unwrap();
+    assert_eq!(recovery.end, End::Clean);
+    wal
+}
+
+fn file_lengths(disk: &Sim) -> Vec<u64> {
+    let open = |name| disk.open(&Path::new(DIR).join(name), Open::read()).unwrap();
+    disk.list(Path::new(DIR)).unwrap().iter().map(|name| open(name).len().unwrap()).collect()
+}
+
+/// Appends batches of one block, and releases them in bursts. Returns the number of upkeep steps.
+fn run(wal: &Wal, batches: usize) -> usize {
+    let mut steps = 0;
+    for _ in 0..batches {
+        let index = wal.push(&["entry"]).unwrap();
+        if index.is_multiple_of(150) {
+            wal.release_prefix(index - 100).unwrap();
+        }
+        while wal.upkeep().unwrap() {
+            steps += 1;
+        }
+    }
+    steps
+}
+
+#[test]
+fn a_new_or_reset_log_takes_only_its_first_segment() {
+    let disk = Sim::new(1);
+    let wal = open(&disk, options());
+    run(&wal, 2);
+    assert_eq!(file_lengths(&disk), [FIRST_BYTES]);
+    wal.reset(10).unwrap();
+    run(&wal, 2);
+    assert_eq!(file_lengths(&disk), [FIRST_BYTES]);
+}
+
+#[test]
+fn a_steady_log_is_not_zero_filled_even_after_a_restart() {
+    let disk = Sim::new(1);
+    let wal = open(&disk, options());
+    run(&wal, 5000);
+    assert_eq!(run(&wal, 1000), 0);
+    drop(wal);
+    assert_eq!(run(&open(&disk, options()), 1000), 0);
+}
+
+#[test]
+fn a_short_batch_changes_one_block_of_a_recycled_segment() {
+    let disk = Sim::new(1);
+    let wal = open(&disk, options());
+    run(&wal, 1000);
+    let names = disk.list(Path::new(DIR)).unwrap();
+    let newest = Path::new(DIR).join(names.iter().rfind(|name| name.ends_with(".wal")).unwrap());
+    let read = || {
+        let mut bytes = vec![0; SEGMENT_BYTES as usize];
+        disk.open(&newest, Open::read()).unwrap().read_exact_at(&mut bytes, 0).unwrap();
+        bytes
+    };
+    let before = read();
+    run(&wal, 1);
+    assert_eq!(before.chunks(BLOCK).zip(read().chunks(BLOCK)).filter(|(a, b)| a != b).count(), 1);
+}
+
+#[test]
+fn upkeep_reports_a_full_disk_while_the_available_bytes_can_still_be_appended() {
+    let disk = Sim::new(1);
+    let wal = open(&disk, options());
+    run(&wal, 10);
+    disk.inject(Fault::new(Operation::Allocate, Effect::Full));
+    while wal.upkeep().is_ok() {
+        wal.push(&["entry"]).unwrap();
+    }
+    let available = wal.stats().available_bytes;
+    assert!(available > SEGMENT_BYTES, "{available}");
+    disk.inject(Fault::new(Operation::Allocate, Effect::Full));
+    for _ in 0..available / BLOCK as u64 {
+        wal.push(&["entry"]).unwrap();
+    }
+    assert!(wal.push(&["entry"]).unwrap_err().is_full());
+}
+
+#[test]
+fn a_log_converges_to_another_segment_length_in_both_directions() {
+    let mut large = Options::default();
+    large.segment_bytes = 4 * SEGMENT_BYTES;
+    large.fill_ahead_bytes = 2 * large.segment_bytes;
+    let disk = Sim::new(1);
+    for (round, options) in (0..).zip([large.clone(), options(), large]) {
+        let wal = open(&disk, options.clone());
+        assert_eq!(wal.bounds().1, round * 1000);
+        wal.verify().unwrap();
+        run(&wal, 1000);
+        assert!(wal.stats().spares > 0);
+        assert!(file_lengths(&disk).iter().all(|len| *len == options.segment_bytes));
+    }
+}
