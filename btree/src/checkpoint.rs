@@ -39,8 +39,10 @@ const RECENT_LEAVES_MAX: usize = 64;
 /// The open leaf is closed if its long values have more bytes than this, because they stay in
 /// memory as long as the leaf does.
 const OPEN_EXTENT_BYTES_MAX: usize = 1 << 20;
-/// The size of the buffer for writes.
-const WRITE_BYTES: usize = 4 << 20;
+/// The size of the buffer for writes: one huge page.
+const WRITE_BYTES: usize = 2 << 20;
+/// The largest buffer that is kept for the next checkpoint.
+const KEPT_BUFFER_BYTES_MAX: usize = 1 << 20;
 /// Writes of at least this many bytes bypass the page cache. Copying them into the cache would take
 /// longer than the device, and so much data is rarely read again soon.
 const DIRECT_BYTES: usize = 256 << 10;
@@ -176,6 +178,8 @@ struct Work {
     /// in them.
     primed: Vec<Run>,
     punched: Vec<Run>,
+    /// See [`Checkpoint::keep_cached`].
+    keeps_cached: bool,
 }
 
 /// Proof that a checkpoint is durable. Hand it to [`Tree::checkpointed`].
@@ -460,6 +464,7 @@ impl Tree {
             map_homes: self.space.map_homes(),
             primed: self.space.take_to_prime(),
             punched: punched.clone(),
+            keeps_cached: false,
             pieces: frozen.pieces,
             map: frozen.map,
         };
@@ -497,6 +502,15 @@ impl Tree {
 }
 
 impl Checkpoint {
+    /// Writes this checkpoint through the page cache even if it is large, so that the next read of
+    /// its records does not wait for the disk. That costs a copy, and suits a writer that
+    /// checkpoints rarely under moderate load. Values of 256 KiB or more still bypass the cache.
+    pub fn keep_cached(&mut self) {
+        if let Some(work) = &mut self.work {
+            work.keeps_cached = true;
+        }
+    }
+
     /// Writes the frozen state and makes it durable, with one sync. Pass the result to
     /// [`Tree::checkpointed`].
     ///
@@ -559,7 +573,12 @@ impl Work {
         let mut buffer = pages.write_buffer.lock();
         buffer.clear();
         let bytes: u64 = self.pieces.iter().map(|piece| u64::from(piece.blocks())).sum();
-        buffer.reserve(WRITE_BYTES.min(bytes as usize * BLOCK_BYTES + WRITE_BYTES / 32));
+        buffer.reserve(match bytes as usize * BLOCK_BYTES + DIRECT_BYTES / 2 {
+            _ if self.keeps_cached => DIRECT_BYTES,
+            // Unlike heap memory, a huge page returns to the system when it is freed.
+            needed if needed > KEPT_BUFFER_BYTES_MAX => WRITE_BYTES,
+            needed => needed.next_power_of_two(),
+        });
         let mut output = Output::new(&pages, &mut buffer);
         for run in &self.primed {
             output.prime(*run)?;
@@ -567,11 +586,12 @@ impl Work {
         for piece in &self.pieces {
             let run =
                 piece.home().run().expect("every node and large value was assigned disk blocks");
+            let is_read_soon = self.keeps_cached || piece.is_read_soon();
             let crc = match piece {
                 Piece::Extent(extent) if extent.bytes.len() >= WRITE_BYTES => {
                     output.write_long(run, &extent.bytes)?
                 }
-                _ => output.write(run, piece.is_read_soon(), |out| piece.encode(out))?,
+                _ => output.write(run, is_read_soon, |out| piece.encode(out))?,
             };
             piece.home().seal(crc);
         }
@@ -589,7 +609,7 @@ impl Work {
         output
             .write(Run { block, blocks: 1 }, false, |out| out.extend_from_slice(&slot.encode()))?;
         let bytes = output.finish()?;
-        buffer.clear_and_shrink(WRITE_BYTES);
+        buffer.clear_and_shrink(KEPT_BUFFER_BYTES_MAX);
         drop(buffer);
         pages.file.sync_data()?;
         for run in &self.punched {

@@ -2,11 +2,14 @@
 
 use std::fmt;
 
-use crate::leaf::{RawRecord, Value};
+use crate::leaf::{LeafView, RawRecord, Value};
 use crate::pages::{Epoch, Pages};
 use crate::rows::RowsView;
 use crate::view::{LeafPlace, Seek, View, value_bytes};
 use crate::{Error, Key, Table};
+
+/// How many records a cursor prefetches. Records are too far apart for the CPU's own prefetching.
+const PREFETCH_RECORDS: usize = 16;
 
 /// A record of the history. Borrows its bytes from the tree.
 #[derive(Clone, Copy)]
@@ -21,6 +24,7 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
+    #[inline]
     pub(crate) fn new(raw: RawRecord<'a>, view: View<'a>) -> Record<'a> {
         let View { pages, epoch, .. } = view;
         Record { key: raw.key, head: raw.head, value: raw.value, pages, epoch }
@@ -37,8 +41,12 @@ impl<'a> Record<'a> {
     /// # Errors
     ///
     /// [`Error::Corrupt`] or [`Error::Disk`] if the value is in an extent that cannot be read.
+    #[inline]
     pub fn value(&self) -> Result<&'a [u8], Error> {
-        value_bytes(self.value, self.pages, self.epoch)
+        match self.value {
+            Value::Inline(bytes) => Ok(bytes),
+            value => value_bytes(value, self.pages, self.epoch),
+        }
     }
 }
 
@@ -81,6 +89,9 @@ impl<'a> Cursor<'a> {
         loop {
             let Some(place) = self.place else { return Ok(None) };
             if self.index < place.leaf.count() {
+                if let LeafView::Disk(leaf) = &place.leaf {
+                    (1..=PREFETCH_RECORDS).for_each(|ahead| leaf.prefetch(self.index + ahead));
+                }
                 let raw = place.leaf.record(self.index, self.view.pages)?;
                 self.index += 1;
                 return Ok(Some(Record::new(raw, self.view)));
@@ -146,7 +157,17 @@ impl<'a> Cursor<'a> {
 impl<'a> Iterator for Cursor<'a> {
     type Item = Result<Record<'a>, Error>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
+        // Most steps stay within a leaf on disk. `step` handles the others, and reports corruption.
+        if let Some(LeafPlace { leaf: view @ LeafView::Disk(leaf), .. }) = &self.place
+            && self.index < view.count()
+            && let Some(raw) = leaf.record(self.index)
+        {
+            leaf.prefetch(self.index + PREFETCH_RECORDS);
+            self.index += 1;
+            return Some(Ok(Record::new(raw, self.view)));
+        }
         let step = self.step();
         self.settle(step)
     }

@@ -184,6 +184,7 @@ impl<'a> Decoder<'a> {
         self.rest
     }
 
+    #[inline]
     pub(crate) fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.rest.split_at_checked(len)?;
         self.rest = rest;
@@ -196,6 +197,7 @@ impl<'a> Decoder<'a> {
         Some(*taken)
     }
 
+    #[inline]
     pub(crate) fn u8(&mut self) -> Option<u8> {
         self.array::<1>().map(|[byte]| byte)
     }
@@ -204,6 +206,7 @@ impl<'a> Decoder<'a> {
         self.array().map(u16::from_le_bytes)
     }
 
+    #[inline]
     pub(crate) fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
@@ -212,7 +215,22 @@ impl<'a> Decoder<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
+    #[inline]
     pub(crate) fn varint(&mut self) -> Option<u64> {
+        // The lengths of inline values take at most two bytes.
+        let (number, rest) = match self.rest {
+            [low @ ..0x80, rest @ ..] => (u64::from(*low), rest),
+            [low, high @ ..0x80, rest @ ..] => {
+                (u64::from(low & 0x7f) | u64::from(*high) << 7, rest)
+            }
+            rest => Decoder::new(rest).long_varint()?,
+        };
+        self.rest = rest;
+        Some(number)
+    }
+
+    /// Takes `self` by value, so that the caller's decoder can stay in registers.
+    fn long_varint(mut self) -> Option<(u64, &'a [u8])> {
         let mut number = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;
@@ -221,7 +239,7 @@ impl<'a> Decoder<'a> {
             }
             number |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
-                return Some(number);
+                return Some((number, self.rest));
             }
         }
         None
@@ -246,11 +264,13 @@ impl<'a> Decoder<'a> {
 }
 
 /// The number at offset `at`.
+#[inline]
 pub(crate) fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
     bytes.get(at..)?.first_chunk().map(|b| u16::from_le_bytes(*b))
 }
 
 /// The number at offset `at`.
+#[inline]
 pub(crate) fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
     bytes.get(at..)?.first_chunk().map(|b| u32::from_le_bytes(*b))
 }

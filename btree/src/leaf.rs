@@ -14,8 +14,8 @@
 //!    value or the extent's first block u32 and checksum u32.
 //!
 //! In memory, a leaf is an append-only list ([`Shelf`]) of *segments*. A segment holds the records
-//! that one call of `publish` made visible to readers. That call moves the whole segment into the
-//! leaf and copies no bytes.
+//! that one call of `publish` made visible to readers. That call adds the segment to the leaf, and
+//! copies no earlier records.
 
 use std::hint::black_box;
 use std::ops::Range;
@@ -26,7 +26,7 @@ use crate::format::{
     varint_len,
 };
 use crate::link::Home;
-use crate::pages::Pages;
+use crate::pages::{Pages, prefetch};
 use crate::shelf::Shelf;
 use crate::{Error, Key};
 
@@ -113,6 +113,7 @@ impl Value<'_> {
     }
 
     /// Decodes the value in a cell, after its tag.
+    #[inline]
     pub(crate) fn decode<'a>(tag: u64, cell: &mut Decoder<'a>) -> Option<Value<'a>> {
         let len = usize::try_from(tag >> 1).ok()?;
         if tag & 1 == 0 {
@@ -163,9 +164,18 @@ struct Slot {
 }
 
 impl Segment {
-    pub(crate) fn with_room(start: usize, slots: usize, cells: usize) -> Segment {
-        let (slots, cells) = (Vec::with_capacity(slots), Vec::with_capacity(cells));
-        Segment { start, slots, cells, extents: Vec::new() }
+    /// An empty segment that follows `start` records of its leaf.
+    pub(crate) fn after(start: usize) -> Segment {
+        Segment { start, ..Segment::default() }
+    }
+
+    /// Takes the records, and leaves an empty segment that follows `start` records. The result has
+    /// little unused capacity, because it stays in memory until the next checkpoint.
+    pub(crate) fn take(&mut self, start: usize) -> Segment {
+        let start = std::mem::replace(&mut self.start, start);
+        let extents = std::mem::take(&mut self.extents);
+        let (slots, cells) = (take_fitted(&mut self.slots), take_fitted(&mut self.cells));
+        Segment { start, slots, cells, extents }
     }
 
     /// Makes this empty segment the first one of a new leaf.
@@ -248,6 +258,20 @@ impl Segment {
     }
 }
 
+/// Takes the elements in a vector that is nearly full, and leaves capacity for as many. It copies
+/// them if necessary, because shrinking in place would fragment the heap.
+fn take_fitted<T: Copy>(buffer: &mut Vec<T>) -> Vec<T> {
+    let len = buffer.len();
+    if buffer.capacity() <= len + len / 8 {
+        return std::mem::replace(buffer, Vec::with_capacity(buffer.capacity()));
+    }
+    let fitted = buffer.clone();
+    buffer.clear();
+    // With this capacity, full leaves are moved instead of copied.
+    buffer.shrink_to(LEAF_BYTES / size_of::<T>());
+    fitted
+}
+
 /// A leaf in memory. A view of it shows the records of the first `n` segments.
 #[derive(Debug)]
 pub(crate) struct MemLeaf {
@@ -263,7 +287,8 @@ impl MemLeaf {
     }
 
     /// A leaf that gets no further segments.
-    pub(crate) fn closed(first: Key, segment: Segment) -> Arc<MemLeaf> {
+    pub(crate) fn closed(first: Key, mut segment: Segment) -> Arc<MemLeaf> {
+        segment.cells.shrink_to_fit();
         let leaf = MemLeaf::new(first);
         leaf.segments.push(segment);
         Arc::new(leaf)
@@ -373,6 +398,7 @@ impl<'a> LeafView<'a> {
         })
     }
 
+    #[inline]
     pub(crate) fn count(self) -> usize {
         match self {
             LeafView::Memory { count, .. } => count,
@@ -435,14 +461,17 @@ impl<'a> DiskLeaf<'a> {
         valid.then_some(DiskLeaf { block, base, count, bytes })
     }
 
+    #[inline]
     fn delta(&self, index: usize) -> Option<u32> {
         u32_at(self.bytes, HEADER_BYTES + SLOT_BYTES * index)
     }
 
+    #[inline]
     fn offset(&self, index: usize) -> Option<usize> {
         u16_at(self.bytes, HEADER_BYTES + SLOT_BYTES * index + 4).map(usize::from)
     }
 
+    #[inline(always)]
     fn key_and_rest(&self, index: usize) -> Option<(Key, Decoder<'a>)> {
         let start = self.offset(index)?;
         let end = if index + 1 < self.count { self.offset(index + 1)? } else { self.bytes.len() };
@@ -452,8 +481,18 @@ impl<'a> DiskLeaf<'a> {
         Some((key, cell))
     }
 
+    /// Starts loading the cell at `index` into the CPU cache, if there is one.
     #[inline]
-    fn record(&self, index: usize) -> Option<RawRecord<'a>> {
+    pub(crate) fn prefetch(&self, index: usize) {
+        if index < self.count
+            && let Some(byte) = self.offset(index).and_then(|offset| self.bytes.get(offset))
+        {
+            prefetch(byte);
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn record(&self, index: usize) -> Option<RawRecord<'a>> {
         let (key, mut cell) = self.key_and_rest(index)?;
         let head_len = usize::try_from(cell.varint()?).ok()?;
         let tag = cell.varint()?;

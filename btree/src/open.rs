@@ -306,7 +306,7 @@ fn assemble(
         segments: 1,
         home: Arc::new(Home::of(pointer)),
     });
-    let pending = Segment::with_room(open.as_ref().map_or(0, |open| open.fill.count), 8, 4096);
+    let pending = Segment::after(open.as_ref().map_or(0, |open| open.fill.count));
     let State { epoch, base, recent, tables, .. } = state.clone();
     let published = Published::new(state);
     Ok(Tree {

@@ -63,8 +63,8 @@
 //! the mapping. The bit is cleared when the blocks are reused. Decoders always check all bounds.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use revd_disk::{Buffer, File};
@@ -76,6 +76,9 @@ use crate::{Corruption, Error};
 
 /// The number of bytes to read at once when checking a long extent.
 const CHECK_BYTES: usize = 256 * 1024;
+
+/// The number of words in one chunk of the bitmap of checked blocks: 4 KiB for 128 MiB of the file.
+const CHUNK_WORDS: usize = 512;
 
 /// The time between two checkpoints of a tree; see the pin rule. It belongs to one file.
 #[derive(Debug)]
@@ -100,8 +103,9 @@ pub(crate) struct Pages {
     mapping: FileMap,
     /// The length of the file in blocks.
     blocks: AtomicU32,
-    /// One bit for each block: the node or extent that begins there was checked.
-    checked: Vec<AtomicU64>,
+    /// One bit for each block: the node or extent that begins there was checked. Chunks are
+    /// allocated on first use, because most files stay far below their maximum size.
+    checked: Vec<OnceLock<Box<[AtomicU64; CHUNK_WORDS]>>>,
     /// Set when a checkpoint could not be written.
     poisoned: AtomicBool,
     /// False if the last attempt to punch a hole failed.
@@ -121,7 +125,7 @@ impl Pages {
         let mapping = FileMap::new(&*file, map_bytes)?;
         let words = (map_bytes / BLOCK_BYTES as u64).div_ceil(64) as usize;
         let mut checked = Vec::new();
-        checked.resize_with(words, AtomicU64::default);
+        checked.resize_with(words.div_ceil(CHUNK_WORDS), OnceLock::new);
         Ok(Pages {
             path,
             file,
@@ -222,8 +226,10 @@ impl Pages {
     }
 
     pub(crate) fn mark_checked(&self, block: u32) {
-        let bit = 1 << (block % 64);
-        self.checked[block as usize / 64].fetch_or(bit, Ordering::Relaxed);
+        let word = block as usize / 64;
+        let chunk = self.checked[word / CHUNK_WORDS]
+            .get_or_init(|| Box::new([const { AtomicU64::new(0) }; CHUNK_WORDS]));
+        chunk[word % CHUNK_WORDS].fetch_or(1 << (block % 64), Ordering::Relaxed);
     }
 
     /// Clears the checked bits of blocks that are assigned again.
@@ -232,7 +238,9 @@ impl Pages {
             return;
         }
         for block in run.block..run.end() {
-            self.checked[block as usize / 64].fetch_and(!(1 << (block % 64)), Ordering::Relaxed);
+            if let Some(word) = self.checked_word(block) {
+                word.fetch_and(!(1 << (block % 64)), Ordering::Relaxed);
+            }
         }
     }
 
@@ -253,9 +261,15 @@ impl Pages {
         self.can_shrink.store(can_shrink, Ordering::Relaxed);
     }
 
+    #[inline]
+    fn checked_word(&self, block: u32) -> Option<&AtomicU64> {
+        let word = block as usize / 64;
+        Some(&self.checked.get(word / CHUNK_WORDS)?.get()?[word % CHUNK_WORDS])
+    }
+
+    #[inline]
     fn is_checked(&self, block: u32) -> bool {
-        self.checked
-            .get(block as usize / 64)
+        self.checked_word(block)
             .is_some_and(|word| word.load(Ordering::Relaxed) & (1 << (block % 64)) != 0)
     }
 
@@ -292,3 +306,17 @@ impl Pages {
         unsafe { mapping.slice(run.offset(), run.bytes() as usize) }
     }
 }
+
+/// Starts loading the cache line of `byte`, without waiting for it or causing a page fault.
+#[cfg(all(target_arch = "x86_64", not(miri)))]
+#[allow(unsafe_code, unused_unsafe, reason = "not all compilers declare the intrinsic safe")]
+#[inline]
+pub(crate) fn prefetch(byte: &u8) {
+    use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+    // SAFETY: the instruction needs SSE, which every x86-64 CPU has.
+    unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(byte).cast()) }
+}
+
+/// Does nothing, because stable Rust has no prefetch intrinsic for this architecture.
+#[cfg(not(all(target_arch = "x86_64", not(miri))))]
+pub(crate) fn prefetch(_: &u8) {}

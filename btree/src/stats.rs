@@ -60,7 +60,6 @@ impl Stats {
         let blocks = u64::from(tree.pages.blocks());
         let punching = tree.outstanding.as_ref().map_or(0, |outstanding| outstanding.punching());
         let idle = space.backed_blocks() + space.hole_blocks() + space.retired_blocks() + punching;
-        let dirty = if tree.changed { tree.dirty_blocks() } else { 0 };
         Stats {
             sequence: tree.sequence,
             file_bytes: bytes(blocks),
@@ -70,7 +69,7 @@ impl Stats {
             retired_bytes: bytes(space.retired_blocks()),
             pinned_bytes: bytes(space.pinned_blocks(tree.sequence)),
             reserve_bytes: bytes(space.reserve()),
-            dirty_bytes: bytes(dirty),
+            dirty_bytes: tree.dirty_bytes(),
             dirty_records: tree.dirty.records,
             used_pages: blocks.saturating_sub(idle),
             // If the root cannot be read, the depth does not matter.

@@ -291,8 +291,8 @@ impl Tree {
         Ok(view.record(key)?.map(|record| Record::new(record, view)))
     }
 
-    /// Makes all changes so far visible to readers, in one step. Copies nothing: the cost is one or
-    /// two allocations, however many changes there are.
+    /// Makes all changes so far visible to readers, in one step. The cost is a few allocations and
+    /// a copy of at most one leaf's new records, however many changes there are.
     pub fn publish(&mut self) {
         if self.unpublished {
             self.flush();
@@ -311,6 +311,13 @@ impl Tree {
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats::of(self)
+    }
+
+    /// The estimated size of the next checkpoint, which is also about the memory that the changes
+    /// since the start of the last one take. Cheap, unlike [`Tree::stats`].
+    #[must_use]
+    pub fn dirty_bytes(&self) -> u64 {
+        if self.changed { self.dirty_blocks() * BLOCK_BYTES as u64 } else { 0 }
     }
 
     pub(crate) fn check_usable(&self) -> Result<(), Error> {
@@ -378,10 +385,7 @@ impl Tree {
         if self.pending.len() == 0 {
             return;
         }
-        // Assume that the next batch will be as large as this one.
-        let (slots, cells) = (self.pending.len(), self.pending.cell_bytes() + 32);
-        let next = Segment::with_room(open.fill.count, slots, cells);
-        open.leaf.segments.push(std::mem::replace(&mut self.pending, next));
+        open.leaf.segments.push(self.pending.take(open.fill.count));
     }
 
     fn push(&mut self, record: &RawRecord<'_>) {

@@ -98,7 +98,9 @@ fn the_largest_things_fit() {
     tree.append(key, &head, &value).unwrap();
     tree.put(Table(3), Key::MAX, &value[..16 << 20]).unwrap();
     let note = vec![9; 65_536];
-    let written = tree.checkpoint(&note).unwrap().unwrap().write().unwrap();
+    let mut checkpoint = tree.checkpoint(&note).unwrap().unwrap();
+    checkpoint.keep_cached();
+    let written = checkpoint.write().unwrap();
     tree.checkpointed(written);
     assert!(tree.checkpoint(&note).unwrap().is_none(), "nothing has changed");
     drop(tree);

@@ -94,6 +94,13 @@ impl Store {
         self.tree.bytes_in_use()
     }
 
+    /// The estimated size of the next checkpoint, which is also about the memory that it will free.
+    /// Cheap, unlike [`Store::stats`].
+    #[must_use]
+    pub fn dirty_bytes(&self) -> u64 {
+        self.tree.dirty_bytes()
+    }
+
     /// Makes the next call of [`Store::checkpoint`] write one, even if nothing has changed.
     ///
     /// # Errors
