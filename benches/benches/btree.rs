@@ -11,12 +11,17 @@ use revd_btree::{Key, Options, Reader, Tree};
 use revd_disk::Real;
 
 use crate::Bench;
+use crate::write_group::WriteGroup;
 
-/// The benchmarks of this module.
-pub(crate) const BENCHES: &[Bench] = &[append, durable_batches, gets, sweep, open];
+/// The benchmarks of write throughput.
+pub(crate) const WRITES: &[Bench] = &[append, durable_batches];
+
+/// The other benchmarks of this module.
+pub(crate) const BENCHES: &[Bench] = &[gets, sweep, open];
 
 const HEAD: [u8; 24] = [0x11; 24];
 const VALUE: [u8; 256] = [0x5a; 256];
+const RECORD_BYTES: u64 = (HEAD.len() + VALUE.len()) as u64;
 
 fn new_tree(dir: &Path) -> Tree {
     Tree::create(Arc::new(Real::new()), &dir.join("tree"), Options::new([1; 16])).expect("a tree")
@@ -32,13 +37,14 @@ fn fill(tree: &mut Tree, main: &mut u64, records: u64) {
 
 fn append(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let mut group = c.benchmark_group("btree/append and publish");
+    let mut group = WriteGroup::new(c, "btree/append and publish");
     for records in [1_u64, 100] {
         let dir = tempfile::tempdir_in(base).expect("a temporary directory");
         let (mut tree, mut main) = (new_tree(dir.path()), 0);
-        group.throughput(Throughput::Elements(records));
-        group.bench_function(BenchmarkId::from_parameter(records), |b| {
+        group.criterion.throughput(Throughput::Elements(records));
+        group.bench(None, records, |b, payload| {
             b.iter_custom(|iterations| {
+                payload.add(iterations * records * RECORD_BYTES);
                 let mut took = std::time::Duration::ZERO;
                 for _ in 0..iterations {
                     let start = std::time::Instant::now();
@@ -54,7 +60,6 @@ fn append(c: &mut Criterion) {
             });
         });
     }
-    group.finish();
 }
 
 fn checkpoint(tree: &mut Tree) {
@@ -66,20 +71,20 @@ fn checkpoint(tree: &mut Tree) {
 fn durable_batches(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
     assert!(!is_in_memory(base), "{} is in memory, where syncs are free", base.display());
-    let mut group = c.benchmark_group("btree/batch and checkpoint");
-    group.sample_size(30);
+    let mut group = WriteGroup::new(c, "btree/batch and checkpoint");
+    group.criterion.sample_size(30);
     for records in [1_u64, 10, 100, 1_000, 10_000] {
         let dir = tempfile::tempdir_in(base).expect("a temporary directory");
         let (mut tree, mut main) = (new_tree(dir.path()), 0);
-        group.throughput(Throughput::Elements(records));
-        group.bench_function(BenchmarkId::from_parameter(records), |b| {
+        group.criterion.throughput(Throughput::Elements(records));
+        group.bench(None, records, |b, payload| {
             b.iter(|| {
+                payload.add(records * RECORD_BYTES);
                 fill(&mut tree, &mut main, records);
                 checkpoint(&mut tree);
             });
         });
     }
-    group.finish();
 }
 
 /// A tree with 500,000 records, each of which was read once.

@@ -2,7 +2,8 @@
 //! `wal`) in its own process, and compares the results with the previous run.
 //!
 //! ```text
-//! cargo bench -p benches                   # all
+//! cargo bench -p benches                   # all, write throughput first
+//! cargo bench -p benches -- writes         # only write throughput
 //! cargo bench -p benches -- wal raft       # two parts
 //! cargo bench -p benches -- wal/append     # the benchmarks whose names have this prefix
 //! ```
@@ -15,15 +16,17 @@ mod raft;
 mod server;
 mod users;
 mod wal;
+mod write_group;
 
+use std::collections::BTreeSet;
 use std::env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use benches::last_run::Figures;
 use clap::Parser;
-use criterion::Criterion;
+use criterion::{Criterion, PlottingBackend};
 
 /// A criterion benchmark function.
 type Bench = fn(&mut Criterion);
@@ -32,22 +35,38 @@ type Bench = fn(&mut Criterion);
 struct Part {
     /// The names of its benchmarks start with this and a slash.
     name: &'static str,
+    /// Unlike the name, the description is unique.
     what: &'static str,
     /// How long it takes on two cores.
     seconds: u64,
     benches: &'static [Bench],
 }
 
-const PARTS: &[Part] = &[
-    part("wal", "WAL appends against a plain write, and replay", 80, wal::BENCHES),
-    part("btree", "B+tree commits, gets, scans, removal, open", 60, btree::BENCHES),
-    part("mvcc", "key-value store: puts and gets", 30, mvcc::BENCHES),
-    part("raft", "consensus of three members, without disk and network", 30, raft::BENCHES),
+/// The name that selects all of [`WRITE_PARTS`].
+const WRITES: &str = "writes";
+
+/// Write throughput, from the lowest layer to the whole server. These run first.
+const WRITE_PARTS: &[Part] = &[
+    part("wal", "writes: WAL appends against a plain write", 55, wal::WRITES),
+    part("btree", "writes: B+tree appends and checkpoints", 30, btree::WRITES),
+    part("mvcc", "writes: puts to the key-value store", 20, mvcc::WRITES),
+    part("raft", "writes: replication, without disk and network", 30, raft::WRITES),
+    part("server", "writes: puts to a server, by one client and by 256", 30, server::WRITES),
+];
+
+const OTHER_PARTS: &[Part] = &[
+    part("wal", "WAL replay and open", 35, wal::BENCHES),
+    part("btree", "B+tree gets, scans, removal, open", 35, btree::BENCHES),
+    part("mvcc", "gets from the key-value store", 10, mvcc::BENCHES),
+    part("raft", "an election among three members", 5, raft::BENCHES),
     part("leases", "a million leases: memory, and each operation", 30, leases::BENCHES),
     part("users", "permission checks", 10, users::BENCHES),
     part("http2", "small calls, against the crates h2 and hyper", 20, http2::BENCHES),
-    part("server", "puts to a server, by one client and by 256", 30, server::BENCHES),
 ];
+
+fn all_parts() -> impl Iterator<Item = &'static Part> {
+    WRITE_PARTS.iter().chain(OTHER_PARTS)
+}
 
 const fn part(
     name: &'static str,
@@ -62,7 +81,7 @@ const fn part(
 #[derive(Parser)]
 #[command(bin_name = "cargo bench -p benches --")]
 struct Arguments {
-    /// Parts or benchmark name prefixes, such as `wal` or `wal/append` [default: all]
+    /// `writes`, parts or benchmark name prefixes, such as `wal` or `wal/append` [default: all]
     names: Vec<String>,
     /// Options for criterion, such as `--measurement-time 10`
     #[arg(last = true)]
@@ -76,15 +95,20 @@ struct Arguments {
 const PART: &str = "REVD_BENCHES_PART";
 
 fn main() -> ExitCode {
-    if let Ok(name) = env::var(PART) {
+    if let Ok(what) = env::var(PART) {
         // Short runs: the noise between two runs exceeds the precision that longer ones would add.
         let criterion = Criterion::default()
+            .plotting_backend(PlottingBackend::Plotters)
+            // The time to draw the plots grows with the number of resamples.
+            .nresamples(10_000)
             .warm_up_time(Duration::from_millis(500))
             .measurement_time(Duration::from_secs(2))
             .sample_size(30);
         let mut criterion = criterion.configure_from_args();
-        let part = PARTS.iter().find(|part| part.name == name).expect("the parent knows all parts");
+        let part = all_parts().find(|part| part.what == what).expect("the parent knows all parts");
         part.benches.iter().for_each(|bench| bench(&mut criterion));
+        // Writes the index of the HTML report.
+        criterion.final_summary();
         return ExitCode::SUCCESS;
     }
     match run(&Arguments::parse()) {
@@ -102,15 +126,25 @@ fn chosen(names: &[String]) -> Result<Vec<(&'static Part, String)>, String> {
         let is_named = |name: &&str| name.split('/').next() == Some(part.name);
         names.iter().map(String::as_str).filter(is_named).collect()
     };
-    let is_unknown =
-        |name: &&String| !PARTS.iter().any(|part| names_of(part).contains(&name.as_str()));
-    if let Some(name) = names.iter().find(is_unknown) {
-        let parts: Vec<&str> = PARTS.iter().map(|part| part.name).collect();
-        return Err(format!("there is no part for {name:?}; the parts are {}", parts.join(", ")));
+    let is_known =
+        |name: &str| name == WRITES || all_parts().any(|part| names_of(part).contains(&name));
+    if let Some(name) = names.iter().find(|name| !is_known(name)) {
+        let parts: BTreeSet<&str> = all_parts().map(|part| part.name).collect();
+        let parts = Vec::from_iter(parts).join(", ");
+        return Err(format!("there is no part for {name:?}; use {WRITES}, or any of {parts}"));
     }
-    let pattern = |part| format!("^({})", names_of(part).join("|"));
-    let parts = PARTS.iter().filter(|part| names.is_empty() || !names_of(part).is_empty());
-    Ok(parts.map(|part| (part, pattern(part))).collect())
+    let has_writes = names.iter().any(|name| name == WRITES);
+    let parts = all_parts().enumerate().filter_map(|(n, part)| {
+        let is_whole = names.is_empty() || (has_writes && n < WRITE_PARTS.len());
+        let prefixes = if is_whole { vec![part.name] } else { names_of(part) };
+        (!prefixes.is_empty()).then(|| (part, format!("^({})", prefixes.join("|"))))
+    });
+    Ok(parts.collect())
+}
+
+/// The directory for criterion's results and plots.
+fn output_dir() -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("criterion")
 }
 
 fn minutes(seconds: u64) -> String {
@@ -125,7 +159,8 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         println!("  {:<7} {:>5}  {}", part.name, minutes(part.seconds), part.what);
     }
     println!("\nTo run one part: cargo bench -p benches -- raft");
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("criterion");
+    println!("For write throughput only: cargo bench -p benches -- {WRITES}");
+    let dir = output_dir();
     let before = Figures::read(&dir);
     let mut failed = Vec::new();
     for (number, (part, pattern)) in (1..).zip(&parts) {
@@ -133,7 +168,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         left -= part.seconds;
         let program = env::current_exe().map_err(|e| format!("cannot find this binary: {e}"))?;
         let mut command = Command::new(program);
-        command.env(PART, part.name).env("CRITERION_HOME", &dir);
+        command.env(PART, part.what).env("CRITERION_HOME", &dir);
         command.args(["--output-format", "bencher", pattern]).args(&arguments.criterion);
         command.args(arguments.bench.then_some("--bench"));
         let status = command.status().map_err(|e| format!("cannot measure {}: {e}", part.name))?;
@@ -145,6 +180,8 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         println!("\n{}", Figures::read(&dir).since(&before));
         println!("Times are medians. Repeat a run before you trust a change: other");
         println!("processes and varying disk latency also affect the results.");
+        println!("disk/payload is the number of bytes written to disk for each payload byte.");
+        println!("Plots: {}", dir.join("report/index.html").display());
     }
     if failed.is_empty() {
         Ok(())

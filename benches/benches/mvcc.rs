@@ -5,14 +5,18 @@ use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
 
-use criterion::{BenchmarkId, Criterion, Throughput};
+use criterion::{Criterion, Throughput};
 use revd_disk::Real;
 use revd_mvcc::{Options, Put, Range, Store};
 
 use crate::Bench;
+use crate::write_group::WriteGroup;
 
-/// The benchmarks of this module.
-pub(crate) const BENCHES: &[Bench] = &[puts, gets];
+/// The benchmarks of write throughput.
+pub(crate) const WRITES: &[Bench] = &[puts];
+
+/// The other benchmarks of this module.
+pub(crate) const BENCHES: &[Bench] = &[gets];
 
 fn new_store(dir: &Path) -> Store {
     Store::create(Arc::new(Real::new()), &dir.join("tree"), Options::new([1; 16]), b"note")
@@ -35,15 +39,17 @@ fn checkpoint(store: &mut Store) {
 
 fn puts(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let mut group = c.benchmark_group("mvcc/put and publish");
+    let mut group = WriteGroup::new(c, "mvcc/put and publish");
     for (keys, batch) in [(10_000_u64, 1_u64), (10_000, 100)] {
         let dir = tempfile::tempdir_in(base).expect("a temporary directory");
         let mut store = new_store(dir.path());
         let requests: Vec<Put> = (0..keys).map(put_of).collect();
+        let put_bytes = (requests[0].key.len() + requests[0].value.len()) as u64;
         let mut next = 0_usize;
-        group.throughput(Throughput::Elements(batch));
-        group.bench_function(BenchmarkId::new(format!("{keys} keys, batches of"), batch), |b| {
+        group.criterion.throughput(Throughput::Elements(batch));
+        group.bench(Some(&format!("{keys} keys, batches of")), batch, |b, payload| {
             b.iter_custom(|iterations| {
+                payload.add(iterations * batch * put_bytes);
                 let mut took = std::time::Duration::ZERO;
                 for _ in 0..iterations {
                     let start = std::time::Instant::now();
@@ -61,7 +67,6 @@ fn puts(c: &mut Criterion) {
             });
         });
     }
-    group.finish();
 }
 
 fn gets(c: &mut Criterion) {

@@ -12,8 +12,11 @@ use revd_raft::{
 
 use crate::Bench;
 
-/// The benchmarks of this module.
-pub(crate) const BENCHES: &[Bench] = &[proposals, election, appends];
+/// The benchmarks of write throughput.
+pub(crate) const WRITES: &[Bench] = &[proposals, appends];
+
+/// The other benchmarks of this module.
+pub(crate) const BENCHES: &[Bench] = &[election];
 
 const MEMBERS: usize = 3;
 const PAYLOAD: Bytes = Bytes::from_static(&[0x5a; 256]);

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use benches::load::{self, Load, Order};
 use benches::process::{Server, is_in_memory};
-use criterion::{BenchmarkId, Criterion, Throughput};
+use criterion::{Criterion, Throughput};
 
 use crate::Bench;
+use crate::write_group::WriteGroup;
 
-/// The benchmarks of this module.
-pub(crate) const BENCHES: &[Bench] = &[puts];
+/// The benchmarks of write throughput.
+pub(crate) const WRITES: &[Bench] = &[puts];
 
 fn puts(c: &mut Criterion) {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
@@ -23,11 +24,14 @@ fn puts(c: &mut Criterion) {
         return;
     }
     let server = Server::start(&binary, base).expect("the server starts");
-    let mut group = c.benchmark_group("server/put");
-    group.sample_size(10).measurement_time(Duration::from_secs(10));
-    group.throughput(Throughput::Elements(1));
+    // The initial preallocation must not count as writes of the first benchmark.
+    std::thread::sleep(Duration::from_secs(2));
+    let mut group = WriteGroup::new(c, "server/put");
+    group.process = server.id();
+    group.criterion.sample_size(10).measurement_time(Duration::from_secs(10));
+    group.criterion.throughput(Throughput::Elements(1));
     for (connections, clients) in [(1, 1), (8, 256)] {
-        group.bench_function(BenchmarkId::new("clients", clients), |b| {
+        group.bench(Some("clients"), clients, |b, payload| {
             b.iter_custom(|iterations| {
                 let load = Load {
                     connections,
@@ -40,9 +44,9 @@ fn puts(c: &mut Criterion) {
                     total: iterations.max(clients as u64 * 10),
                 };
                 let outcome = load::puts(&server.address, load).expect("the puts succeed");
+                payload.add(outcome.calls * (8 + load.value_bytes as u64));
                 outcome.took.mul_f64(iterations as f64 / outcome.calls as f64)
             });
         });
     }
-    group.finish();
 }

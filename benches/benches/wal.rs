@@ -12,14 +12,18 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use benches::process::is_in_memory;
-use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
+use criterion::{BatchSize, Criterion, Throughput};
 use revd_disk::Real;
 use revd_wal::{Options, Wal};
 
 use crate::Bench;
+use crate::write_group::WriteGroup;
 
-/// The benchmarks of this module.
-pub(crate) const BENCHES: &[Bench] = &[append, push, replay];
+/// The benchmarks of write throughput.
+pub(crate) const WRITES: &[Bench] = &[append, push];
+
+/// The other benchmarks of this module.
+pub(crate) const BENCHES: &[Bench] = &[replay];
 
 fn base() -> &'static Path {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
@@ -72,18 +76,24 @@ const CASES: [(usize, usize); 5] = [(1, 128), (8, 128), (64, 128), (1, 16 << 10)
 fn append(c: &mut Criterion) {
     let dir = tempfile::tempdir_in(base()).expect("a temporary directory");
     let wal = open(&dir.path().join("log"));
+    // The initial preallocation must not count as writes of the first benchmark.
+    keep_up(&wal);
     let mut floor = Floor::new(&dir.path().join("floor"));
-    let mut group = c.benchmark_group("wal/append");
+    let mut group = WriteGroup::new(c, "wal/append");
     for (records, bytes) in CASES {
         let batch = vec![vec![0x5a_u8; bytes]; records];
         let flat = batch.concat();
         let case = format!("{records} x {bytes}");
-        group.throughput(Throughput::Bytes(flat.len() as u64));
-        group.bench_function(BenchmarkId::new("floor", &case), |b| {
-            b.iter(|| floor.append(black_box(&flat)));
+        group.criterion.throughput(Throughput::Bytes(flat.len() as u64));
+        group.bench(Some("floor"), &case, |b, payload| {
+            b.iter(|| {
+                payload.add(flat.len() as u64);
+                floor.append(black_box(&flat));
+            });
         });
-        group.bench_function(BenchmarkId::new("wal", &case), |b| {
+        group.bench(Some("wal"), &case, |b, payload| {
             let next = || {
+                payload.add(flat.len() as u64);
                 keep_up(&wal);
                 wal.bounds().1 + 1
             };
@@ -91,7 +101,6 @@ fn append(c: &mut Criterion) {
             b.iter_batched(next, append, BatchSize::PerIteration);
         });
     }
-    group.finish();
 }
 
 const APPENDERS: usize = 8;
@@ -116,6 +125,8 @@ fn together(batches: u64, append: &(impl Fn() + Sync)) -> Duration {
 fn push(c: &mut Criterion) {
     let dir = tempfile::tempdir_in(base()).expect("a temporary directory");
     let wal = open(dir.path());
+    // The initial preallocation must not count as writes of the first benchmark.
+    keep_up(&wal);
     let done = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -124,21 +135,21 @@ fn push(c: &mut Criterion) {
                 thread::sleep(Duration::from_millis(2));
             }
         });
-        let mut group = c.benchmark_group("wal/push by 8");
+        let mut group = WriteGroup::new(c, "wal/push by 8");
         for (records, bytes) in CASES {
             let batch = vec![vec![0x5a_u8; bytes]; records];
-            group.throughput(Throughput::Bytes((records * bytes) as u64));
-            group.bench_function(
-                BenchmarkId::from_parameter(format!("{records} x {bytes}")),
-                |b| {
-                    let push = || {
-                        black_box(wal.push(&batch).expect("an append"));
-                    };
-                    b.iter_custom(|batches| together(batches, &push));
-                },
-            );
+            group.criterion.throughput(Throughput::Bytes((records * bytes) as u64));
+            group.bench(None, format!("{records} x {bytes}"), |b, payload| {
+                let push = || {
+                    black_box(wal.push(&batch).expect("an append"));
+                };
+                b.iter_custom(|batches| {
+                    let appended = batches.next_multiple_of(APPENDERS as u64);
+                    payload.add(appended * (records * bytes) as u64);
+                    together(batches, &push)
+                });
+            });
         }
-        group.finish();
         done.store(true, Ordering::Relaxed);
     });
 }

@@ -2,14 +2,17 @@
 //! runs.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 use std::time::SystemTime;
+use std::{fs, io};
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// Relative changes below this threshold also occur between two runs of the same binary.
 const NOISE: f64 = 0.1;
+
+/// The file in criterion's output directory that holds the write amplification of each benchmark.
+const AMPLIFICATION_FILE: &str = "write-amplification.json";
 
 /// The last run of each benchmark, by its name.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +27,8 @@ struct Figure {
     nanoseconds: f64,
     /// What an iteration does: `Elements` or `Bytes`, and how many.
     work: Option<(String, f64)>,
+    /// The bytes written to disk for each payload byte.
+    amplification: Option<f64>,
 }
 
 impl Figures {
@@ -33,6 +38,10 @@ impl Figures {
     pub fn read(dir: &Path) -> Self {
         let mut figures = Self::default();
         figures.add(dir);
+        let amplifications = amplifications(dir);
+        for (name, figure) in &mut figures.0 {
+            figure.amplification = amplifications.get(name).and_then(Value::as_f64);
+        }
         figures
     }
 
@@ -49,20 +58,23 @@ impl Figures {
     /// ran.
     #[must_use]
     pub fn since(&self, before: &Self) -> String {
-        let is_new = |name: &str, figure: &Figure| before.0.get(name) != Some(figure);
+        let is_new = |name: &str, figure: &Figure| {
+            before.0.get(name).is_none_or(|last| last.written != figure.written)
+        };
         let mut rows: Vec<_> = self.0.iter().filter(|(name, now)| is_new(name, now)).collect();
         rows.sort_by_key(|(_, now)| now.written);
         let widest = rows.iter().map(|(name, _)| name.chars().count()).max().unwrap_or_default();
-        let row = |name: &str, cells: [&str; 4]| {
-            let [time, rate, last, change] = cells;
-            format!("{name:<widest$}  {time:>9}  {rate:>10}  {last:>9}  {change}\n")
+        let row = |name: &str, cells: [&str; 5]| {
+            let [time, rate, disk, last, change] = cells;
+            format!("{name:<widest$}  {time:>9}  {rate:>10}  {disk:>12}  {last:>9}  {change}\n")
         };
-        let mut table = row("", ["time", "per second", "last run", "change"]);
+        let mut table = row("", ["time", "per second", "disk/payload", "last run", "change"]);
         for (name, now) in rows {
             let last = before.0.get(name).map(|last| last.nanoseconds);
             let change = last.map_or(String::new(), |last| change(last, now.nanoseconds));
             let last = last.map_or("-".to_owned(), time);
-            table += &row(name, [&time(now.nanoseconds), &now.rate(), &last, &change]);
+            let disk = now.amplification.map_or(String::new(), three_digits);
+            table += &row(name, [&time(now.nanoseconds), &now.rate(), &disk, &last, &change]);
         }
         table
     }
@@ -82,6 +94,22 @@ impl Figure {
     }
 }
 
+/// Saves the bytes that a benchmark has written to disk for each payload byte, for [`Figures`].
+///
+/// # Errors
+/// If criterion's output directory `dir` is not writable.
+pub fn save_amplification(dir: &Path, name: &str, ratio: f64) -> io::Result<()> {
+    let mut all = amplifications(dir);
+    all.insert(name.to_owned(), ratio.into());
+    fs::create_dir_all(dir)?;
+    fs::write(dir.join(AMPLIFICATION_FILE), Value::Object(all).to_string())
+}
+
+fn amplifications(dir: &Path) -> Map<String, Value> {
+    let file = fs::read(dir.join(AMPLIFICATION_FILE)).unwrap_or_default();
+    serde_json::from_slice(&file).unwrap_or_default()
+}
+
 /// Reads the files that criterion wrote for one run.
 fn figure(run: &Path) -> Option<(String, Figure)> {
     let json = |file| serde_json::from_slice::<Value>(&fs::read(run.join(file)).ok()?).ok();
@@ -94,6 +122,7 @@ fn figure(run: &Path) -> Option<(String, Figure)> {
         written: fs::metadata(run.join("estimates.json")).and_then(|file| file.modified()).ok()?,
         nanoseconds: estimates["median"]["point_estimate"].as_f64()?,
         work,
+        amplification: None,
     };
     Some((benchmark["full_id"].as_str()?.to_owned(), figure))
 }
@@ -152,10 +181,13 @@ mod tests {
         run(dir.path(), 3, "wal/append", 1250.0);
         run(dir.path(), 4, "wal/added", 99.96);
         fs::write(dir.path().join("wal_append/report.json"), "not a run").expect("a file");
+        for (name, ratio) in [("wal/added", 9.0), ("wal/added", 1.5), ("wal/left alone", 3.0)] {
+            save_amplification(dir.path(), name, ratio).expect("a file");
+        }
         let table = Figures::read(dir.path()).since(&before);
         let rows: Vec<Vec<&str>> =
             table.lines().skip(1).map(|row| row.split_whitespace().collect()).collect();
         let append = ["wal/append", "1.25", "µs", "40.0", "M", "1.00", "µs", "+25", "%", "slower"];
-        assert_eq!(rows, [&append[..], &["wal/added", "100", "ns", "500", "M", "-"]]);
+        assert_eq!(rows, [&append[..], &["wal/added", "100", "ns", "500", "M", "1.50", "-"]]);
     }
 }
