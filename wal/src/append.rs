@@ -7,7 +7,7 @@ use revd_disk::{BLOCK, Buffer, Error as DiskError, File};
 use crate::error::Error;
 use crate::format::{
     BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BatchHeader, BatchKind, ENTRY_BYTES_MAX, FOOTER_BYTES,
-    FRAME_HEADER_BYTES, Footer, FrameHeader, chained, padded, seal_frame,
+    FRAME_HEADER_BYTES, Footer, FrameHeader, chained, padded,
 };
 use crate::segment::Segment;
 use crate::walk::Joint;
@@ -269,15 +269,28 @@ impl Pieces<'_> {
     }
 }
 
+/// The length and the hash of an entry. Computing its frame's checksum from them takes little time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Digest {
+    length: u32,
+    hash: u32,
+}
+
+impl Digest {
+    pub(crate) fn of(entry: &[u8]) -> Digest {
+        Digest { length: entry.len() as u32, hash: crc32fast::hash(entry) }
+    }
+}
+
 /// The entries of a group, in the buffer from which they are written. The number and the offset of
-/// their batch are not known yet.
-///
-/// Until then each frame holds the hash of its entry in place of its checksum. Computing the
-/// checksum from the hash takes little time.
+/// their batch are not known yet, so the frame headers are still empty.
 #[derive(Debug, Default)]
 pub(crate) struct Gathered {
     /// Space for the batch header, followed by the frames.
     buffer: Buffer,
+    /// One for each frame. Reading them from the frames, which other cores wrote, would make
+    /// [`Gathered::seal`] wait for one cache miss after another while the disk is idle.
+    digests: Vec<Digest>,
     pub(crate) count: u32,
 }
 
@@ -285,6 +298,7 @@ impl Gathered {
     /// Drops all entries and keeps the memory.
     pub(crate) fn clear(&mut self) {
         self.buffer.clear();
+        self.digests.clear();
         self.count = 0;
     }
 
@@ -295,17 +309,22 @@ impl Gathered {
 
     /// Adds entries that would make a batch of `bytes` by themselves. Reserves at least `capacity`
     /// bytes of memory.
-    pub(crate) fn extend<T: AsRef<[u8]>>(&mut self, entries: &[T], bytes: u64, capacity: usize) {
+    pub(crate) fn extend<T: AsRef<[u8]>>(
+        &mut self,
+        entries: &[T],
+        digests: &[Digest],
+        bytes: u64,
+        capacity: usize,
+    ) {
         let wanted = usize::try_from(bytes).unwrap_or(usize::MAX).saturating_add(2 * BLOCK);
         self.buffer.reserve(wanted.max(capacity.saturating_sub(self.buffer.len())));
         if self.buffer.is_empty() {
             self.buffer.resize(BATCH_HEADER_BYTES);
         }
         for entry in entries {
-            let entry = entry.as_ref();
-            let header = FrameHeader::encode(0, entry.len(), crc32fast::hash(entry));
-            self.buffer.extend_from_slices(&header, entry);
+            self.buffer.extend_from_slices(&[0; FRAME_HEADER_BYTES], entry.as_ref());
         }
+        self.digests.extend_from_slice(digests);
         self.count += entries.len() as u32;
     }
 
@@ -315,11 +334,11 @@ impl Gathered {
         let (encoded, mut chain) = header.encode(salt);
         let (start, mut rest) = self.buffer.split_at_mut(BATCH_HEADER_BYTES);
         start.copy_from_slice(&encoded);
-        for index in header.first..header.next_index() {
-            let frame = FrameHeader::of(rest);
-            chain = chained(frame.checksum, chain);
-            seal_frame(rest, index, chain);
-            rest = &mut rest[FRAME_HEADER_BYTES + frame.length as usize..];
+        for (digest, index) in self.digests.iter().zip(header.first..) {
+            let length = digest.length as usize;
+            chain = chained(digest.hash, chain);
+            rest[..FRAME_HEADER_BYTES].copy_from_slice(&FrameHeader::encode(index, length, chain));
+            rest = &mut rest[FRAME_HEADER_BYTES + length..];
         }
         self.buffer.resize(padded(header.bytes) as usize - FOOTER_BYTES);
         self.buffer.extend_from_slice(&footer(header).encode(salt));

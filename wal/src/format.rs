@@ -383,13 +383,6 @@ impl FrameHeader {
             index: u64_at(bytes, INDEX_AT),
         }
     }
-
-    /// Decodes the header at the start of a frame that this process has made.
-    pub(crate) fn of(frame: &[u8]) -> FrameHeader {
-        let mut bytes = [0; FRAME_HEADER_BYTES];
-        bytes.copy_from_slice(&frame[..FRAME_HEADER_BYTES]);
-        FrameHeader::decode(&bytes)
-    }
 }
 
 /// The checksum of the frame of `entry`. `chain` is the checksum before it.
@@ -405,12 +398,6 @@ pub(crate) fn frame_checksum(entry: &[u8], chain: u32) -> u32 {
 /// odd, so different checksums before it always give different results.
 pub(crate) fn chained(sum: u32, chain: u32) -> u32 {
     sum ^ chain.wrapping_mul(0x9e37_79b1)
-}
-
-/// Writes the index and the checksum into a frame header.
-pub(crate) fn seal_frame(header: &mut [u8], index: u64, checksum: u32) {
-    put(header, FRAME_CHECKSUM_AT, &checksum.to_le_bytes());
-    put(header, INDEX_AT, &index.to_le_bytes());
 }
 
 fn put(target: &mut [u8], at: usize, bytes: &[u8]) {

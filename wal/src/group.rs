@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::append::Gathered;
+use crate::append::{Digest, Gathered};
 use crate::error::Error;
 
 /// The longest group of several appenders. A longer one would gain nothing, because the next group
 /// gathers while this one is written.
-const SHARED_BYTES_MAX: u64 = 4 << 20;
+const SHARED_BYTES_MAX: u64 = 8 << 20;
 
 /// Longer entries do not join a group. They are written in pieces that fit in the CPU cache.
 const JOIN_BYTES_MAX: u64 = SHARED_BYTES_MAX / 3;
@@ -95,6 +95,8 @@ impl Groups {
     /// Adds entries to the open group, or waits for the next one if it is too full. By themselves,
     /// the entries would make a batch of `bytes`.
     pub(crate) fn join<T: AsRef<[u8]>>(&self, entries: &[T], bytes: u64) -> Role {
+        // Hashing under the lock would delay other appenders, and the leader that takes the group.
+        let digests: Vec<_> = entries.iter().map(|entry| Digest::of(entry.as_ref())).collect();
         let mut group = self.open.lock();
         while !group.has_space(bytes) {
             self.vacated.wait(&mut group);
@@ -105,7 +107,7 @@ impl Groups {
             }
         }
         let position = u64::from(group.gathered.count);
-        group.gathered.extend(entries, bytes, self.capacity);
+        group.gathered.extend(entries, &digests, bytes, self.capacity);
         if position == 0 {
             return Role::Leader;
         }

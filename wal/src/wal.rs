@@ -148,7 +148,7 @@ impl Wal {
     ///
     /// This is group commit for concurrent callers. Calls that arrive while a batch is being
     /// written wait, and then their entries are written as one batch, with one sync. Such a shared
-    /// batch has at most 4 MiB; entries that need more than a third of that get a batch of their
+    /// batch has at most 8 MiB; entries that need more than a third of that get a batch of their
     /// own. The entries of one call stay together and in order, but the order of concurrent calls
     /// is unspecified.
     ///
