@@ -20,7 +20,7 @@ const RETRY_INTERVAL: Duration = Duration::from_micros(200);
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// How long the size of the data directory must stay the same.
+    /// How long the size of the data directory must stay the same, without a write.
     #[arg(long, default_value = "3s", value_parser = duration)]
     settle: Duration,
 }
@@ -38,7 +38,7 @@ pub(crate) fn compare(arguments: &Arguments, options: &Options) -> Result<(), St
             first_put(&seat.address).await?;
             Ok((server, start.elapsed()))
         })?;
-        let allocated = settled_bytes(&seat.data, options.settle)?;
+        let allocated = settled_bytes(&seat.data, server.id(), options.settle)?;
         let figures = [
             Figure::median("from spawn to the first put, ms", milliseconds(startup)),
             Figure::median("allocated disk space, MB", allocated as f64 / 1e6),
@@ -68,17 +68,19 @@ async fn first_put(address: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn settled_bytes(dir: &Path, settle: Duration) -> Result<u64, String> {
-    let (start, mut bytes) = (Instant::now(), allocated_bytes(dir));
+fn settled_bytes(dir: &Path, process: u32, settle: Duration) -> Result<u64, String> {
+    // The size stays the same while a member fills an allocated file, but another file may follow.
+    let state = || written_bytes(process).map(|written| (allocated_bytes(dir), written));
+    let (start, mut last) = (Instant::now(), state()?);
     let mut changed = start;
     while changed.elapsed() < settle {
         interrupt::sleep(Duration::from_millis(50))?;
-        if std::mem::replace(&mut bytes, allocated_bytes(dir)) != bytes {
+        if std::mem::replace(&mut last, state()?) != last {
             changed = Instant::now();
         }
         if changed - start > TIMEOUT {
-            return Err(format!("the size of {} still changes after {TIMEOUT:?}", dir.display()));
+            return Err(format!("{} still changes after {TIMEOUT:?}", dir.display()));
         }
     }
-    Ok(bytes)
+    Ok(last.0)
 }
