@@ -53,6 +53,14 @@ pub struct Config {
     /// single-member cluster has no followers, so it drops entries once it has returned them for
     /// applying.
     pub tail_bytes: usize,
+    /// Maximum bytes of cached entries that were returned for applying, and that every responsive
+    /// follower has. A new leader sends these without a fetch. By default, only `tail_bytes` limits
+    /// them.
+    pub idle_tail_bytes: usize,
+    /// Lets the leader respond to this follower's reads without a heartbeat round if the two form a
+    /// quorum, as they do with up to three voters. A read then takes one round trip instead of two,
+    /// and still depends on no clock. Members may differ in this setting. Disabled by default.
+    pub short_reads: bool,
     /// Maximum number of reads waiting for their read index.
     pub max_reads: usize,
 }
@@ -74,6 +82,8 @@ impl Config {
             max_uncommitted_bytes: 64 << 20,
             max_committed_bytes: 16 << 20,
             tail_bytes: 64 << 20,
+            idle_tail_bytes: usize::MAX,
+            short_reads: false,
             max_reads: 65_536,
         }
     }

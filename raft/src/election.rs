@@ -17,6 +17,7 @@ use crate::output::Role;
 use crate::planted::Bug;
 use crate::quorum::{JointConfig, VoteResult};
 use crate::raft::Raft;
+use crate::suspicion::Suspicion;
 
 /// The vote responses that a candidate or pre-candidate has received.
 #[derive(Clone, Debug, Default)]
@@ -24,19 +25,24 @@ pub(crate) struct Votes {
     responses: Vec<(NodeId, bool)>,
     /// The candidate has sent its vote requests.
     requested: bool,
-    /// This election is part of a leadership transfer.
+    /// The vote requests override the voters' leader lease, as in a leadership transfer.
     transfer: bool,
+    /// This election began because a majority suspected the leader.
+    pub(crate) is_early: bool,
+    /// This member has lost its campaign, and has learned of no leader or later term since.
+    pub(crate) is_lost: bool,
 }
 
 impl Votes {
-    fn begin(&mut self, transfer: bool) {
+    pub(crate) fn begin(&mut self, transfer: bool) {
         self.responses.clear();
         self.requested = false;
         self.transfer = transfer;
+        self.is_early = false;
     }
 
     /// Records a response. Only the first response from each voter counts.
-    fn record(&mut self, from: NodeId, granted: bool) {
+    pub(crate) fn record(&mut self, from: NodeId, granted: bool) {
         if self.of(from).is_none() {
             self.responses.push((from, granted));
         }
@@ -47,7 +53,7 @@ impl Votes {
         self.responses.retain(|response| response.0 != voter);
     }
 
-    fn of(&self, voter: NodeId) -> Option<bool> {
+    pub(crate) fn of(&self, voter: NodeId) -> Option<bool> {
         self.responses.iter().find(|response| response.0 == voter).map(|response| response.1)
     }
 }
@@ -146,15 +152,19 @@ impl Raft {
         self.become_follower(self.hard_state.term, None);
         self.role = Role::PreCandidate;
         self.votes.begin(false);
+        self.request_pre_votes();
+        self.count_votes();
+    }
+
+    pub(crate) fn request_pre_votes(&mut self) {
         let (campaign, last) = (self.hard_state.term.next(), self.log.last());
         let committed = self.committed(self.config.id);
         self.votes.record(self.config.id, true);
         self.broadcast_to_voters(&Body::PreVote { campaign, last, committed });
-        self.count_votes();
     }
 
     /// Starts a new term and votes for itself. Vote requests are sent once that vote is durable.
-    fn become_candidate(&mut self, transfer: bool) {
+    pub(crate) fn become_candidate(&mut self, transfer: bool) {
         self.become_follower(self.hard_state.term.next(), None);
         self.hard_state.vote = Some(self.config.id);
         self.role = Role::Candidate;
@@ -188,7 +198,15 @@ impl Raft {
         match (outcome, self.role) {
             (VoteResult::Won, Role::PreCandidate) => self.become_candidate(false),
             (VoteResult::Won, _) => self.become_leader(),
-            (VoteResult::Lost, _) => self.become_follower(self.hard_state.term, None),
+            // The suspected leader has appended more entries meanwhile, but is deposed now. The
+            // pre-vote makes the members that have those entries campaign at once.
+            (VoteResult::Lost, _) if self.votes.is_early && self.can_campaign_early() => {
+                self.become_pre_candidate();
+            }
+            (VoteResult::Lost, _) => {
+                self.become_follower(self.hard_state.term, None);
+                self.votes.is_lost = true;
+            }
             (VoteResult::Pending, _) => {}
         }
     }
@@ -208,10 +226,11 @@ impl Raft {
     }
 
     /// Whether the leader lease is in effect: this member is the leader, or has heard from it
-    /// within an election timeout.
+    /// within an election timeout and does not suspect it.
     fn has_lease(&self) -> bool {
         let heard = self.leader.is_some() && self.elapsed < self.config.election_ticks;
-        self.config.check_quorum && (heard || self.role == Role::Leader)
+        self.config.check_quorum
+            && ((heard && self.suspicion.is_none()) || self.role == Role::Leader)
     }
 
     /// Whether a candidate whose log ends at `last` has every entry that may be committed (section
@@ -223,26 +242,36 @@ impl Raft {
     /// Responds to a pre-vote request.
     ///
     /// Several members may lose their leader at about the same time and send each other pre-votes.
-    /// The highest id wins the tie: of two pre-candidates for the same term with equally up-to-date
-    /// logs, the higher id rejects the lower one and sends it another pre-vote request.
+    /// The most up-to-date log wins, and the highest id breaks a tie. The better candidate rejects
+    /// the other one and sends it another pre-vote request, because the other may have rejected the
+    /// first request under a lease that it has since dropped.
     pub(crate) fn handle_pre_vote(&mut self, from: NodeId, campaign: Term, last: Position) {
-        let rival = self.role == Role::PreCandidate
-            && campaign == self.hard_state.term.next()
-            && last == self.log.last()
-            && from < self.config.id;
+        let is_next_term = campaign == self.hard_state.term.next();
+        let is_shorter = !self.is_up_to_date(last);
+        let loses_tie = last == self.log.last() && from < self.config.id;
+        let is_outranked = self.is_pre_voting() && is_next_term && (is_shorter || loses_tie);
         let granted = campaign > self.hard_state.term
             && !self.has_lease()
             && !self.is_recovering()
-            && !rival
-            && self.is_up_to_date(last);
+            && !is_outranked
+            && !is_shorter;
         let committed = self.committed(from);
         self.send(from, Body::PreVoteAnswer { campaign, granted, committed });
-        if rival {
-            // The rival may have rejected our first request because of a lease that it has since
-            // dropped.
+        if is_outranked {
             self.votes.forget(from);
-            self.send(from, Body::PreVote { campaign, last, committed });
+            self.send(from, Body::PreVote { campaign, last: self.log.last(), committed });
+        } else if is_next_term && is_shorter && self.awaits_timeout() && self.can_campaign_early() {
+            self.become_pre_candidate();
+        } else if granted && self.suspicion.is_some() {
+            self.suspicion = Some(Suspicion::Yielded);
         }
+    }
+
+    /// Whether this member has no leader, and supports no campaign that may still produce one.
+    fn awaits_timeout(&self) -> bool {
+        self.role == Role::Follower
+            && self.leader.is_none()
+            && (self.votes.is_lost || self.hard_state.vote.is_none())
     }
 
     pub(crate) fn handle_pre_vote_response(
@@ -253,14 +282,16 @@ impl Raft {
         granted: bool,
     ) {
         let own = campaign == self.hard_state.term.next();
-        if self.role != Role::PreCandidate || !own {
+        if !self.is_pre_voting() || !own {
             self.stats.messages_ignored += 1;
         } else if term > self.hard_state.term {
             // The voter is already in a later term. Adopt it for the next attempt.
             self.become_follower(term, None);
-        } else {
+        } else if self.role == Role::PreCandidate {
             self.votes.record(from, granted);
             self.count_votes();
+        } else if granted {
+            self.confirm_suspicion(from);
         }
     }
 
@@ -290,6 +321,7 @@ impl Raft {
         if granted {
             self.role = Role::Follower;
             self.hard_state.vote = Some(from);
+            self.votes.is_lost = false;
             self.follower_state.vote_response_due = true;
             self.reset_election_timer();
         } else {

@@ -39,8 +39,10 @@ pub(crate) struct LeaderState {
     pub(crate) confirmed_at: u64,
     /// Ticks since this leader was elected.
     pub(crate) now: u64,
+    /// The number of acknowledgements that have advanced a match index.
+    acknowledgements: u64,
     /// Ticks since the last regular heartbeat.
-    heartbeat_elapsed: u32,
+    pub(crate) heartbeat_elapsed: u32,
     /// The commit index at the last quorum check. A follower that has not reached it is lagging.
     pub(crate) caught_up_index: Index,
 }
@@ -52,6 +54,15 @@ impl LeaderState {
 
     pub(crate) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
         self.peers.binary_search_by_key(&id, |peer| peer.id).ok().map(|at| &mut self.peers[at])
+    }
+
+    /// Records that a client of follower `id` is waiting until the entries from `first` to
+    /// `last` are applied there.
+    pub(crate) fn awaits(&mut self, id: NodeId, first: Index, last: Index) {
+        let Some(peer) = self.peer_mut(id) else { return };
+        let (from, to) = peer.awaited;
+        let is_served = to <= peer.commit_sent;
+        peer.awaited = if is_served { (first, last) } else { (from.min(first), to.max(last)) };
     }
 }
 
@@ -189,9 +200,15 @@ impl Raft {
                 what: "it acknowledges entries past the log's end",
             });
         }
+        let sequence = self.leader_state.acknowledgements + 1;
         let Some(peer) = self.leader_state.peer_mut(from) else { return Ok(()) };
         peer.counts = counts;
-        if peer.acknowledged(matched, first) || matched == last {
+        let has_advanced = peer.acknowledged(matched, first);
+        if has_advanced {
+            peer.acknowledgement = sequence;
+            self.leader_state.acknowledgements = sequence;
+        }
+        if has_advanced || matched == last {
             self.advance_commit();
             self.finish_transfer();
         }

@@ -167,6 +167,7 @@ mod status;
 mod raft;
 mod take;
 
+mod deferral;
 mod election;
 mod follower;
 mod leader;
@@ -174,6 +175,7 @@ mod membership;
 mod recovery;
 mod replicate;
 mod snapshot;
+mod suspicion;
 mod transfer;
 
 mod apply_queue;

@@ -56,8 +56,8 @@ pub enum Body {
         last: Position,
         /// The sender's commit position, as in [`Body::PreVote`].
         committed: Position,
-        /// The campaign is part of a leadership transfer, so the receiver votes even if it has
-        /// recently heard from the leader.
+        /// The campaign is part of a leadership transfer, or a majority suspects the leader. So the
+        /// receiver votes even if it has recently heard from the leader.
         transfer: bool,
     },
     /// The response to [`Body::Vote`], in the same term.
@@ -112,7 +112,8 @@ pub enum Body {
     },
     /// Read index requests that a follower forwards to the leader.
     Read {
-        /// One nonce per read, chosen by the follower and never reused.
+        /// One nonce per read, chosen by the follower and never reused. A 0 in front of the nonces
+        /// allows a [short read](crate::Config::short_reads).
         ids: Vec<ReadId>,
     },
     /// The response to [`Body::Read`].

@@ -79,7 +79,7 @@ impl Raft {
         }
         let hard_state = (changed && !forgets).then_some(self.hard_state);
         // The snapshot will replace the log.
-        let entries_due = self.log.has_unsent() && self.install.is_none();
+        let entries_due = self.log.has_unsent() && self.install.is_none() && !self.defers_persist();
         if !self.persistence.is_idle() || (hard_state.is_none() && !entries_due) {
             return None;
         }

@@ -68,6 +68,22 @@ pub enum Bug {
     InstallBehind,
     /// Lets a member with a corrupt log vote and acknowledge at once.
     CountRecovering,
+    /// Grants a short read although leader and follower are no quorum.
+    ShortReadWithoutQuorum,
+    /// Grants a short read without a majority of the outgoing voters.
+    ShortReadSkipsJoint,
+    /// Grants a short read before an entry of the leader's own term is committed.
+    ShortReadBeforeOwnEntry,
+    /// Grants a short read to a request that does not allow it, such as that of a recovery.
+    ShortReadUnmarked,
+    /// Requests a short read while recovering.
+    ShortReadWhileRecovering,
+    /// Starts a new term although only a minority suspects the leader.
+    SuspectWithoutQuorum,
+    /// Campaigns early while recovering.
+    SuspectWhileRecovering,
+    /// Campaigns early before a committed configuration change is applied.
+    SuspectBeforeChange,
 }
 
 #[cfg(feature = "planted-bugs")]

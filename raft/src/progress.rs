@@ -16,6 +16,7 @@
 use std::collections::VecDeque;
 
 use crate::config::Config;
+use crate::deferral::Withheld;
 use crate::number::{Index, NodeId, Position};
 use crate::output::Fetch;
 use crate::status::{PeerStatus, ProgressState};
@@ -48,6 +49,11 @@ pub(crate) struct Progress {
     pub(crate) commit: Index,
     /// The commit index last sent to the follower.
     pub(crate) commit_sent: Index,
+    /// The lowest and highest index that the follower's forwarded proposals and reads wait for.
+    pub(crate) awaited: (Index, Index),
+    /// The sequence number, among all followers, of the acknowledgement that set `matched`.
+    pub(crate) acknowledgement: u64,
+    pub(crate) withheld: Withheld,
     /// `matched` did not advance between the last two heartbeats, so the next heartbeat response
     /// may trigger one append.
     pub(crate) stall_check_due: bool,
@@ -85,6 +91,9 @@ impl Progress {
             removed: false,
             commit: Index(0),
             commit_sent: Index(0),
+            awaited: (Index(0), Index(0)),
+            acknowledgement: 0,
+            withheld: Withheld::Nothing,
             stall_check_due: false,
             matched_before: Index(0),
             known: None,

@@ -24,6 +24,7 @@ use crate::recovery::Recovery;
 use crate::restart::Restart;
 use crate::rng::Rng;
 use crate::status::{PeerStatus, Stats, Status};
+use crate::suspicion::Suspicion;
 
 /// One member of a cluster.
 ///
@@ -53,7 +54,11 @@ pub struct Raft {
     pub(crate) leader: Option<NodeId>,
     /// State that only a follower uses.
     pub(crate) follower_state: FollowerState,
-    /// State that only a candidate uses.
+    /// Set while this follower suspects its leader.
+    pub(crate) suspicion: Option<Suspicion>,
+    /// See [`Raft::defer`].
+    pub(crate) is_deferring: bool,
+    /// State that only a candidate or a suspecting follower uses.
     pub(crate) votes: Votes,
     /// State that only a leader uses.
     pub(crate) leader_state: LeaderState,
@@ -114,6 +119,8 @@ impl Raft {
             role: Role::Follower,
             leader: None,
             follower_state: FollowerState::default(),
+            suspicion: None,
+            is_deferring: false,
             votes: Votes::default(),
             leader_state: LeaderState::default(),
             elapsed: 0,
@@ -292,6 +299,9 @@ impl Raft {
         if self.role == Role::Leader {
             return self.receive_as_leader(from, body);
         }
+        if self.leader == Some(from) {
+            self.suspicion = None;
+        }
         match body {
             Body::Append { previous, entries, commit } => {
                 self.handle_append(from, *previous, entries, *commit)
@@ -341,7 +351,9 @@ impl Raft {
                 Ok(())
             }
             Body::Propose { proposals } => {
+                let first = self.log.last().index.next();
                 self.handle_forwarded_proposals(proposals);
+                self.leader_state.awaits(from, first, self.log.last().index);
                 Ok(())
             }
             Body::Append { .. } | Body::Heartbeat { .. } | Body::TimeoutNow => {
@@ -394,6 +406,21 @@ impl Raft {
         Ok(())
     }
 
+    /// The number of ticks, at least 1, until the next heartbeat, quorum check or election timeout.
+    /// An idle driver may sleep that long, and step the elapsed ticks when it wakes. Reads and
+    /// leadership transfers then time out up to that much later.
+    #[must_use]
+    pub fn ticks_until_due(&self) -> u32 {
+        let ticks = if self.role == Role::Leader {
+            let since_heartbeat = self.leader_state.heartbeat_elapsed;
+            let heartbeat = self.config.heartbeat_ticks.saturating_sub(since_heartbeat);
+            heartbeat.min(self.config.election_ticks.saturating_sub(self.elapsed))
+        } else {
+            self.timeout.saturating_sub(self.elapsed)
+        };
+        ticks.max(1)
+    }
+
     /// One tick of the driver's clock.
     fn tick(&mut self) -> Result<(), Refused> {
         self.reads.tick(self.config.election_ticks);
@@ -420,6 +447,8 @@ impl Raft {
         self.role = Role::Follower;
         self.leader = leader;
         self.campaign_due = None;
+        self.suspicion = None;
+        self.votes.is_lost = false;
         self.reset_election_timer();
     }
 }

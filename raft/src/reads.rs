@@ -8,6 +8,11 @@
 //!
 //! All reads that arrive between two calls to [`Raft::take`] share a round. A response to one round
 //! also confirms the reads of all earlier rounds, because it was sent after those reads arrived.
+//!
+//! A *short read* needs no round. A follower sends its request after the read began, and in the
+//! leader's term, so the request proves what the follower's heartbeat response would prove. If the
+//! two members form a quorum, the leader responds at once. A recovering member must not confirm a
+//! leader, so a follower marks the requests that count, with [`SHORT_READ`].
 
 use std::collections::VecDeque;
 
@@ -20,6 +25,10 @@ use crate::raft::Raft;
 
 /// The maximum number of read rounds in flight. Further reads wait and share the next round.
 const ROUNDS_IN_FLIGHT_MAX: usize = 16;
+
+/// Precedes the nonces of a request that also confirms the leader. A leader without short reads
+/// takes it for one more nonce, and the follower ignores that part of the response.
+const SHORT_READ: ReadId = ReadId(0);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
@@ -161,10 +170,35 @@ impl Raft {
     /// Queues reads forwarded by a follower. Reads beyond the limit are dropped, and time out at
     /// the follower.
     pub(crate) fn handle_forwarded_reads(&mut self, from: NodeId, ids: &[ReadId]) {
+        let marked = ids.strip_prefix(&[SHORT_READ]).filter(|ids| !ids.is_empty());
+        let ids = marked.unwrap_or(ids);
+        let confirms = marked.is_some() || self.planted(Bug::ShortReadUnmarked);
+        if confirms && self.is_confirmed_by(from) {
+            self.stats.reads += ids.len() as u64;
+            return self.send_read_index(from, ids.iter().copied(), self.commit);
+        }
         let capacity = self.config.max_reads.saturating_sub(self.reads.held());
         for &id in ids.iter().take(capacity) {
             self.enqueue_read(from, id);
         }
+    }
+
+    /// Whether the commit index is a valid read index once `follower` has confirmed this leader.
+    fn is_confirmed_by(&self, follower: NodeId) -> bool {
+        let mut voters = self.joint_config();
+        if self.planted(Bug::ShortReadSkipsJoint) {
+            voters.outgoing = &[];
+        }
+        let is_quorum = voters.is_quorum(|id| id == self.config.id || id == follower);
+        let has_committed_in_term = self.commit >= self.leader_state.term_start_index;
+        (is_quorum || self.planted(Bug::ShortReadWithoutQuorum))
+            && (has_committed_in_term || self.planted(Bug::ShortReadBeforeOwnEntry))
+    }
+
+    fn send_read_index(&mut self, to: NodeId, ids: impl Iterator<Item = ReadId>, index: Index) {
+        self.leader_state.awaits(to, index, index);
+        let reads = ids.map(|id| ReadReady { id, index }).collect();
+        self.send(to, Body::ReadAnswer { reads });
     }
 
     fn enqueue_read(&mut self, from: NodeId, id: ReadId) {
@@ -228,12 +262,11 @@ impl Raft {
             self.stats.reads += pending.len() as u64;
             for group in pending.chunk_by(|one, next| one.from == next.from) {
                 let from = group[0].from;
-                let results = group.iter().map(|read| ReadReady { id: read.id, index });
+                let ids = group.iter().map(|read| read.id);
                 if from == self.config.id {
-                    self.reads.ready.extend(results);
+                    self.reads.ready.extend(ids.map(|id| ReadReady { id, index }));
                 } else {
-                    let reads = results.collect();
-                    self.send(from, Body::ReadAnswer { reads });
+                    self.send_read_index(from, ids, index);
                 }
             }
         }
@@ -244,7 +277,10 @@ impl Raft {
         let (Some(leader), Role::Follower) = (self.leader, self.role) else { return };
         if self.reads.unsent > 0 {
             let sent = self.reads.forwarded.len() - self.reads.unsent;
-            let ids = self.reads.forwarded.range(sent..).map(|read| read.nonce).collect();
+            let counts = self.recovery.is_none() || self.planted(Bug::ShortReadWhileRecovering);
+            let mark = (self.config.short_reads && counts).then_some(SHORT_READ);
+            let nonces = self.reads.forwarded.range(sent..).map(|read| read.nonce);
+            let ids = mark.into_iter().chain(nonces).collect();
             self.reads.unsent = 0;
             self.send(leader, Body::Read { ids });
         }

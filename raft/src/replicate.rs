@@ -2,6 +2,7 @@
 //! longer in memory.
 
 use crate::config::Config;
+use crate::deferral::Withheld;
 use crate::entry::Entry;
 use crate::error::Refused;
 use crate::input::Fetched;
@@ -36,8 +37,9 @@ impl Raft {
         if self.role != Role::Leader || self.log.configurations().len() > 1 {
             return;
         }
+        self.plan_deferral();
         let (mut replicator, peers) = self.replicator();
-        for peer in peers {
+        for peer in peers.iter_mut().filter(|peer| peer.withheld != Withheld::Entries) {
             replicator.send_entries(peer);
         }
     }
@@ -182,7 +184,7 @@ impl Replicator<'_> {
             peer.sent(last, bytes);
             self.append(peer, previous, entries);
         }
-        if peer.commit_sent < peer.commit {
+        if peer.commit_sent < peer.commit && peer.withheld == Withheld::Nothing {
             self.send_commit(peer);
         }
     }
@@ -195,7 +197,11 @@ impl Replicator<'_> {
     }
 
     fn append(&mut self, peer: &mut Progress, previous: Position, entries: Vec<Entry>) {
-        peer.commit_sent = peer.commit;
+        // A follower accepts the commit index only up to the end of the append, so it must get the
+        // index again with the entries that are withheld.
+        let end = Index(previous.index.0 + entries.len() as u64);
+        let is_partial = peer.withheld == Withheld::Entries;
+        peer.commit_sent = if is_partial { peer.commit.min(end) } else { peer.commit };
         self.outbox.push(Message {
             from: self.config.id,
             to: peer.id,

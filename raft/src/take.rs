@@ -94,9 +94,14 @@ impl Raft {
         // entry.
         let keep = if self.role == Role::Leader { self.commit.next() } else { Index(u64::MAX) };
         self.log.evict(self.config.tail_bytes, keep);
+        let (now, ticks) = (self.leader_state.now, self.config.election_ticks);
+        let responsive = self.leader_state.peers.iter().filter(|peer| peer.was_heard(now, ticks));
+        let done = responsive.map(|peer| peer.matched).fold(self.apply_queue.handed(), Index::min);
         if self.configuration.is_lone(self.config.id) {
             // There are no followers that could need these entries.
             self.log.evict(0, self.apply_queue.handed().next().min(keep));
+        } else {
+            self.log.evict(self.config.idle_tail_bytes, done.next().min(keep));
         }
     }
 

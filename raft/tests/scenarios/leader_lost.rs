@@ -60,3 +60,23 @@ fn a_new_leader_is_elected_at_once_whichever_member_notices_first() {
         }
     }
 }
+
+#[test]
+fn the_election_does_not_stall_when_the_longer_log_notices_first() {
+    for (size, longer) in [(3, 2), (3, 3), (5, 2), (5, 4)] {
+        let voters: Vec<u64> = (1..=size).collect();
+        let shorter: Vec<u64> = (2..=size).filter(|&number| number != longer).collect();
+        let mut cluster = Cluster::new(&voters);
+        cluster.elect(1);
+        cluster.part(&[1], &shorter);
+        cluster.propose(1, "last");
+        cluster.settle();
+        cluster.crash(1);
+        // Only a bare majority notices, so no member can win without the longer log.
+        for &number in [longer].iter().chain(&shorter[..size as usize / 2]) {
+            notice(&mut cluster, number, 1, 0);
+            cluster.settle();
+        }
+        assert_eq!(cluster.leader(), Some(id(longer)), "{size} voters");
+    }
+}

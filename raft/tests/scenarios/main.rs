@@ -4,9 +4,12 @@
 
 mod allocations;
 mod contract;
+mod deferral;
 mod format;
 mod leader_lost;
 mod models;
 mod paper;
 mod scripts;
+mod short_reads;
 mod support;
+mod suspicion;

@@ -27,6 +27,7 @@ mod member;
 mod oracle;
 mod plan;
 mod planted;
+mod shortcuts;
 mod single_voter;
 mod totals;
 mod world;
@@ -85,6 +86,9 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.pauses, 25_000, "pauses"),
         (totals.reads, 500_000, "reads checked"),
         (totals.reads_by_followers, 90_000, "reads checked on followers"),
+        (totals.short_reads, 10_000, "short reads"),
+        (totals.early_campaigns, 2_000, "early campaigns"),
+        (totals.deferrals, 20_000, "ticks with deferred work"),
         (totals.transfers, 20_000, "transfers"),
         (totals.transfers_done, 3_000, "transfers completed"),
         (totals.fetches, 600_000, "fetches"),

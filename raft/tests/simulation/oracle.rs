@@ -244,6 +244,10 @@ impl Oracle {
                 ensure!(*commit <= self.committed(), "sends the uncommitted index {commit}");
             }
             Body::TimeoutNow | Body::ReadAnswer { .. } => self.check_leads(slot, message)?,
+            Body::Read { .. } => ensure!(
+                member.disk.damage.is_none() || !crate::shortcuts::allows_short_read(message),
+                "confirms its leader with a read before its log is recovered"
+            ),
             Body::Appended { matched, counts } => {
                 let recovered = member.disk.damage.is_none();
                 ensure!(recovered || !counts, "acknowledges before its log is recovered");

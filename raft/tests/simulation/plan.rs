@@ -70,6 +70,10 @@ pub(crate) struct Plan {
     pub(crate) changes: u64,
     pub(crate) transfers: u64,
     pub(crate) reads: u64,
+    /// Ticks per 1,000 at which a member suspects its leader.
+    pub(crate) suspicions: u64,
+    /// Whether drivers enable deferral for some of their ticks.
+    pub(crate) defers: bool,
 }
 
 impl Plan {
@@ -124,6 +128,8 @@ impl Plan {
             changes,
             transfers: chance.pick(&[0, 2, 20]),
             reads: chance.pick(&[100, 250, 400]),
+            suspicions: chance.pick(&[0, 0, 10, 200]),
+            defers: chance.permille(400),
         }
     }
 }
@@ -141,6 +147,8 @@ fn config(chance: &mut Chance) -> Config {
     config.max_uncommitted_bytes = chance.size(400, 12_000);
     config.max_committed_bytes = chance.size(200, 6_000);
     config.tail_bytes = chance.pick(&[1, 1_000, 4_000, 40_000]);
+    config.idle_tail_bytes = chance.pick(&[0, 500, usize::MAX]);
+    config.short_reads = chance.permille(700);
     config.max_reads = chance.size(2, 64);
     config
 }

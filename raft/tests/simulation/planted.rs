@@ -15,7 +15,7 @@ use crate::world::World;
 /// add a variant to the core's `Bug`, an `if self.planted(…)` where it takes effect, and a line
 /// here. To choose the number, measure the fraction of 150 seeds that detect the bug, and use
 /// enough seeds that all miss it with a probability of 1 in 10,000.
-const PLANTED: [(Bug, u64, &str); 26] = [
+const PLANTED: [(Bug, u64, &str); 34] = [
     (VoteTwice, 25, "two durable votes in one term, then two leaders of it"),
     (VoteForShorterLog, 20, "a leader without a committed entry"),
     (VoteBeforeDurable, 3, "a vote is sent before it is durable"),
@@ -42,6 +42,14 @@ const PLANTED: [(Bug, u64, &str); 26] = [
     (ChangeWhilePending, 15, "a change after another one that its leader had not applied"),
     (InstallBehind, 130, "a snapshot that is not newer than the applied state"),
     (CountRecovering, 75, "a vote or acknowledgement of a member with a corrupt log"),
+    (ShortReadWithoutQuorum, 50, "a read confirmed by a minority"),
+    (ShortReadSkipsJoint, 2_000, "a read confirmed by a minority of the outgoing voters"),
+    (ShortReadBeforeOwnEntry, 200, "a new leader's short read, older than an earlier commit"),
+    (ShortReadUnmarked, 100, "a recovery confirmed by the recovering member"),
+    (ShortReadWhileRecovering, 200, "a read confirmed by a member with a corrupt log"),
+    (SuspectWithoutQuorum, 100, "a term started by a minority"),
+    (SuspectWhileRecovering, 1_000, "a campaign of a member with a corrupt log"),
+    (SuspectBeforeChange, 2_000, "a campaign with an outdated configuration"),
 ];
 
 #[test]

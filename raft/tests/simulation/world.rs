@@ -49,7 +49,9 @@ pub(crate) struct World {
     pub(crate) joiner: State,
     /// The state in each snapshot, by index. All snapshots of one index are equal.
     snapshots: BTreeMap<Index, State>,
-    bug: Option<Bug>,
+    /// The granted pre-votes that have arrived: candidate, term and voter.
+    pub(crate) pre_votes: BTreeSet<(usize, Term, usize)>,
+    pub(crate) bug: Option<Bug>,
     /// The last events, if they are recorded.
     pub(crate) trace: Trace,
     /// The digest of all outputs, if it is wanted.
@@ -96,6 +98,7 @@ impl runs::World for World {
             transfer: None,
             joiner: if plan.initial.index == Index(0) { initial.clone() } else { empty_state },
             snapshots: BTreeMap::new(),
+            pre_votes: BTreeSet::new(),
             bug,
             trace: Trace::default(),
             digest: None,
@@ -273,6 +276,7 @@ impl World {
         member.tick();
         self.totals.ticks += 1;
         self.queue.push(self.time + member.tick, Event::Tick(member.life));
+        self.suspect_and_defer(slot);
         self.report(slot, Input::Tick)?;
         self.oracle.check_contact(&self.members[slot]).map_err(by(slot))
     }
@@ -447,7 +451,7 @@ impl World {
         }
         self.totals.steps += 1;
         self.totals.messages += 1;
-        let result = self.input(to, Input::Message(message))?;
+        let result = self.receive(message)?;
         self.check_result(to, result)
     }
 

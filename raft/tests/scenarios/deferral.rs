@@ -1,0 +1,65 @@
+//! What deferral withholds, and what it must not.
+
+use revd_raft::*;
+
+use crate::support::Cluster;
+
+/// Member 1 leads, and member 2 was the first to acknowledge.
+fn deferring() -> Cluster {
+    let mut cluster = Cluster::with(&[1, 2, 3], &[], Some(|config| config.idle_tail_bytes = 0));
+    cluster.elect(1);
+    (1..=3).for_each(|number| cluster.raft(number).defer(true));
+    cluster
+}
+
+fn flush(cluster: &mut Cluster, number: u64) {
+    assert!(cluster.raft(number).has_deferred());
+    cluster.raft(number).defer(false);
+    cluster.settle();
+    assert!(!cluster.raft(number).has_deferred());
+    cluster.raft(number).defer(true);
+}
+
+fn write(cluster: &mut Cluster, number: u64, word: &'static str) {
+    cluster.raft(number).step(Input::Propose(word.into())).unwrap();
+    cluster.settle();
+}
+
+#[test]
+fn a_commit_takes_two_messages_and_the_rest_is_batched() {
+    let mut cluster = deferring();
+    let (messages, persists) = (cluster.messages, cluster.raft(3).stats().persists);
+    ["a", "b", "c"].into_iter().for_each(|word| write(&mut cluster, 1, word));
+    assert_eq!((cluster.words(1).len(), cluster.messages - messages), (3, 6));
+    flush(&mut cluster, 1);
+    assert_eq!((cluster.words(2).len(), cluster.words(3).len()), (3, 3));
+    flush(&mut cluster, 3);
+    assert_eq!(cluster.raft(3).stats().persists, persists + 1);
+    // The leader has cached the entries for exactly as long as a follower needed them.
+    assert_eq!((cluster.raft(1).stats().fetches, cluster.status(1).memory_bytes), (0, 0));
+}
+
+#[test]
+fn the_clients_of_a_follower_wait_for_no_flush() {
+    for follower in [2, 3] {
+        let mut cluster = deferring();
+        write(&mut cluster, follower, "own");
+        assert_eq!(cluster.words(follower), ["own"]);
+        write(&mut cluster, 1, "other");
+        assert!(cluster.read(follower, 1).is_some());
+        assert_eq!(cluster.words(follower), ["own", "other"]);
+    }
+}
+
+#[test]
+fn a_stalled_disk_in_the_fastest_quorum_delays_only_one_commit() {
+    for stalled in [1, 2] {
+        let mut cluster = deferring();
+        cluster.member(stalled).slow_disk = true;
+        write(&mut cluster, 1, "delayed");
+        assert!(cluster.words(1).is_empty());
+        flush(&mut cluster, 1);
+        write(&mut cluster, 1, "prompt");
+        assert_eq!(cluster.words(1), ["delayed", "prompt"]);
+    }
+}
