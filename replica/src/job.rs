@@ -225,6 +225,13 @@ impl PersistJob {
     }
 }
 
+impl CheckpointJob {
+    /// Leaves the written records in the page cache, which costs a copy.
+    pub fn keep_cached(&mut self) {
+        self.checkpoint.keep_cached();
+    }
+}
+
 impl ReleaseJob {
     /// The first entry that is retained.
     pub fn before(&self) -> Index {

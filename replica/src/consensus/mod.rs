@@ -8,6 +8,8 @@
 //! decoding. A cached command is used only if both index *and* term match the committed entry,
 //! because another leader may have put a different entry at the same index.
 
+pub mod deferral;
+pub mod failover;
 pub mod proposals;
 pub mod reads;
 pub mod single_member;
@@ -67,8 +69,7 @@ struct SnapshotTransfer {
     bytes: u64,
 }
 
-/// The bytes of the last WAL segment that are reserved for deletions and compactions when the disk
-/// is full.
+/// The bytes of the WAL that are reserved for deletions and compactions when the disk is full.
 const LOG_RESERVE_BYTES: u64 = 4 << 20;
 
 /// A committed entry, to be applied.
@@ -178,7 +179,9 @@ impl Consensus {
     ) -> Self {
         let released = Index(log.wal().bounds().0);
         // Makes the first `take` schedule preallocation, so that space is ready from the start.
-        let bytes_since_prepare = Some(retention.upkeep_bytes);
+        // A new WAL has its first segment, and zero-filling it would delay the first writes.
+        let is_new = log.wal().bounds().1 <= 1;
+        let bytes_since_prepare = Some(if is_new { 0 } else { retention.upkeep_bytes });
         Self {
             raft,
             log,
@@ -250,6 +253,16 @@ impl Consensus {
     /// [`Refused`]; the input had no effect.
     pub fn step(&mut self, input: Input) -> Result<(), Refused> {
         self.raft.step(input)
+    }
+
+    /// See [`Raft::suspect_leader`].
+    pub fn suspect_leader(&mut self) {
+        self.raft.suspect_leader();
+    }
+
+    /// See [`Raft::ticks_until_due`].
+    pub fn ticks_until_due(&self) -> u32 {
+        self.raft.ticks_until_due()
     }
 
     /// Reports the result of a job from [`Consensus::take`].
@@ -381,9 +394,7 @@ impl Consensus {
         if !self.prepare_hit_full_disk {
             return true;
         }
-        let stats = self.log.wal().stats();
-        let left = stats.capacity_bytes.saturating_sub(stats.used_bytes);
-        stats.spares > 0 || left >= bytes.saturating_add(LOG_RESERVE_BYTES)
+        self.log.wal().stats().available_bytes >= bytes.saturating_add(LOG_RESERVE_BYTES)
     }
 
     fn release(&mut self, keep_from: Index) -> Result<(), Fatal> {

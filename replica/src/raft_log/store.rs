@@ -31,6 +31,21 @@ pub struct LogStore {
     vote: Mutex<VoteFile>,
 }
 
+/// The file sizes of a member's WAL.
+#[must_use]
+pub fn wal_options() -> revd_wal::Options {
+    let mut options = revd_wal::Options::default();
+    options.segment_bytes = 16 << 20;
+    // A member with few writes needs only this file.
+    options.first_segment_bytes = Some(8 << 20);
+    // On a full disk, deletions and compactions use these until older segments are released.
+    options.spares_min = 2;
+    // Enough for what one checkpoint releases, so that no file is zero-filled twice.
+    options.spares_max = 8;
+    options.fill_ahead_bytes = 2 << 20;
+    options
+}
+
 impl LogStore {
     /// Opens the WAL in `dir`, for the member that owns the vote file.
     ///
@@ -44,8 +59,11 @@ impl LogStore {
     ) -> Result<(Self, Recovery), OpenError> {
         options.owner = vote.identity().owner();
         let (wal, recovery) = Wal::open(disk, &dir.join(FOLDER), options)?;
-        let store = Self { wal, vote: Mutex::new(vote) };
-        Ok((store, recovery))
+        Ok((Self::new(wal, vote), recovery))
+    }
+
+    pub(crate) fn new(wal: Wal, vote: VoteFile) -> Self {
+        Self { wal, vote: Mutex::new(vote) }
     }
 
     /// The identity of the member that owns the log.

@@ -171,7 +171,7 @@ impl NewMember {
         let origin = Origin::Installed;
         let meta = CheckpointMeta { origin, applied, hash_algorithm, state_hash, configuration };
         keys.finish(compactions, &meta.encode())?;
-        let mut options = revd_wal::Options::default();
+        let mut options = crate::raft_log::store::wal_options();
         options.owner = identity.owner();
         options.salt_seed = identity.member ^ applied.index.0;
         let (wal, _) = Wal::open(Arc::clone(&disk), &dir.join(store::FOLDER), options)?;

@@ -146,9 +146,7 @@ fn open_once(
     mut settings: Settings,
 ) -> Result<Opened, OpenError> {
     let is_new = !disk.exists(&dir.join(vote::FILE_NAME))?;
-    if is_new {
-        bootstrap(disk, dir, &settings)?;
-    }
+    let created = is_new.then(|| bootstrap(disk, dir, &settings)).transpose()?;
     let vote = VoteFile::open(&**disk, dir)?;
     let identity = vote.identity();
     let peer_recovery = PeerRecovery::open(disk, dir)?;
@@ -169,7 +167,13 @@ fn open_once(
     let leases = leases.map(|(id, lease)| (id.0, lease)).collect();
     let meta = read_checkpoint_meta(&store)?;
     let mut machine = Machine::new(store, meta.clone(), file)?;
-    let started = start_consensus(disk, dir, vote, &settings, &meta, &mut machine, peer_recovery);
+    let log = match created {
+        // Opening it again would read its whole first segment.
+        Some((wal, recovery)) => Ok((LogStore::new(wal, vote), recovery)),
+        None => LogStore::open(Arc::clone(disk), dir, vote, settings.log.clone()),
+    };
+    let started =
+        log.and_then(|log| start_consensus(log, &settings, &meta, &mut machine, peer_recovery));
     let (consensus, log) = started.map_err(|error| require_peer_quorum(error, &settings, &meta))?;
     let report = Report {
         is_new,
@@ -211,17 +215,14 @@ fn require_peer_quorum(error: OpenError, settings: &Settings, meta: &CheckpointM
     OpenError::Alone { source: Box::new(error) }
 }
 
-/// Opens the WAL and starts Raft from the entries after the last applied one.
+/// Starts Raft from the entries after the last applied one.
 fn start_consensus(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    vote: VoteFile,
+    (log, recovery): (LogStore, revd_wal::Recovery),
     settings: &Settings,
     meta: &CheckpointMeta,
     machine: &mut Machine,
     peer_recovery: Option<PeerRecovery>,
 ) -> Result<(Consensus, revd_wal::Recovery), OpenError> {
-    let (log, recovery) = LogStore::open(Arc::clone(disk), dir, vote, settings.log.clone())?;
     match join(&log, meta) {
         // The WAL is new, and must start after the tree's last applied entry.
         Err(error) if peer_recovery.is_some() && error.lost().is_some() => {
@@ -299,8 +300,12 @@ pub(crate) fn clear(disk: &dyn Disk, dir: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Creates the files of a new member, the vote file last.
-fn bootstrap(disk: &Arc<dyn Disk>, dir: &Path, settings: &Settings) -> Result<(), OpenError> {
+/// Creates the files of a new member, the vote file last. Returns the open WAL and its state.
+fn bootstrap(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    settings: &Settings,
+) -> Result<(revd_wal::Wal, revd_wal::Recovery), OpenError> {
     clear(&**disk, dir)?;
     let (tree, log) = (dir.join(TREE_FILE), dir.join(store::FOLDER));
     let founders = &settings.founders;
@@ -312,17 +317,18 @@ fn bootstrap(disk: &Arc<dyn Disk>, dir: &Path, settings: &Settings) -> Result<()
     let file = TreeFile::new(Arc::clone(disk), tree, store_options);
     let meta = initial_meta(configuration);
     let store = create_tree(&file, &file.path, &meta)?;
-    let (log, _) = revd_wal::Wal::open(Arc::clone(disk), &log, log_options)?;
+    let (log, mut recovery) = revd_wal::Wal::open(Arc::clone(disk), &log, log_options)?;
     let mut machine = Machine::new(store, meta, file)?;
     if !founders.is_empty() {
         let bootstrap_entry = bootstrap_entry(founders);
         log.append(BOOTSTRAP_POSITION.index.0, &[Record::of(&bootstrap_entry)])?;
+        (recovery.last, recovery.batches) = (BOOTSTRAP_POSITION.index.0, 1);
         apply(&mut machine, vec![Committed::read(bootstrap_entry)])?;
         checkpoint(&mut machine)?;
     }
     let state = HardState { term: machine.applied().term, vote: None };
     VoteFile::create(&**disk, dir, settings.identity, state)?;
-    Ok(())
+    Ok((log, recovery))
 }
 
 /// Creates an empty tree to replace a quarantined one.

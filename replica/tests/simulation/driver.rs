@@ -10,6 +10,8 @@ use bytes::Bytes;
 use revd_raft::{
     EntryKind, Input, Message, Position, ReadId, Refused, Role, RoleChange, SnapshotRequest, Term,
 };
+use revd_replica::consensus::deferral::{self, Deferral};
+use revd_replica::consensus::failover::{self, Detector};
 use revd_replica::consensus::slow_disk;
 use revd_replica::job::PersistJob;
 use revd_replica::v2::{Expiry, Moment};
@@ -57,6 +59,10 @@ pub(crate) struct Outbox {
     pub(crate) confirmations: u64,
     /// How often this leader started a leadership transfer because its disk was slow.
     pub(crate) slow_disk_transfers: u64,
+    /// How often this follower suspected its leader.
+    pub(crate) suspicions: u64,
+    /// How many outputs of consensus left work deferred.
+    pub(crate) deferrals: u64,
     /// How many proposals were retried because a leader change had lost them.
     pub(crate) lost: u64,
 }
@@ -81,6 +87,10 @@ pub(crate) struct Timing {
     pub(crate) lessor: lessor::Options,
     /// The thresholds for slow disk detection.
     pub(crate) slow_disk: slow_disk::Options,
+    pub(crate) deferral: deferral::Options,
+    pub(crate) failover: failover::Options,
+    /// Whether a leader sends pulses, without which it is never suspected.
+    pub(crate) sends_pulses: bool,
 }
 
 /// Pending calls.
@@ -106,6 +116,9 @@ pub(crate) struct Driver {
     pub(crate) waiting: Waiting,
     pub(crate) admission: Admission,
     slow_disk: SlowDisk,
+    deferral: Deferral,
+    pub(crate) detector: Detector,
+    pulse_at: Now,
     pub(crate) out: Outbox,
     /// A received snapshot, until Raft requests its installation.
     pub(crate) received: Option<Received>,
@@ -132,6 +145,9 @@ impl Driver {
             waiting: Waiting::default(),
             admission: Admission::default(),
             slow_disk: SlowDisk::new(pace.slow_disk),
+            deferral: Deferral::new(pace.deferral),
+            detector: Detector::new(pace.failover, now),
+            pulse_at: now,
             out: Outbox::default(),
             received: None,
             jobs: Vec::new(),
@@ -161,6 +177,16 @@ impl Driver {
             self.input(Input::Transfer(slow.to));
         }
         self.reads.overdue(now);
+        if self.detector.poll(now) {
+            self.out.suspicions += 1;
+            self.consensus.suspect_leader();
+        }
+        if self.pace.sends_pulses && self.pulse_at <= now {
+            self.pulse_at = Now(now.0 + self.pace.failover.pulse_interval);
+            let (from, term, minimum) = (status.id, status.term, self.detector.minimum());
+            let pulse = |to| Message { from, to, term, body: failover::pulse(minimum) };
+            self.out.messages.extend(self.consensus.peers().map(|peer| pulse(peer.id)));
+        }
     }
 
     /// Proposes a command if there is space for it. Without a leader, or during a leadership
@@ -255,10 +281,12 @@ impl Driver {
         }
         self.request_read_index(now);
         loop {
-            let output = self.consensus.take();
+            let output = self.deferral.take(&mut self.consensus, now);
+            self.out.deferrals += u64::from(self.deferral.deadline().is_some());
             self.fast_path.look(&self.consensus, self.machine.applied());
             let idle = output.committed.is_empty() && output.reads.is_empty();
             if let Some(role) = output.role {
+                self.detector.role_changed(role, now);
                 self.changed_role(role);
             }
             for read in output.reads {

@@ -93,6 +93,8 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.writes, 300_000, "writes"),
         (totals.reads, 130_000, "linearizable reads"),
         (totals.reads_by_followers, 90_000, "linearizable reads by followers"),
+        (totals.suspicions, 10_000, "suspicions"),
+        (totals.deferrals, 500_000, "deferrals"),
         (totals.serializable, 60_000, "serializable reads"),
         (totals.old_reads, 35_000, "reads of old revisions"),
         (totals.compacted_reads, 5_000, "reads rejected as compacted"),

@@ -3,7 +3,7 @@
 
 use revd_raft::{Config, NodeId};
 use revd_replica::Retention;
-use revd_replica::consensus::slow_disk;
+use revd_replica::consensus::{deferral, failover, slow_disk};
 use revd_sim::{Chance, Conditions, Time};
 
 use crate::driver::{Driver, Timing};
@@ -144,6 +144,9 @@ impl Plan {
                     patience: 300 * MS,
                     rest: 2 * SECOND,
                 },
+                deferral: deferral_options(rng),
+                failover: failover_options(rng, election),
+                sends_pulses: rng.permille(500),
             },
             loss: rng.pick(&[0, 0, 2, 10, 50]),
             repeats: rng.pick(&[0, 5, 30]),
@@ -204,5 +207,23 @@ fn raft(rng: &mut Chance, is_far: bool) -> Config {
     config.max_inflight_appends = if is_far { 512 } else { rng.pick(&[2, 16, 512]) };
     config.max_committed_bytes = rng.pick(&[2_000, 1 << 20]);
     config.tail_bytes = rng.pick(&[1_000, 20_000, 1 << 20]);
+    config.idle_tail_bytes = rng.pick(&[0, 5_000, usize::MAX]);
+    config.short_reads = rng.permille(800);
     config
+}
+
+/// Deferral at any load, at about the load of a run, or never.
+fn deferral_options(rng: &mut Chance) -> deferral::Options {
+    let mut options = deferral::Options::default();
+    options.entries_per_second = rng.pick(&[0, 50, u64::MAX]);
+    options
+}
+
+/// A detector that forgets quickly, so that it is often wrong.
+fn failover_options(rng: &mut Chance, election_timeout: Time) -> failover::Options {
+    let mut options = failover::Options::new(election_timeout);
+    options.margin = rng.pick(&[30 * MS, options.margin]);
+    options.delay_memory = rng.pick(&[0, SECOND]);
+    options.election_memory = rng.pick(&[0, 5 * SECOND]);
+    options
 }

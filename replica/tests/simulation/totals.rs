@@ -9,6 +9,8 @@ revd_sim::totals! {
     rejected: "writes rejected",
     reads: "linearizable reads",
     reads_by_followers: "linearizable reads by followers",
+    suspicions: "rounds of pre-votes against a suspected leader",
+    deferrals: "outputs that left work deferred",
     serializable: "serializable reads",
     old_reads: "reads of old revisions",
     compacted_reads: "reads rejected as compacted",

@@ -325,6 +325,8 @@ impl World {
             return self.stopped(idx, &fatal);
         }
         self.totals.waits += out.waits;
+        self.totals.suspicions += out.suspicions;
+        self.totals.deferrals += out.deferrals;
         self.totals.confirmations += out.confirmations;
         self.totals.lost_proposals += out.lost;
         if out.slow_disk_transfers > 0 {
@@ -526,7 +528,10 @@ impl World {
             return Ok(());
         }
         self.totals.messages += 1;
-        member.driver_mut().input(Input::Message(message));
+        let now = member.clock(self.time);
+        let driver = member.driver_mut();
+        driver.detector.received(&message, driver.consensus.status().term, now);
+        driver.input(Input::Message(message));
         self.drive_later(to);
         Ok(())
     }

@@ -218,6 +218,9 @@ impl Pod {
 
 fn timing() -> Timing {
     Timing {
+        deferral: revd_replica::consensus::deferral::Options::default(),
+        failover: revd_replica::consensus::failover::Options::new(u64::from(ELECTION_TICKS) * TICK),
+        sends_pulses: false,
         checkpoint: 500 * MS,
         scrub: 1_000 * SECOND,
         lessor: Driver::lessor_options(u64::from(ELECTION_TICKS) * TICK, 2 * TICK, None),
