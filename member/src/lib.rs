@@ -59,6 +59,7 @@ mod error;
 mod handle;
 mod options;
 mod outage;
+mod poller;
 
 #[doc(inline)]
 pub use driver::{Bootstrap, Driver, DriverError, Ended, start};

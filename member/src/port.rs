@@ -34,7 +34,7 @@ impl Port {
             handle.snapshot_receiver().clone(),
             handle.peer_traffic().clone(),
         );
-        let arrivals = arrivals.with_routes(handle.routes().clone());
+        let arrivals = arrivals.with_routes(handle.routes().clone()).with_polling(handle.polling());
         Self { handle, arrivals }
     }
 

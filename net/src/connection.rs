@@ -9,12 +9,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rustls::Connection as Session;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
 use crate::socket::Socket;
 use crate::tls::Dialler;
 
+pub use crate::detached::Detached;
 pub use crate::socket::Direct;
 
 /// A bidirectional byte stream. Writes may be buffered until the stream is flushed.
@@ -167,6 +169,25 @@ impl Connection {
             Poll::Ready(read) => read.map(|()| buffer.filled().len()),
             Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
         }
+    }
+
+    /// Removes the connection from its runtime, so that another event loop can read it. `read` are
+    /// bytes that were already read from it, and that the result returns first.
+    ///
+    /// # Errors
+    /// The runtime cannot deregister the socket.
+    pub fn detach(self, read: &[u8]) -> io::Result<Detached> {
+        fn split(parts: (Socket, impl Into<Session>)) -> (Socket, Option<Session>) {
+            (parts.0, Some(parts.1.into()))
+        }
+        let (socket, tls) = match self.stream {
+            Stream::Plain(socket) => (socket, None),
+            Stream::Secure(secure) => match secure.stream {
+                TlsStream::Client(stream) => split(stream.into_inner()),
+                TlsStream::Server(stream) => split(stream.into_inner()),
+            },
+        };
+        Ok(Detached::new(socket.into_fd()?, tls, [read, &self.unread].concat().into()))
     }
 
     /// A handle with which another thread can write to the socket directly. `None` with TLS,

@@ -15,6 +15,7 @@ pub mod backoff;
 pub mod closing;
 mod connect;
 pub mod connection;
+mod detached;
 pub mod dns;
 pub mod fields;
 mod socket;

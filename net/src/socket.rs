@@ -96,6 +96,11 @@ impl Socket {
         ready.map_or(true, |ready| ready.is_read_closed())
     }
 
+    /// Removes the socket from its runtime.
+    pub(crate) fn into_fd(self) -> io::Result<OwnedFd> {
+        either!(self, socket => socket.into_std().map(OwnedFd::from))
+    }
+
     /// Duplicates the file descriptor, for writes from another thread.
     pub(crate) fn direct(&self) -> io::Result<Direct> {
         either!(self, socket => socket.as_fd().try_clone_to_owned().map(Direct))

@@ -52,8 +52,8 @@ pub(super) struct Admission {
     alarm: SpaceAlarm,
     /// WAL writes that are waiting for space, or for the previous write to finish.
     unwritten: VecDeque<PersistJob>,
-    /// Whether the WAL thread is writing.
-    is_writing: bool,
+    /// Whether the event loop has a WAL write to perform or in flight.
+    pub(super) is_writing: bool,
     /// When to retry the work that found the disk full. `None` if nothing is stalled.
     retry_at: Option<Instant>,
 }
@@ -122,7 +122,7 @@ impl Core {
     }
 
     /// Queues `next`, and writes the queued entries to the WAL in order until the disk is full. A
-    /// single-member cluster writes on the core thread; other clusters use the WAL thread.
+    /// single-member cluster writes within the iteration; other clusters write after it.
     ///
     /// # Errors
     /// [`Fatal`] if the member must stop.
@@ -133,7 +133,7 @@ impl Core {
         {
             if !self.consensus.is_lone() {
                 self.admission.is_writing = true;
-                self.jobs.persist(job);
+                *self.next_write.lock() = Some(job);
             } else if !self.finish_write(jobs::write(job))? {
                 break;
             }
@@ -141,7 +141,7 @@ impl Core {
         Ok(())
     }
 
-    /// Handles the result of a write on the WAL thread, and starts the next write.
+    /// Handles the result of a write by the event loop, and starts the next write.
     ///
     /// # Errors
     /// [`Fatal`] if the member must stop.
@@ -244,7 +244,7 @@ impl Core {
             self.apply(Vec::new(), now)?;
         }
         // The next checkpoint shows whether space is available again.
-        self.checkpoint_at = Some(now);
+        self.checkpoints.no_later_than(now);
         Ok(())
     }
 

@@ -59,6 +59,7 @@ impl Core {
     pub(super) fn on_peer_event(&mut self, event: Event, now: Instant) -> Result<(), Fatal> {
         if let Event::Message(message) = &event {
             self.shared.statistics.received(message);
+            self.observe_message(message, now);
         }
         match event {
             Event::Message(message) => match self.consensus.step(Input::Message(message)) {

@@ -1,10 +1,11 @@
-//! The core thread: a single event loop that drives Raft, the state machine and lease expiry.
+//! One iteration of the event loop ([`super::event_loop`]), which drives Raft, the state machine
+//! and lease expiry.
 //!
-//! Each iteration takes all queued requests as one batch, writes their entries to the WAL with one
-//! sync, applies the committed entries, makes the changes visible to readers, and responds. In a
-//! single-member cluster the sync runs on this thread, so a put crosses threads only twice: from
-//! the caller's task to the core thread and back. All other disk work (checkpoints, removal of
-//! compacted records, WAL preallocation) runs in [`super::jobs`], so that it does not block writes.
+//! Each iteration takes all queued requests as one batch, issues one WAL write for their entries,
+//! applies the committed entries, makes the changes visible to readers, and responds. In a
+//! single-member cluster the WAL write is part of the iteration. All other disk work (checkpoints,
+//! removal of compacted records, WAL preallocation) runs in [`super::jobs`], so that it does not
+//! block writes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use std::time::{Duration, Instant};
 
 use revd_mvcc::DeferredReads;
 use revd_raft::{ChangeError, Input, NodeId, ReadId, Refused, Role, RoleChange, Term};
+use revd_replica::consensus::deferral::Deferral;
+use revd_replica::consensus::failover::Detector;
 use revd_replica::v2::Expiry;
 use revd_replica::{
     Application, Applied, BatchReads, Command, Committed, Consensus, Fatal, Job, JobDone,
@@ -21,19 +24,24 @@ use revd_replica::{
 };
 
 use super::admission::{Admission, Shortage};
+use super::checkpoints::CheckpointSchedule;
 use super::cluster::UnsealedChange;
+use super::event_loop::NextWrite;
 use super::jobs::Jobs;
 use super::logging;
-use super::maintenance::{CHECKPOINT_INTERVAL, Maintenance};
+use super::maintenance::Maintenance;
 use super::snapshot::CommitProbe;
+use super::ticks::{TICK, Ticks};
 use super::traces::ProposalTraces;
 use crate::error::CallError;
 use crate::handle::{Clock, PendingCall, Proposal, Request, Responder, Shared, Status};
 use crate::outage::Outage;
 use crate::peer::Peers;
 
-/// The duration of one Raft tick.
-pub(super) const TICK: Duration = Duration::from_millis(10);
+/// Applying more entries or bytes than this takes longer than waking a thread, so the next WAL
+/// write then runs concurrently instead of afterwards.
+const SHORT_APPLY_ENTRIES_MAX: usize = 8;
+const SHORT_APPLY_BYTES_MAX: usize = 64 << 10;
 
 /// With more linearizable reads in flight than this, the core thread lingers to batch further reads
 /// before it requests a read index. Otherwise it would wake up and exchange messages with its peers
@@ -60,9 +68,11 @@ pub(super) struct Core {
     pub(super) role: RoleChange,
     /// The current period without a leader, if there is no leader.
     pub(super) leaderless: Option<Outage>,
-    pub(super) next_tick: Instant,
-    /// When the next checkpoint is due. `None` while there is nothing new to write.
-    pub(super) checkpoint_at: Option<Instant>,
+    pub(super) ticks: Ticks,
+    pub(super) deferral: Deferral,
+    pub(super) detector: Detector,
+    pub(super) next_write: NextWrite,
+    pub(super) checkpoints: CheckpointSchedule,
     pub(super) admission: Admission,
     pub(super) maintenance: Maintenance,
     /// A change of voters that is applied but not yet sealed.
@@ -114,59 +124,52 @@ pub(super) struct PendingRequests {
 }
 
 impl Core {
-    /// Runs the event loop until the member is stopped or removed.
+    /// Handles a batch of requests and everything that is due. Returns the reason if the member is
+    /// stopped or removed.
     ///
     /// # Errors
     /// [`Fatal`] if the member must stop. Unacknowledged writes may or may not have taken effect.
-    pub(super) fn run(&mut self) -> Result<Ended, Fatal> {
-        let mut batch = Vec::new();
-        loop {
-            if let Some(time) = self.linger_duration() {
-                self.shared.inbox.linger(time);
-            }
-            self.shared.inbox.recv_batch(&mut batch, self.deadline());
-            let now = Instant::now();
-            self.tick(now);
-            let mut stop = false;
-            for request in batch.drain(..) {
-                stop |= self.handle_request(request, now)?;
-            }
-            self.preallocate_wal(now)?;
-            self.process_ready(now)?;
-            let (store, at) = (self.machine.store(), self.clock.at(now));
-            self.shared.leases.lock().expire_by_keys(&mut self.consensus, store, at);
-            self.expire_v2();
-            self.auto_compact(now);
-            self.auto_promote(now);
-            self.process_ready(now)?;
-            self.sample_commit_latency(now);
-            self.check_space(now)?;
-            self.start_due_jobs(now)?;
-            if stop {
-                self.shut_down()?;
-                return Ok(Ended::Stopped);
-            }
-            if self.removal_deadline().is_some_and(|at| at <= now) {
-                self.shut_down()?;
-                return Ok(Ended::Removed);
-            }
+    pub(super) fn iterate(&mut self, batch: &mut Vec<Request>) -> Result<Option<Ended>, Fatal> {
+        let now = Instant::now();
+        self.tick(now);
+        let mut stop = false;
+        for request in batch.drain(..) {
+            stop |= self.handle_request(request, now)?;
         }
+        self.check_leader_silence(now);
+        self.process_ready(now)?;
+        let (store, at) = (self.machine.store(), self.clock.at(now));
+        self.shared.leases.lock().expire_by_keys(&mut self.consensus, store, at);
+        self.expire_v2();
+        self.auto_compact(now);
+        self.auto_promote(now);
+        self.process_ready(now)?;
+        self.sample_commit_latency(now);
+        self.check_space(now)?;
+        self.start_due_jobs(now)?;
+        self.publish_failover();
+        self.ticks.plan(self.ticks_until_due());
+        if stop || self.removal_deadline().is_some_and(|at| at <= now) {
+            self.shut_down()?;
+            return Ok(Some(if stop { Ended::Stopped } else { Ended::Removed }));
+        }
+        Ok(None)
     }
 
     /// Returns how long to linger for more reads. Returns `None` if few reads are in flight, or if
     /// lingering would delay a write.
-    fn linger_duration(&self) -> Option<Duration> {
+    pub(super) fn linger_duration(&self) -> Option<Duration> {
         let reads = self.reads.held();
         let should_linger = reads > LINGER_READS_THRESHOLD && self.pending.proposals.is_empty();
         should_linger.then(|| LINGER_MAX.min(LINGER_PER_READ * reads as u32))
     }
 
     /// Returns when the core thread must wake up even if no request arrives.
-    fn deadline(&self) -> Option<Instant> {
-        let tick = (!self.is_sole_leader()).then_some(self.next_tick);
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let tick = (!self.is_sole_leader()).then(|| self.ticks.deadline());
         let lease = self.shared.leases.lock().next_deadline();
         let lease = lease.map(|at| self.clock.instant(at));
-        let checkpoint = self.checkpoint_at.filter(|_| self.can_checkpoint());
+        let checkpoint = self.checkpoints.due().filter(|_| self.can_checkpoint());
         let (admission, maintenance) = (self.space_deadline(), self.maintenance_deadline());
         let promotion = self.promote_at.filter(|_| self.has_learners());
         let expiry = self.expiry_deadline();
@@ -179,6 +182,8 @@ impl Core {
             maintenance,
             promotion,
             self.removal_deadline(),
+            self.failover_deadline(),
+            self.deferral.deadline().map(|at| self.clock.instant(at)),
         ]
         .into_iter()
         .flatten()
@@ -191,17 +196,22 @@ impl Core {
         self.role.role == Role::Leader && self.consensus.is_lone()
     }
 
-    fn tick(&mut self, now: Instant) {
-        if self.is_sole_leader() {
-            self.next_tick = now + TICK;
-            return;
+    /// Returns for how many ticks the event loop may sleep.
+    fn ticks_until_due(&self) -> u32 {
+        if self.role.leader.is_none() {
+            return 1;
         }
-        // Do not replay the ticks missed during a pause: a member that was suspended must not start
-        // an election because of that.
-        if now >= self.next_tick {
-            self.check_heartbeat_delay(self.next_tick, now);
-            self.next_tick = now + TICK;
-            self.input(Input::Tick);
+        // A pause of the process counts as this many ticks at most. The next heartbeat normally
+        // arrives before they are over.
+        let heartbeat = self.shared.options.heartbeat_interval / TICK.as_millis() as u32;
+        self.consensus.ticks_until_due().min(heartbeat + heartbeat / 2).max(1)
+    }
+
+    fn tick(&mut self, now: Instant) {
+        let (due, ticks) = (self.ticks.deadline(), self.ticks.take(now));
+        if ticks > 0 && !self.is_sole_leader() {
+            self.check_heartbeat_delay(due, now);
+            (0..ticks).for_each(|_| self.input(Input::Tick));
             self.report_quorum(now);
             self.advance_first_election(now);
             self.transfer_if_disk_is_slow(now);
@@ -273,6 +283,7 @@ impl Core {
             }
             Request::Persisted(written) => self.persisted(written)?,
             Request::JobDone(done) => self.on_job_done(done?, now)?,
+            Request::Timer => {}
             Request::Stop => return Ok(true),
         }
         Ok(false)
@@ -285,7 +296,7 @@ impl Core {
 
     fn on_job_done(&mut self, done: JobDone, now: Instant) -> Result<(), Fatal> {
         match done {
-            JobDone::Log(done) => self.on_wal_job_done(done, now),
+            JobDone::Log(done) => self.consensus.done(done),
             JobDone::Tree(done) => match self.on_tree_job_done(done, now)? {
                 Some(index) => self.consensus.checkpointed(index),
                 None => Ok(()),
@@ -300,7 +311,7 @@ impl Core {
         self.request_read_index(now);
         let mut role_changed = false;
         loop {
-            let output = self.consensus.take();
+            let output = self.deferral.take(&mut self.consensus, self.clock.at(now));
             // Readers check this flag without involving the core thread, so it must be updated
             // before any message is sent. See [`revd_replica::consensus::single_member`].
             let is_single_member = self.single_member.look(&self.consensus, self.machine.applied());
@@ -309,7 +320,9 @@ impl Core {
             // requires another iteration.
             let is_written_inline = output.persist.is_some() && self.consensus.is_lone();
             let idle = !is_written_inline && output.committed.is_empty() && output.reads.is_empty();
+            let is_new_term = output.role.is_some_and(|role| role.term > self.role.term);
             if let Some(role) = output.role {
+                self.detector.role_changed(role, self.clock.at(now));
                 self.on_role_change(role);
                 role_changed = true;
             }
@@ -319,7 +332,7 @@ impl Core {
                 self.reads.known(read);
             }
             for id in output.reads_failed {
-                self.read_failed(id);
+                self.read_failed(id, is_new_term);
             }
             for job in output.jobs {
                 if let Job::Release(release) = &job {
@@ -358,6 +371,11 @@ impl Core {
 
     /// Applies committed entries, stopping early if the disk is full.
     pub(super) fn apply(&mut self, committed: Vec<Committed>, now: Instant) -> Result<(), Fatal> {
+        let bytes = committed.iter().map(|entry| entry.data.len()).sum();
+        if committed.len() > SHORT_APPLY_ENTRIES_MAX || bytes > SHORT_APPLY_BYTES_MAX {
+            self.delegate_write();
+        }
+        self.schedule_after_apply(bytes, now);
         let (begun, before) = (Instant::now(), self.machine.applied().index.0);
         let proposals = &self.pending.proposals;
         let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.responder.is_closed());
@@ -414,9 +432,6 @@ impl Core {
             let reads = reads.next_if(|(request, _)| *request == id).map(|(_, reads)| reads);
             self.respond_to_proposal(id, result, reads, now);
         }
-        if self.checkpoint_at.is_none() {
-            self.checkpoint_at = Some(now + CHECKPOINT_INTERVAL);
-        }
         begun.map_or(Ok(()), |begun| self.propose_lost(begun.term))
     }
 
@@ -461,14 +476,20 @@ impl Core {
         }
     }
 
-    fn read_failed(&mut self, id: ReadId) {
+    /// Fails the reads of a read index request, unless an election has interrupted it. Those wait
+    /// for the new leader, so that a needless election fails no call.
+    fn read_failed(&mut self, id: ReadId, is_new_term: bool) {
         self.shared.leases.lock().read_failed(id);
         let responders = self.reads.failed(id);
         if !responders.is_empty() {
             self.shared.meters.failed_read_indexes.add(1);
         }
         for responder in responders {
-            respond(responder, Err(CallError::LeaderChanged));
+            if is_new_term {
+                self.reads.push(responder);
+            } else {
+                respond(responder, Err(CallError::LeaderChanged));
+            }
         }
     }
 
@@ -499,18 +520,26 @@ impl Core {
         self.complete_transfers();
     }
 
-    /// Shuts down gracefully: fails newly arriving calls, waits for the running jobs, and writes a
-    /// final checkpoint so that the next start has little to replay.
+    /// Shuts down gracefully: fails newly arriving calls, completes deferred work, waits for the
+    /// running jobs, and writes a final checkpoint so that the next start has little to replay.
     fn shut_down(&mut self) -> Result<(), Fatal> {
-        while self.machine.is_checkpointing()
-            || self.machine.is_sweeping()
-            || self.machine.is_installing()
-        {
+        self.peers.set_pulse(None);
+        loop {
+            self.deferral.flush();
+            self.process_ready(Instant::now())?;
+            self.delegate_write();
+            let is_busy = self.admission.is_writing
+                || self.machine.is_checkpointing()
+                || self.machine.is_sweeping()
+                || self.machine.is_installing();
+            if !is_busy || !self.shared.inbox.wait_for_urgent() {
+                break;
+            }
             let mut batch = Vec::new();
-            self.shared.inbox.recv_batch(&mut batch, None);
+            self.shared.inbox.take(&mut batch);
             for request in batch {
-                if let Request::JobDone(done) = request {
-                    self.on_job_done(done?, Instant::now())?;
+                if matches!(request, Request::JobDone(_) | Request::Persisted(_)) {
+                    self.handle_request(request, Instant::now())?;
                 }
             }
         }

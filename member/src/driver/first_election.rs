@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use revd_raft::Input;
 
-use super::core::{Core, TICK};
+use super::core::Core;
+use super::ticks::TICK;
 use crate::handle::Handle;
 
 impl Handle {

@@ -1,17 +1,12 @@
-//! Worker threads for disk I/O, so that the core thread (the member's event loop) does not block on
-//! it.
+//! The thread for background disk I/O, so that the event loop does not block on it.
 //!
-//! - `revd-jobs` writes checkpoints (which make the database durable), removes compacted records,
-//!   scans the database for checksum errors, and preallocates or releases WAL segments. It runs one
-//!   job at a time, in FIFO order, and sends each result to the core thread. Record removal and
-//!   checksum scans are split into many jobs of limited size, so that other jobs can run in
-//!   between.
-//! - `revd-log` writes the WAL if the cluster has other members, so that the core thread can keep
-//!   sending Raft heartbeats while the disk is slow. It is a separate thread so that WAL writes do
-//!   not queue behind a long checkpoint. In a single-member cluster, the core thread writes the WAL
-//!   itself.
+//! `revd-jobs` writes checkpoints (which make the database durable), removes compacted records,
+//! scans the database for checksum errors, and preallocates or releases WAL segments. It runs one
+//! job at a time, in FIFO order, and sends each result to the core thread. Record removal and
+//! checksum scans are split into many jobs of limited size, so that other jobs can run in between.
+//! WAL writes must not queue after a long checkpoint, so the event loop performs them itself.
 //!
-//! At most one job of each kind is in flight, which bounds the queues of both threads.
+//! At most one job of each kind is in flight, which bounds the queue.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -21,7 +16,7 @@ use crossbeam::channel::{Receiver, Sender, bounded};
 use revd_replica::Job;
 use revd_replica::job::PersistJob;
 
-use crate::handle::{Inbox, PersistResult, Request, Shared};
+use crate::handle::{PersistResult, Request, Shared};
 
 /// More jobs than can ever be queued. If a bug filled the queue, the sender would block.
 const QUEUE_CAPACITY: usize = 64;
@@ -29,9 +24,6 @@ const QUEUE_CAPACITY: usize = 64;
 /// The worker threads and their queues. Dropping this stops and joins the threads.
 pub(super) struct Jobs {
     maintenance: Option<Sender<Job>>,
-    /// An [`Inbox`] rather than a channel, because a channel receiver yields several times before
-    /// it sleeps, and this thread sleeps twice per batch of entries.
-    log: Arc<Inbox<PersistJob>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -39,13 +31,9 @@ impl Jobs {
     /// Starts the threads.
     pub(super) fn new(shared: &Arc<Shared>) -> std::io::Result<Self> {
         let (sender, receiver) = bounded(QUEUE_CAPACITY);
-        let log = Arc::new(Inbox::new(QUEUE_CAPACITY));
-        let mut jobs =
-            Self { maintenance: Some(sender), log: Arc::clone(&log), threads: Vec::new() };
+        let mut jobs = Self { maintenance: Some(sender), threads: Vec::new() };
         let core = Arc::clone(shared);
         jobs.spawn("revd-jobs", move || run(&receiver, &core))?;
-        let core = Arc::clone(shared);
-        jobs.spawn("revd-log", move || persist(&log, &core))?;
         Ok(jobs)
     }
 
@@ -67,12 +55,6 @@ impl Jobs {
         // Fails only if the thread has panicked, which is logged when it is joined.
         let _ = sender.send(job);
     }
-
-    /// Queues a write for the WAL thread. Only one write is in flight at a time.
-    pub(super) fn persist(&self, job: PersistJob) {
-        // Fails only after the inbox is closed at shutdown.
-        let _ = self.log.push_urgent(job);
-    }
 }
 
 /// Runs jobs until the queue is closed.
@@ -90,18 +72,6 @@ fn run(jobs: &Receiver<Job>, core: &Shared) {
     }
 }
 
-/// Runs WAL writes until the inbox is closed.
-fn persist(waiting: &Inbox<PersistJob>, core: &Shared) {
-    let mut batch = Vec::new();
-    while waiting.recv_batch(&mut batch, None) {
-        for job in batch.drain(..) {
-            if core.inbox.push_urgent(Request::Persisted(write(job))).is_err() {
-                return;
-            }
-        }
-    }
-}
-
 /// Runs a WAL write on the calling thread.
 pub(super) fn write(job: PersistJob) -> PersistResult {
     let start = Instant::now();
@@ -112,7 +82,6 @@ pub(super) fn write(job: PersistJob) -> PersistResult {
 impl Drop for Jobs {
     fn drop(&mut self) {
         self.maintenance = None;
-        drop(self.log.close());
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
                 tracing::error!("a job thread has panicked");

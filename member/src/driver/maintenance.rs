@@ -1,5 +1,5 @@
-//! Schedules background maintenance: checkpoints, compaction, automatic compaction, WAL
-//! preallocation and the *scrub* (a scan of the database file for checksum errors).
+//! Schedules background maintenance: checkpoints, compaction, automatic compaction, and the
+//! *scrub* (a scan of the database file for checksum errors).
 //!
 //! Compacted records are removed in steps called *sweeps*. A background thread (`revd-jobs`) reads
 //! and rewrites the data, and the core thread (the member's event loop) only plans each step and
@@ -12,17 +12,16 @@ use std::time::{Duration, Instant};
 
 use revd_raft::{Index, Role};
 use revd_replica::{
-    Applied, Author, AutoCompaction, Caller, Command, Decoded, Fatal, LogDone, Prepared, Rejected,
-    RequestId, SlowDisk, TreeDone, entry, slow_disk,
+    Applied, Author, AutoCompaction, Caller, Command, Decoded, Fatal, Job, Rejected, RequestId,
+    SlowDisk, TreeDone, entry, slow_disk,
 };
 
+use super::checkpoints::CheckpointSchedule;
 use super::core::{Core, respond};
 use super::logging;
 
-/// The tree is checkpointed after this time (etcd's backend commit interval) or after
-/// `Options::checkpoint_entries` applied entries, whichever comes first. Until then, the WAL
-/// provides durability.
-pub(super) const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
+/// How long after a change the reported database size is updated.
+const SIZES_DELAY: Duration = Duration::from_millis(100);
 
 /// How many more checkpoints it takes until compacted space is reusable, or returned to the file
 /// system.
@@ -35,10 +34,6 @@ const SWEEP_DELAY_FACTOR: u32 = 200;
 const SWEEP_DELAY_MAX: Duration = Duration::from_millis(100);
 /// The maximum delay between two sweeps that an operator can configure.
 const CONFIGURED_DELAY_MAX: Duration = Duration::from_secs(86_400);
-
-/// The delay between two 1 MiB steps of WAL preallocation. A newly started member runs about 100
-/// steps, and the sync of each one blocks other users of the disk.
-const PREALLOCATION_DELAY: Duration = Duration::from_millis(20);
 
 /// The scrub reads this many bytes per step. With the delay, that is at most 8 MiB/s.
 const SCRUB_STEP_BYTES: u64 = 2 << 20;
@@ -59,8 +54,8 @@ pub(super) struct Maintenance {
     core_time: Duration,
     /// When the next scrub step is due. `None` while one is running.
     scrub_at: Option<Instant>,
-    /// When the next WAL preallocation step is due. `None` if none is waiting.
-    preallocate_at: Option<Instant>,
+    /// When to update the reported database size.
+    sizes_at: Option<Instant>,
     /// Detects when leadership should move to a member with a faster disk.
     pub(super) slow_disk: SlowDisk,
     auto: Option<AutoCompaction>,
@@ -75,7 +70,7 @@ impl Maintenance {
             sweep_at: None,
             core_time: Duration::ZERO,
             scrub_at: Some(now + SCRUB_INITIAL_DELAY),
-            preallocate_at: None,
+            sizes_at: None,
             slow_disk: SlowDisk::new(slow_disk::Options::default()),
             auto,
             pending_compaction: None,
@@ -89,33 +84,14 @@ impl Core {
         let is_waiting = self.machine.is_compacting() && !self.machine.is_sweeping();
         let sweep = self.maintenance.sweep_at.filter(|_| is_waiting);
         let auto = self.maintenance.auto.as_ref().map(|auto| self.clock.instant(auto.deadline()));
-        [sweep, auto, self.maintenance.scrub_at, self.maintenance.preallocate_at]
-            .into_iter()
-            .flatten()
-            .min()
+        let Maintenance { scrub_at, sizes_at, .. } = self.maintenance;
+        [sweep, auto, scrub_at, sizes_at].into_iter().flatten().min()
     }
 
-    /// Handles the result of a WAL job. If there is more to preallocate, schedules the next step.
-    ///
-    /// # Errors
-    /// [`Fatal`] if the member must stop.
-    pub(super) fn on_wal_job_done(&mut self, done: LogDone, now: Instant) -> Result<(), Fatal> {
-        if matches!(done, LogDone::Upkeep(Prepared::More)) {
-            self.maintenance.preallocate_at = Some(now + PREALLOCATION_DELAY);
-            return Ok(());
-        }
-        self.consensus.done(done)
-    }
-
-    /// Resumes WAL preallocation if it is due.
-    ///
-    /// # Errors
-    /// [`Fatal`] if the member must stop.
-    pub(super) fn preallocate_wal(&mut self, now: Instant) -> Result<(), Fatal> {
-        match self.maintenance.preallocate_at.take_if(|at| *at <= now) {
-            Some(_) => self.consensus.done(LogDone::Upkeep(Prepared::More)),
-            None => Ok(()),
-        }
+    /// Schedules the maintenance that follows from applying entries of this many bytes.
+    pub(super) fn schedule_after_apply(&mut self, bytes: usize, now: Instant) {
+        self.checkpoints.applied(bytes, now);
+        self.maintenance.sizes_at.get_or_insert(now + SIZES_DELAY);
     }
 
     /// Starts the snapshot installation, sweep, scrub step and checkpoint that are due.
@@ -128,15 +104,27 @@ impl Core {
         }
         self.start_sweep(now)?;
         self.start_scrub(now);
+        if self.maintenance.sizes_at.take_if(|at| *at <= now).is_some() {
+            self.publish_sizes();
+        }
+        self.checkpoints.set_dirty_bytes(self.machine.store().dirty_bytes());
         let ahead = self.machine.applied().index.0 - self.machine.checkpointed().0;
-        let is_due = self.checkpoint_at.is_some_and(|at| at <= now)
+        let is_due = self.checkpoints.due().is_some_and(|at| at <= now)
             || ahead >= u64::from(self.shared.options.checkpoint_entries.max(1))
             || (!self.pending.compactions.is_empty() && !self.machine.is_compacting());
         // A checkpoint that cannot start yet stays due.
-        if is_due && self.can_checkpoint() {
-            self.checkpoint_at = None;
+        if is_due && self.role.role != Role::Leader && self.deferral.deadline().is_some() {
+            // It needs all applied entries in the WAL.
+            self.deferral.flush();
+        } else if is_due && self.can_checkpoint() {
+            let is_saturated = self.checkpoints.is_saturated(now);
+            self.checkpoints = CheckpointSchedule::new(now);
             match self.machine.checkpoint(self.consensus.status().persisted) {
-                Ok(Some(checkpoint)) => {
+                Ok(Some(mut checkpoint)) => {
+                    // Clients and watchers mostly read recent records.
+                    if let (Job::Checkpoint(job), false) = (&mut checkpoint, is_saturated) {
+                        job.keep_cached();
+                    }
                     self.jobs.start(checkpoint);
                     self.compactions_done(CHECKPOINTS_UNTIL_FREE);
                     self.on_space_available();
@@ -227,7 +215,7 @@ impl Core {
         if matches!(done, TreeDone::Checkpointed { .. }) {
             // Blocks that this checkpoint no longer uses are freed only by later checkpoints. So
             // keep scheduling one more until a checkpoint has nothing to write.
-            self.checkpoint_at.get_or_insert(now + CHECKPOINT_INTERVAL);
+            self.checkpoints.reclaim(now);
         }
         if let TreeDone::Unwritten(full) = &done {
             self.on_disk_full(now, full);
@@ -248,7 +236,7 @@ impl Core {
             Some(now + sweep_delay(self.shared.options.compaction_pause, core_time));
         // A checkpoint makes the rewritten data durable and frees its old space, even if no client
         // writes.
-        self.checkpoint_at.get_or_insert(now + CHECKPOINT_INTERVAL);
+        self.checkpoints.reclaim(now);
         Ok(released)
     }
 

@@ -3,8 +3,7 @@
 //!
 //! | thread | owns | waits for |
 //! |---|---|---|
-//! | `revd-core` | Raft, the state machine, the lessor | its inbox, timers, an inline WAL write |
-//! | `revd-log` | nothing | entries to write to the WAL, if there are other members |
+//! | `revd-core` (two) | Raft, the state machine, the lessor | calls, peers, timers, the WAL |
 //! | `revd-jobs` | nothing | jobs from the core thread |
 //! | tokio workers | connections and calls | the network, responses from the core thread |
 //!
@@ -13,8 +12,11 @@
 //! thread, against the latest state that the core thread has made visible.
 
 mod admission;
+mod checkpoints;
 mod cluster;
 mod core;
+mod event_loop;
+mod failover;
 mod first_election;
 mod jobs;
 mod logging;
@@ -23,6 +25,7 @@ mod own_urls;
 mod publish;
 mod quorum;
 mod snapshot;
+mod ticks;
 mod traces;
 pub mod v2;
 
@@ -35,6 +38,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use revd_disk::Disk;
 use revd_net::fields::causes;
 use revd_raft::{Input, NodeId, RoleChange};
+use revd_replica::consensus::deferral::Deferral;
+use revd_replica::consensus::failover::Detector;
 use revd_replica::v2::Expiry;
 use revd_replica::{
     AutoCompaction, Fatal, Identity, Leases, Member, Now, OpenError, Reads, Report, Retention,
@@ -49,9 +54,11 @@ pub use crate::handle::{Handle, Leader, Search, Sizes, Statistics, Status, WAITI
 pub use crate::metric::{BOUNDS, Counter, Held, Histogram, Meters};
 
 use self::admission::Admission;
+use self::checkpoints::CheckpointSchedule;
 use self::cluster::UnsealedChange;
-use self::core::{Core, PendingRequests, TICK};
+use self::core::{Core, PendingRequests};
 use self::maintenance::Maintenance;
+use self::ticks::{TICK, Ticks};
 use self::traces::ProposalTraces;
 use crate::handle::{Clock, Request, Shared};
 use crate::options::Options;
@@ -61,6 +68,10 @@ use crate::port::Port;
 /// A received snapshot is written and synced in steps of this size, so that the WAL and other users
 /// of the disk wait for at most one step.
 const IMPORT_STEP_BYTES: usize = 1 << 20;
+
+/// The entries that stay in memory although no member is known to need them. After an election, the
+/// new leader's followers usually lack fewer than that.
+const IDLE_LOG_CACHE_BYTES: usize = 256 << 10;
 
 /// Why a member could not start.
 #[derive(Debug, thiserror::Error)]
@@ -146,7 +157,7 @@ pub fn start(
         (Clock::new(now), Leases::new(lessor_options(&options), opened.leases)),
         first_request_id(report.identity.member, unix_milliseconds()),
         Runtime::current(),
-    ));
+    )?);
     let unsealed = (!opened.consensus.status().sealed).then(UnsealedChange::default);
     let auto = options.auto_compaction.retain().map(|kept| AutoCompaction::new(kept, Now(0)));
     let mut core = Core {
@@ -161,8 +172,11 @@ pub fn start(
         pending: PendingRequests::default(),
         role: RoleChange::default(),
         leaderless: None,
-        next_tick: now,
-        checkpoint_at: None,
+        ticks: Ticks::new(now),
+        deferral: Deferral::default(),
+        detector: Detector::new(failover::options(&options), Now(0)),
+        next_write: Arc::default(),
+        checkpoints: CheckpointSchedule::new(now),
         admission,
         maintenance: Maintenance::new(auto, now),
         unsealed,
@@ -179,9 +193,10 @@ pub fn start(
     *shared.routes.incarnations.lock() = incarnations;
     core.initialize(&report, now)?;
     let (sender, ended) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("revd-core".into()).spawn(move || {
-        let _ = sender.send(run(core));
-    })?;
+    let thread =
+        std::thread::Builder::new().name(event_loop::THREAD_NAME.into()).spawn(move || {
+            let _ = sender.send(event_loop::run(core));
+        })?;
     let handle = Handle { shared: Arc::clone(&shared) };
     Ok((handle, Driver { shared, thread: Some(thread), ended }, report))
 }
@@ -239,24 +254,23 @@ fn peers(identity: Identity, met: (Vec<Member>, u64), handle: Handle) -> Peers {
     Peers::new(identity, urls, met, runtime, (listener, traffic)).with_services(routes, services)
 }
 
-/// The body of the core thread. Returns why the member stopped.
-fn run(mut core: Core) -> Result<Ended, String> {
-    let shared = Arc::clone(&core.shared);
-    let ended = core.run().or_else(|fatal| core.begin_recovery(&fatal));
-    let failure = match &ended {
-        Ok(Ended::Stopped) => None,
-        Ok(Ended::Removed) => Some("it was removed from its cluster"),
-        Ok(Ended::Lost) => Some("it has lost data and is restarting"),
-        Err(failure) => Some(failure.as_str()),
-    };
-    shared.cluster.write().failure = failure.map(Arc::from);
-    shared.is_single_member.store(false, Release);
-    // Dropping the queued requests makes their calls fail with `CallError::Stopped`.
-    drop(shared.inbox.close());
-    ended
-}
-
 impl Core {
+    /// Publishes that the member has stopped, and returns why.
+    fn finish(&mut self, ended: Result<Ended, Fatal>) -> Result<Ended, String> {
+        // The other thread may be in a WAL write for long, which delays dropping the transport.
+        self.peers.set_pulse(None);
+        let ended = ended.or_else(|fatal| self.begin_recovery(&fatal));
+        let failure = match &ended {
+            Ok(Ended::Stopped) => None,
+            Ok(Ended::Removed) => Some("it was removed from its cluster"),
+            Ok(Ended::Lost) => Some("it has lost data and is restarting"),
+            Err(failure) => Some(failure.as_str()),
+        };
+        self.shared.cluster.write().failure = failure.map(Arc::from);
+        self.shared.is_single_member.store(false, Release);
+        ended
+    }
+
     /// Handles a fatal error. If it is a data loss that the peers can repair, marks the member for
     /// recovery at its next start.
     ///
@@ -351,15 +365,16 @@ fn settings(options: &Options, identity: Identity, founders: Vec<Member>) -> Set
     raft.heartbeat_ticks = (options.heartbeat_interval / tick).max(1);
     raft.check_changes = options.strict_reconfig_check;
     raft.pre_vote = options.pre_vote;
+    raft.short_reads = true;
+    raft.idle_tail_bytes = IDLE_LOG_CACHE_BYTES;
     let seed =
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64)
             ^ identity.member;
-    let mut log = revd_wal::Options::default();
+    let mut log = revd_replica::raft_log::store::wal_options();
     log.salt_seed = seed;
-    // A new WAL needs two segments before it can recycle the first. Preallocate both soon after
-    // startup. Otherwise every appended block would trigger the preallocation of another, and those
-    // writes would compete with the syncs of a loaded server.
-    log.fill_ahead_bytes = if options.without_sync { 0 } else { 2 * log.segment_bytes };
+    if options.without_sync {
+        log.fill_ahead_bytes = 0;
+    }
     let mut store = revd_mvcc::Options::new(identity.owner());
     store.import_bytes = IMPORT_STEP_BYTES;
     if options.compaction_batch > 0 {

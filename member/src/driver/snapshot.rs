@@ -9,7 +9,6 @@ use revd_replica::{Fatal, Incoming, Installation, Installed, Received};
 
 use super::core::{Core, respond};
 use super::logging;
-use super::maintenance::CHECKPOINT_INTERVAL;
 use crate::error::CallError;
 use crate::handle::PendingCall;
 
@@ -132,7 +131,7 @@ impl Core {
         self.members_changed(now);
         self.publish_status();
         self.publish_sizes();
-        self.checkpoint_at.get_or_insert(now + CHECKPOINT_INTERVAL);
+        self.checkpoints.reclaim(now);
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use super::Handle;
+use super::timeout::timeout;
 use crate::error::CallError;
 
 /// The delay between two attempts to find or reach the leader. etcd uses the same value.
@@ -48,6 +49,16 @@ impl Handle {
         }
         let routes = self.routes().to(status.leader);
         (!routes.is_empty()).then_some(Leader::At(routes))
+    }
+
+    /// Resolves once the member at `urls` is no longer known as the leader.
+    pub(super) async fn leader_left(&self, urls: &[String]) {
+        loop {
+            timeout(RETRY_DELAY, std::future::pending::<()>()).await;
+            if !matches!(self.leader(), Some(Leader::At(current)) if current == urls) {
+                return;
+            }
+        }
     }
 
     /// Starts a search for the leader.

@@ -20,7 +20,7 @@ impl Handle {
             let response = match search.next(self).await? {
                 Leader::Here => self.renew_here(id).await,
                 Leader::At(urls) => {
-                    self.with_request_timeout(self.shared.rpc_client.renew(&urls, id)).await
+                    self.await_leader(&urls, self.shared.rpc_client.renew(&urls, id)).await
                 }
             };
             if !matches!(response, Err(CallError::NotPrimary)) {
@@ -40,7 +40,7 @@ impl Handle {
             let response = match search.next(self).await? {
                 Leader::Here => self.remaining_here(id).await,
                 Leader::At(urls) => {
-                    self.with_request_timeout(self.shared.rpc_client.remaining(&urls, id)).await
+                    self.await_leader(&urls, self.shared.rpc_client.remaining(&urls, id)).await
                 }
             };
             if !matches!(response, Err(CallError::NotPrimary)) {
@@ -104,13 +104,19 @@ impl Handle {
         self.call(&request).await
     }
 
-    async fn with_request_timeout<T>(
+    /// Awaits the response of the leader at `urls`, unless it is replaced first. A frozen leader
+    /// keeps its connections open, and a lease could expire before the request times out.
+    async fn await_leader<T>(
         &self,
+        urls: &[String],
         response: impl Future<Output = Result<T, PeerRpcError>>,
     ) -> Result<T, CallError> {
-        match timeout(self.request_timeout(), response).await {
-            Some(response) => response.map_err(CallError::from),
-            None => Err(CallError::Timeout),
+        tokio::select! {
+            biased;
+            response = timeout(self.request_timeout(), response) => {
+                Ok(response.ok_or(CallError::Timeout)??)
+            }
+            () = self.leader_left(urls) => Err(CallError::NotPrimary),
         }
     }
 }

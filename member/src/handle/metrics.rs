@@ -82,6 +82,16 @@ impl Handle {
             help: "Same as etcd_disk_wal_fsync_duration_seconds: WAL writes are synchronous.",
             value: self.meters().wal_sync.value(1e9),
         });
+        all.push(Metric {
+            name: "revd_failover_suspicions_total",
+            help: "Times that this member suspected a silent leader before the election timeout.",
+            value: Value::Counter(self.shared.leader_suspicions.get()),
+        });
+        all.push(Metric {
+            name: "revd_failover_needless_elections_total",
+            help: "Early elections whose old leader was heard again within the election timeout.",
+            value: Value::Counter(self.shared.needless_elections.get()),
+        });
         let watch_stats = self.hub().stats();
         all.extend(read(WATCH_GAUGES, &watch_stats));
         all.push(Metric {

@@ -49,12 +49,14 @@ pub(crate) enum Request {
     PhysicallyCompacted(Responder<()>),
     /// A handle rejected a write for lack of space, without proposing it.
     OutOfSpace { is_over_quota: bool },
-    /// The WAL thread finished a write, successfully or not.
+    /// A WAL write has finished, successfully or not.
     Persisted(PersistResult),
     /// The job thread finished a job.
     JobDone(Result<JobDone, Fatal>),
     /// Write a final checkpoint and stop.
     Stop,
+    /// The timer has fired.
+    Timer,
 }
 
 /// A command to propose, in both encoded and decoded form.

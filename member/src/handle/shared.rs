@@ -14,10 +14,12 @@ use crate::metric::{Counter, Durations, Meters, PromotionFailures};
 use crate::options::Options;
 use crate::peer::client::Calls;
 use crate::peer::{ConnectedPeers, Routes, SnapshotReceiver, Traffic};
+use crate::poller::Poller;
 
 /// The state that the core thread shares with all handles.
 pub(crate) struct Shared {
     pub(crate) inbox: Inbox<Request>,
+    pub(crate) poller: Arc<Poller>,
     pub(crate) clock: Clock,
     /// The core thread expires leases, but any thread may renew them.
     pub(crate) leases: Mutex<Leases<Responder<Option<i64>>>>,
@@ -54,6 +56,12 @@ pub(crate) struct Shared {
     pub(crate) fast_forward_election: AtomicBool,
     /// See [`Handle::recover_if_old_copy`](super::Handle::recover_if_old_copy).
     pub(crate) recovers_old_copy: AtomicBool,
+    /// See [`Handle::enable_fast_failover`](super::Handle::enable_fast_failover).
+    pub(crate) has_fast_failover: AtomicBool,
+    /// In nanoseconds; see [`Handle::failover_threshold`](super::Handle::failover_threshold).
+    pub(crate) failover_threshold: Counter,
+    pub(crate) leader_suspicions: Counter,
+    pub(crate) needless_elections: Counter,
     next_request: AtomicU64,
 }
 
@@ -88,10 +96,12 @@ impl Shared {
         (clock, leases): (Clock, Leases<Responder<Option<i64>>>),
         first_request: u64,
         runtime: Runtime,
-    ) -> Self {
+    ) -> std::io::Result<Self> {
+        let poller = Arc::new(Poller::new()?);
         let routes = Routes::new(options.dialler.clone());
-        Self {
-            inbox: Inbox::new(WAITING_BOUND),
+        Ok(Self {
+            poller: Arc::clone(&poller),
+            inbox: Inbox::new(WAITING_BOUND, move || poller.notify()),
             clock,
             leases: Mutex::new(leases),
             options,
@@ -119,8 +129,12 @@ impl Shared {
             has_had_leader: AtomicBool::new(false),
             fast_forward_election: AtomicBool::new(false),
             recovers_old_copy: AtomicBool::new(false),
+            has_fast_failover: AtomicBool::new(false),
+            failover_threshold: Counter::default(),
+            leader_suspicions: Counter::default(),
+            needless_elections: Counter::default(),
             next_request: AtomicU64::new(first_request),
-        }
+        })
     }
 
     /// Returns a request ID that is unique within the cluster.

@@ -1,8 +1,12 @@
 //! The `Handle` methods that give access to the peer transport (the connections to other members).
 
-use super::{Handle, PushError, Request};
+use std::sync::Arc;
+
+use revd_raft::Message;
+
+use super::{Handle, Inbox, PushError, Request};
 use crate::peer::client::Calls;
-use crate::peer::{ConnectedPeers, Event, Routes, SnapshotReceiver, Traffic};
+use crate::peer::{ConnectedPeers, Event, Polling, Routes, SnapshotReceiver, Traffic};
 
 impl Handle {
     /// Passes a peer transport event to the core thread. Returns false if the stream should be
@@ -10,19 +14,30 @@ impl Handle {
     /// it.
     #[doc(hidden)]
     pub fn peer_event(&self, event: Event) -> bool {
-        if let Event::Message(message) = &event
-            && self.was_removed(message.from.0)
-        {
-            // The removed member reconnects, and the handshake then tells it of its removal.
-            return false;
-        }
-        let pushed = match event {
-            Event::Message(_) => self.shared.inbox.push(Request::Peer(event)),
+        match event {
+            Event::Message(message) => self.queue_message(message, Inbox::push),
             // These events must not be lost. Each stream sends one when it opens and one when it
             // closes.
-            _ => self.shared.inbox.push_urgent(Request::Peer(event)),
-        };
-        pushed != Err(PushError::Closed)
+            _ => self.shared.inbox.push_urgent(Request::Peer(event)).is_ok(),
+        }
+    }
+
+    /// Returns what a stream needs in order to be read by the event loop itself.
+    pub(crate) fn polling(&self) -> Polling {
+        let handle = self.clone();
+        let deliver = Arc::new(move |message| handle.queue_message(message, Inbox::push_local));
+        Polling { poller: Arc::clone(&self.shared.poller), deliver }
+    }
+
+    fn queue_message(
+        &self,
+        message: Message,
+        push: fn(&Inbox<Request>, Request) -> Result<(), PushError>,
+    ) -> bool {
+        // A removed member reconnects, and the handshake then tells it of its removal.
+        !self.was_removed(message.from.0)
+            && push(&self.shared.inbox, Request::Peer(Event::Message(message)))
+                != Err(PushError::Closed)
     }
 
     /// Makes the member recover from its peers, instead of stopping, if the leader knows of

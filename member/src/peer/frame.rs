@@ -19,7 +19,7 @@ const MESSAGE_BYTES_MAX: usize = 80 << 20;
 
 /// The size of a read buffer. Consecutive messages share one buffer, which stays allocated for as
 /// long as Raft holds an entry from any of them.
-const READ_BUFFER_BYTES: usize = 64 << 10;
+pub(super) const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// A new buffer is reserved when the current one has less spare capacity than this.
 const READ_BYTES_MIN: usize = 4 << 10;
@@ -60,13 +60,13 @@ pub(super) fn encode(message: &Message, out: &mut Vec<u8>) {
 #[derive(Debug)]
 pub(super) struct FrameReader<R> {
     stream: R,
-    buffer: BytesMut,
+    frames: FrameBuffer,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Starts reading at the current position of `stream`.
     pub(super) fn new(stream: R) -> Self {
-        Self { stream, buffer: BytesMut::new() }
+        Self { stream, frames: FrameBuffer::default() }
     }
 
     /// Returns the next message and the size of its frame, or `None` at the end of the stream.
@@ -75,17 +75,41 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// [`FrameError`], after which the stream must be closed.
     pub(super) async fn next(&mut self) -> Result<Option<(Message, usize)>, FrameError> {
         loop {
-            if let Some(frame) = self.complete_frame()? {
-                let bytes = HEADER_BYTES + frame.len();
-                return Ok(Some((wire::decode(frame)?, bytes)));
+            if let Some(next) = self.frames.next()? {
+                return Ok(Some(next));
             }
-            if self.buffer.capacity() - self.buffer.len() < READ_BYTES_MIN {
-                self.buffer.reserve(READ_BUFFER_BYTES);
-            }
-            if self.stream.read_buf(&mut self.buffer).await? == 0 {
-                return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Truncated) };
+            if self.stream.read_buf(self.frames.reserve(READ_BYTES_MIN)).await? == 0 {
+                return self.frames.finish().map(|()| None);
             }
         }
+    }
+}
+
+/// The bytes of a stream that are not decoded yet.
+#[derive(Debug, Default)]
+pub(super) struct FrameBuffer {
+    buffer: BytesMut,
+}
+
+impl FrameBuffer {
+    /// Returns the buffer to append to, with space for at least `bytes`.
+    pub(super) fn reserve(&mut self, bytes: usize) -> &mut BytesMut {
+        if self.buffer.capacity() - self.buffer.len() < bytes {
+            self.buffer.reserve(READ_BUFFER_BYTES.max(bytes));
+        }
+        &mut self.buffer
+    }
+
+    /// Returns the next message and the size of its frame, if it is completely buffered.
+    pub(super) fn next(&mut self) -> Result<Option<(Message, usize)>, FrameError> {
+        let Some(frame) = self.complete_frame()? else { return Ok(None) };
+        let bytes = HEADER_BYTES + frame.len();
+        Ok(Some((wire::decode(frame)?, bytes)))
+    }
+
+    /// Checks that the stream has ended between two frames.
+    pub(super) fn finish(&self) -> Result<(), FrameError> {
+        if self.buffer.is_empty() { Ok(()) } else { Err(FrameError::Truncated) }
     }
 
     /// Returns the payload of the next frame, if it is completely buffered.

@@ -6,16 +6,18 @@ use std::time::{Duration, Instant};
 
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use hyper::upgrade::OnUpgrade;
+use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use revd_raft::NodeId;
+use revd_net::connection::Connection;
+use revd_raft::{Message, NodeId};
 
 use super::frame::{FrameError, FrameReader};
 use super::handshake::{ClusterView, Handshake, StreamKind, dialled, write_upgrade};
 use super::outgoing::into_connection;
+use super::polled::{self, Polling};
 use super::routes::Routes;
-use super::traffic::{PeerStats, Traffic};
+use super::traffic::Traffic;
 use super::{Event, Listener, Origin, SnapshotReceiver, logging};
 
 /// The HTTP path of the stream handshake.
@@ -65,6 +67,7 @@ pub struct Arrivals {
     traffic: Traffic,
     /// Stores the reverse connections that peers open.
     routes: Routes,
+    polling: Option<Polling>,
 }
 
 /// Counts one stream as open until it is dropped.
@@ -83,12 +86,24 @@ impl Arrivals {
         snapshot_receiver: SnapshotReceiver,
         traffic: Traffic,
     ) -> Self {
-        Self { listener, connected_peers, snapshot_receiver, traffic, routes: Routes::default() }
+        Self {
+            listener,
+            connected_peers,
+            snapshot_receiver,
+            traffic,
+            routes: Routes::default(),
+            polling: None,
+        }
     }
 
     /// Shares the member's routes, so that it can use the reverse connections that arrive.
     pub(crate) fn with_routes(self, routes: Routes) -> Self {
         Self { routes, ..self }
+    }
+
+    /// Lets the member's event loop read the streams.
+    pub(crate) fn with_polling(self, polling: Polling) -> Self {
+        Self { polling: Some(polling), ..self }
     }
 
     fn track_stream(&self, from: u64) -> StreamGuard {
@@ -185,10 +200,8 @@ async fn receive(
     let _guard = arrivals.track_stream(handshake.from);
     arrivals.routes.on_incoming_stream(handshake.from);
     logging::incoming_established(handshake.from, handshake.kind);
-    let stats = arrivals.traffic.of(handshake.from);
-    let mut frames = FrameReader::new(TokioIo::new(connection));
     let outcome = tokio::select! {
-        outcome = read(&arrivals, &handshake, &mut frames, &stats) => outcome,
+        outcome = read(&arrivals, &handshake, connection) => outcome,
         () = stopping => Ok(()),
     };
     if let Err(error) = outcome {
@@ -196,19 +209,33 @@ async fn receive(
     }
 }
 
-async fn read<R: tokio::io::AsyncRead + Unpin>(
+async fn read(
     arrivals: &Arrivals,
-    handshake: &Handshake,
-    frames: &mut FrameReader<R>,
-    stats: &PeerStats,
+    &Handshake { from, to, .. }: &Handshake,
+    mut upgraded: Upgraded,
 ) -> Result<(), FrameError> {
-    while let Some((message, bytes)) = frames.next().await? {
+    let stats = arrivals.traffic.of(from);
+    // A message whose sender or recipient does not match the handshake is ignored, but the stream
+    // stays open.
+    let admit = move |message: &Message, bytes| {
         stats.received(bytes);
-        // Ignore a message whose sender or recipient does not match the handshake, but keep the
-        // stream open.
-        let matches_handshake = message.from.0 == handshake.from && message.to.0 == handshake.to;
-        if matches_handshake && !(arrivals.listener)(Event::Message(message)) {
-            return Ok(());
+        message.from.0 == from && message.to.0 == to
+    };
+    if let Some(Polling { poller, deliver }) = arrivals.polling.clone() {
+        match upgraded.downcast::<TokioIo<Connection>>() {
+            Ok(parts) => {
+                let connection = parts.io.into_inner().detach(&parts.read_buf)?;
+                let on_frame = move |message, bytes| !admit(&message, bytes) || deliver(message);
+                return polled::read(&poller, connection, on_frame).await;
+            }
+            // A reverse connection, or the application's own kind of connection.
+            Err(other) => upgraded = other,
+        }
+    }
+    let mut frames = FrameReader::new(TokioIo::new(upgraded));
+    while let Some((message, bytes)) = frames.next().await? {
+        if admit(&message, bytes) && !(arrivals.listener)(Event::Message(message)) {
+            break;
         }
     }
     Ok(())

@@ -15,6 +15,9 @@
 //! broken. Raft is then told that the peer is unreachable, and retransmits as needed. A broken
 //! stream reconnects with exponential backoff.
 //!
+//! The member's event loop reads the incoming streams itself (`polled`). A leader also sends pulses
+//! for fast failover on the `rest` stream (`pulse`).
+//!
 //! Each snapshot uses its own connection (`snapshot_sender`, `snapshot_receiver`).
 //!
 //! Peer RPCs (`client`) need responses, so they use separate connections over the same routes. One
@@ -35,7 +38,9 @@ mod latency;
 mod logging;
 mod origin;
 mod outgoing;
+mod polled;
 mod probe;
+mod pulse;
 mod reverse;
 mod routes;
 mod snapshot_receiver;
@@ -47,6 +52,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use revd_raft::{Body, Message, NodeId, SnapshotOutcome};
 use revd_replica::{Identity, Member, Members, Outgoing, Received};
 use tokio::runtime::Handle as Runtime;
@@ -59,6 +65,8 @@ pub(crate) use incarnation::Incarnations;
 pub use incoming::{Arrivals, ConnectedPeers, PATH, accept};
 pub use latency::Latency;
 pub use origin::Origin;
+pub(crate) use polled::Polling;
+pub(crate) use pulse::Pulse;
 pub(crate) use reverse::RequestHandler;
 pub(crate) use routes::Routes;
 pub use snapshot_receiver::SnapshotReceiver;
@@ -66,6 +74,7 @@ pub use traffic::{LinkCounts, Traffic};
 
 use client::Calls;
 use outgoing::{Stream, Target};
+use pulse::Pulses;
 use snapshot_sender::SnapshotTask;
 use throttle::CommitLatency;
 
@@ -147,13 +156,15 @@ pub struct Peers {
     /// Without these, the member opens no reverse connections and sends no probes.
     services: Option<PeerServices>,
     commit_latency: Arc<CommitLatency>,
+    pulses: Option<Pulses>,
 }
 
 struct Peer {
     /// The peer was removed from the cluster. Its streams stay open until [`Peers::part`].
     is_removed: bool,
     append: Stream,
-    rest: Stream,
+    /// Shared with the task that sends pulses.
+    rest: Arc<Mutex<Stream>>,
     snapshot: Option<SnapshotTask>,
     /// The tasks that offer reverse connections to the peer and probe it.
     _tasks: JoinSet<()>,
@@ -190,6 +201,7 @@ impl Peers {
             routes,
             services,
             commit_latency,
+            pulses: None,
         }
     }
 
@@ -218,7 +230,11 @@ impl Peers {
             }
             // An established stream stays open even if the URLs change.
             self.routes.set_peer_urls(id, urls);
-            let peer = before.remove(&id).unwrap_or_else(|| self.dial(id));
+            let peer = before.remove(&id).unwrap_or_else(|| {
+                // The next `set_pulse` includes the new peer.
+                self.pulses = None;
+                self.dial(id)
+            });
             self.to.insert(id, peer);
         }
         let removed = before.into_iter().filter(|(id, _)| members.was_removed(*id));
@@ -265,6 +281,7 @@ impl Peers {
             let probe = probe::run(id, self.routes.clone(), client, connected, stats);
             tasks.spawn_on(probe, &self.runtime);
         }
+        let rest = Arc::new(Mutex::new(rest));
         Peer { is_removed: false, append, rest, snapshot: None, _tasks: tasks }
     }
 
@@ -299,6 +316,17 @@ impl Peers {
         self.to.values_mut().for_each(|peer| peer.snapshot = None);
     }
 
+    /// Starts, changes or stops the pulses to all peers.
+    pub(crate) fn set_pulse(&mut self, pulse: Option<Pulse>) {
+        if self.pulses.as_ref().map(|pulses| pulses.pulse) == pulse {
+            return;
+        }
+        let streams = self.to.iter().map(|(id, peer)| (NodeId(*id), Arc::downgrade(&peer.rest)));
+        let from = NodeId(self.identity.member);
+        self.pulses =
+            pulse.map(|pulse| Pulses::start(&self.runtime, pulse, from, streams.collect()));
+    }
+
     /// Sends Raft messages without blocking.
     pub fn send(&mut self, messages: Vec<Message>) {
         if messages.is_empty() {
@@ -308,15 +336,18 @@ impl Peers {
             let to = message.to;
             // Drop messages to unknown or removed members.
             let Some(peer) = self.to.get_mut(&to.0) else { continue };
-            let stream = match message.body {
-                Body::Append { .. } => &mut peer.append,
-                _ => &mut peer.rest,
+            if let (Body::Heartbeat { .. }, Some(pulses)) = (&message.body, &self.pulses) {
+                pulses.on_heartbeat();
+            }
+            let is_queued = match message.body {
+                Body::Append { .. } => peer.append.send(message),
+                _ => peer.rest.lock().send(message),
             };
-            if !stream.send(message) {
+            if !is_queued {
                 self.on_message_dropped(to);
             }
         }
-        let full = |peer: &mut Peer| !peer.append.flush() | !peer.rest.flush();
+        let full = |peer: &mut Peer| !peer.append.flush() | !peer.rest.lock().flush();
         let full: Vec<u64> =
             self.to.iter_mut().filter_map(|(to, peer)| full(peer).then_some(*to)).collect();
         full.into_iter().for_each(|to| self.on_message_dropped(NodeId(to)));
