@@ -14,14 +14,19 @@ pub(crate) fn table(config: &Config, values: &OptionValues) -> String {
         .filter(|option| !matches!(option.name, "check-config" | "version" | "config-file"))
         .map(|option| {
             let shown = option.field.show(&mut config.server);
-            let is_default = shown == option.field.show(&mut default.server);
+            let is_default = match option.name {
+                "data-dir" => false,
+                "fast-failover" => config.fast_failover.is_none(),
+                _ => shown == option.field.show(&mut default.server),
+            };
             let custom = || match option.name {
                 "data-dir" => config.data_dir.display().to_string(),
+                "fast-failover" => config.has_fast_failover().to_string(),
                 name => values.text(name).unwrap_or(option.default).to_owned(),
             };
             let origin = match values.origin(option.name) {
                 Some(origin) => origin.to_string(),
-                None if is_default && option.name != "data-dir" => "default".to_owned(),
+                None if is_default => "default".to_owned(),
                 None => "derived from other options".to_owned(),
             };
             let shown = shown.unwrap_or_else(custom);

@@ -58,6 +58,9 @@ pub(crate) fn assemble(
         Some(other) => return Err(reject(Error::Metrics(other.to_owned()))),
     };
     config.lease_checkpoint |= gates.lease_checkpoint;
+    // An operator who has chosen an election timeout expects no election before it.
+    config.fast_failover = (values.has("fast-failover") || values.has("election-timeout"))
+        .then(|| values.is_on("fast-failover"));
     config.lock_memory = values.is_on("memory-mlock");
     let hash_check = values.text("compact-hash-check-time").and_then(value::duration_nanos);
     if let Some(nanoseconds @ 1..) = hash_check {

@@ -1,5 +1,5 @@
-//! Tests durability with strace: there must be at least one completed WAL sync for each
-//! acknowledged put.
+//! Tests durability with strace: there must be at least one completed WAL sync on a quorum for
+//! each acknowledged put.
 //!
 //! The WAL is written with `RWF_DSYNC`, bypassing the page cache, so each completed write is a
 //! completed sync. If the file system does not support that, `fdatasync` calls count instead.
@@ -8,12 +8,10 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::process::Command;
 
-use revd_api::etcdserverpb::PutRequest;
-use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_requires::requires;
 
-use crate::support;
 use crate::support::Server;
+use crate::support::cluster::{Cluster, put_with_retry};
 
 const PUTS: usize = 300;
 
@@ -64,51 +62,63 @@ fn log_syncs(trace: &str) -> usize {
     syncs
 }
 
+/// A single member writes the WAL within an iteration of its event loop, and others after it.
+const SIZES: [usize; 2] = [1, 3];
+
 #[requires(strace)]
-#[test]
-fn each_acknowledged_put_has_a_completed_sync() {
-    put_traced(&["trace=openat,pwritev2,fdatasync"]);
+#[tokio::test]
+async fn each_acknowledged_put_has_a_completed_sync() {
+    for size in SIZES {
+        put_traced(size, &["trace=openat,pwritev2,fdatasync"]).await;
+    }
 }
 
 /// gVisor, old kernels and some file systems do not support these calls. strace's fault injection
 /// simulates that.
 #[requires(strace)]
-#[test]
-fn without_rwf_dsync_each_put_has_a_write_and_a_sync() {
-    let log = put_traced(&[
+#[tokio::test]
+async fn without_rwf_dsync_each_put_has_a_write_and_a_sync() {
+    let expressions = [
         "trace=openat,pwritev2,fdatasync,fallocate,flock",
         "inject=pwritev2,fallocate:error=EOPNOTSUPP",
         "inject=flock:error=ENOLCK",
-    ]);
-    assert!(log.contains("the file system has no locks"));
+    ];
+    for size in SIZES {
+        assert!(put_traced(size, &expressions).await.contains("the file system has no locks"));
+    }
 }
 
-/// Makes puts under strace with these expressions, and checks that each had a sync. Returns the
-/// server's log output.
-fn put_traced(expressions: &[&str]) -> String {
-    let dir = support::scratch();
-    let trace = dir.path().join("trace");
-    let mut command = Command::new("strace");
-    // With -D, the traced server is the test's direct child, so the test can signal it by its pid.
-    command.args(["-D", "-f", "-qq", "-s", "8"]);
-    command.args(expressions.iter().flat_map(|expression| ["-e", expression]));
-    command.arg("-o").arg(&trace).arg(env!("CARGO_BIN_EXE_revd"));
-    let mut server = Server::start_with(command, dir.path(), &[]);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(async {
-        let mut kv = KvClient::new(server.connect().await);
-        for n in 0..PUTS {
-            let key = format!("key-{n}").into();
-            let put = PutRequest { key, value: "v".into(), ..PutRequest::default() };
-            kv.put(put).await.expect("a put");
-        }
-    });
-    let log = server.log.clone();
-    server.terminate();
-    let syncs = log_syncs(&read_when_complete(&trace));
-    println!("{PUTS} puts one after the other were acknowledged, {syncs} syncs of the log seen");
-    assert!(syncs >= PUTS, "{PUTS} puts were acknowledged after only {syncs} syncs");
-    std::fs::read_to_string(log).expect("the server's log")
+/// Makes puts under strace with these expressions, and checks that each had a sync on a quorum.
+/// Returns the log output of the members.
+async fn put_traced(size: usize, expressions: &[&str]) -> String {
+    let mut cluster = Cluster::configure(size, "http", &[]);
+    // Only a quorum runs, so each running member must sync each put.
+    let quorum = size / 2 + 1;
+    for member in &mut cluster.members[..quorum] {
+        let mut command = Command::new("strace");
+        // With -D, the traced server is the test's direct child, so the test can signal it.
+        command.args(["-D", "-f", "-qq", "-s", "8"]);
+        command.args(expressions.iter().flat_map(|expression| ["-e", expression]));
+        command.arg("-o").arg(member.dir.path().join("trace")).arg(env!("CARGO_BIN_EXE_revd"));
+        let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
+        member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
+    }
+    let mut kv = cluster.kv(0).await;
+    for n in 0..PUTS {
+        put_with_retry(&mut kv, &format!("key-{n}"), "v").await;
+    }
+    drop(kv);
+    let mut logs = String::new();
+    for member in &mut cluster.members[..quorum] {
+        let server = member.server.take().expect("it runs");
+        logs += &std::fs::read_to_string(&server.log).expect("the server's log");
+        // The runtime must keep running to close the client's connection.
+        tokio::task::spawn_blocking(|| server.terminate()).await.expect("it ends");
+        let syncs = log_syncs(&read_when_complete(&member.dir.path().join("trace")));
+        println!("{PUTS} sequential puts were acknowledged, {syncs} syncs of the log seen");
+        assert!(syncs >= PUTS, "{PUTS} puts were acknowledged after only {syncs} syncs");
+    }
+    logs
 }
 
 /// Reads the trace once it has the line about the server's exit, which strace writes a moment

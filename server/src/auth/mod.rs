@@ -26,9 +26,10 @@ pub(crate) mod fuzzing {
     pub use super::tokens::fuzzing::*;
 }
 
-/// Returns cryptographically secure random bytes.
+/// Returns cryptographically secure random bytes. They come from the kernel, because the first use
+/// of aws-lc's generator takes longer than the rest of the startup.
 pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).expect("aws-lc aborts if the system RNG fails");
+    getrandom::fill(&mut bytes).expect("the operating system provides random numbers");
     bytes
 }

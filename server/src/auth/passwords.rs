@@ -18,7 +18,6 @@ use std::time::Instant;
 
 use attempts::{Attempts, Fingerprint};
 use aws_lc_rs::hmac::{Context, HMAC_SHA256, Key};
-use aws_lc_rs::rand::SystemRandom;
 use bcrypt::{BcryptError, HashParts, Version};
 use parking_lot::Mutex;
 use pool::Pool;
@@ -77,8 +76,7 @@ impl Passwords {
         Self {
             cost,
             pool,
-            key: Key::generate(HMAC_SHA256, &SystemRandom::new())
-                .expect("aws-lc aborts if the system RNG fails"),
+            key: Key::new(HMAC_SHA256, &*zeroize::Zeroizing::new(super::random_bytes::<32>())),
             attempts: Mutex::default(),
             // The salt and the hash are all zeros.
             dummy_hash: format!("$2a${cost:02}${}", ".".repeat(53)),

@@ -118,6 +118,9 @@ pub struct Config {
     pub heartbeat_interval: u32,
     /// The election timeout in milliseconds: at least 5 heartbeat intervals, and at most 50 s.
     pub election_timeout: u32,
+    /// Whether a frozen or partitioned leader is replaced before the election timeout. With `None`,
+    /// it is if `election_timeout` has its default value.
+    pub fast_failover: Option<bool>,
     /// The storage quota in bytes: 0 means the default, and a negative number no quota. See
     /// [`Config::quota`].
     pub quota_backend_bytes: i64,
@@ -241,6 +244,7 @@ impl Default for Config {
             max_txn_ops: 128,
             heartbeat_interval: 100,
             election_timeout: 1000,
+            fast_failover: None,
             quota_backend_bytes: 0,
             warning_apply: Duration::from_millis(100),
             warning_request: Duration::from_millis(300),
@@ -358,6 +362,12 @@ impl Config {
     #[must_use]
     pub fn advertised_client_urls(&self) -> Vec<String> {
         self.advertise_client_urls.to_strings()
+    }
+
+    /// Whether fast failover is enabled. See [`Config::fast_failover`].
+    #[must_use]
+    pub fn has_fast_failover(&self) -> bool {
+        self.fast_failover.unwrap_or(self.election_timeout == Self::default().election_timeout)
     }
 
     /// The number of heartbeat intervals in an election timeout.

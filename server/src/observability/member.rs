@@ -22,6 +22,11 @@ pub trait Member: Clone + Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The silence after which the member suspects a leader, once it has started.
+    fn failover_threshold(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Whether the member is still starting, so that failed health checks are expected.
     fn is_starting(&self) -> bool {
         self.facts().starting.is_some()

@@ -31,6 +31,11 @@ pub(crate) fn respond(member: &impl Member) -> Reply {
     let mut page = Page::default();
     server(&mut page, &member.facts());
     member.metrics().iter().for_each(|metric| page.metric(metric));
+    if let Some(threshold) = member.failover_threshold() {
+        let help =
+            "Silence after which this member suspects a leader; at most the election timeout.";
+        page.gauge("revd_failover_threshold_seconds", help, threshold.as_secs_f64());
+    }
     member.families().iter().for_each(|family| page.family(family));
     health(&mut page, member.verdicts());
     peers::render(&mut page, member.facts().member_id, &member.peers());

@@ -215,6 +215,9 @@ async fn bring_up(
     if participant.is_some() {
         locate::check_owner(config, &member)?;
     }
+    if config.has_fast_failover() {
+        member.enable_fast_failover();
+    }
     if config.initial_election_tick_advance {
         member.advance_first_election();
     }

@@ -52,6 +52,7 @@ pub(super) fn config(config: &Config, directory: &DataDir) {
         "wal-dir" = config.wal_dir.as_ref().map(|dir| tracing::field::display(dir.display())),
         "heartbeat-interval" = milliseconds(config.heartbeat_interval),
         "election-timeout" = milliseconds(config.election_timeout),
+        "fast-failover" = config.has_fast_failover(),
         "initial-advertise-peer-urls" = list(&config.initial_advertise_peer_urls).as_slice(),
         "listen-peer-urls" = list(&config.listen_peer_urls).as_slice(),
         "advertise-client-urls" = list(&config.advertise_client_urls).as_slice(),

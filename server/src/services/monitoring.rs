@@ -62,6 +62,10 @@ impl Member for ServerContext {
         self.membership.as_ref()?.reason()
     }
 
+    fn failover_threshold(&self) -> Option<std::time::Duration> {
+        Some(self.member.failover_threshold())
+    }
+
     fn families(&self) -> Vec<Family> {
         let mut all = self.member.families();
         all.push(features(&self.config));

@@ -81,6 +81,14 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
     option(
         MEMBER,
+        "fast-failover",
+        Field::Custom(Kind::Bool),
+        "true",
+        "Replace a frozen or partitioned leader before the election timeout, after a silence that \
+         adapts to the host. If --election-timeout is set, the default is false.",
+    ),
+    option(
+        MEMBER,
         "quota-backend-bytes",
         Field::Bytes(|c| &mut c.quota_backend_bytes),
         "0",

@@ -34,6 +34,7 @@ experimental-enable-lease-checkpoint: true
     expected.initial_cluster_state = ClusterState::Existing;
     expected.heartbeat_interval = 12;
     expected.election_timeout = 60;
+    expected.fast_failover = Some(false);
     expected.quota_backend_bytes = -1;
     expected.warning_apply = Duration::from_millis(5);
     expected.auto_compaction = AutoCompaction::new(CompactionMode::Periodic, "5m").unwrap();

@@ -122,6 +122,7 @@ fn every_flag_is_read() {
     expected.max_txn_ops = 11;
     expected.heartbeat_interval = 12;
     expected.election_timeout = 60;
+    expected.fast_failover = Some(false);
     expected.quota_backend_bytes = 14;
     expected.warning_apply = Duration::from_millis(16);
     expected.warning_request = Duration::from_millis(17);
@@ -442,6 +443,14 @@ fn advertised_urls_need_a_host() {
     assert_eq!(message, "--initial-advertise-peer-urls 'http://:2380' must be \"host:port\"");
     assert!(rejection(&["--advertise-client-urls=http://:2379"]).contains("must be"));
     assert_eq!(read(&["--advertise-client-urls=unix://x"]).advertise_client_urls.len(), 1);
+}
+
+#[test]
+fn an_election_timeout_turns_the_default_of_fast_failover_off() {
+    assert!(read(&[]).has_fast_failover());
+    assert!(!read(&["--fast-failover=false"]).has_fast_failover());
+    assert!(!read(&["--election-timeout=1000"]).has_fast_failover());
+    assert!(read(&["--election-timeout=5000", "--fast-failover"]).has_fast_failover());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use revd_api::etcdserverpb::{
     StatusResponse, alarm_request::AlarmAction,
 };
 use revd_replica::entry::Kind;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use tonic::transport::{Channel, Endpoint};
 
@@ -47,9 +47,7 @@ impl Member {
     }
 
     fn signal(&self, signal: Signal) {
-        let server = self.server.as_ref().expect("it runs");
-        let pid = Pid::from_raw(server.id() as i32).expect("a process id");
-        kill_process(pid, signal).expect("the process is ours");
+        self.server.as_ref().expect("it runs").signal(signal);
     }
 }
 

@@ -112,6 +112,12 @@ impl Server {
         Self { child, client_url, log }
     }
 
+    /// Sends a signal to the process.
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        let pid = rustix::process::Pid::from_child(&self.child);
+        rustix::process::kill_process(pid, signal).expect("the process is ours");
+    }
+
     /// The process id.
     pub fn id(&self) -> u32 {
         self.child.id()
