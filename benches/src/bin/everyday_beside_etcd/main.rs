@@ -9,6 +9,7 @@ mod cost;
 mod disturbance;
 mod disturbed;
 mod failover;
+mod floor;
 mod footprint;
 mod loads;
 
@@ -26,13 +27,13 @@ use clap::{Parser, Subcommand, value_parser};
 struct Arguments {
     #[command(flatten)]
     sides: Sides,
-    /// The number of runs for each server (kube, puts, idle, footprint).
+    /// The number of runs for each server (kube, puts, idle, floor, footprint).
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
     rounds: u32,
-    /// The length of each run (kube, puts, idle) [default: 60 for kube, otherwise 20]
+    /// The length of each run (kube, puts, idle, floor) [default: 60 for kube, otherwise 20]
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     seconds: Option<u32>,
-    /// The number of members (kube, puts, idle).
+    /// The number of members (kube, puts, idle, floor).
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u8).range(1..))]
     members: u8,
     /// Also print wakeups, CPU time and disk writes for each thread name (kube, puts, idle).
@@ -53,6 +54,8 @@ enum Command {
     Puts(loads::Puts),
     /// A cluster without clients.
     Idle(loads::Idle),
+    /// The cost of only the system calls that a write needs; runs no server.
+    Floor(floor::Options),
     /// The disk space of a new member, and the time to its first put.
     Footprint(footprint::Options),
     /// The time from SIGSTOP of the leader to the next put at another member.
@@ -101,6 +104,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         Command::Kube(load) => cost::compare(arguments, async |c| load.run(arguments, c).await),
         Command::Puts(load) => cost::compare(arguments, async |c| load.run(arguments, c).await),
         Command::Idle(load) => cost::compare(arguments, async |c| load.run(arguments, c).await),
+        Command::Floor(options) => floor::measure(arguments, options),
         Command::Footprint(options) => footprint::compare(arguments, options),
         Command::Failover(options) => failover::compare(arguments, options),
         Command::Disturbed(options) => disturbed::compare(arguments, options),
