@@ -47,8 +47,16 @@ impl Raft {
             peer.withheld != Withheld::Nothing
                 && (peer.next <= last || peer.commit_sent < peer.commit)
         };
-        self.leader_state.peers.iter().any(is_behind)
-            || (self.log.has_unsent() && self.defers_persist())
+        let can_persist =
+            self.log.has_unsent() && self.persistence.is_idle() && self.install.is_none();
+        self.leader_state.peers.iter().any(is_behind) || (can_persist && self.defers_persist())
+    }
+
+    /// While this is enabled, [`Raft::take`] returns committed entries only once they are durable
+    /// on this member. A follower outside the fastest quorum may otherwise be ahead of its disk at
+    /// all times, and never reach a state that it can checkpoint.
+    pub fn apply_only_persisted(&mut self, is_enabled: bool) {
+        self.applies_only_persisted = is_enabled;
     }
 
     /// Whether this follower's unwritten entries can wait.

@@ -58,6 +58,8 @@ pub struct Raft {
     pub(crate) suspicion: Option<Suspicion>,
     /// See [`Raft::defer`].
     pub(crate) is_deferring: bool,
+    /// See [`Raft::apply_only_persisted`].
+    pub(crate) applies_only_persisted: bool,
     /// State that only a candidate or a suspecting follower uses.
     pub(crate) votes: Votes,
     /// State that only a leader uses.
@@ -121,6 +123,7 @@ impl Raft {
             follower_state: FollowerState::default(),
             suspicion: None,
             is_deferring: false,
+            applies_only_persisted: false,
             votes: Votes::default(),
             leader_state: LeaderState::default(),
             elapsed: 0,

@@ -62,8 +62,13 @@ impl Raft {
         if self.install.is_some() {
             return;
         }
-        let commit =
-            if self.planted(Bug::ApplyBeyondCommit) { self.log.last().index } else { self.commit };
+        let commit = if self.planted(Bug::ApplyBeyondCommit) {
+            self.log.last().index
+        } else if self.applies_only_persisted {
+            self.commit.min(self.log.persisted()).max(self.apply_queue.handed())
+        } else {
+            self.commit
+        };
         self.apply_queue.take(&self.log, commit, &mut output.committed);
         self.stats.handed_out += output.committed.len() as u64;
     }

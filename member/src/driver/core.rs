@@ -211,6 +211,9 @@ impl Core {
         let (due, ticks) = (self.ticks.deadline(), self.ticks.take(now));
         if ticks > 0 && !self.is_sole_leader() {
             self.check_heartbeat_delay(due, now);
+            if now >= due + TICK {
+                self.shared.leases.lock().ticks_dropped();
+            }
             (0..ticks).for_each(|_| self.input(Input::Tick));
             self.report_quorum(now);
             self.advance_first_election(now);

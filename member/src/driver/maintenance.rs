@@ -112,11 +112,9 @@ impl Core {
         let is_due = self.checkpoints.due().is_some_and(|at| at <= now)
             || ahead >= u64::from(self.shared.options.checkpoint_entries.max(1))
             || (!self.pending.compactions.is_empty() && !self.machine.is_compacting());
+        self.deferral.set_checkpoint_due(is_due, &self.consensus.status(), self.clock.at(now));
         // A checkpoint that cannot start yet stays due.
-        if is_due && self.role.role != Role::Leader && self.deferral.deadline().is_some() {
-            // It needs all applied entries in the WAL.
-            self.deferral.flush();
-        } else if is_due && self.can_checkpoint() {
+        if is_due && self.can_checkpoint() {
             let is_saturated = self.checkpoints.is_saturated(now);
             self.checkpoints = CheckpointSchedule::new(now);
             match self.machine.checkpoint(self.consensus.status().persisted) {

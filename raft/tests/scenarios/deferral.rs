@@ -63,3 +63,20 @@ fn a_stalled_disk_in_the_fastest_quorum_delays_only_one_commit() {
         assert_eq!(cluster.words(1), ["delayed", "prompt"]);
     }
 }
+
+#[test]
+fn a_follower_that_is_ahead_of_its_disk_can_let_the_disk_catch_up() {
+    let mut cluster = deferring();
+    cluster.member(3).slow_disk = true;
+    write(&mut cluster, 3, "in flight");
+    flush(&mut cluster, 3);
+    cluster.raft(3).apply_only_persisted(true);
+    write(&mut cluster, 3, "held");
+    assert!(!cluster.raft(3).has_deferred(), "a flush could not start another write");
+    cluster.member(3).finish_persist();
+    cluster.settle();
+    assert_eq!(cluster.status(3).applied, cluster.status(3).persisted);
+    cluster.raft(3).apply_only_persisted(false);
+    cluster.settle();
+    assert_eq!(cluster.words(3), ["in flight", "held"]);
+}

@@ -14,6 +14,8 @@ impl World {
         let defers = self.plan.defers && !self.healing && self.chance.permille(700);
         self.totals.deferrals += u64::from(self.members[slot].core().has_deferred());
         self.members[slot].core_mut().defer(defers);
+        let awaits_disk = self.plan.defers && !self.healing && !defers;
+        self.members[slot].core_mut().apply_only_persisted(awaits_disk);
         if !self.healing && self.chance.permille(self.plan.suspicions) {
             note!(self, "{}: suspects its leader", slot + 1);
             self.members[slot].core_mut().suspect_leader();

@@ -18,6 +18,11 @@ const LOAD_WINDOW: u64 = 100 * MS;
 const PROBE_INTERVAL: u64 = 1_000 * MS;
 const PROBE_DURATION: u64 = 10 * MS;
 
+/// How long a follower applies only durable entries, so that a checkpoint can start. After a
+/// timeout it does not try again for a while, because a hanging disk must not stop its reads.
+const CATCH_UP_TIMEOUT: u64 = 50 * MS;
+const CATCH_UP_BACKOFF: u64 = 1_000 * MS;
+
 /// The limits of deferral. Times are in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -44,6 +49,9 @@ pub struct Deferral {
     window: (u64, Index),
     is_loaded: bool,
     deadline: Option<Now>,
+    /// The timeout of the current wait for the WAL, and the earliest start of the next one.
+    catch_up_until: Option<Now>,
+    next_catch_up: u64,
 }
 
 impl Deferral {
@@ -57,21 +65,40 @@ impl Deferral {
     pub fn take(&mut self, consensus: &mut Consensus, now: Now) -> Output {
         let status = consensus.status();
         self.measure(status.last.index, now);
-        consensus.raft.defer(self.may_defer(&status, now));
+        if self.catch_up_until.take_if(|until| *until <= now).is_some() {
+            self.next_catch_up = now.0 + CATCH_UP_BACKOFF;
+        }
+        let is_catching_up = self.catch_up_until.is_some();
+        consensus.raft.apply_only_persisted(is_catching_up);
+        consensus.raft.defer(!is_catching_up && self.may_defer(&status, now));
         let output = consensus.take();
         let deadline = self.deadline.unwrap_or(Now(now.0 + self.delay(status.role)));
         self.deadline = consensus.raft.has_deferred().then_some(deadline);
         consensus.raft.defer(false);
+        consensus.raft.apply_only_persisted(false);
         output
     }
 
     /// When [`Deferral::take`] must be called again, if work is deferred.
     #[must_use]
     pub fn deadline(&self) -> Option<Now> {
-        self.deadline
+        self.deadline.or(self.catch_up_until)
     }
 
-    /// Makes the next [`Deferral::take`] return all work.
+    /// Reports whether a checkpoint is due. It can start only when the WAL has all applied entries,
+    /// so a follower then lets its WAL catch up.
+    pub fn set_checkpoint_due(&mut self, is_due: bool, status: &Status, now: Now) {
+        let must_catch_up = is_due
+            && status.role == Role::Follower
+            && status.applied > status.persisted
+            && now.0 >= self.next_catch_up;
+        if must_catch_up != self.catch_up_until.is_some() {
+            self.catch_up_until = must_catch_up.then_some(Now(now.0 + CATCH_UP_TIMEOUT));
+            self.flush();
+        }
+    }
+
+    /// Makes the next [`Deferral::take`] return all deferred messages and writes.
     pub fn flush(&mut self) {
         self.deadline = Some(Now(0));
     }

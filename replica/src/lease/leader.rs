@@ -233,6 +233,12 @@ impl<C> Leases<C> {
         }
     }
 
+    /// Reports that the driver has dropped ticks. The last contact with a quorum is then older than
+    /// Raft believes, so leadership must be confirmed again.
+    pub fn ticks_dropped(&mut self) {
+        self.lessor.doubt();
+    }
+
     /// Reports that a read index request has failed.
     pub fn read_failed(&mut self, id: ReadId) {
         if self.confirmation.take_if(|(requested, _)| *requested == id).is_some() {

@@ -269,6 +269,8 @@ impl Driver {
         self.out.confirmations += confirmations - self.confirmations;
         self.confirmations = confirmations;
         self.check_space(now)?;
+        let is_due = self.checkpoint_at.is_some_and(|at| at <= now);
+        self.deferral.set_checkpoint_due(is_due, &self.consensus.status(), now);
         self.start_work(now)
     }
 
