@@ -162,16 +162,17 @@ async fn a_read_that_finds_corruption_starts_recovery_from_peers() {
     let mut cluster = cluster_with_keys().await;
     let value = "v".repeat(LONG);
     put_with_retry(&mut cluster.kv(0).await, "long", &value).await;
-    // After a restart, the most recent entries are in memory, so write more after the long value.
+    // A start verifies what the last checkpoint wrote, and keeps the most recent entries in memory.
+    // So wait for the long value's checkpoint, and then write more.
+    let dir = cluster.members[2].dir.path().to_owned();
+    let place = offset_of_value(&dir, b'v').await;
     for n in 0..100 {
         put_with_retry(&mut cluster.kv(0).await, &format!("after {n}"), &"x".repeat(3_000)).await;
     }
     assert_eq!(get(&mut cluster.kv(2).await, "long", false).await.as_deref(), Some(&*value));
-    let dir = cluster.members[2].dir.path().to_owned();
     // SIGTERM lets the member write a checkpoint, so that the next start has no entries to apply.
     let server = cluster.members[2].server.take().expect("it runs");
     server.terminate();
-    let place = offset_of_value(&dir, b'v').await;
     cluster.start_member(2);
     get(&mut cluster.kv(2).await, "key 1", false).await;
     let tree = fs::OpenOptions::new().write(true).open(data(&dir).join("tree"));
