@@ -29,6 +29,9 @@ const GAUGES: &[Gauge<Handle>] = &[
         "Bytes of the database file that are in use.",
         |member| member.sizes().db_in_use,
     ),
+    ("revd_failover_enabled", "Whether fast failover is enabled on this member.", |member| {
+        member.shared.has_fast_failover.load(std::sync::atomic::Ordering::Relaxed).into()
+    }),
     ("etcd_debugging_mvcc_keys_total", "Live keys.", |member| member.sizes().keys),
     ("etcd_debugging_mvcc_current_revision", "Current revision.", |member| {
         member.view().revision().0

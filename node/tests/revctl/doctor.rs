@@ -555,3 +555,13 @@ fn findings_have_colour_only_on_a_terminal() {
     assert_eq!(terminal.exit_code(), 12);
     terminal.expect("\x1b[31mCRITICAL\x1b[0m members");
 }
+
+#[test]
+fn fast_failover_on_only_some_voters_is_found() {
+    let mut cluster = Plan::new(Kind::Revd, 3).start();
+    for (member, is_on) in [(0, true), (1, false)] {
+        cluster.plan.server_flags.push(format!("--fast-failover={is_on}"));
+        restart(&mut cluster, member);
+    }
+    await_findings(&cluster, &["warning fault-tolerance: fast failover is on for only some"]);
+}

@@ -114,6 +114,23 @@ pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
         let evidence = format!("{working} of {count} voters work, and a quorum is {quorum}");
         verdict.report(Warning, problem, evidence, remedy);
     }
+    fast_failover(&voters, verdict);
+}
+
+fn fast_failover(voters: &[&Member], verdict: &mut Verdict) {
+    let setting = |member: &Member| member.metrics.as_ref().ok()?.integer("revd_failover_enabled");
+    let [off, on] = [0, 1].map(|value| {
+        list(voters.iter().filter(|it| setting(it) == Some(value)).map(|it| it.name()))
+    });
+    if !off.is_empty() && !on.is_empty() {
+        verdict.report(
+            Warning,
+            "fast failover is on for only some voters, so it may not take effect".to_owned(),
+            format!("on: {on}; off: {off}"),
+            "give all members the same `--fast-failover`; `--election-timeout` changes its default"
+                .to_owned(),
+        );
+    }
 }
 
 pub(super) fn lag(cluster: &Cluster, verdict: &mut Verdict) {
