@@ -16,7 +16,7 @@ pub struct Options {
     /// The most free bytes on the disk to hold back from growth, so that checkpoints, deletes and
     /// sweeps still work when the disk is full. A small file holds back less: a 32nd of the bytes
     /// that it uses, but at least 4 MiB. If twice the largest recent checkpoint is more, that is
-    /// held back instead. Default: 64 MiB.
+    /// held back instead, provided that the disk has the space. Default: 64 MiB.
     pub reserve_bytes: u64,
 }
 

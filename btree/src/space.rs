@@ -25,8 +25,8 @@
 //! Some backed blocks form a *reserve* that ordinary appends and puts may not use, so that deleting
 //! rows, removing old records and writing checkpoints succeed on a full disk. The reserve grows
 //! with the number of used blocks, up to a maximum (64 MiB by default). Always reserving the
-//! maximum would add 10% or more to a store of a few hundred MB. The reserve is never less than
-//! twice the largest recent checkpoint.
+//! maximum would add 10% or more to a store of a few hundred MB. The reserve is at least twice
+//! the largest recent checkpoint, if the disk has space for that.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -92,6 +92,8 @@ pub(crate) struct Space {
     /// The greatest number of blocks that the file may have.
     limit: u32,
     reserve_most: u64,
+    /// The file system has denied space, and has not granted a whole request since.
+    is_short: bool,
     /// The number of blocks of the largest recent checkpoint.
     largest: u64,
     map: Vec<MapPage>,
@@ -144,6 +146,7 @@ impl Space {
         let mut space = Space {
             limit,
             reserve_most: reserve,
+            is_short: false,
             largest: 0,
             map,
             primed: RunSet::default(),
@@ -224,7 +227,10 @@ impl Space {
         if self.is_full && !self.has_space_again()? {
             return Err(full(self.usable(), needed));
         }
-        match self.back(needed + self.step()) {
+        let backed = self.back(needed + self.step());
+        self.is_short = backed.is_err();
+        self.limit_reserve();
+        match backed {
             Ok(()) => self.is_full = false,
             Err(Error::Full { .. }) if self.usable() >= needed => {}
             Err(Error::Full { .. }) => {
@@ -611,14 +617,20 @@ impl Space {
     }
 
     /// True if another checkpoint, even without any change, would return a considerable amount of
-    /// space to the file system. `durable` is the newest checkpoint on disk. Blocks that a pin or
-    /// another process needs do not count, because a checkpoint cannot free them.
+    /// space to the file system, or free it on a full disk. `durable` is the newest checkpoint on
+    /// disk. Blocks that a pin or another process needs do not count, because a checkpoint cannot
+    /// free them.
     pub(crate) fn has_surplus(&self, durable: u64) -> bool {
+        let freed = self.freed_by_next(durable);
+        // On a full disk, no change may be admitted that would cause the next checkpoint.
+        let is_needed = self.is_short && freed >= STEP_BLOCKS.0;
+        if is_needed && !self.is_marked_before(durable) {
+            return true;
+        }
         if !self.pages.can_shrink() {
             return false;
         }
         let keep = self.reserve() + 2 * self.step() + STEP_BLOCKS.0;
-        let freed = self.freed_by_next(durable);
         let is_worth_it = freed >= STEP_BLOCKS.0 && self.backed_blocks() + freed > keep;
         self.surplus(keep).is_some() || (is_worth_it && !self.is_marked_before(durable))
     }
@@ -641,6 +653,15 @@ impl Space {
     /// Records the size of a checkpoint, on which the reserve depends.
     pub(crate) fn note_checkpoint(&mut self, blocks: u64) {
         self.largest = blocks.max(self.largest - self.largest / 16);
+        self.limit_reserve();
+    }
+
+    /// Drops the part of the reserve that is due to large checkpoints, if the disk has no space for
+    /// it. It shrinks only with further checkpoints, so it would otherwise block all changes.
+    fn limit_reserve(&mut self) {
+        if self.is_short && self.usable() < 2 * self.largest {
+            self.largest = 0;
+        }
     }
 
     /// The reserve: the number of free blocks that growth must leave.

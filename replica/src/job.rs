@@ -129,6 +129,7 @@ pub struct ReleaseJob {
 /// See [`Job::LogUpkeep`].
 #[derive(Debug)]
 pub struct LogUpkeepJob {
+    pub(crate) trims_spares: bool,
     pub(crate) log: Arc<LogStore>,
 }
 
@@ -169,14 +170,7 @@ impl Job {
                 unless_full(job.log.wal().release_prefix(job.before.0))?;
                 Ok(JobDone::Log(LogDone::Released))
             }
-            Self::LogUpkeep(job) => {
-                let prepared = match unless_full(job.log.wal().upkeep())? {
-                    Some(true) => Prepared::More,
-                    Some(false) => Prepared::All,
-                    None => Prepared::Full,
-                };
-                Ok(JobDone::Log(LogDone::Upkeep(prepared)))
-            }
+            Self::LogUpkeep(job) => job.run().map(JobDone::Log),
             Self::Checkpoint(job) => {
                 let done = match job.checkpoint.write().map_err(mvcc::Fatal::before_change) {
                     Ok(written) => TreeDone::Checkpointed { written, applied: job.applied },
@@ -222,6 +216,19 @@ impl PersistJob {
     /// The size of the job's entries in bytes.
     pub fn bytes(&self) -> usize {
         self.persist.entries.iter().map(|entry| entry.data.len()).sum()
+    }
+}
+
+impl LogUpkeepJob {
+    fn run(self) -> Result<LogDone, Fatal> {
+        if self.trims_spares {
+            unless_full(self.log.wal().trim_spares())?;
+        }
+        Ok(LogDone::Upkeep(match unless_full(self.log.wal().upkeep())? {
+            Some(true) => Prepared::More,
+            Some(false) => Prepared::All,
+            None => Prepared::Full,
+        }))
     }
 }
 

@@ -326,6 +326,17 @@ impl Pool {
         }
     }
 
+    /// Removes the spares beyond `spares_min`. If a crash undoes that, the next open finds them.
+    pub(crate) fn trim(&mut self) -> Result<(), DiskError> {
+        // Zero-filling would create the last one again.
+        while self.spares.len() > self.options.spares_min.max(1)
+            && let Some(spare) = self.spares.pop_back()
+        {
+            self.directory.disk.remove(&spare.path)?;
+        }
+        Ok(())
+    }
+
     fn add_spare(&mut self) -> Result<(), DiskError> {
         let spare = self.create(self.options.segment_bytes)?;
         spare.file.sync_data().inspect_err(|_| self.discard(&spare))?;

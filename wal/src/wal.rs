@@ -230,6 +230,15 @@ impl Wal {
         Ok(())
     }
 
+    /// Frees disk space by removing the spares beyond [`Options::spares_min`]. One always stays.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be removed. The next open finds it as a spare.
+    pub fn trim_spares(&self) -> Result<(), Error> {
+        Ok(self.pool.lock().trim()?)
+    }
+
     /// The first entry to keep if all segments together may take `bytes` of disk space: the first
     /// entry of the oldest segment that still fits. The newest segment is always kept.
     #[must_use]

@@ -206,6 +206,10 @@ impl Core {
         if !self.admission.alarm.is_due(at, is_raised) {
             return Ok(());
         }
+        if matches!(self.admission.shortage, Shortage::Disk(_)) {
+            self.consensus.shrink_log()?;
+            self.process_ready(now)?;
+        }
         let is_ample = is_raised && self.has_ample_space()?;
         let options = &self.shared.options;
         let action = match self.admission.alarm.look(at, is_raised, is_ample) {

@@ -102,3 +102,37 @@ async fn a_full_disk_rejects_only_writes_that_need_space() {
     assert_eq!(kv.range(count).await.unwrap().into_inner().count, again);
     server.terminate();
 }
+
+/// Neither the WAL's retained entries nor the reserve for large checkpoints may keep the space.
+#[requires(ext4, loop_devices)]
+#[tokio::test]
+async fn a_small_disk_can_be_filled_and_emptied_repeatedly() {
+    let dir = scratch();
+    let disk = SmallDisk::new(dir.path(), 150);
+    let mut server = Server::start(disk.path());
+    let channel = server.connect().await;
+    let mut kv = KvClient::new(channel.clone());
+    for round in 0..4 {
+        let (start, mut written) = (Instant::now(), 0);
+        loop {
+            let Err(status) = put(&mut kv, format!("k{written}"), 1_000_000).await else {
+                written += 1;
+                continue;
+            };
+            assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+            if written >= 25 {
+                break;
+            }
+            assert!(start.elapsed() < LIMIT, "only {written} MB fit in round {round}");
+            for pb::AlarmMember { member_id, alarm } in alarms(&channel).await {
+                let action = pb::alarm_request::AlarmAction::Deactivate as i32;
+                let disarm = pb::AlarmRequest { action, member_id, alarm };
+                MaintenanceClient::new(channel.clone()).alarm(disarm).await.unwrap();
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let deleted = kv.delete_range(everything()).await.unwrap().into_inner();
+        let revision = deleted.header.unwrap().revision;
+        kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    }
+}

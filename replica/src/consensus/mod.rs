@@ -159,6 +159,8 @@ pub struct Consensus {
     bytes_since_prepare: Option<usize>,
     /// Whether the last preallocation found the disk full.
     prepare_hit_full_disk: bool,
+    /// Whether the next preallocation job first removes unused WAL files.
+    trims_spares: bool,
     /// The first entry that was retained when the log was last truncated.
     released: Index,
     /// The last entry that no checkpoint needs any more.
@@ -189,6 +191,7 @@ impl Consensus {
             proposed: VecDeque::new(),
             bytes_since_prepare,
             prepare_hit_full_disk: false,
+            trims_spares: false,
             released,
             checkpointed: Index(0),
             transfers: BTreeMap::new(),
@@ -315,12 +318,13 @@ impl Consensus {
     /// [`Fatal`] if the entry is not applied.
     pub fn checkpointed(&mut self, index: Index) -> Result<(), Fatal> {
         self.checkpointed = index;
-        let kept = self.first_retained();
+        let spare = if self.prepare_hit_full_disk { 0 } else { self.retention.entries };
+        let kept = self.first_retained(spare);
         self.release(kept)
     }
 
-    /// The first entry to retain, for followers or for a checkpoint.
-    fn first_retained(&mut self) -> Index {
+    /// The first entry to retain, for followers or for a checkpoint, and at least `spare` entries.
+    fn first_retained(&mut self, spare: u64) -> Index {
         let peers: Vec<PeerStatus> = self.raft.peers().collect();
         let has_snapshot = |id, transfers: &SnapshotTransfer| {
             peers
@@ -334,7 +338,7 @@ impl Consensus {
         let needed = replicating
             .map(|peer| peer.matched)
             .chain(self.transfers.values().map(|transfers| transfers.index));
-        let spare = Index(self.checkpointed.0.saturating_sub(self.retention.entries));
+        let spare = Index(self.checkpointed.0.saturating_sub(spare));
         let wanted = needed.chain([spare]).min().unwrap_or(spare).next();
         let largest = self.transfers.values().map(|transfers| transfers.bytes).max();
         let bytes = self.retention.bytes.max(largest.unwrap_or(0));
@@ -386,6 +390,17 @@ impl Consensus {
     /// [`Fatal`] if the reported checkpoint is ahead of the applied entries.
     pub fn give_up_spare(&mut self) -> Result<(), Fatal> {
         self.release(self.checkpointed.next())
+    }
+
+    /// Returns the disk space of the entries that no checkpoint and no responsive follower needs,
+    /// and of unused WAL files, to the file system.
+    ///
+    /// # Errors
+    /// As [`Consensus::give_up_spare`].
+    pub fn shrink_log(&mut self) -> Result<(), Fatal> {
+        self.trims_spares = true;
+        let kept = self.first_retained(0);
+        self.release(kept)
     }
 
     /// Whether the WAL has space for `bytes` of entries, in addition to the reserve for deletions
@@ -538,10 +553,11 @@ impl Consensus {
         let bytes = self.bytes_since_prepare.as_mut()?;
         // An append takes at least one block.
         *bytes += persist.map_or(0, |job| job.bytes().max(revd_disk::BLOCK));
-        if *bytes < self.retention.upkeep_bytes {
+        let trims_spares = std::mem::take(&mut self.trims_spares);
+        if *bytes < self.retention.upkeep_bytes && !trims_spares {
             return None;
         }
         self.bytes_since_prepare = None;
-        Some(Job::LogUpkeep(LogUpkeepJob { log: Arc::clone(&self.log) }))
+        Some(Job::LogUpkeep(LogUpkeepJob { trims_spares, log: Arc::clone(&self.log) }))
     }
 }
