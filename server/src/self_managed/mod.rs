@@ -102,7 +102,5 @@ impl Participant {
 }
 
 fn random() -> u64 {
-    let mut bytes = [0; 8];
-    aws_lc_rs::rand::fill(&mut bytes).expect("the operating system provides random numbers");
-    u64::from_le_bytes(bytes)
+    u64::from_le_bytes(crate::auth::random_bytes())
 }
