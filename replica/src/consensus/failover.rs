@@ -153,7 +153,8 @@ impl Detector {
             self.record_gap(gap?, now);
             return None;
         }
-        let deposed = self.deposed.take_if(|leader| leader.has_sent(message))?;
+        // Any term counts: the old leader may learn of the new term before it sends anything.
+        let deposed = self.deposed.take_if(|leader| leader.id == message.from)?;
         let silence = now.0.saturating_sub(deposed.heard.0);
         let timeout = self.options.election_timeout;
         if silence >= timeout || deposed.term == term {
@@ -170,6 +171,7 @@ impl Detector {
         let allowance = 2 * gap.saturating_sub(self.options.pulse_interval);
         if allowance > self.options.margin {
             let threshold = self.options.pulse_interval + allowance;
+            while self.delays.pop_front_if(|raised| raised.until <= now).is_some() {}
             while self.delays.pop_back_if(|lower| lower.threshold <= threshold).is_some() {}
             let until = Now(now.0 + self.options.delay_memory);
             self.delays.push_back(Raised { threshold, until });
@@ -330,6 +332,16 @@ mod tests {
         assert_eq!(follower.detector.deadline(), None);
         follower.calm(400_000);
         assert_eq!(follower.silence(), Some(115));
+    }
+
+    #[test]
+    fn an_election_was_needless_if_the_old_leader_first_responds_in_the_new_term() {
+        let mut follower = Follower::after(60_000);
+        let silence = follower.silence().unwrap();
+        follower.elect();
+        let message = Message { from: NodeId(1), to: NodeId(99), term: Term(2), body: pulse(0) };
+        let needless = follower.detector.received(&message, Term(2), Now(follower.now * MS));
+        assert_eq!(needless, Some(silence * MS));
     }
 
     #[test]

@@ -46,13 +46,15 @@ async fn a_frozen_leader_is_replaced_early_and_no_call_at_a_follower_fails() {
         get(&mut reader, "before", false),
         leases.lease_time_to_live(LeaseTimeToLiveRequest { id: 7, keys: false }),
     );
+    // The old leader would still name itself right after it resumes.
+    let is_elected = cluster.status(follower).await.leader == cluster.id(follower).await;
+    let successor = if is_elected { follower } else { (leader + 2) % 3 };
     cluster.server(leader).signal(Signal::CONT);
     written.expect("the put is proposed again");
     assert_eq!(read.as_deref(), Some("x"));
     assert_eq!(lease.expect("it goes to the new leader").into_inner().granted_ttl, 600);
 
     // This line appears only if the old leader is back before the election timeout.
-    let successor = cluster.leader().await;
     cluster.server(successor).logs("replaced a leader that had only paused").await;
     assert_eq!(get(&mut cluster.kv(leader).await, "during", false).await.as_deref(), Some("x"));
 }
