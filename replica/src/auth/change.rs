@@ -303,6 +303,8 @@ impl Auth {
         let mut touched =
             vec![ChangedRow::Deleted(self.role(name).ok_or(Refused::RoleNotFound)?.number)];
         self.roles.remove_mut(name);
+        // A new role of this name must not get the permissions that were added to this one.
+        self.grant_cache.record(self.revision, Event::PermissionRemoved { role: name.into() });
         let holders = self.holders.clone();
         let holders = holders.range((Arc::from(name), Arc::from(""))..);
         for (_, user) in holders.take_while(|(role, _)| **role == *name) {

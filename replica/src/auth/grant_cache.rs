@@ -107,3 +107,29 @@ impl Auth {
         permissions.for_each(|permission| grants.add(permission));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Change, PasswordHash};
+    use super::*;
+
+    #[test]
+    fn a_role_that_is_created_again_has_none_of_its_former_permissions() {
+        let may_read = |auth: &Auth| auth.grants(auth.user("bob").unwrap()).read.cover(b"k", b"");
+        let (name, hash) = ("bob".to_owned(), PasswordHash::default());
+        let mut auth =
+            Auth::default().after(&Change::AddUser { name, hash, no_password: true }).unwrap();
+        assert!(!may_read(&auth));
+        let permission = Permission { key: "k".into(), ..Permission::default() };
+        for change in [
+            Change::AddRole { name: "cook".into() },
+            Change::Grant { role: "cook".into(), permission },
+            Change::DeleteRole { name: "cook".into() },
+            Change::AddRole { name: "cook".into() },
+            Change::GrantRole { user: "bob".into(), role: "cook".into() },
+        ] {
+            auth = auth.after(&change).unwrap();
+        }
+        assert!(!may_read(&auth));
+    }
+}
