@@ -102,8 +102,8 @@ pub use snapshot::{
     SNAPSHOT_HEADER_BYTES, SnapshotPosition, Version, snapshot_chunk_len,
 };
 pub use store::{
-    Checkpoint, LeaseRepeated, OWNER_TABLES, Opened, Repeat, Retired, Stats, Store, SweepDone,
-    SweepJob, Written,
+    Checkpoint, LeaseRepeated, OWNER_TABLES, Opened, Repeat, Retained, Retired, Stats, Store,
+    SweepDone, SweepJob, Written,
 };
 pub use view::{DeferredReads, Hashed, ReadCost, RemainingRecords, View};
 pub use watch::{

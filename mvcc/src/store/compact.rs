@@ -54,6 +54,10 @@ pub(super) struct Compaction {
     hashed: Option<Hashed>,
     /// The first record that the sweep has not reached; `None` when it has finished.
     tree_at: Option<Key>,
+    /// The sweep removes no record above this revision. It is below the floor if records were
+    /// retained ([`Store::retain_after`]). It never rises during a sweep, which would remove a
+    /// tombstone and leave the earlier put.
+    pub(super) limit: i64,
     /// The first key whose entry is not trimmed yet; `None` when all are trimmed.
     index_at: Option<Bytes>,
     /// Alive while a job or its result exists. If the job is dropped, another can be planned.
@@ -76,6 +80,7 @@ impl Compaction {
             is_hash_begun: false,
             hashed: None,
             tree_at,
+            limit: scheduled,
             index_at: None,
             in_flight: Weak::new(),
         }
@@ -91,8 +96,12 @@ impl Compaction {
         self.hashing = is_hashed.then(|| HashState::new(keys.clone(), self.scheduled, revision));
         self.hashed = None;
         self.scheduled = revision;
-        self.tree_at = Some(FIRST);
         self.index_at = Some(Bytes::new());
+        self.restart_sweep();
+    }
+
+    pub(super) fn restart_sweep(&mut self) {
+        (self.tree_at, self.limit) = (Some(FIRST), self.scheduled);
     }
 
     /// Stores a job's hash state, or drops it if another compaction has started since.
@@ -127,7 +136,8 @@ pub struct SweepJob {
 #[derive(Debug)]
 enum Step {
     Hash(Box<HashState>, HashBound),
-    Sweep(Box<Sweep>, Arc<Snapshot>),
+    /// The number is [`Compaction::limit`].
+    Sweep(Box<Sweep>, Arc<Snapshot>, i64),
     /// Only trim the index.
     Trim,
 }
@@ -173,15 +183,22 @@ impl SweepJob {
                 let is_complete = hashing.step(&view.pin(), bound)?;
                 Done::Hash(hashing, is_complete)
             }
-            Step::Sweep(sweep, snapshot) => Done::Sweep(rewrite(*sweep, &snapshot, &view, floor)?),
+            Step::Sweep(sweep, snapshot, limit) => {
+                Done::Sweep(rewrite(*sweep, &snapshot, &view, (floor, limit))?)
+            }
         };
         Ok(SweepDone { in_flight, done, floor })
     }
 }
 
-fn rewrite(sweep: Sweep, snapshot: &Snapshot, view: &View, floor: i64) -> Result<Swept, Fatal> {
+fn rewrite(
+    sweep: Sweep,
+    snapshot: &Snapshot,
+    view: &View,
+    bounds: (i64, i64),
+) -> Result<Swept, Fatal> {
     let mut failed = None;
-    let swept = sweep.run(&mut |key, head| match keeps(snapshot, view, floor, key, head) {
+    let swept = sweep.run(&mut |key, head| match keeps(snapshot, view, bounds, key, head) {
         Ok(keep) => keep,
         Err(fatal) => {
             failed.get_or_insert(fatal);
@@ -191,16 +208,16 @@ fn rewrite(sweep: Sweep, snapshot: &Snapshot, view: &View, floor: i64) -> Result
     failed.map_or(Ok(swept), Err)
 }
 
-/// Whether compaction keeps a record: it keeps all records above the floor, and the newest record
-/// of each key at or below it.
+/// Whether compaction keeps a record: it keeps all records above the limit, and the newest record
+/// of each key at or below the floor.
 fn keeps(
     snapshot: &Snapshot,
     view: &View,
-    floor: i64,
+    (floor, limit): (i64, i64),
     key: Key,
     head: &[u8],
 ) -> Result<bool, Fatal> {
-    if key.main as i64 > floor {
+    if key.main as i64 > limit {
         return Ok(true);
     }
     let pos = record::pos(key)?;
@@ -249,7 +266,7 @@ impl Store {
     /// Whether compacted records are still waiting to be removed.
     #[must_use]
     pub fn is_compacting(&self) -> bool {
-        self.compaction.scheduled > self.compaction.finished
+        self.compaction.scheduled > self.compaction.finished || self.compaction.tree_at.is_some()
     }
 
     /// The revision of the last finished compaction; -1 if there was none.
@@ -274,8 +291,8 @@ impl Store {
             self.compaction.is_hash_begun = true;
             let Options { sweep_bytes: bytes, sweep_revisions: revisions, .. } = self.options;
             Step::Hash(Box::new(hashing.clone()), HashBound { bytes, revisions })
-        } else if let Some(sweep) = self.plan(floor) {
-            Step::Sweep(Box::new(sweep), self.view.snapshot())
+        } else if let Some(sweep) = self.plan() {
+            Step::Sweep(Box::new(sweep), self.view.snapshot(), self.compaction.limit)
         } else {
             // Any remaining records up to the floor are in the leaf that is still being filled. The
             // next compaction will sweep it.
@@ -294,8 +311,12 @@ impl Store {
         self.compaction.in_flight.strong_count() > 0
     }
 
-    fn plan(&mut self, floor: i64) -> Option<Sweep> {
-        let from = self.compaction.tree_at.filter(|from| from.main as i64 <= floor)?;
+    fn plan(&mut self) -> Option<Sweep> {
+        let from = self.compaction.tree_at?;
+        self.compaction.limit = self.compaction.limit.min(self.retained_after);
+        if from.main as i64 > self.compaction.limit {
+            return None;
+        }
         let end = Key { main: from.main.saturating_add(self.options.sweep_revisions), ..FIRST };
         Some(self.tree.plan_sweep(from, self.options.sweep_bytes)?.before(end))
     }

@@ -26,6 +26,7 @@ mod open;
 mod reads;
 mod repeat;
 mod replace;
+mod retain;
 mod space;
 mod tables;
 mod txn;
@@ -36,6 +37,7 @@ pub(crate) use lease::is_lease_row;
 pub use open::Opened;
 pub use repeat::{LeaseRepeated, Repeat};
 pub use replace::Retired;
+pub use retain::Retained;
 pub use revd_btree::{Checkpoint, Written};
 pub use tables::OWNER_TABLES;
 pub(crate) use tables::{LEASES, describe_import};
@@ -72,6 +74,10 @@ pub struct Store {
     hashes: Arc<[Hashed]>,
     /// The floors of the exports, which hold back sweeps.
     floors: Arc<Floors>,
+    /// Sweeps keep all records above this revision.
+    retained_after: i64,
+    /// Replaced to cancel the readers of retained records.
+    retained_readers: Arc<()>,
     view: View,
     /// The slot that the next publish fills with a pin, for deferred reads.
     next_pin: Option<PinSlot>,

@@ -138,6 +138,8 @@ impl Store {
             compaction,
             hashes: snapshot.hashes,
             floors: Arc::default(),
+            retained_after: i64::MAX,
+            retained_readers: Arc::default(),
             hub: Hub::new(view.clone()),
             view,
             next_pin: None,

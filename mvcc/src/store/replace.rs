@@ -28,6 +28,7 @@ impl Store {
         // This must come before the view changes, so that an export that reads afterwards finds
         // itself released.
         self.floors.release();
+        self.cancel_retained();
         let mut old = std::mem::replace(self, other);
         std::mem::swap(&mut self.view, &mut old.view);
         std::mem::swap(&mut self.hub, &mut old.hub);

@@ -1,0 +1,126 @@
+//! Keeps compacted records on disk for a consumer that lags, such as a continuous backup.
+//!
+//! Unlike an export, this does not postpone compaction. The sweep skips the retained records and
+//! finishes, and it runs again when they are no longer retained. Ordinary reads never see them.
+
+use std::sync::{Arc, Weak};
+
+use revd_btree::Key;
+
+use super::Store;
+use crate::error::Fatal;
+use crate::events::Change;
+use crate::key_value::LeaseId;
+use crate::leases::Lease;
+use crate::record;
+use crate::snapshot::ExportError;
+use crate::view::{Snapshot, View};
+
+/// Limits how long one read keeps pages from being reused.
+const BATCH_BYTES: usize = 256 << 10;
+
+impl Store {
+    /// Keeps all records above `revision` on disk, even if they are compacted. `i64::MAX`, the
+    /// default, retains nothing. The setting is not stored: repeat it after opening the store,
+    /// before the first sweep. Also repeat it regularly, because this call is what schedules the
+    /// removal of records that are no longer retained.
+    pub fn retain_after(&mut self, revision: i64) {
+        if std::mem::replace(&mut self.retained_after, revision) == i64::MAX {
+            // Sweeps may have skipped records before the store was opened.
+            self.compaction.limit = self.compaction.limit.min(revision);
+        }
+        let is_idle = !self.is_compacting() && !self.is_sweeping();
+        if is_idle && self.compaction.limit < revision.min(self.compaction.scheduled) {
+            self.compaction.restart_sweep();
+        }
+    }
+
+    /// Returns a reader of the published state, and of the retained history up to it.
+    #[must_use]
+    pub fn retained(&self) -> Retained {
+        let valid = Arc::downgrade(&self.retained_readers);
+        Retained { view: self.view.clone(), snapshot: self.view.snapshot(), valid }
+    }
+
+    /// Makes all existing [`Retained`] readers fail. Call it before you stop retaining records that
+    /// one of them may still need.
+    pub fn cancel_retained(&mut self) {
+        self.retained_readers = Arc::default();
+    }
+}
+
+/// Reads records on any thread, whether or not they are compacted. The owner of the store must
+/// retain them ([`Store::retain_after`]), or else they may be missing from the result.
+///
+/// Its iterators end with [`ExportError::Released`] after [`Store::cancel_retained`], and with
+/// [`ExportError::Fatal`] if storage fails.
+#[derive(Clone, Debug)]
+pub struct Retained {
+    view: View,
+    snapshot: Arc<Snapshot>,
+    valid: Weak<()>,
+}
+
+impl Retained {
+    /// The leases, ordered by id.
+    pub fn leases(&self) -> impl Iterator<Item = (LeaseId, Lease)> {
+        self.snapshot.leases.iter()
+    }
+
+    /// The changes above the revision `after`, in revision order.
+    pub fn changes(&self, after: i64) -> impl Iterator<Item = Result<Change, ExportError>> {
+        self.iterate(after, false)
+    }
+
+    /// The newest version of each existing key, in revision order. All revisions must be retained.
+    pub fn keys(&self) -> impl Iterator<Item = Result<Change, ExportError>> {
+        self.iterate(0, true)
+    }
+
+    fn iterate(
+        &self,
+        after: i64,
+        only_live: bool,
+    ) -> impl Iterator<Item = Result<Change, ExportError>> {
+        let mut next = Some(Key { main: after.max(0) as u64 + 1, sub: 0, kind: 0 });
+        let batches = std::iter::from_fn(move || {
+            let mut batch = Vec::new();
+            let read = self.read(next.take()?, only_live, &mut batch).map(|rest| next = rest);
+            Some(batch.into_iter().map(Ok).chain(read.err().map(Err)))
+        });
+        batches.flatten()
+    }
+
+    /// Returns where the next batch starts.
+    fn read(
+        &self,
+        from: Key,
+        only_live: bool,
+        batch: &mut Vec<Change>,
+    ) -> Result<Option<Key>, ExportError> {
+        let pin = self.view.pin();
+        // Check this after taking the pin, which protects everything that is swept later.
+        if self.valid.strong_count() == 0 {
+            return Err(ExportError::Released);
+        }
+        let mut bytes = 0;
+        for stored in pin.history(from) {
+            let stored = stored.map_err(Fatal::from)?;
+            if stored.key.main as i64 > self.snapshot.revision {
+                break;
+            }
+            if bytes >= BATCH_BYTES {
+                return Ok(Some(stored.key));
+            }
+            bytes += size_of::<Change>() + stored.head.len() + stored.value_len();
+            let (pos, key) = (record::pos(stored.key)?, record::user_key(&stored)?);
+            let is_put = !pos.is_tombstone();
+            let is_newest = || self.snapshot.keys.get(key).is_some_and(|entry| entry.pos() == pos);
+            if !only_live || (is_put && is_newest()) {
+                let kv = record::key_value(&stored)?.to_owned();
+                batch.push(Change { is_put, sub: pos.sub(), kv });
+            }
+        }
+        Ok(None)
+    }
+}
