@@ -73,6 +73,8 @@ pub mod v2;
 #[doc(hidden)]
 pub mod downgrade;
 #[doc(hidden)]
+pub mod journal;
+#[doc(hidden)]
 pub mod maintenance;
 #[doc(hidden)]
 pub mod recovery;

@@ -108,6 +108,14 @@ pub enum Bug {
     IgnoreOtherSizes,
     /// A member that has lost its quorum sets its data aside, although a leader has written to it.
     AbandonUsedMember,
+    /// The journal records a lease's revocation before the deletion of its keys.
+    JournalRevokeBeforeKeys,
+    /// Compaction removes keys that a base for the archive has yet to read.
+    JournalSweepsBase,
+    /// Compaction removes the first revision that is not archived.
+    JournalSweepsChange,
+    /// After a restart, the journal lacks the changes to leases and users before the checkpoint.
+    JournalForgetsNotes,
 }
 
 #[cfg(feature = "planted-bugs")]

@@ -380,6 +380,7 @@ impl Core {
         }
         self.schedule_after_apply(bytes, now);
         let (begun, before) = (Instant::now(), self.machine.applied().index.0);
+        self.machine.set_journal_time(super::unix_milliseconds);
         let proposals = &self.pending.proposals;
         let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.responder.is_closed());
         let (mut application, reads) = self.machine.apply_deferred(committed, &is_awaited)?;

@@ -43,6 +43,9 @@ const SCRUB_INITIAL_DELAY: Duration = Duration::from_secs(600);
 /// The delay between the end of one scrub and the start of the next.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(86_400);
 
+/// How often an idle member looks for history that its archiver has released.
+const JOURNAL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The core thread's maintenance schedule.
 #[derive(Debug)]
 pub(super) struct Maintenance {
@@ -56,6 +59,7 @@ pub(super) struct Maintenance {
     scrub_at: Option<Instant>,
     /// When to update the reported database size.
     sizes_at: Option<Instant>,
+    journal_at: Option<Instant>,
     /// Detects when leadership should move to a member with a faster disk.
     pub(super) slow_disk: SlowDisk,
     auto: Option<AutoCompaction>,
@@ -71,6 +75,7 @@ impl Maintenance {
             core_time: Duration::ZERO,
             scrub_at: Some(now + SCRUB_INITIAL_DELAY),
             sizes_at: None,
+            journal_at: None,
             slow_disk: SlowDisk::new(slow_disk::Options::default()),
             auto,
             pending_compaction: None,
@@ -84,8 +89,8 @@ impl Core {
         let is_waiting = self.machine.is_compacting() && !self.machine.is_sweeping();
         let sweep = self.maintenance.sweep_at.filter(|_| is_waiting);
         let auto = self.maintenance.auto.as_ref().map(|auto| self.clock.instant(auto.deadline()));
-        let Maintenance { scrub_at, sizes_at, .. } = self.maintenance;
-        [sweep, auto, scrub_at, sizes_at].into_iter().flatten().min()
+        let Maintenance { scrub_at, sizes_at, journal_at, .. } = self.maintenance;
+        [sweep, auto, scrub_at, sizes_at, journal_at].into_iter().flatten().min()
     }
 
     /// Schedules the maintenance that follows from applying entries of this many bytes.
@@ -102,6 +107,7 @@ impl Core {
         if let Some(installation) = self.machine.installation() {
             self.jobs.start(installation);
         }
+        self.limit_journal(now);
         self.start_sweep(now)?;
         self.start_scrub(now);
         if self.maintenance.sizes_at.take_if(|at| *at <= now).is_some() {
@@ -142,6 +148,21 @@ impl Core {
     /// Returns whether a checkpoint can start, given how much of the WAL is durable.
     pub(super) fn can_checkpoint(&self) -> bool {
         self.machine.can_checkpoint(self.consensus.status().persisted)
+    }
+
+    fn limit_journal(&mut self, now: Instant) {
+        if self.maintenance.journal_at.is_none_or(|at| at <= now) {
+            self.maintenance.journal_at = self.shared.journal.get().map(|_| now + JOURNAL_INTERVAL);
+        }
+        let is_disk_full = self.shared.is_disk_full.load(Relaxed);
+        if let Some(limit) = self.machine.limit_journal(self.shared.options.quota(), is_disk_full) {
+            tracing::warn!(
+                limit,
+                revision = self.machine.store().revision().0,
+                "the archive is too far behind, so this member has stopped keeping the changes up \
+                 to this revision for it; the archive gets a gap unless another member has them"
+            );
+        }
     }
 
     fn start_sweep(&mut self, now: Instant) -> Result<(), Fatal> {

@@ -137,7 +137,23 @@ pub fn start(
     dir: &Path,
     bootstrap: Bootstrap,
 ) -> Result<(Handle, Driver, Report), DriverError> {
-    let (options, opening) = (options.into(), Instant::now());
+    start_with(options.into(), false, disk, dir, bootstrap)
+}
+
+/// Like [`start`]. With `has_journal`, the member keeps its changes for an archiver, which reads
+/// them from [`Handle::journal`].
+///
+/// # Errors
+/// As [`start`].
+#[doc(hidden)]
+pub fn start_with(
+    options: Options,
+    has_journal: bool,
+    disk: Arc<dyn Disk>,
+    dir: &Path,
+    bootstrap: Bootstrap,
+) -> Result<(Handle, Driver, Report), DriverError> {
+    let opening = Instant::now();
     let Bootstrap { identity, founders, met, generation } = bootstrap;
     let settings = settings(&options, identity, founders);
     if options.force_new_cluster {
@@ -191,14 +207,21 @@ pub fn start(
     };
     shared.routes.set_origin(origin);
     *shared.routes.incarnations.lock() = incarnations;
+    if has_journal {
+        let journal = core.machine.enable_journal().map_err(OpenError::from)?;
+        shared.journal.get_or_init(|| journal);
+    }
     core.initialize(&report, now)?;
-    let (sender, ended) = oneshot::channel();
+    Ok((Handle { shared }, spawn(core)?, report))
+}
+
+fn spawn(core: Core) -> std::io::Result<Driver> {
+    let (shared, (sender, ended)) = (Arc::clone(&core.shared), oneshot::channel());
     let thread =
         std::thread::Builder::new().name(event_loop::THREAD_NAME.into()).spawn(move || {
             let _ = sender.send(event_loop::run(core));
         })?;
-    let handle = Handle { shared: Arc::clone(&shared) };
-    Ok((handle, Driver { shared, thread: Some(thread), ended }, report))
+    Ok(Driver { shared, thread: Some(thread), ended })
 }
 
 impl Core {

@@ -58,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) recovers_old_copy: AtomicBool,
     /// See [`Handle::enable_fast_failover`](super::Handle::enable_fast_failover).
     pub(crate) has_fast_failover: AtomicBool,
+    pub(crate) journal: std::sync::OnceLock<revd_replica::journal::Journal>,
     /// In nanoseconds; see [`Handle::failover_threshold`](super::Handle::failover_threshold).
     pub(crate) failover_threshold: Counter,
     pub(crate) leader_suspicions: Counter,
@@ -130,6 +131,7 @@ impl Shared {
             fast_forward_election: AtomicBool::new(false),
             recovers_old_copy: AtomicBool::new(false),
             has_fast_failover: AtomicBool::new(false),
+            journal: std::sync::OnceLock::new(),
             failover_threshold: Counter::default(),
             leader_suspicions: Counter::default(),
             needless_elections: Counter::default(),

@@ -69,6 +69,12 @@ impl Handle {
         response.await.unwrap_or(Err(CallError::Stopped))
     }
 
+    /// Returns the journal, if the member was started with one.
+    #[doc(hidden)]
+    pub fn journal(&self) -> Option<&revd_replica::journal::Journal> {
+        self.shared.journal.get()
+    }
+
     /// Returns the published state for a backup.
     pub(crate) async fn backup_source(
         &self,

@@ -25,6 +25,7 @@ use revd_mvcc::{Export, ExportError, Fatal, Key, Lease, LeaseId, Table, Version}
 
 use crate::auth::{self, AUTH, Auth};
 use crate::command::AlarmType;
+use crate::journal::JOURNAL;
 use crate::migration::step::PARTS;
 use crate::state::members::{ALARMS, CLUSTER, MEMBERS};
 
@@ -134,7 +135,7 @@ impl Stream {
 /// Filters a row for a restored cluster: drops cluster-specific tables and token secrets.
 fn portable_row(table: Table, key: Key, value: &[u8]) -> Option<Vec<u8>> {
     match table {
-        MEMBERS | CLUSTER | ALARMS | PARTS => None,
+        MEMBERS | CLUSTER | ALARMS | PARTS | JOURNAL => None,
         AUTH => Some(auth::without_secret(key, value)),
         _ => Some(value.to_vec()),
     }

@@ -24,95 +24,24 @@ use revd_raft::{Change, Configuration, EntryKind, Index, NodeId, Position, Snaps
 
 use crate::auth::{Auth, PublishedPermissions};
 use crate::command::entry::{Decoded, EntryError};
-use crate::command::{
-    Alarm, AlarmType, Answer, Applied, Command, CommandKind, Rejected, RequestId,
-};
+use crate::command::{Alarm, AlarmType, Answer, Applied, Command, Rejected, RequestId};
 use crate::consensus::Committed;
 use crate::error::Fatal;
 use crate::job::{CheckpointJob, Job, ScrubJob, Scrubbed, TreeDone};
+use crate::journal::{self, Recorder};
 use crate::maintenance::backup;
 use crate::maintenance::corruption_check::HashHistory;
 use crate::planted::{Bug, planted};
 use crate::raft_log::store::LogStore;
 use crate::recovery::from_peers::{self, Lost};
 use crate::snapshot::{InstallJob, Installation, Installed, Outgoing, Received, TreeFile};
+pub use crate::state::application::{Application, Applications, LeaseChange, Reconfigured};
 use crate::state::apply::{self, Demand};
 use crate::state::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::state::hash::{Effects, StateHash};
 use crate::state::members::{ALARMS, Members};
 use crate::state::responses::{BatchReads, Responses};
 use crate::v2;
-
-/// A change to a lease, for the [`crate::Lessor`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseChange {
-    /// The lease was granted.
-    Granted {
-        /// The lease.
-        id: i64,
-        /// The TTL in seconds.
-        ttl: i64,
-    },
-    /// A lease checkpoint recorded the remaining TTL.
-    Checkpointed {
-        /// The lease.
-        id: i64,
-        /// The remaining TTL in seconds; 0 means the full TTL.
-        remaining: i64,
-    },
-    /// The lease was removed.
-    Revoked {
-        /// The lease.
-        id: i64,
-    },
-    /// Lease expiry is suspended for a live migration.
-    Stopped,
-    /// Lease expiry resumes after cutover, with the full TTL.
-    Resumed,
-}
-
-/// The result of applying a batch of entries.
-#[derive(Debug, Default)]
-pub struct Application {
-    /// The results of commands that have a request id, for the calls waiting on this member.
-    pub answers: Vec<(RequestId, Result<Applied, Rejected>)>,
-    /// Lease changes, in log order.
-    pub leases: Vec<LeaseChange>,
-    /// For each [`CommandKind`], the number of rejected and of successful commands.
-    pub commands: [[u64; 2]; CommandKind::COUNT],
-    /// The first entry of the latest leader's term, if the batch contains one.
-    pub term_begun: Option<Position>,
-    /// True if members, alarms or the cluster version may have changed.
-    pub facts_changed: bool,
-    /// The disk-full error that has stalled the state machine, if any.
-    pub stalled_by: Option<Fatal>,
-    /// The result of a configuration change, if the last entry was one. Consensus waits for it.
-    pub reconfigured: Option<Reconfigured>,
-    /// Whether the last of `answers` belongs to that change. Internal changes have no waiting call.
-    pub is_change_answered: bool,
-}
-
-/// The result of a configuration change, the same on every member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reconfigured {
-    /// The new configuration.
-    To(Configuration),
-    /// The change was rejected, and the configuration stays the same.
-    Rejected,
-}
-
-/// Counts of the operations applied since startup, for metrics.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Applications {
-    /// Puts, including those within transactions.
-    pub puts: u64,
-    /// Delete ranges, including those within transactions.
-    pub deletes: u64,
-    /// Transactions.
-    pub txns: u64,
-    /// Bytes of the keys and values that were put.
-    pub put_bytes: u64,
-}
 
 /// The replicated state machine: key space, leases, members, alarms, users and the v2 store.
 #[derive(Debug)]
@@ -127,6 +56,7 @@ pub struct Machine {
     pub(crate) v2: v2::Store,
     pub(crate) counted: Applications,
     pub(crate) responses: Responses,
+    pub(crate) recorder: Option<Box<Recorder>>,
     /// Committed entries that are stalled by a full disk. Bounded, because Raft limits the
     /// committed entries that it returns ahead of the applied index.
     backlog: VecDeque<Committed>,
@@ -202,6 +132,7 @@ impl Machine {
             alarms,
             counted: Applications::default(),
             responses: Responses::default(),
+            recorder: None,
             backlog: VecDeque::new(),
             applied: meta.applied,
             hash: StateHash::from_meta(meta.hash_algorithm, meta.state_hash),
@@ -281,6 +212,7 @@ impl Machine {
         }
         self.store.publish();
         self.v2.publish(&self.auth, is_auth_new);
+        self.publish_journal();
         Ok((result, self.responses.take()))
     }
 
@@ -312,6 +244,7 @@ impl Machine {
         if let Some(hash) = self.hash.value() {
             self.hash_history.push(entry.position.index.0, hash);
         }
+        self.record_entry(entry.position, changes, &result.leases[leases..]);
         let puts = self.store.unpublished()[changes..].iter().filter(|change| change.is_put);
         self.counted.put_bytes +=
             puts.map(|put| (put.kv.key.len() + put.kv.value.len()) as u64).sum::<u64>();
@@ -373,6 +306,13 @@ impl Machine {
                     return Err(fatal);
                 }
             };
+        match (&mut self.recorder, &decoded.command) {
+            (Some(recorder), Command::Auth(change)) if done.is_ok() => {
+                recorder.auth_changed(change)
+            }
+            (Some(recorder), Command::Follow(_)) if done.is_ok() => recorder.interrupt(),
+            _ => {}
+        }
         result.commands[decoded.command.kind() as usize][usize::from(done.is_ok())] += 1;
         let changes_only_keys = apply::changes_only_keys(&decoded.command);
         let rejected = done.as_ref().map(drop).map_err(|rejected| *rejected);
@@ -451,6 +391,7 @@ impl Machine {
             return Ok(None);
         }
         Auth::save(&mut self.auth, &mut self.store)?;
+        self.save_journal()?;
         let applied = self.applied.index;
         // Even if the tree came from a snapshot, the WAL has been reset to follow it by now.
         let meta = self.checkpoint_meta(Origin::Grown);
@@ -468,6 +409,7 @@ impl Machine {
         if self.installing.is_some() {
             return Ok(None);
         }
+        self.retain_journal();
         Ok(self.store.sweep().map(Job::Sweep))
     }
 
@@ -505,6 +447,7 @@ impl Machine {
                 self.store.swept(swept)?;
                 // Publishing removes the swept records from the index that readers see.
                 self.store.publish();
+                self.publish_journal();
                 Ok(None)
             }
             TreeDone::Scrubbed(Scrubbed { next, in_flight, .. }) => {
@@ -547,7 +490,8 @@ impl Machine {
             Err(fatal) if fatal.is_full() => return Ok(None),
             saved => saved?,
         }
-        Ok(Some(self.store.export(&self.checkpoint_meta(Origin::Installed).encode())?))
+        let export = self.store.export(&self.checkpoint_meta(Origin::Installed).encode())?;
+        Ok(Some(export.editing(journal::replicated_row)))
     }
 
     /// The number of backups in progress.
@@ -659,6 +603,7 @@ impl Machine {
         self.checkpoints = [meta.applied.index, Index(0)];
         self.scrub_at = ScrubAt::default();
         self.installing = None;
+        self.restart_journal();
         Ok(Installed { position: meta.applied, leases, retired })
     }
 
