@@ -76,7 +76,7 @@ impl World {
     }
 }
 
-fn compare_keys(view: &View, model: &Model) -> Checked {
+pub(crate) fn compare_keys(view: &View, model: &Model) -> Checked {
     let revision = view.revision().0;
     let all = Range { key: "\0".into(), range_end: "\0".into(), ..Range::default() };
     let found = match view.range(&all) {
@@ -94,7 +94,7 @@ fn compare_keys(view: &View, model: &Model) -> Checked {
     Ok(())
 }
 
-fn compare_users(auth: &Auth, expected: &Users) -> Checked {
+pub(crate) fn compare_users(auth: &Auth, expected: &Users) -> Checked {
     let roles_of = |user: &str| auth.user(user).into_iter().flat_map(|user| user.roles());
     let permissions = |role: &str| {
         let held = auth.role(role).into_iter().flat_map(|role| role.permissions());

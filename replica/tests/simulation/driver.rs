@@ -22,6 +22,7 @@ use revd_replica::{
 };
 
 use crate::admission::Admission;
+use crate::archive::MemberArchiver;
 use crate::authorized_read::AuthorizedRead;
 use crate::event::SECOND;
 
@@ -130,6 +131,7 @@ pub(crate) struct Driver {
     pub(crate) moment: Moment,
     expiry: Expiry,
     pace: Timing,
+    pub(crate) archiver: Option<MemberArchiver>,
 }
 
 impl Driver {
@@ -156,6 +158,7 @@ impl Driver {
             moment: Moment::default(),
             expiry: Expiry::default(),
             pace,
+            archiver: None,
         }
     }
 

@@ -48,6 +48,8 @@ pub(crate) enum Event {
     Compare,
     /// The operator changes the membership or transfers leadership.
     Operate,
+    /// The archivers do what is due.
+    Archive,
 }
 
 impl Event {

@@ -25,12 +25,14 @@
 //!
 //! `slow_disk` is a separate experiment on leadership and write latency with slow disks as the only
 //! fault. `power_loss` is a separate crash test of a single member. `self_managed` has its own
-//! world, in which the members found and change their cluster themselves.
+//! world, in which the members found and change their cluster themselves. `archive` adds continuous
+//! backup to its own runs.
 
 // Shared test code may unwrap, as tests may.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod admission;
+mod archive;
 mod authorized_read;
 mod client;
 mod compare;

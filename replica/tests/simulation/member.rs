@@ -157,7 +157,7 @@ impl Member {
         recover::open(Arc::new(self.disk.clone()), Path::new(DIR), settings)
     }
 
-    fn identity(&self) -> Identity {
+    pub(crate) fn identity(&self) -> Identity {
         Identity { cluster: 0xc1, member: self.id().0 }
     }
 

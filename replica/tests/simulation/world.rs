@@ -7,6 +7,7 @@ use revd_sim::{
     Chance, Checked, Choices, Life, Network, Queue, Time, Trace, Violation, ensure, runs,
 };
 
+use crate::archive::Archiving;
 use crate::client::Clients;
 use crate::event::{Event, MS, SECOND};
 use crate::member::{self, Member};
@@ -62,6 +63,7 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     /// A hash of all messages, if one is wanted.
     pub(crate) digest: Option<u64>,
+    pub(crate) archiving: Option<Box<Archiving>>,
 }
 
 /// Records a line for the trace, if there is one.
@@ -143,6 +145,7 @@ impl World {
             bug,
             trace: Trace::default(),
             digest: None,
+            archiving: None,
             plan,
         };
         for idx in 0..founders.len() {
@@ -200,6 +203,7 @@ impl World {
                 Ok(())
             }
             Event::Operate => self.operate(),
+            Event::Archive => self.with_archive(Archiving::step),
             Event::Compare => self.compare(),
             Event::Chunk(number) => self.chunk(number),
             Event::Reconnect => {
@@ -252,6 +256,7 @@ impl World {
         let now = member.clock(self.time);
         let driver = self.members[idx].driver_mut();
         driver.moment = crate::v2::moment(idx, self.time);
+        driver.machine.set_journal_time(|| self.time / MS);
         let done = match event {
             Event::Tick(_) => {
                 driver.tick(now);
@@ -314,6 +319,7 @@ impl World {
         for (at, kind, data) in out.committed {
             let seen = self.oracle.committed_entry(at, kind, &data, self.time);
             seen.map_err(by(idx))?;
+            self.with_archive(Archiving::committed)?;
         }
         if self.members[idx].will_crash && self.members[idx].has_no_power() {
             self.totals.torn += 1;
@@ -324,6 +330,7 @@ impl World {
         if let Err(fatal) = done {
             return self.stopped(idx, &fatal);
         }
+        self.with_archive(|archiving, world| archiving.applied(world, idx, out.is_replaced))?;
         self.totals.waits += out.waits;
         self.totals.suspicions += out.suspicions;
         self.totals.deferrals += out.deferrals;
@@ -441,6 +448,7 @@ impl World {
         if !self.verify_files(idx)? {
             return Ok(());
         }
+        self.with_archive(|archiving, world| archiving.started(world, idx))?;
         self.compare_member(idx)?;
         self.after(idx, Ok(()))
     }

@@ -106,6 +106,7 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
         &[Built("helm/bin/helm"), Program("yq")],
         "run .ci/install, which needs micromamba",
     ),
+    tool("rclone", &[Built("rclone/bin/rclone")], "run .ci/install, which needs micromamba"),
     tool(
         "kubernetes",
         &[

@@ -29,7 +29,7 @@ const PARTS: [Part; 12] = [
     },
     Part {
         name: "revctl",
-        what: "all comparisons with etcdctl, `check`, `du` on a long history, etcd 3.5 and 3.6",
+        what: "all etcdctl comparisons, etcd 3.5 and 3.6, large data, `undo` with a kube-apiserver",
         command: "cargo test --workspace --test revctl -- --include-ignored",
     },
     Part {

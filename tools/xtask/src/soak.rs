@@ -31,7 +31,7 @@ const fn simulation(
     Simulation { crate_dir, target, test, share }
 }
 
-const SIMULATIONS: [Simulation; 15] = [
+const SIMULATIONS: [Simulation; 16] = [
     simulation("replica", "simulation", "every_promise_holds_under_every_fault", 16),
     simulation(
         "replica",
@@ -39,6 +39,7 @@ const SIMULATIONS: [Simulation; 15] = [
         "self_managed::one_cluster_keeps_every_write_and_converges",
         4,
     ),
+    simulation("replica", "simulation", "archive::restores_match_the_model_under_every_fault", 4),
     simulation("raft", "simulation", "every_rule_holds_under_every_fault", 8),
     simulation(
         "replica",

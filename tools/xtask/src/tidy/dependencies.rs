@@ -4,7 +4,7 @@ use super::Finding;
 use super::workspace::{Crate, Workspace};
 
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
-const ALLOWED: [(&str, &[&str]); 20] = [
+const ALLOWED: [(&str, &[&str]); 21] = [
     ("disk", &[]),
     ("raft", &[]),
     ("api", &[]),
@@ -17,15 +17,25 @@ const ALLOWED: [(&str, &[&str]); 20] = [
     ("mvcc", &["btree", "disk"]),
     ("replica", &["mvcc", "raft", "wal", "btree", "disk", "api", "bolt"]),
     ("etcd", &["replica", "mvcc", "raft", "disk", "bolt", "api"]),
+    ("archive", &["replica", "mvcc", "raft", "disk", "net"]),
     // The member uses the crates below replica only for the types in replica's interface.
     ("member", &["replica", "mvcc", "raft", "wal", "disk", "net"]),
-    ("server", &["member", "client", "http2", "api", "etcd", "replica", "mvcc", "disk", "net"]),
+    (
+        "server",
+        &["member", "client", "http2", "api", "etcd", "archive", "replica", "mvcc", "disk", "net"],
+    ),
     // The proxies are independent of members, storage and consensus.
     ("proxy", &["client", "http2", "api", "net"]),
     // The client and its messages are for the commands that connect to a running cluster.
-    ("node", &["server", "proxy", "client", "api", "ctl"]),
+    ("node", &["server", "proxy", "client", "api", "ctl", "archive"]),
     // The storage crates are for the commands that read snapshots and data directories.
-    ("ctl", &["api", "client", "net", "etcd", "member", "replica", "mvcc", "wal", "bolt", "disk"]),
+    (
+        "ctl",
+        &[
+            "api", "client", "net", "etcd", "archive", "member", "replica", "mvcc", "wal", "bolt",
+            "disk",
+        ],
+    ),
     // Other crates use these two only in tests.
     ("tools/requires", &[]),
     ("tools/sim", &[]),

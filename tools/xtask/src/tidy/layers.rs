@@ -9,7 +9,7 @@ use super::source::Source;
 const SOURCES: &str = "server/src";
 
 /// From top to bottom. A module may import only those after it, so there can be no cycle.
-const ORDER: [&str; 21] = [
+const ORDER: [&str; 22] = [
     "fuzzing",
     "compat",
     "server",
@@ -20,6 +20,7 @@ const ORDER: [&str; 21] = [
     "services",
     "observability",
     "self_managed",
+    "archive",
     "migration",
     "tls",
     "bootstrap",

@@ -1,0 +1,215 @@
+//! Derives from a listing which states of a timeline can be restored.
+
+use std::collections::HashMap;
+use std::fmt;
+
+use crate::format::{Id, Kind, Name, Segment, Stem, cluster_of};
+use crate::{Archive, Error, Time};
+
+/// A revision, and a time at which it was the newest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Moment {
+    /// The revision.
+    pub revision: i64,
+    /// The time.
+    pub time: Time,
+}
+
+impl From<&Segment> for Moment {
+    fn from(Segment { stem, .. }: &Segment) -> Self {
+        Self { revision: stem.end.revision, time: Time::from_unix_ms(stem.time) }
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "revision {} ({})", self.revision, self.time)
+    }
+}
+
+/// A period in which every state can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Span {
+    /// The oldest state.
+    pub first: Moment,
+    /// The newest state.
+    pub last: Moment,
+    /// The number of bases.
+    pub bases: usize,
+    /// The number of files.
+    pub files: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// A base, and the unbroken changes after it.
+#[derive(Clone, Debug)]
+pub(crate) struct Chain {
+    /// The first base, and then each segment of changes. `nodes[n]` leads to state `n`.
+    pub(crate) nodes: Vec<Segment>,
+    /// All bases, with the number of their state.
+    pub(crate) bases: Vec<(usize, Segment)>,
+}
+
+impl Chain {
+    pub(crate) fn first(&self) -> Moment {
+        (&self.nodes[0]).into()
+    }
+
+    pub(crate) fn last(&self) -> Moment {
+        (&self.nodes[self.nodes.len() - 1]).into()
+    }
+
+    pub(crate) fn segments(&self) -> impl Iterator<Item = &Segment> {
+        self.bases.iter().map(|(_, base)| base).chain(&self.nodes[1..])
+    }
+}
+
+/// The history of one cluster, as of one listing.
+#[derive(Clone, Debug)]
+pub struct Timeline {
+    pub(crate) archive: Archive,
+    pub(crate) name: String,
+    /// The complete segments, in order.
+    pub(crate) segments: Vec<Segment>,
+    /// The segments that lack a part.
+    pub(crate) incomplete: Vec<Segment>,
+    /// In order, with a gap between each two.
+    pub(crate) chains: Vec<Chain>,
+    highest_revision: i64,
+}
+
+impl Archive {
+    /// Visits the files below `dir` that revd has written.
+    pub(crate) fn list(
+        &self,
+        dir: &str,
+        after: &str,
+        mut visit: impl FnMut(Name, &str),
+    ) -> Result<(), Error> {
+        let mut parse = |text: &str| Name::parse(text).into_iter().for_each(|it| visit(it, text));
+        self.store.list(dir, after, &mut parse).map_err(|error| self.failed("list", dir, error))
+    }
+}
+
+impl Timeline {
+    pub(crate) fn load(archive: &Archive, name: &str) -> Result<Self, Error> {
+        let (mut segments, mut parts) = (Vec::new(), HashMap::<Stem, u32>::new());
+        archive.list(name, "", |name, _| match name {
+            Name::Segment(segment) => segments.push(segment),
+            Name::Part(stem) => *parts.entry(stem).or_default() += 1,
+            Name::Temporary(_) => {}
+        })?;
+        segments.sort_unstable_by_key(Segment::order);
+        let highest_revision = segments.iter().map(|it| it.stem.end.revision).max().unwrap_or(0);
+        let lacks_part = |it: &mut Segment| parts.get(&it.stem).copied().unwrap_or(0) < it.parts;
+        let incomplete = segments.extract_if(.., lacks_part).collect();
+        let (archive, name, chains) = (archive.clone(), name.to_owned(), chains(&segments));
+        Ok(Self { archive, name, segments, incomplete, chains, highest_revision })
+    }
+
+    /// The name, which is also that of the timeline's directory.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The ID of the cluster. Different clusters can have the same ID.
+    #[must_use]
+    pub fn cluster(&self) -> u64 {
+        cluster_of(&self.name).unwrap_or(0)
+    }
+
+    /// The highest revision that any file names, even if it cannot be restored.
+    #[must_use]
+    pub const fn highest_revision(&self) -> i64 {
+        self.highest_revision
+    }
+
+    /// What can be restored if the files are intact, oldest first. Two spans have a gap between
+    /// them.
+    #[must_use]
+    pub fn spans(&self) -> Vec<Span> {
+        let span = |chain: &Chain| Span {
+            first: chain.first(),
+            last: chain.last(),
+            bases: chain.bases.len(),
+            files: chain.segments().map(|segment| u64::from(segment.parts) + 1).sum(),
+            bytes: chain.segments().map(|segment| segment.bytes).sum(),
+        };
+        self.chains.iter().map(span).collect()
+    }
+
+    /// The end of the newest changes, if it cannot be restored because they follow no base.
+    #[must_use]
+    pub fn unrestorable_end(&self) -> Option<Moment> {
+        let newest = self.segments.iter().chain(&self.incomplete).max_by_key(|it| it.order())?;
+        let last = self.chains.last().and_then(|chain| chain.nodes.last());
+        last.is_none_or(|last| last.stem.order() < newest.stem.order()).then(|| newest.into())
+    }
+
+    /// Runs `read`. If it finds a corrupt file, runs it again without that file, so that it uses an
+    /// older base, or reports the nearest restorable points. `read` must resolve its own positions.
+    ///
+    /// # Errors
+    /// That of the last run.
+    pub fn avoiding_damage<T>(
+        &mut self,
+        mut read: impl FnMut(&Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut damage = None;
+        loop {
+            match read(self) {
+                Err(error) if self.exclude(&error) => damage = Some(Box::new(error)),
+                Err(Error::Unavailable { target, before, after, damage: known }) => {
+                    let damage = damage.or(known);
+                    return Err(Error::Unavailable { target, before, after, damage });
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Stops using the segment that `error` reports as corrupt. Returns whether there was one.
+    pub(crate) fn exclude(&mut self, error: &Error) -> bool {
+        let Error::Corrupt { file, .. } = error else { return false };
+        let (stem, known) = (Name::parse(file).map(Name::stem), self.incomplete.len());
+        self.incomplete.extend(self.segments.extract_if(.., |it| Some(it.stem) == stem));
+        self.chains = chains(&self.segments);
+        self.incomplete.len() > known
+    }
+}
+
+/// Two members can continue the same segment at once. Both branches are valid, and the chain takes
+/// the one that reaches further.
+fn chains(segments: &[Segment]) -> Vec<Chain> {
+    let of_kind = |kind| segments.iter().filter(move |segment| segment.stem.kind == kind);
+    let bases: HashMap<Id, &Segment> = of_kind(Kind::Base).map(|it| (it.stem.parent, it)).collect();
+    let mut reachable = HashMap::<Id, &Segment>::new();
+    for segment in of_kind(Kind::Changes) {
+        let parent = reachable.get(&segment.stem.parent).or(bases.get(&segment.stem.parent));
+        if parent.is_some_and(|parent| parent.stem.order() < segment.stem.order()) {
+            reachable.entry(segment.id).or_insert(segment);
+        }
+    }
+    let mut chains = Vec::<Chain>::new();
+    for last in segments.iter().rev() {
+        if chains.last().is_some_and(|later| later.nodes[0].stem.order() <= last.stem.order()) {
+            continue;
+        }
+        let (mut id, mut nodes) = (last.state(), Vec::new());
+        while let Some(segment) = reachable.remove(&id) {
+            nodes.push(*segment);
+            id = segment.stem.parent;
+        }
+        let Some(first) = bases.get(&id) else { continue };
+        nodes.push(**first);
+        nodes.reverse();
+        let base = |(at, node)| Some((at, **bases.get(&Segment::state(node))?));
+        chains.push(Chain { bases: nodes.iter().enumerate().filter_map(base).collect(), nodes });
+    }
+    chains.reverse();
+    chains
+}

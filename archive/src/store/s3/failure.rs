@@ -1,0 +1,88 @@
+//! Turns failed requests into short errors. Those of `object_store` quote the whole response, which
+//! can repeat the session token, and they treat a missing bucket as a missing file.
+
+use std::error::Error;
+use std::io::{self, ErrorKind};
+
+use http::response::Parts;
+use object_store::client::{HttpError, HttpErrorKind};
+
+const QUOTED_CHARS_MAX: usize = 200;
+
+pub(super) enum Failure {
+    /// The bucket exists, but the file does not.
+    NoFile,
+    /// Worth an immediate retry. All requests are idempotent.
+    Transient(String),
+    Permanent(String),
+}
+
+impl Failure {
+    pub(super) fn connection(error: &(dyn Error + 'static)) -> Self {
+        let why = chain(error).last().unwrap_or(error).to_string();
+        let setting = if why.contains("certificate") { "AWS_CA_BUNDLE" } else { "the network" };
+        Self::Transient(format!("{why}; check the endpoint and {setting}"))
+    }
+
+    pub(super) fn response(head: &Parts, body: &str) -> Self {
+        let (status, code) = (head.status.as_u16(), element(body, "Code").unwrap_or_default());
+        let region = head.headers.get("x-amz-bucket-region").and_then(|it| it.to_str().ok());
+        let why = match (status, code, region.or(element(body, "Region")).map(quote)) {
+            (404, "NoSuchKey", _) => return Self::NoFile,
+            (_, "NoSuchBucket", _) => "the bucket does not exist; create it, or correct the URL",
+            (301 | 307, _, Some(region)) | (_, "AuthorizationHeaderMalformed", Some(region)) => {
+                &format!("the bucket is in another region; set region={region} in the URL")
+            }
+            (_, "InvalidAccessKeyId", _) => "the access key is unknown; check AWS_ACCESS_KEY_ID",
+            (_, "SignatureDoesNotMatch", _) => {
+                "the signature is wrong; check AWS_SECRET_ACCESS_KEY"
+            }
+            (_, "ExpiredToken" | "InvalidToken", _) => {
+                "the token is invalid; renew AWS_SESSION_TOKEN"
+            }
+            (_, "RequestTimeTooSkewed", _) => "the clocks differ; correct this machine's clock",
+            (_, "AccessDenied", _) | (401 | 403, "", _) => {
+                "access is denied; check the credentials, and that they allow s3:ListBucket, \
+                 s3:GetObject, s3:PutObject and s3:DeleteObject"
+            }
+            (300..=405, "", _) => "this is not an S3 response; check the endpoint",
+            _ => &quote(element(body, "Message").unwrap_or("the request has failed")),
+        };
+        let label = if code.is_empty() { head.status.to_string() } else { quote(code) };
+        let is_transient =
+            matches!(status, 408 | 429 | 500 | 502..=504) || code == "RequestTimeout";
+        let text = format!("{why} ({label})");
+        if is_transient { Self::Transient(text) } else { Self::Permanent(text) }
+    }
+
+    /// Wraps the failure for [`cause`]. `object_store` retries errors of the kind `Request`.
+    pub(super) fn at(self, server: &str) -> HttpError {
+        let (retry, kind, why) = match &self {
+            Self::NoFile => (HttpErrorKind::Unknown, ErrorKind::NotFound, "there is no such file"),
+            Self::Transient(why) => (HttpErrorKind::Request, ErrorKind::Other, why.as_str()),
+            Self::Permanent(why) => (HttpErrorKind::Unknown, ErrorKind::Other, why.as_str()),
+        };
+        HttpError::new(retry, io::Error::new(kind, format!("{server}: {why}")))
+    }
+}
+
+/// Removes `object_store`'s wrappers. The kind is `NotFound` only for [`Failure::NoFile`].
+pub(super) fn cause(error: &object_store::Error) -> io::Error {
+    let http = chain(error).find(|error| error.is::<HttpError>());
+    match http.and_then(|http| http.source()?.downcast_ref::<io::Error>()) {
+        Some(own) => io::Error::new(own.kind(), own.to_string()),
+        None => io::Error::other(quote(&error.source().unwrap_or(error).to_string())),
+    }
+}
+
+fn chain<'e>(error: &'e (dyn Error + 'static)) -> impl Iterator<Item = &'e (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+fn element<'x>(xml: &'x str, name: &str) -> Option<&'x str> {
+    Some(xml.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim())
+}
+
+fn quote(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(QUOTED_CHARS_MAX).collect()
+}

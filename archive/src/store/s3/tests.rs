@@ -1,0 +1,152 @@
+//! The settings, and responses that a real server does not give on demand.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+
+use object_store::aws::AmazonS3ConfigKey;
+
+use super::*;
+
+type Variables<'a> = &'a [(&'a str, &'a str)];
+
+const KEYS: Variables = &[("AWS_ACCESS_KEY_ID", "id\n"), ("AWS_SECRET_ACCESS_KEY", "hunter2")];
+
+fn location(url: &str, variables: Variables) -> Location {
+    Location::new(url, None, variables.iter().map(|&(name, value)| (name.into(), value.into())))
+}
+
+/// Sends each response on its own connection, which stays open until the client closes it. Returns
+/// the server's URL, and the heads of the requests.
+fn serve(responses: Vec<String>) -> (String, Receiver<String>) {
+    let (listener, (heads, received)) = (TcpListener::bind("127.0.0.1:0").unwrap(), channel());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for response in responses {
+            let mut stream = listener.accept().unwrap().0;
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let _ = heads.send(lines.take_while(|line| !line.is_empty()).collect());
+            let _ = stream.write_all(response.as_bytes());
+            let _ = io::copy(&mut stream, &mut io::sink());
+        }
+    });
+    (url, received)
+}
+
+fn response(status: &str, body: &str) -> String {
+    let bytes = body.len();
+    format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {bytes}\r\n\r\n{body}")
+}
+
+fn bucket(responses: Vec<String>, timeout: Duration) -> (Bucket, Receiver<String>) {
+    let (endpoint, requests) = serve(responses);
+    let location = location(&format!("s3://b/p?endpoint={endpoint}"), KEYS);
+    (Bucket::new(&location, timeout).unwrap(), requests)
+}
+
+#[test]
+fn invalid_settings_are_rejected_without_quoting_them() {
+    let role = [("AWS_ROLE_ARN", "role"), ("AWS_WEB_IDENTITY_TOKEN_FILE", "token")];
+    let cases: [(&str, Variables, &str); 16] = [
+        ("s3://id:hunter2@b/p", KEYS, "must not contain credentials"),
+        ("s3://id:1/hunter2@b/p", KEYS, "must not contain credentials"),
+        ("s3://b?endpoint=http://id:hunter2%40localhost", KEYS, "endpoint must have the form"),
+        ("s3://b?endpoint=localhost:9000", KEYS, "endpoint must have the form"),
+        ("s3://b?hunter2", KEYS, "unknown parameter"),
+        ("s3://b?credentials=hunter2", KEYS, "only credentials=instance"),
+        ("s3://b?region=a&region=b", KEYS, "region twice"),
+        ("s3://b?region=a/b", KEYS, "region must be a name"),
+        ("s3://localhost:9000/b", KEYS, "must have the form s3://"),
+        ("s3:///p", KEYS, "must have the form s3://"),
+        ("s3://b/p//q", KEYS, "an empty part"),
+        ("s3://b", &[("AWS_ACCESS_KEY_ID", "")], "no credentials"),
+        ("s3://b", &role[..1], "AWS_WEB_IDENTITY_TOKEN_FILE is not"),
+        ("s3://b", &[("AWS_CONTAINER_CREDENTIALS_FULL_URI", "x")], "TOKEN_FILE is not"),
+        ("s3://b", &[role[0], role[1], ("AWS_ENDPOINT_URL_STS", "http://localhost")], "https://"),
+        ("s3://b", &[KEYS[0], KEYS[1], ("AWS_SESSION_TOKEN", "hunter2\nx")], "control character"),
+    ];
+    for (url, variables, expected) in cases {
+        let why = Settings::parse(&location(url, variables)).err().expect(url);
+        assert!(why.contains(expected) && !why.contains("hunter2"), "{url}: {why}");
+    }
+}
+
+#[test]
+fn parameters_take_precedence_over_variables() {
+    let variables = [KEYS, &[("AWS_REGION", "a"), ("AWS_ENDPOINT_URL", "http://a")]].concat();
+    let parse = |url| {
+        let builder = Settings::parse(&location(url, &variables)).unwrap().builder;
+        let keys = [AmazonS3ConfigKey::Region, AmazonS3ConfigKey::Endpoint];
+        keys.map(|key| builder.get_config_value(&key).unwrap())
+    };
+    assert_eq!(parse("s3://b"), ["a", "http://a/"]);
+    assert_eq!(parse("s3://b?region=b&endpoint=http://b"), ["b", "http://b/"]);
+}
+
+#[tokio::test]
+async fn a_store_can_be_opened_and_dropped_within_a_runtime() {
+    let (bucket, requests) = bucket(vec![response("200 OK", "")], TIMEOUT);
+    assert_eq!(bucket.url(), "s3://b/p");
+    drop(bucket);
+    assert!(requests.try_recv().is_err());
+}
+
+#[test]
+fn errors_say_what_to_do_and_omit_the_rest_of_the_response() {
+    for (status, body, expected) in [
+        ("301 Moved\r\nx-amz-bucket-region: eu-west-1", "", "set region=eu-west-1"),
+        ("400 Bad", "<Code>AuthorizationHeaderMalformed</Code><Region>r</Region>", "set region=r"),
+        ("403 No\r\nx-amz-bucket-region: r", "<Code>AccessDenied</Code>", "access is denied"),
+        ("400 Bad", "<Code>ExpiredToken</Code><Token-0>hunter2</Token-0>", "AWS_SESSION_TOKEN"),
+        ("404 Not Found", "<html>hunter2</html>", "check the endpoint"),
+        ("507 Full", "<Code>Full</Code><Message>no space</Message>", "no space (Full)"),
+    ] {
+        let (bucket, _) = bucket(vec![response(status, body)], TIMEOUT);
+        let why = bucket.get("file").unwrap_err().to_string();
+        assert!(why.contains(expected) && !why.contains("hunter2"), "{why}");
+    }
+}
+
+#[test]
+fn a_transient_failure_is_retried_and_a_delete_names_one_file() {
+    let (bucket, requests) = bucket(vec![response("503 No", ""), response("204 OK", "")], TIMEOUT);
+    bucket.delete("file").unwrap();
+    assert_eq!(requests.try_iter().filter(|it| it.starts_with("DELETE /b/p/file ")).count(), 2);
+}
+
+#[test]
+fn a_stalled_or_oversized_response_is_an_error() {
+    let short = Duration::from_millis(100);
+    for (sent, timeout, expected) in [
+        ("", short, "timed out"),
+        ("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf", short, "timed out"),
+        ("HTTP/1.1 200 OK\r\ncontent-length: 999999999999\r\n\r\n", TIMEOUT, "exceeds"),
+    ] {
+        let why = bucket(vec![sent.to_owned()], timeout).0.get("file").unwrap_err().to_string();
+        assert!(why.contains(expected), "{why}");
+    }
+}
+
+#[test]
+fn a_listing_that_repeats_its_page_is_an_error() {
+    let page = response("200 OK", "<R><NextContinuationToken>a</NextContinuationToken></R>");
+    let why = bucket(vec![page; 2], TIMEOUT).0.directories().unwrap_err().to_string();
+    assert!(why.contains("repeats a page"), "{why}");
+}
+
+#[test]
+fn a_container_exchanges_its_token_for_credentials() {
+    let credentials = r#"{"AccessKeyId": "temporary", "SecretAccessKey": "secret",
+        "Token": "session", "Expiration": "2999-01-01T00:00:00Z"}"#;
+    let (url, requests) = serve(vec![response("200 OK", credentials), response("204 OK", "")]);
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, "pod").unwrap();
+    let variables = [
+        ("AWS_ENDPOINT_URL", url.as_str()),
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", url.as_str()),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token.path().to_str().unwrap()),
+    ];
+    open(&location("s3://b", &variables)).unwrap().delete("file").unwrap();
+    assert!(requests.recv().unwrap().contains("authorization: pod"));
+    assert!(requests.recv().unwrap().contains("Credential=temporary/"));
+}

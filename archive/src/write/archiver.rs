@@ -1,0 +1,301 @@
+//! Decides when a member writes, and writes its changes.
+
+use std::time::Duration;
+
+use revd_mvcc::ExportError;
+use revd_replica::journal::Journal;
+
+use super::job::Schedule;
+use super::link::{self, Head, Link};
+use super::{Cluster, Event, Job, JobDone, Options, Status};
+use crate::format::{Id, Kind, SegmentWriter, Stem, timeline_name};
+use crate::{Archive, Error, Time};
+
+/// A segment's time may be this far ahead of the clock, so that times do not decrease when another
+/// member takes over. A larger difference means that one of the clocks was wrong.
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
+
+/// A follower that can continue the archive does so within two polls.
+const POLLS_BEFORE_GAP: u32 = 3;
+
+/// Moves one member's journal to the archive. Start it once the cluster has committed an entry of
+/// this member, because until then two new clusters can have equal histories.
+#[derive(Debug)]
+pub struct Archiver {
+    archive: Archive,
+    journal: Journal,
+    options: Options,
+    /// What the last listing showed, and since when that has called for a write.
+    link: Link,
+    waiting_since: Option<Duration>,
+    /// When the last round started, and when the head last changed.
+    round_at: Option<Duration>,
+    head_at: Duration,
+    /// The last head that this member has written or verified.
+    intact: Option<Id>,
+    /// A head that is corrupt, or after which this member cannot read its changes.
+    unusable: Option<Id>,
+    /// The name for a new timeline. A retry reuses it, because a failed write may appear later.
+    new_timeline: Option<String>,
+    was_leader: bool,
+    is_writer: bool,
+    has_backlog: bool,
+    is_failing: bool,
+    written_bytes: u64,
+    schedule: Schedule,
+    events: Vec<Event>,
+}
+
+impl Archiver {
+    /// Creates an archiver, without contacting the store.
+    #[must_use]
+    pub fn new(archive: Archive, journal: Journal, mut options: Options) -> Self {
+        options.part_bytes = options.part_bytes.clamp(1, 32 << 20);
+        Self {
+            archive,
+            journal,
+            options,
+            link: Link::Unknown,
+            waiting_since: None,
+            round_at: None,
+            head_at: Duration::ZERO,
+            intact: None,
+            unusable: None,
+            new_timeline: None,
+            was_leader: false,
+            is_writer: false,
+            has_backlog: false,
+            is_failing: false,
+            written_bytes: 0,
+            schedule: Schedule::default(),
+            events: Vec::new(),
+        }
+    }
+
+    /// Does what is due, which is usually nothing. Call it several times per second, and then
+    /// [`Archiver::take_job`].
+    pub fn step(&mut self, cluster: &dyn Cluster) -> Vec<Event> {
+        let (now, progress) = (cluster.now().monotonic, self.journal.progress());
+        let is_elected = !std::mem::replace(&mut self.was_leader, cluster.is_leader());
+        let is_elected = is_elected && self.was_leader;
+        let has_passed = |interval| self.round_at.is_none_or(|at| now >= at + interval);
+        let is_joined = matches!(self.link, Link::Joined(_)) && !self.is_failing;
+        let is_due = match self.is_active() {
+            true => has_passed(self.options.interval) && (!is_joined || self.has_work(now)),
+            false => has_passed(self.options.poll_interval),
+        };
+        let is_urgent = match self.is_active() {
+            true => progress.is_urgent || self.has_backlog,
+            false => progress.is_urgent && has_passed(self.options.poll_interval / 10),
+        };
+        if is_due || is_elected || (is_joined && is_urgent) {
+            self.run_round(cluster, false);
+        }
+        std::mem::take(&mut self.events)
+    }
+
+    /// Writes the remaining changes now, as before a shutdown, even if this member is a follower.
+    pub fn flush(&mut self, cluster: &dyn Cluster) -> Vec<Event> {
+        self.has_backlog = self.journal.progress().pending_since.is_some();
+        while self.has_backlog {
+            self.run_round(cluster, true);
+        }
+        std::mem::take(&mut self.events)
+    }
+
+    /// Returns slow work for another thread. There is no other job until [`Archiver::finish`].
+    pub fn take_job(&mut self, cluster: &dyn Cluster) -> Option<Job> {
+        let head = self.head().filter(|_| self.is_active()).map(|head| head.timeline.clone());
+        self.schedule.take_job(&self.archive, head, self.options, cluster.now())
+    }
+
+    /// Takes the result of a job.
+    pub fn finish(&mut self, done: JobDone, cluster: &dyn Cluster) -> Vec<Event> {
+        let events = self.schedule.finish(done, &self.options, cluster.now());
+        for event in &events {
+            if let Event::Base(_, bytes) = event {
+                self.written_bytes += bytes;
+            }
+        }
+        events
+    }
+
+    /// The current status. The lag is in the journal's progress.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        Status {
+            timeline: self.head().map(|head| head.timeline.clone()),
+            is_writer: self.is_active(),
+            end: self.head().map(|head| (&head.segment).into()),
+            spans: self.schedule.spans().filter(|_| self.is_active()),
+            is_failing: self.is_failing || (self.is_active() && self.schedule.is_failing()),
+            written_bytes: self.written_bytes,
+        }
+    }
+
+    const fn is_active(&self) -> bool {
+        self.was_leader || self.is_writer
+    }
+
+    const fn head(&self) -> Option<&Head> {
+        match &self.link {
+            Link::Joined(head) | Link::Broken(head) => Some(head),
+            Link::Absent { .. } | Link::Unknown => None,
+        }
+    }
+
+    fn has_changes(&self) -> bool {
+        self.head().is_none_or(|head| head.segment.stem.end != self.journal.progress().end)
+    }
+
+    fn has_work(&self, now: Duration) -> bool {
+        self.has_changes()
+            || now >= self.head_at + self.options.idle_interval
+            || (self.is_active() && self.schedule.is_base_due(now))
+    }
+
+    fn run_round(&mut self, cluster: &dyn Cluster, is_forced: bool) {
+        (self.round_at, self.has_backlog) = (Some(cluster.now().monotonic), false);
+        if self.journal.progress().is_suspended {
+            return;
+        }
+        let result = self.round(cluster, is_forced);
+        self.is_failing = result.is_err();
+        if let Err(error) = result {
+            // The other members could not use the store either, so they get their time again.
+            self.waiting_since = None;
+            self.events.push(Event::Failed(error));
+        }
+    }
+
+    fn round(&mut self, cluster: &dyn Cluster, is_forced: bool) -> Result<(), Error> {
+        let link = link::find(&self.archive, &self.journal, cluster, &mut self.events)?;
+        let now = self.round_at.expect("a round has started");
+        self.observe(link, now);
+        if self.intact.is_none() {
+            // A follower with the wrong key should say so before it becomes the leader.
+            self.verify_head()?;
+        }
+        if self.link == Link::Unknown || !self.has_work(now) {
+            return Ok(());
+        }
+        let polls = self.polls_to_wait(cluster, is_forced);
+        if now < *self.waiting_since.get_or_insert(now) + polls * self.options.poll_interval {
+            return Ok(());
+        }
+        let is_joined = matches!(self.link, Link::Joined(_));
+        self.is_writer |= is_joined;
+        self.verify_head()?;
+        // A member that is cut off must not claim that its state is the current one.
+        if (is_joined && self.has_changes()) || (!is_forced && cluster.catch_up()) {
+            self.write(cluster)?;
+        }
+        Ok(())
+    }
+
+    fn observe(&mut self, link: Link, now: Duration) {
+        if self.head().is_some() {
+            self.new_timeline = None;
+        }
+        let link = match link {
+            Link::Joined(head) if self.unusable == Some(head.segment.id) => Link::Broken(head),
+            link => link,
+        };
+        if link == self.link {
+            return;
+        }
+        let known = self.head().cloned();
+        if let Link::Joined(Head { timeline, .. }) = &link
+            && known.as_ref().is_none_or(|known| known.timeline != *timeline)
+        {
+            self.events.push(Event::Joined(timeline.clone()));
+        }
+        (self.link, self.waiting_since) = (link, None);
+        if self.head() != known.as_ref() {
+            (self.is_writer, self.head_at) = (false, now);
+            self.schedule.invalidate();
+        }
+    }
+
+    /// For how many poll intervals to leave the next write to other members.
+    fn polls_to_wait(&self, cluster: &dyn Cluster, is_forced: bool) -> u32 {
+        let (rank, members) = cluster.rank();
+        // Members that started at the same moment would each create a timeline.
+        let turn = if self.was_leader { 0 } else { 1 + rank };
+        match self.link {
+            Link::Joined(_) => u32::from(!self.is_active() && !is_forced),
+            Link::Absent { has_candidate: false } => turn,
+            _ if members == 1 => 0,
+            _ => POLLS_BEFORE_GAP + turn,
+        }
+    }
+
+    /// Checks that the head is intact, and that this member has its key. Otherwise members with
+    /// different settings would write a chain that none of them can read.
+    fn verify_head(&mut self) -> Result<(), Error> {
+        let Some(Head { timeline, segment }) = self.head() else { return Ok(()) };
+        let id = Some(segment.id);
+        if self.intact == id || self.unusable == id {
+            return Ok(());
+        }
+        let verified = self.archive.probe(timeline, segment);
+        match verified {
+            Ok(()) => self.intact = id,
+            Err(Error::Corrupt { .. }) => self.unusable = id,
+            Err(_) => {}
+        }
+        verified
+    }
+
+    /// Continues the chain if the journal can. Otherwise starts one, with a segment that has no
+    /// parent and no records.
+    fn write(&mut self, cluster: &dyn Cluster) -> Result<(), Error> {
+        let previous = self.head().map(|head| head.segment);
+        let parent = previous.filter(|_| matches!(self.link, Link::Joined(_)));
+        let is_base_due = self.schedule.is_base_due(cluster.now().monotonic);
+        let cut = match parent {
+            Some(_) => self.journal.cut(self.options.segment_bytes, is_base_due),
+            None => self.journal.cut_at_end(self.schedule.is_idle()),
+        };
+        if parent.is_some_and(|parent| parent.stem.end != cut.start) {
+            // The journal was discarded since the listing.
+            return Ok(());
+        }
+        // Read after the cut, so that no change in it is later.
+        let now = cluster.now();
+        let time = cut.next_time.unwrap_or(now.unix_ms);
+        let skew = time..time + CLOCK_SKEW_MS_MAX;
+        let stem = Stem {
+            kind: Kind::Changes,
+            end: cut.end,
+            sequence: previous.map_or(0, |previous| previous.stem.sequence + 1),
+            time: previous.map(|it| it.stem.time).filter(|it| skew.contains(it)).unwrap_or(time),
+            parent: parent.map_or(Id::NONE, |parent| parent.id),
+        };
+        let timeline = self.head().map(|head| head.timeline.clone()).unwrap_or_else(|| {
+            let random = u32::from_le_bytes(self.archive.random());
+            let name = timeline_name(Time::from_unix_ms(time), cluster.id(), random);
+            self.new_timeline.get_or_insert(name).clone()
+        });
+        let mut writer =
+            SegmentWriter::new(&self.archive, &timeline, stem, self.options.part_bytes);
+        let read = cut.read(|record| writer.push(record));
+        if let Err(Error::Member(ExportError::Fatal(_))) = read {
+            self.unusable = Some(stem.parent);
+        }
+        let segment = read.and_then(|()| writer.finish())?;
+        self.journal.release(&timeline, cut.end);
+        match (previous, parent) {
+            (None, _) => self.events.push(Event::Started(timeline.clone())),
+            (Some(last), None) => self.events.push(Event::Gap((&last).into(), (&segment).into())),
+            (Some(_), Some(_)) => {}
+        }
+        let head = Head { timeline, segment };
+        self.schedule.wrote(&head, cut.base);
+        self.written_bytes += segment.bytes;
+        (self.intact, self.is_writer) = (Some(segment.id), true);
+        (self.link, self.head_at, self.waiting_since) = (Link::Joined(head), now.monotonic, None);
+        self.has_backlog = cut.next_time.is_some();
+        Ok(())
+    }
+}

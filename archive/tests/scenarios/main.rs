@@ -1,0 +1,8 @@
+//! Tests of the files and the archiver with one member. `replica/tests/simulation/archive` covers
+//! clusters.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod files;
+mod member;
+mod writing;

@@ -1,0 +1,185 @@
+//! A single member with an archiver, a store in memory, and a clock that the test advances.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use revd_archive::{Archive, Archiver, Cluster, Error, Event, Keys, Now, Options, Store};
+use revd_archive::{Target, Timeline};
+use revd_raft::{Config, Input, NodeId};
+use revd_replica::{Author, Command, Decoded, Identity, JobDone, Opened, RequestId};
+use revd_replica::{Retention, Settings, entry, recover};
+
+pub(crate) const START_MS: u64 = 1_800_000_000_000;
+
+#[derive(Default)]
+pub(crate) struct Memory(pub(crate) Mutex<BTreeMap<String, Bytes>>);
+
+impl Store for Memory {
+    fn url(&self) -> String {
+        "memory".to_owned()
+    }
+
+    fn put(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        assert!(self.0.lock().insert(name.to_owned(), bytes).is_none(), "files are immutable");
+        Ok(())
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Bytes>> {
+        Ok(self.0.lock().get(name).cloned())
+    }
+
+    fn delete(&self, name: &str) -> io::Result<()> {
+        self.0.lock().remove(name);
+        Ok(())
+    }
+
+    fn directories(&self) -> io::Result<Vec<String>> {
+        let first = |name: &String| name.split('/').next().unwrap().to_owned();
+        let mut all: Vec<_> = self.0.lock().keys().map(first).collect();
+        all.dedup();
+        Ok(all)
+    }
+
+    fn list(&self, dir: &str, after: &str, visit: &mut dyn FnMut(&str)) -> io::Result<()> {
+        let files = self.0.lock();
+        let names = files.keys().map(String::as_str);
+        names.filter(|name| name.starts_with(dir) && *name > after).for_each(visit);
+        Ok(())
+    }
+}
+
+/// The milliseconds since the start.
+struct Clock(u64);
+
+impl Cluster for Clock {
+    fn id(&self) -> u64 {
+        7
+    }
+
+    fn now(&self) -> Now {
+        Now::new(Duration::from_millis(self.0), START_MS + self.0)
+    }
+
+    fn is_leader(&self) -> bool {
+        true
+    }
+
+    fn rank(&self) -> (u32, u32) {
+        (0, 1)
+    }
+
+    fn catch_up(&self) -> bool {
+        true
+    }
+}
+
+pub(crate) struct Member {
+    pub(crate) opened: Opened,
+    pub(crate) store: Arc<Memory>,
+    pub(crate) archive: Archive,
+    archiver: Archiver,
+    clock: Clock,
+}
+
+impl Member {
+    pub(crate) fn start(keys: Keys, options: Options) -> Self {
+        let identity = Identity { cluster: 7, member: 1 };
+        let mut log = revd_wal::Options::default();
+        log.segment_bytes = 1 << 20;
+        let settings = Settings {
+            identity,
+            founders: vec![revd_replica::Member { id: 1, ..Default::default() }],
+            raft: Config::new(NodeId(1)),
+            log,
+            store: revd_mvcc::Options::new(identity.owner()),
+            retention: Retention::default(),
+            seed: 1,
+        };
+        let disk = Arc::new(revd_disk::Sim::new(1));
+        let mut opened = recover::open(disk, Path::new("data"), settings).unwrap();
+        let (store, count) = (Arc::new(Memory::default()), AtomicU64::new(0));
+        let archive = Archive::new(store.clone(), keys).with_random(move |bytes| {
+            bytes[..4].copy_from_slice(&count.fetch_add(1, Relaxed).to_le_bytes()[..4]);
+        });
+        let journal = opened.machine.enable_journal().unwrap();
+        let archiver = Archiver::new(archive.clone(), journal, options);
+        opened.consensus.step(Input::Campaign).unwrap();
+        let mut member = Self { opened, store, archive, archiver, clock: Clock(0) };
+        member.drive();
+        member
+    }
+
+    /// Applies, sweeps and checkpoints everything.
+    pub(crate) fn drive(&mut self) {
+        let Opened { consensus, machine, .. } = &mut self.opened;
+        machine.set_journal_time(|| START_MS + self.clock.0);
+        loop {
+            let output = consensus.take();
+            if output.persist.is_none() && output.committed.is_empty() {
+                break;
+            }
+            if let Some(persist) = output.persist {
+                consensus.done(persist.run().unwrap()).unwrap();
+            }
+            let application = machine.apply(output.committed).unwrap();
+            consensus.applied(machine.applied().index, application.reconfigured).unwrap();
+        }
+        let durable = consensus.status().persisted;
+        while let Some(job) =
+            machine.sweep().unwrap().or_else(|| machine.checkpoint(durable).unwrap())
+        {
+            let JobDone::Tree(done) = job.run().unwrap() else { unreachable!() };
+            machine.done(done).unwrap();
+        }
+    }
+
+    pub(crate) fn apply(&mut self, command: Command) {
+        let (author, request) = (Author::default(), RequestId(1));
+        let bytes = entry::encode(&command, request, &author);
+        self.opened.consensus.propose(bytes, Decoded { request, author, command }).unwrap();
+        self.drive();
+    }
+
+    pub(crate) fn put(&mut self, key: &'static str, value: &str, lease: i64) {
+        let (key, value) = (key.into(), value.to_owned().into());
+        self.apply(Command::Put(revd_mvcc::Put { key, value, lease, ..Default::default() }));
+    }
+
+    /// Runs the archiver once per second.
+    pub(crate) fn pass(&mut self, seconds: u64) -> Vec<Event> {
+        let mut events = Vec::new();
+        for _ in 0..seconds {
+            self.clock.0 += 1_000;
+            events.extend(self.archiver.step(&self.clock));
+            if let Some(job) = self.archiver.take_job(&self.clock) {
+                events.extend(self.archiver.finish(job.run(), &self.clock));
+            }
+        }
+        events
+    }
+}
+
+pub(crate) fn timeline(archive: &Archive) -> Timeline {
+    Timeline::choose(archive.timelines().unwrap(), None, None).unwrap()
+}
+
+/// The keys, leases and users at the target, as text.
+pub(crate) fn state(archive: &Archive, target: Target) -> Result<String, Error> {
+    timeline(archive).avoiding_damage(|timeline| {
+        let mut items = Vec::new();
+        let tables = timeline.read_state(&timeline.resolve(target)?, &|_| true, &mut |it| {
+            items.push(format!("{}={}", it.kv.key.escape_ascii(), it.kv.value.escape_ascii()));
+            Ok(())
+        })?;
+        items.extend(tables.leases().iter().map(|(id, ttl)| format!("lease {id}:{ttl}")));
+        let users = tables.accounts().unwrap_or_default().users;
+        items.extend(users.iter().map(|user| format!("user {}", user.name.escape_ascii())));
+        Ok(items.join(", "))
+    })
+}

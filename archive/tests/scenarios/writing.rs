@@ -1,0 +1,63 @@
+//! Retention, compaction and the journal's limit.
+
+use std::time::Duration;
+
+use revd_archive::{Event, Keys, Options, Target};
+use revd_replica::Command;
+
+use crate::member::{Member, START_MS, state, timeline};
+
+fn with_retention(seconds: u64) -> Member {
+    let mut options = Options::default();
+    options.retention = Duration::from_secs(seconds);
+    Member::start(Keys::default(), options)
+}
+
+#[test]
+fn retention_keeps_its_whole_period_and_deletes_older_files() {
+    let mut member = with_retention(40);
+    for second in 1..=200_u64 {
+        member.put("a", "1", 0);
+        member.pass(1);
+        let [span] = timeline(&member.archive).spans()[..] else { panic!("there is a gap") };
+        let age = second - (span.first.time.unix_ms() - START_MS) / 1_000;
+        assert!(((second - 1).min(40)..100).contains(&age), "{age} s after {second} s");
+        assert!(span.last.time.unix_ms() + 4_000 >= START_MS + second * 1_000);
+    }
+    let verification = timeline(&member.archive).verify().unwrap();
+    assert!(verification.problems.is_empty() && verification.compared_bases > 0);
+}
+
+#[test]
+fn retention_keeps_an_old_base_if_the_later_ones_are_corrupt() {
+    let mut member = with_retention(20);
+    member.put("a", "1", 0);
+    for _ in 0..200 {
+        member.pass(1);
+        let mut files = member.store.0.lock();
+        let bases = files.iter_mut().filter(|(name, _)| name.contains("/bases/"));
+        bases.skip(1).for_each(|(_, file)| *file = "x".into());
+    }
+    assert!(timeline(&member.archive).spans()[0].bases > 1);
+    assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=1");
+}
+
+#[test]
+fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
+    for (quota, has_gap) in [(1 << 30, false), (4 << 20, true)] {
+        let mut member = with_retention(3_600);
+        member.pass(1);
+        (0..100).for_each(|_| member.put("a", &"x".repeat(20_000), 0));
+        (0..20).for_each(|_| member.put("b", &"x".repeat(2_000), 0));
+        member.apply(Command::Compact { revision: 121, physical: true });
+        let machine = &mut member.opened.machine;
+        assert!(!machine.is_compacting() && machine.store().bytes_in_use() > 2_000_000);
+        assert_eq!(machine.limit_journal(Some(quota), false).is_some(), has_gap);
+
+        assert_eq!(member.pass(5).iter().any(|it| matches!(it, Event::Gap(..))), has_gap);
+        assert_eq!(state(&member.archive, Target::Revision(50)).is_err(), has_gap);
+        assert!(state(&member.archive, Target::Revision(121)).is_ok());
+        member.drive();
+        assert!(member.opened.machine.store().bytes_in_use() < 1_000_000);
+    }
+}
