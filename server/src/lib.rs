@@ -26,6 +26,7 @@
 //! | call it in process | [`Server::channel`] (gRPC clients), [`Server::member`] (typed calls) |
 //! | find its ports | [`Server::client_addresses`], [`Server::peer_addresses`] |
 //! | stop | [`Server::stop`] (graceful shutdown), [`Server::ended`] (failure or removal) |
+//! | restore from an archive | [`restore::restore_archive`], [`restore::archive_to_snapshot`] |
 //! | restore a snapshot, or revert to etcd | [`restore::restore`], [`restore::revert_to_etcd`] |
 //!
 //! Modules that are hidden from this documentation are public only for other revd crates and for
@@ -38,6 +39,7 @@
 //! | feature | enables |
 //! | --- | --- |
 //! | `pprof` | CPU profiles ([`Config::profiling`]) |
+//! | `s3` | archives in S3 ([`Config::archive`]) |
 //! | `srv` | DNS SRV discovery ([`config::Discovery::Srv`]) |
 //! | `websockets` | websocket streams in the JSON gateway |
 //!
@@ -51,10 +53,11 @@
 //! | --- | --- |
 //! | lifecycle and routing | `server`, `restore`, `router` |
 //! | the APIs | `gateway` (JSON), `v2`, `services` (gRPC) |
-//! | operations | `observability`, `self_managed`, `migration`, `tls`, `bootstrap` |
+//! | operations | `observability`, `self_managed`, `archive`, `migration`, `tls`, `bootstrap` |
 //! | protocols | `transport`, `grpc`, `auth` |
 //! | shared definitions | `errors`, `status`, `config`, `limits` |
 
+mod archive;
 mod auth;
 #[doc(hidden)]
 pub mod bootstrap;

@@ -1,9 +1,13 @@
-//! Offline operations on a data directory: restore a snapshot, revert to etcd, or downgrade.
+//! Offline operations on a data directory: restore a backup, revert to etcd, or downgrade.
 //!
 //! [`restore`] creates a member of a new cluster. Start the server afterwards with the same
 //! configuration. [`revert_to_etcd`] undoes the import of an etcd data directory. [`downgrade`]
 //! prepares a directory for the previous release. [`force_new_cluster`] is the exception: it makes
 //! a request to the self-managed member that is running on the directory.
+//!
+//! [`restore_archive`] and [`archive_to_snapshot`] restore from a continuous backup.
+
+mod archive;
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -16,6 +20,9 @@ use revd_member::peer::Origin;
 pub use revd_replica::downgrade::NewerFeatures;
 use revd_replica::recovery::import;
 
+pub(crate) use self::archive::restore_plan;
+pub use self::archive::{archive_to_snapshot, restore_archive};
+pub use crate::archive::Restored;
 use crate::bootstrap::{self, DataDir, DirectoryError, Layout};
 pub use crate::bootstrap::{DowngradeError, PREVIOUS_RELEASE};
 use crate::config::setting_names::{self, FlagError};
@@ -49,6 +56,10 @@ pub enum RestoreError {
     Snapshot(revd_etcd::Error),
     /// [`Snapshot::bump_revision`] is so large that later writes could overflow the revision.
     BumpTooLarge,
+    /// The archive cannot be read or lacks the state, or the member's files cannot be written.
+    Archive(revd_archive::Error),
+    /// This snapshot file cannot be created.
+    Output(PathBuf, std::io::Error),
 }
 
 impl FlagError for RestoreError {
@@ -61,6 +72,8 @@ impl FlagError for RestoreError {
             ),
             Self::Cluster(error) => error.to_string(),
             Self::Snapshot(error) => format!("cannot restore the snapshot: {error}"),
+            Self::Archive(error) => error.to_string(),
+            Self::Output(path, error) => format!("cannot write {}: {error}", path.display()),
             Self::BumpTooLarge => format!(
                 "--bump-revision is so large that the revision could overflow; use at most \
                  {REVISION_BUMP_MAX}"
@@ -74,6 +87,8 @@ impl FlagError for RestoreError {
             Self::NotEmpty(_) | Self::BumpTooLarge => None,
             Self::Cluster(error) => error.source(),
             Self::Snapshot(error) => Some(error),
+            Self::Archive(error) => error.source(),
+            Self::Output(_, error) => Some(error),
         }
     }
 }
@@ -82,6 +97,7 @@ setting_names::impl_error!(RestoreError {
     Directory(DirectoryError),
     Cluster(ClusterError),
     Snapshot(revd_etcd::Error),
+    Archive(revd_archive::Error),
 });
 
 /// Creates the member that `config` describes from a snapshot. Blocks until it is durable.
@@ -90,16 +106,20 @@ setting_names::impl_error!(RestoreError {
 /// [`RestoreError`]. The data directory then has either no member, or a complete one that the next
 /// start moves into place.
 pub fn restore(config: &Config, snapshot: Snapshot) -> Result<(), RestoreError> {
-    let disk: Arc<dyn Disk> = Arc::new(Real::new());
     if snapshot.bump_revision.is_some_and(|bump| bump > REVISION_BUMP_MAX) {
         return Err(RestoreError::BumpTooLarge);
     }
     let initial = bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
+    restore_into(lock_empty(config)?.layout(), initial, snapshot)
+}
+
+fn lock_empty(config: &Config) -> Result<DataDir, RestoreError> {
+    let disk: Arc<dyn Disk> = Arc::new(Real::new());
     let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
     if !directory.is_new() || directory.has_etcd() {
         return Err(RestoreError::NotEmpty(config.data_dir.clone()));
     }
-    restore_into(directory.layout(), initial, snapshot)
+    Ok(directory)
 }
 
 /// Creates an initial member from a snapshot, in a directory that has no member.

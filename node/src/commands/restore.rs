@@ -1,13 +1,15 @@
-//! `revd restore`: creates a member's data directory from a snapshot.
+//! `revd restore`: creates a member's data directory from a snapshot or an archive.
 //!
-//! The arguments are the snapshot file, the flags of this command, and the server flags with which
-//! the member will be started.
+//! The arguments are the snapshot file or the archive's URL, the flags of this command, and the
+//! server flags with which the member will be started.
+
+mod archive;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, Command};
-use revd_server::restore::Snapshot;
+use revd_server::restore::{RestoreError, Snapshot, restore};
 
 use super::process;
 use crate::config::{self, Config, Parsed};
@@ -19,6 +21,7 @@ pub const NAME: &str = "restore";
 /// The short help that is printed after a usage error.
 pub const HELP: &str = "\
 Usage: revd restore <FILE> [--bump-revision <N> --mark-compacted] [--skip-hash-check] [SERVER FLAGS]
+       revd restore <URL> --at <WHEN> [--timeline <NAME>] [--to-snapshot <FILE>] [SERVER FLAGS]
 
 For more information, try 'revd restore --help'.
 ";
@@ -27,12 +30,21 @@ For more information, try 'revd restore --help'.
 pub(super) fn command() -> Command {
     let switch = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new(NAME)
-        .about("Create a member of a new cluster from a snapshot")
-        .override_usage("revd restore <FILE> [OPTIONS] [SERVER FLAGS]")
-        .arg(Arg::new("FILE").required(true).help("A revd or etcd snapshot. It must come first."))
+        .about("Create a member of a new cluster from a backup")
+        .override_usage(
+            "revd restore <FILE> [OPTIONS] [SERVER FLAGS]\n       \
+             revd restore <URL> --at <WHEN> [OPTIONS] [SERVER FLAGS]",
+        )
+        .arg(
+            Arg::new("FILE")
+                .required(true)
+                .help("A revd or etcd snapshot, or the URL of an archive. It must come first."),
+        )
+        .args(archive::arguments())
         .arg(Arg::new("bump-revision").long("bump-revision").value_name("N").help(
             "Increase the revision by N, so that clients that have seen revisions newer than the \
-             snapshot never see the revision decrease. Requires --mark-compacted.",
+             snapshot never see the revision decrease. For a snapshot, it requires \
+             --mark-compacted. For an archive, the default starts far above all its revisions.",
         ))
         .arg(switch("mark-compacted").help(
             "Mark all revisions below the bumped one as compacted, so that watches fail and their \
@@ -45,28 +57,48 @@ pub(super) fn command() -> Command {
         .after_help(
             "Run this command on every machine with the same file, and with the server flags that \
              the member will be started with, such as --name, --data-dir, --initial-cluster and \
-             --initial-advertise-peer-urls. Then start the members.",
+             --initial-advertise-peer-urls. Then start the members. For an archive, the first \
+             run prints the flags that give the other members the same state.",
         )
 }
 
 pub(super) fn main(arguments: &[OsString]) -> ExitCode {
-    let (parsed, snapshot) = match read(arguments.iter().cloned(), process::environment()) {
-        Ok(parsed) => parsed,
-        Err(Stop::Help) => return super::help::print(&[NAME.into()]),
-        Err(Stop::Usage(message)) => {
-            eprintln!("{message}\n\n{HELP}");
-            return ExitCode::from(process::USAGE_EXIT_CODE);
+    let source = arguments.first().and_then(|source| source.to_str());
+    let outcome = match source.filter(|it| config::is_archive_url(it) && !it.starts_with('-')) {
+        Some(url) => archive::run(url, &arguments[1..]),
+        None => {
+            read(arguments.iter().cloned(), process::environment()).map(|(parsed, snapshot)| {
+                with_logging(&parsed, |config| restore(config, snapshot).map(|()| String::new()))
+            })
         }
-        Err(Stop::Settings(stop)) => return process::report_stop(&stop),
     };
+    outcome.unwrap_or_else(|stop| match stop {
+        Stop::Help => super::help::print(&[NAME.into()]),
+        Stop::Usage(message) => {
+            eprintln!("{message}\n\n{HELP}");
+            ExitCode::from(process::USAGE_EXIT_CODE)
+        }
+        Stop::Settings(stop) => process::report_stop(&stop),
+    })
+}
+
+/// Runs a restore, and prints the text that it returns.
+fn with_logging(
+    parsed: &Parsed,
+    restore: impl FnOnce(&Config) -> Result<String, RestoreError>,
+) -> ExitCode {
     if let Err(error) = log::start_with(parsed.config.log, &parsed.config.log_outputs) {
         return process::reject_config(&error);
     }
     parsed.notices.iter().for_each(config::Notice::log);
-    match revd_server::restore::restore(&parsed.config, snapshot) {
-        Ok(()) => ExitCode::SUCCESS,
+    match restore(&parsed.config) {
+        Ok(text) => process::print(&text),
         Err(error) => process::fail("nothing was restored", &error),
     }
+}
+
+fn usage(why: &str) -> Stop {
+    Stop::Usage(format!("revd restore: {why}"))
 }
 
 /// Why a command line does not lead to a restore.
@@ -80,7 +112,7 @@ pub enum Stop {
     Settings(config::Stop),
 }
 
-/// Parses the arguments that follow `revd restore`.
+/// Parses the arguments that follow `revd restore`, for a snapshot.
 ///
 /// # Errors
 /// A [`Stop`] if the arguments are invalid or request help.
@@ -88,17 +120,23 @@ pub fn read(
     arguments: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(Parsed, Snapshot), Stop> {
-    let usage = |why: &str| Stop::Usage(format!("revd restore: {why}"));
     let mut arguments = arguments.into_iter();
-    let file = arguments.next().ok_or_else(|| usage("the snapshot file is missing"))?;
+    let file =
+        arguments.next().ok_or_else(|| usage("the snapshot file or archive URL is missing"))?;
     let first_flag = file.to_str().and_then(split_flag);
     if first_flag.is_some_and(|(name, _)| name == "help" || name == "h") {
         return Err(Stop::Help);
     }
     if first_flag.is_some() {
-        return Err(usage("the snapshot file must be the first argument"));
+        return Err(usage("the snapshot file or archive URL must be the first argument"));
     }
     let mut snapshot = Snapshot { file: file.into(), bump_revision: None, skip_hash_check: false };
+    if let Some(dir) = snapshot.file.canonicalize().ok().filter(|path| path.is_dir()) {
+        return Err(usage(&format!(
+            "{0} is a directory; name a snapshot file, or write an archive as file://{0}",
+            dir.display()
+        )));
+    }
     let (mut mark_compacted, mut server_flags) = (false, Vec::new());
     let mut reads_environment = true;
     while let Some(argument) = arguments.next() {
@@ -117,6 +155,12 @@ pub fn read(
             }
             Some(("mark-compacted", value)) => mark_compacted = switch(value)?,
             Some(("skip-hash-check", value)) => snapshot.skip_hash_check = switch(value)?,
+            Some((name @ ("at" | "timeline" | "to-snapshot"), _)) => {
+                return Err(usage(&format!(
+                    "--{name} needs an archive, as file:///DIRECTORY or s3://BUCKET/PREFIX; a \
+                     snapshot file is restored as it was saved"
+                )));
+            }
             // For `revctl snapshot restore`, which like etcdutl reads no `ETCD_*` variables.
             Some(("ignore-environment", None)) => reads_environment = false,
             _ => server_flags.push(argument),

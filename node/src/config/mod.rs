@@ -16,6 +16,7 @@
 //! three sources, `value` normalizes each value, `option_values` collects the values by name,
 //! `table` maps each option to its field, and `validate` builds and checks the [`Config`].
 
+mod archive;
 mod discovery;
 mod environment;
 mod error;
@@ -42,6 +43,7 @@ use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
+pub(crate) use archive::is_archive_url;
 pub use error::{Error, Notice, Stop};
 pub(crate) use flags::command;
 pub use flags::{usage, version, visible};
@@ -128,7 +130,7 @@ impl Config {
         let environment: Vec<(String, String)> = environment.into_iter().collect();
         let name_server = name_server(&environment).map_err(Stop::Refused)?;
         let mut notices = Vec::new();
-        let variables = environment::variables(environment, &mut notices);
+        let variables = environment::variables(environment.clone(), &mut notices);
         if let Some(path) = config_file(&values, &variables) {
             let ignored = ignored(&values, &variables);
             values = file::read(&path)?;
@@ -142,6 +144,8 @@ impl Config {
         notices.append(&mut values.notices);
         let gates = feature_gates::parse(&values, &mut notices).map_err(Stop::Refused)?;
         let mut config = validate::assemble(&values, &gates, &mut notices)?;
+        archive::assemble(&mut config, &values, &environment)
+            .map_err(|why| Stop::Refused(Invalid::Archive(why).into()))?;
         if let Some(Discovery::Srv(srv)) = &mut config.discovery {
             srv.name_server = name_server;
         }

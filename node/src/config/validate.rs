@@ -200,6 +200,7 @@ pub(crate) fn check(config: &Config) -> Result<(), Stop> {
     config.check_urls().map_err(|invalid| Stop::Refused(invalid.into()))?;
     config.check_tls().map_err(|invalid| Stop::Refused(invalid.into()))?;
     config.check_self_managed().map_err(|invalid| Stop::Refused(invalid.into()))?;
+    config.check_archive().map_err(|invalid| Stop::Refused(invalid.into()))?;
     config.check_timing().map_err(|invalid| Stop::Refused(invalid.into()))
 }
 

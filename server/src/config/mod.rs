@@ -3,6 +3,7 @@
 //! These are plain values. Parsing flags, environment variables and configuration files is left to
 //! the application.
 
+mod archive;
 mod auth;
 mod cluster;
 mod discovery;
@@ -15,11 +16,13 @@ mod validate;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use archive::{ArchiveSettings, RestorePoint};
 pub use auth::AuthSettings;
 pub use cluster::{ClusterError, InitialCluster};
 pub use discovery::{Discovery, Registry, RegistryUser, Service, Srv};
 pub use migration::{Source, SourceUser};
 pub(crate) use origin::{is_valid_origin, parse_origin};
+pub use revd_archive::{Location as ArchiveLocation, Target as RestoreTarget};
 pub use revd_member::DEFAULT_QUOTA;
 pub use revd_member::auto_compaction::{AutoCompaction, CompactionMode};
 pub use revd_net::tls::{Protocol, Settings as TlsSettings};
@@ -194,6 +197,8 @@ pub struct Config {
     pub initial_election_tick_advance: bool,
     /// The local IP address of connections to peers; by default the kernel chooses it.
     pub peer_source_address: Option<std::net::IpAddr>,
+    /// Continuous backup; off by default.
+    pub archive: Option<ArchiveSettings>,
 }
 
 /// Distributed tracing settings. Spans are exported with OTLP over gRPC.
@@ -277,6 +282,7 @@ impl Default for Config {
             dns_wait: revd_net::dns::STARTUP_WAIT,
             initial_election_tick_advance: true,
             peer_source_address: None,
+            archive: None,
         }
     }
 }

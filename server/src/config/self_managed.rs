@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use revd_replica::self_managed::{SIZE_MAX, ordinal};
 
-use super::{Config, Invalid, Url};
+use super::{Config, Invalid, RestorePoint, Url};
 
 /// What a peer URL pattern has in place of the ordinal.
 const PLACEHOLDER: &str = "{ordinal}";
@@ -28,6 +28,8 @@ pub struct SelfManaged {
     pub restore_from: Option<PathBuf>,
     /// How much that restore increases the revision; 0 keeps the revision and the history.
     pub restore_bump_revision: u64,
+    /// An archived state that the founders restore, in place of a snapshot.
+    pub restore_point: Option<RestorePoint>,
 }
 
 /// The number of members of a self-managed cluster, from 1 to 9.
@@ -45,7 +47,19 @@ impl SelfManaged {
     pub fn new(peers: impl IntoIterator<Item = impl Into<String>>, size: ClusterSize) -> Self {
         let peers = peers.into_iter().map(Into::into).collect();
         let restore_bump_revision = 1_000_000_000;
-        Self { peers, size, secret_file: None, restore_from: None, restore_bump_revision }
+        Self {
+            peers,
+            size,
+            secret_file: None,
+            restore_from: None,
+            restore_bump_revision,
+            restore_point: None,
+        }
+    }
+
+    /// Whether the founders restore a snapshot or an archived state.
+    pub(crate) const fn restores(&self) -> bool {
+        self.restore_from.is_some() || self.restore_point.is_some()
     }
 
     /// The peer URL of the member with this name, if [`SelfManaged::peers`] determines it.
@@ -141,7 +155,10 @@ impl SelfManaged {
         if config.discovery.is_some() {
             return Err("--cluster-peers replaces discovery; remove one of them".to_owned());
         }
-        if self.restore_from.is_some() && config.follow.is_some() {
+        if self.restore_from.is_some() && self.restore_point.is_some() {
+            return Err("set only one of `restore_from` and `restore_point`".to_owned());
+        }
+        if self.restores() && config.follow.is_some() {
             return Err("--follow needs an empty cluster; remove --cluster-restore-from".to_owned());
         }
         if self.restore_bump_revision > crate::limits::REVISION_BUMP_MAX {

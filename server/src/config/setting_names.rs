@@ -45,6 +45,9 @@ const SAME_NAME: &[&str] = &[
 ];
 
 const OTHER_NAME: &[(&str, &str)] = &[
+    ("archive-key-file", "archive.location.key_file"),
+    ("archive-retention", "archive.retention"),
+    ("archive-url", "archive.location.url"),
     ("auth-token", "auth.token"),
     ("cipher-suites", "tls.cipher_suites"),
     ("cluster-peers", "self_managed.peers"),

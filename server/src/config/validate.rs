@@ -98,6 +98,9 @@ pub enum Invalid {
         /// The cargo feature.
         feature: &'static str,
     },
+    /// The URL, key file, credentials or another setting of an archive cannot be used.
+    #[error("{0}")]
+    Archive(String),
 }
 
 impl Config {

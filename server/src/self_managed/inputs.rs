@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use aws_lc_rs::hmac::{HMAC_SHA256, Key};
@@ -10,6 +11,7 @@ use revd_replica::self_managed::Process;
 use zeroize::Zeroizing;
 
 use super::Participant;
+use crate::archive::{Plan, Restored};
 use crate::config::{ClusterSize, SelfManaged};
 
 /// The maximum length of a file with a size, a secret or a password.
@@ -18,10 +20,32 @@ const FILE_BYTES_MAX: usize = 4_096;
 /// Both snapshot formats end with a checksum of at most this length.
 const SNAPSHOT_TAIL_BYTES: u64 = 32;
 
-/// A snapshot for the founders to restore.
-pub(super) struct SnapshotFile {
-    pub(super) path: PathBuf,
+/// What the founders restore.
+pub(crate) enum RestoreSource {
+    File(PathBuf),
+    Archive(Arc<Plan>),
+}
+
+/// A source, and the fingerprint by which the founders agree on it.
+pub(super) struct Backup {
+    pub(super) source: RestoreSource,
     pub(super) fingerprint: u64,
+}
+
+impl Backup {
+    fn archived(plan: Arc<Plan>) -> Self {
+        let Restored { timeline, moment, start_revision } = &plan.outcome;
+        let numbers = [moment.revision, moment.time.unix_ms() as i64, *start_revision];
+        let fingerprint =
+            hash(&[numbers.map(i64::to_le_bytes).as_flattened(), timeline.as_bytes()]);
+        Self { source: RestoreSource::Archive(plan), fingerprint }
+    }
+}
+
+fn hash(parts: &[&[u8]]) -> u64 {
+    let mut hash = Context::new(&SHA256);
+    parts.iter().for_each(|part| hash.update(part));
+    u64::from_le_bytes(*hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
 }
 
 /// Reads a short file, without the byte order mark and the line break that editors add. `flag` is
@@ -79,17 +103,15 @@ fn newest_file(dir: &Path) -> io::Result<Option<PathBuf>> {
     Ok(newest.map(|(_, path)| path))
 }
 
-fn find_snapshot(from: &Path, bump: u64) -> io::Result<Option<SnapshotFile>> {
+fn find_snapshot(from: &Path, bump: u64) -> io::Result<Option<Backup>> {
     let path = if from.is_dir() { newest_file(from)? } else { Some(from.to_owned()) };
     let Some(path) = path else { return Ok(None) };
     let mut file = File::open(&path)?;
     let (len, mut bytes) = (file.metadata()?.len(), Vec::new());
     file.seek(SeekFrom::Start(len.saturating_sub(SNAPSHOT_TAIL_BYTES)))?;
     file.take(SNAPSHOT_TAIL_BYTES).read_to_end(&mut bytes)?;
-    let mut hash = Context::new(&SHA256);
-    [&len.to_le_bytes()[..], &bump.to_le_bytes(), &bytes].iter().for_each(|it| hash.update(it));
-    let first = *hash.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes");
-    Ok(Some(SnapshotFile { path, fingerprint: u64::from_le_bytes(first) }))
+    let fingerprint = hash(&[&len.to_le_bytes(), &bump.to_le_bytes(), &bytes]);
+    Ok(Some(Backup { source: RestoreSource::File(path), fingerprint }))
 }
 
 impl Participant {
@@ -120,8 +142,13 @@ impl Participant {
         })
     }
 
-    /// The snapshot that this process would restore now as a founder.
-    pub(super) async fn snapshot(&self) -> Result<Option<SnapshotFile>, String> {
+    /// The snapshot or archived state that this process would restore now as a founder.
+    pub(super) async fn snapshot(&self) -> Result<Option<Backup>, String> {
+        if let Some(point) = &self.0.settings.restore_point {
+            let plan = self.0.archive.lock().await.find(point).await;
+            let failed = |why| format!("cannot use the archive in --cluster-restore-from: {why}");
+            return Ok(plan.map_err(failed)?.map(Backup::archived));
+        }
         self.read(|settings| {
             let Some(from) = &settings.restore_from else { return Ok(None) };
             find_snapshot(from, settings.restore_bump_revision).map_err(|error| {
@@ -163,9 +190,10 @@ mod tests {
         }
         let found = |path: &Path, bump| find_snapshot(path, bump).unwrap().unwrap();
         let newest = found(dir.path(), 0);
-        assert_eq!(newest.path, dir.path().join("a.db"));
-        assert_eq!(found(&newest.path, 0).fingerprint, newest.fingerprint);
-        assert_ne!(found(&newest.path, 1).fingerprint, newest.fingerprint);
+        let RestoreSource::File(path) = newest.source else { panic!("not a file") };
+        assert_eq!(path, dir.path().join("a.db"));
+        assert_eq!(found(&path, 0).fingerprint, newest.fingerprint);
+        assert_ne!(found(&path, 1).fingerprint, newest.fingerprint);
         assert_ne!(found(&dir.path().join("z.db"), 0).fingerprint, newest.fingerprint);
         assert!(find_snapshot(&dir.path().join("missing"), 0).is_err());
     }

@@ -3,8 +3,9 @@
 //!
 //! `inputs` reads the files that the settings name, and `exchange` sends and serves the requests.
 //! `startup` runs until the process has a member, and `running` from then on. `force` passes an
-//! operator's request to the running member.
+//! operator's request to the running member. `archive` finds the archived state to restore.
 
+mod archive;
 mod exchange;
 pub(crate) mod force;
 mod inputs;
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 use revd_member::Handle;
 use revd_replica::self_managed::{MemberView, Process};
 
-pub(crate) use inputs::read_secret;
+pub(crate) use inputs::{RestoreSource, read_secret};
 pub(crate) use startup::NewMember;
 pub(crate) use status::MembershipStatus;
 
@@ -39,6 +40,7 @@ struct Shared {
     settings: SelfManaged,
     status: MembershipStatus,
     state: Mutex<State>,
+    archive: tokio::sync::Mutex<archive::ArchiveLookup>,
 }
 
 struct State {
@@ -75,8 +77,8 @@ impl Participant {
         let urls = config.initial_advertise_peer_urls.to_strings();
         let process = Process::new(config.name.clone(), random(), urls, 0);
         let state = Mutex::new(State { process, key: None, stage: Stage::Unknown, restart: None });
-        let status = MembershipStatus::default();
-        Some(Self(Arc::new(Shared { config: config.clone(), settings, status, state })))
+        let (status, archive) = Default::default();
+        Some(Self(Arc::new(Shared { config: config.clone(), settings, status, state, archive })))
     }
 
     pub(crate) fn status(&self) -> &MembershipStatus {

@@ -1,20 +1,18 @@
 //! The rounds of a process that has no running member: it is empty, or its member was removed.
 
-use std::path::PathBuf;
-
 use revd_member::Bootstrap;
 use revd_net::tls::Dialler;
 use revd_replica::self_managed::{
     Candidate, CandidateStep, MemberView, Reason, RemovedStep, after_removal,
 };
 
-use super::{Participant, ROUND_INTERVAL, Stage, random};
+use super::{Participant, ROUND_INTERVAL, RestoreSource, Stage, random};
 
 /// How an empty process creates its member.
 pub(crate) struct NewMember {
     pub(crate) bootstrap: Bootstrap,
-    /// The snapshot that a founder restores.
-    pub(crate) snapshot: Option<PathBuf>,
+    /// What a founder restores.
+    pub(crate) snapshot: Option<RestoreSource>,
 }
 
 impl Participant {
@@ -55,7 +53,7 @@ impl Participant {
         let (view, snapshot, is_founder) =
             match (candidate.step(&process, &round.responses, random()), snapshot) {
                 (CandidateStep::Join(view), _) => (view, None, false),
-                (CandidateStep::Found(view), Ok(file)) => (view, file.map(|it| it.path), true),
+                (CandidateStep::Found(view), Ok(file)) => (view, file.map(|it| it.source), true),
                 (CandidateStep::Wait(reason), snapshot) if snapshot.is_ok() || round.has_data() => {
                     return Err(round.explain(reason));
                 }
@@ -64,6 +62,8 @@ impl Participant {
             };
         self.set_stage(Stage::Member(view.clone()));
         self.status().set(None);
+        // The listing of an archive is large.
+        *self.0.archive.lock().await = Default::default();
         Ok(NewMember { bootstrap: bootstrap(view, is_founder), snapshot })
     }
 

@@ -10,14 +10,14 @@
 //! 4. open the member's files and start its threads;
 //! 5. serve peers;
 //! 6. publish the member's attributes to the cluster, and apply `--root-password-file`;
-//! 7. serve clients.
+//! 7. serve clients, and start archiving.
 //!
 //! Step 6 needs a leader. If there is none after three election timeouts, clients are admitted
 //! anyway, and can make requests that need no leader.
 //!
 //! Graceful shutdown transfers leadership, stops accepting connections, drains the calls in flight,
-//! writes a final checkpoint of the database, and releases the lock. While a downgrade is enabled,
-//! it also prepares the data directory for the previous release.
+//! flushes the archive, writes a final checkpoint of the database, and releases the lock. While a
+//! downgrade is enabled, it also prepares the data directory for the previous release.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use revd_archive::Archive;
 use revd_disk::Disk;
 use revd_member::driver::{self, Bootstrap, CallError, Driver, DriverError, Ended, Handle};
 use revd_member::peer::Origin;
@@ -38,8 +39,9 @@ use super::ports::Ports;
 use super::root_password::RootPassword;
 use super::{StartError, blocking, exposure, import, locate, peer_check, report};
 use crate::ETCD_VERSION;
+use crate::archive::ArchiveTask;
 use crate::bootstrap::{self, DataDir};
-use crate::config::Config;
+use crate::config::{Config, Invalid};
 use crate::migration::Migration;
 use crate::self_managed::{Participant, Restart};
 use crate::tls::ServerTls;
@@ -66,6 +68,7 @@ type Settings<'a> = (&'a Config, &'a Dialler);
 pub(super) struct ServerInstance {
     config: Arc<Config>,
     member: Handle,
+    archive: Option<ArchiveTask>,
     driver: Driver,
     /// Runs self-managed membership, and resolves when the member must be restarted.
     membership: BoxFuture<'static, ()>,
@@ -90,6 +93,8 @@ impl ServerInstance {
         (participant, restart): (Option<&Participant>, Option<Restart>),
     ) -> Result<ServerInstance, StartError> {
         let root_password = RootPassword::read(&config)?;
+        let archive = config.archive.as_ref().map(|it| Archive::open(&it.location)).transpose();
+        let archive = archive.map_err(|error| Invalid::Archive(error.to_string()))?;
         let directory = DataDir::lock(&disk, &config.data_dir, config.wal_dir.as_deref())?;
         report::directory(&directory);
         let (config, limit) = (Arc::new(config), listen::client_limit());
@@ -124,10 +129,13 @@ impl ServerInstance {
         background.spawn(consistency::compare(member.clone()));
         background.spawn(security.warn_of_expiry());
         background.spawn(exposure::warn_of_open_peer_port(&config, &member));
+        let archive = archive
+            .map(|it| ArchiveTask::start(it, Arc::clone(&config), member.clone(), &ports.archive));
         let audit = crate::auth::audit::FlushOnDrop;
         Ok(ServerInstance {
             config,
             member,
+            archive,
             driver,
             membership,
             ports,
@@ -151,21 +159,27 @@ impl ServerInstance {
     /// # Errors
     /// The reason, if the member has failed.
     pub(super) async fn ended(&mut self) -> Result<Ended, String> {
-        tokio::select! {
+        let ended = tokio::select! {
             ended = self.driver.ended() => ended,
             () = &mut self.membership => Ok(Ended::Lost),
-        }
+        };
+        // The member's data may be corrupt or diverged, so shutdown must not archive it.
+        self.archive = None;
+        ended
     }
 
     /// Shuts down gracefully, in the reverse order of startup.
     pub(super) async fn stop(self) {
         // Bound first, so that it is dropped last if the shutdown is cancelled.
-        let ServerInstance { directory, config, member, driver, ports, .. } = self;
+        let ServerInstance { directory, config, member, archive, driver, ports, .. } = self;
         report::shutdown(&config, "closing etcd server");
         transfer_leadership(&member).await;
         let peer_endpoints = ports.peer_endpoints();
         let Ports { stopper, peer_stopper, workers, .. } = ports;
         let connections = stopper.stop_accepting_until(drain_deadline(&member)).await;
+        if let Some(archive) = archive {
+            archive.flush().await;
+        }
         for address in &peer_endpoints {
             tracing::info!(address, "stopping serving peer traffic");
         }
@@ -390,8 +404,9 @@ async fn open_files(
     initial: Bootstrap,
 ) -> Result<(Handle, Driver, Report), StartError> {
     let options = Options { dialler: dialler.clone(), ..config.member_options() };
-    let path = files.to_owned();
-    Ok(blocking::run_to_completion(move || driver::start(options, disk, &path, initial)).await??)
+    let (path, has_journal) = (files.to_owned(), config.archive.is_some());
+    let start = move || driver::start_with(options, has_journal, disk, &path, initial);
+    Ok(blocking::run_to_completion(start).await??)
 }
 
 /// Publishes the member's attributes to the cluster, retrying until that succeeds or the member

@@ -1,9 +1,11 @@
 //! The startup step that finds the member's files, or determines how to create them.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use revd_member::peer::Origin;
 use revd_member::{Bootstrap, Handle, names};
+use revd_net::fields::causes;
 use revd_net::tls::Dialler;
 
 use super::ports::Ports;
@@ -11,7 +13,7 @@ use super::{StartError, blocking, import};
 use crate::bootstrap::{self, Contents, DataDir, Layout};
 use crate::config::{ClusterState, Config, InitialCluster};
 use crate::restore::{self, Snapshot};
-use crate::self_managed::{NewMember, Participant, Restart};
+use crate::self_managed::{NewMember, Participant, Restart, RestoreSource};
 
 /// The directory with the member's files, and what a new member is created from.
 pub(super) type Located = (PathBuf, Bootstrap);
@@ -54,8 +56,7 @@ pub(super) async fn self_managed(
     };
     let layout = directory.layout().clone();
     // Without a snapshot to restore, an unfinished restore is an operator's, and is reported.
-    let is_own_restore =
-        directory.contents() == Contents::Restoring && settings.restore_from.is_some();
+    let is_own_restore = directory.contents() == Contents::Restoring && settings.restores();
     if must_set_aside {
         let path = blocking::run_to_completion(move || layout.set_aside()).await??;
         tracing::warn!(
@@ -71,25 +72,49 @@ pub(super) async fn self_managed(
     }
     let NewMember { bootstrap, snapshot } = participant.find_cluster(dialler).await;
     let layout = directory.layout().clone();
-    let Some(file) = snapshot else {
-        if let Some(dir) = settings.restore_from.as_ref().filter(|_| !bootstrap.founders.is_empty())
-        {
+    let Some(source) = snapshot else {
+        let is_founder = !bootstrap.founders.is_empty();
+        if let Some(dir) = settings.restore_from.as_ref().filter(|_| is_founder) {
             tracing::warn!(path = %dir.display(), "found no snapshot; the new cluster is empty");
+        } else if is_founder && settings.restores() {
+            tracing::warn!("found nothing in the archive; the new cluster is empty");
         }
         return Ok(create(&layout, bootstrap)?);
     };
-    ports.set_startup_step("restoring a snapshot");
+    ports.set_startup_step(match source {
+        RestoreSource::File(_) => "restoring a snapshot",
+        RestoreSource::Archive(_) => "restoring from the archive",
+    });
     let bump_revision = Some(settings.restore_bump_revision).filter(|bump| *bump > 0);
-    let snapshot = Snapshot { file: file.clone(), bump_revision, skip_hash_check: false };
-    let restore = move || restore::restore_into(&layout, bootstrap, snapshot);
-    blocking::run_to_completion(restore).await?.map_err(|error| {
-        let (file, error) = (file.display(), revd_net::fields::causes(&error));
-        StartError::File(format!(
-            "cannot found the cluster from {file}: {error}. To use another snapshot, move this \
-             file away or change --cluster-restore-from"
-        ))
-    })?;
+    let restore = move || restore_founder(&layout, bootstrap, source, bump_revision);
+    blocking::run_to_completion(restore).await?.map_err(StartError::File)?;
     Ok((directory.layout().state(), Bootstrap::default()))
+}
+
+fn restore_founder(
+    layout: &Layout,
+    bootstrap: Bootstrap,
+    source: RestoreSource,
+    bump_revision: Option<u64>,
+) -> Result<(), String> {
+    match source {
+        RestoreSource::File(file) => {
+            let snapshot = Snapshot { file: file.clone(), bump_revision, skip_hash_check: false };
+            restore::restore_into(layout, bootstrap, snapshot).map_err(|error| {
+                let (file, error) = (file.display(), causes(&error));
+                format!(
+                    "cannot found the cluster from {file}: {error}. To use another snapshot, move \
+                     this file away or change --cluster-restore-from"
+                )
+            })
+        }
+        RestoreSource::Archive(plan) => {
+            let restored = restore::restore_plan(layout, &bootstrap, Arc::unwrap_or_clone(plan));
+            restored.map(drop).map_err(|error| {
+                format!("cannot found the cluster from the archive: {}", causes(&error))
+            })
+        }
+    }
 }
 
 /// Rejects the data of another self-managed member. If it is a copy, two processes would vote with

@@ -19,6 +19,7 @@ use revd_net::tls::TlsContext;
 use tokio::sync::Semaphore;
 
 use super::error::StartError;
+use crate::archive::ArchiveStatus;
 use crate::config::{Config, Url, Urls};
 use crate::gateway::Gateway;
 use crate::grpc::{Services, Traffic};
@@ -55,6 +56,8 @@ pub(super) struct Ports {
     urls: BoundUrls,
     backend: Arc<Backend>,
     gate: Gate,
+    /// What `/metrics` reports about the archive.
+    pub(super) archive: ArchiveStatus,
     /// Shuts down the client and metrics ports.
     pub(super) stopper: Stopper,
     /// Shuts down the peer ports, which are needed until the last client call has completed.
@@ -102,6 +105,7 @@ impl Ports {
             },
             backend: Arc::new(Backend::new(start)),
             gate: Gate::default(),
+            archive: ArchiveStatus::default(),
             stopper: Stopper::default(),
             peer_stopper: Stopper::default(),
             workers: workers.map(Arc::new),
@@ -128,9 +132,18 @@ impl Ports {
         let Starting { verdicts, traffic, membership, .. } = self.backend.start().clone();
         let (member, config) = (member.clone(), Arc::clone(&self.config));
         let (tls, migration) = (Some(self.tls.clone()), Some(migration));
-        let tracer = None;
-        let context =
-            ServerContext { member, config, verdicts, traffic, tracer, tls, migration, membership };
+        let (tracer, archive) = (None, self.archive.clone());
+        let context = ServerContext {
+            member,
+            config,
+            verdicts,
+            traffic,
+            tracer,
+            tls,
+            migration,
+            membership,
+            archive,
+        };
         let context = context.with_tracing(&self.stopper);
         let port = Port::new(context.member.clone());
         self.backend.attach(context, port);

@@ -6,8 +6,8 @@ use revd_net::fields::causes;
 use crate::config::{Config, Invalid, is_valid_origin};
 
 impl Config {
-    /// Validates the configuration. This reads the token keys that it names, but opens no other
-    /// file or port, and makes no DNS lookup.
+    /// Validates the configuration. This reads the token keys that it names and the CAs for S3,
+    /// but opens no other file or port, and makes no DNS lookup.
     ///
     /// # Errors
     /// [`Invalid`], for the first problem found.
@@ -21,6 +21,7 @@ impl Config {
             .map_err(|error| Invalid::Tokens(causes(&error)))?;
         self.check_tls()?;
         self.check_self_managed()?;
+        self.check_archive()?;
         self.check_timing()
     }
 }

@@ -55,6 +55,7 @@ impl Member for ServerContext {
         all.extend(self.tracer.iter().flat_map(|tracer| tracer.metrics()));
         all.extend(self.migration.iter().flat_map(Migration::metrics));
         all.extend(self.membership.iter().map(MembershipStatus::metric));
+        all.extend(self.member.journal().into_iter().flat_map(|it| self.archive.metrics(it)));
         all
     }
 

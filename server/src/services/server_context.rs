@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use revd_member::Handle;
 
+use crate::archive::ArchiveStatus;
 use crate::config::Config;
 use crate::grpc::Traffic;
 use crate::migration::Migration;
@@ -33,6 +34,8 @@ pub struct ServerContext {
     pub(crate) migration: Option<Migration>,
     /// What self-managed membership waits for, if it is enabled.
     pub(crate) membership: Option<MembershipStatus>,
+    /// The state of the archive, if the member has a journal.
+    pub(crate) archive: ArchiveStatus,
 }
 
 impl ServerContext {
@@ -49,6 +52,7 @@ impl ServerContext {
             tls: None,
             migration: None,
             membership: None,
+            archive: ArchiveStatus::default(),
         }
     }
 

@@ -126,8 +126,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "cluster-restore-from",
         Field::Custom(Kind::Text),
         "",
-        "Snapshot to restore when the cluster is founded, or a directory whose newest file to \
-         restore. With an empty directory, the cluster starts empty.",
+        "Snapshot to restore when the cluster is founded, a directory whose newest file to \
+         restore, or the URL of an archive. With an empty directory, the cluster starts empty.",
     )
     .revd_only(),
     option(
@@ -135,8 +135,26 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "cluster-restore-bump-revision",
         Field::Custom(Kind::Count),
         "1000000000",
-        "How much that restore increases the revision, so that clients notice it. It also compacts \
-         the history. 0 keeps the revision and the history.",
+        "How much the restore of a snapshot increases the revision, so that clients notice it. It \
+         also compacts the history. 0 keeps the revision and the history.",
+    )
+    .revd_only(),
+    option(
+        SELF_MANAGED,
+        "cluster-restore-at",
+        Field::Custom(Kind::Text),
+        "latest",
+        "The archived state to restore: a revision, a time with its date, or 'latest'. With \
+         'latest' and an empty archive, the cluster starts empty.",
+    )
+    .revd_only(),
+    option(
+        SELF_MANAGED,
+        "cluster-restore-timeline",
+        Field::Custom(Kind::Text),
+        "",
+        "The timeline to restore, if the archive has several. By default, 'latest' uses the \
+         newest one if all others had ended before it began.",
     )
     .revd_only(),
     option(

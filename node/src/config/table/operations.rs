@@ -1,10 +1,11 @@
-//! Options for operating a member: HTTP access, compaction, logging, monitoring, maintenance and
-//! authentication.
+//! Options for operating a member: HTTP access, compaction, backup, logging, monitoring,
+//! maintenance and authentication.
 
 use super::{Field, Kind, OptionSpec, option};
 
 const HTTP: &str = "HTTP";
 const COMPACTION: &str = "Compaction";
+const ARCHIVE: &str = "Continuous backup";
 const LOGGING: &str = "Logging";
 const METRICS: &str = "Metrics, profiling and tracing";
 const MAINTENANCE: &str = "Maintenance";
@@ -66,6 +67,33 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "0s",
         "Pause between compaction batches. 0 lets revd choose.",
     ),
+    option(
+        ARCHIVE,
+        "archive-url",
+        Field::Custom(Kind::Text),
+        "",
+        "Where to archive all changes: file:///DIRECTORY, or s3://BUCKET/PREFIX with the optional \
+         parameters endpoint and region. S3 credentials come from the usual AWS variables. Use \
+         the same URL on all members.",
+    )
+    .revd_only(),
+    option(
+        ARCHIVE,
+        "archive-key-file",
+        Field::Custom(Kind::Text),
+        "",
+        "File with the keys that encrypt the archive, one per line, such as the output of \
+         'openssl rand -hex 32'. The first key encrypts new files.",
+    )
+    .revd_only(),
+    option(
+        ARCHIVE,
+        "archive-retention",
+        Field::Custom(Kind::Text),
+        "7d",
+        "For how long past states stay restorable, such as 36h or 30d.",
+    )
+    .revd_only(),
     option(
         LOGGING,
         "logger",

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use revd_member::metric::{Buckets, Family, Value};
 
-use crate::config::{Source, Spans, Urls};
+use crate::config::{ArchiveLocation, ArchiveSettings, Source, Spans, Urls};
 use crate::observability::endpoints::tests::{FakeMember, content};
 use crate::observability::health_results::{Check, Kind};
 use crate::observability::member::PeerNumbers;
@@ -24,13 +24,18 @@ labels appear only after their first observation.";
 
 /// The sections of the page: heading, metric name prefixes and introduction. A metric belongs to
 /// the section with its longest prefix.
-const SECTIONS: [(&str, &[&str], &str); 7] = [
+const SECTIONS: [(&str, &[&str], &str); 8] = [
     ("Server", &["etcd_server_", "etcd_cluster_"], ""),
     ("Storage", &["etcd_disk_", "etcd_mvcc_"], ""),
     ("Network", &["etcd_network_"], "`Local`, `Remote`, `From` and `To` are member IDs."),
     ("gRPC", &["grpc_"], "`grpc_server_handling_seconds` needs `--metrics=extensive`."),
     ("Debugging", &["etcd_debugging_"], ""),
     ("Process", &["process_", "os_"], "A metric is absent if the kernel does not report it."),
+    (
+        "Archive",
+        &["revd_archive_"],
+        "These need `--archive-url`. `revd_archive_restorable_*` is 0 except on the writer.",
+    ),
     (
         "revd only",
         &["revd_"],
@@ -89,7 +94,9 @@ async fn scrape_server() -> (String, Vec<Family>) {
     // The collector and the migration source are only named; they never respond.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", silent.local_addr().unwrap());
-    let mut config = Config::new("n1", dir.path());
+    let mut config = Config::new("n1", dir.path().join("data"));
+    let archive = format!("file://{}/archive", dir.path().display());
+    config.archive = Some(ArchiveSettings::new(ArchiveLocation::new(&archive, None, [])));
     config.listen_client_urls = Urls::parse("http://127.0.0.1:0").unwrap();
     (config.extensive_metrics, config.client_tls.auto_tls) = (true, true);
     config.follow = Some(Source { endpoints: vec![url.clone()], ..Source::default() });

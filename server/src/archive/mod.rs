@@ -1,0 +1,19 @@
+//! Continuous backup. `revd_archive` decides what to write and read; this module runs it.
+//!
+//! `task` owns the threads, `status` turns their events into log lines and metrics, and `plan`
+//! determines what a restore creates.
+
+mod plan;
+mod status;
+mod task;
+
+use std::time::SystemTime;
+
+pub(crate) use plan::Plan;
+pub use plan::Restored;
+pub(crate) use status::ArchiveStatus;
+pub(crate) use task::ArchiveTask;
+
+fn unix_ms() -> u64 {
+    revd_archive::Time::from(SystemTime::now()).unix_ms()
+}

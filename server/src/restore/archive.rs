@@ -1,0 +1,100 @@
+//! Restores an archived state into a data directory, or into an etcd snapshot.
+
+use std::error::Error;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::Arc;
+
+use revd_disk::{Disk, Real};
+use revd_member::Bootstrap;
+use revd_member::peer::Origin;
+use revd_replica::recovery::stopped;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+
+use super::{RestoreError, lock_empty};
+use crate::archive::{Plan, Restored};
+use crate::bootstrap::{self, Layout};
+use crate::config::{Config, RestorePoint};
+
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// Creates the member that `config` describes from an archive. Blocks until it is durable, so do
+/// not call it on an async runtime's thread.
+///
+/// # Errors
+/// [`RestoreError`]. If data was written, a server does not start on the directory until another
+/// call succeeds.
+pub fn restore_archive(config: &Config, point: &RestorePoint) -> Result<Restored, RestoreError> {
+    let initial = bootstrap::found(&bootstrap::with_listed_urls_blocking(config.clone())?)?;
+    let plan = Plan::new(point, (initial.founders.len() > 1).then_some(initial.identity.cluster))?;
+    restore_plan(lock_empty(config)?.layout(), &initial, plan)
+}
+
+/// Creates an initial member in a directory that has no member.
+pub(crate) fn restore_plan(
+    layout: &Layout,
+    initial: &Bootstrap,
+    mut plan: Plan,
+) -> Result<Restored, RestoreError> {
+    let Restored { timeline, moment, .. } = &plan.outcome;
+    tracing::info!(timeline, at = %moment, "restoring from the archive");
+    let fingerprint = plan.create_member(layout.disk(), &layout.begin_import(false)?, initial)?;
+    layout.commit_import(Origin::Snapshot(fingerprint))?;
+    tracing::info!(
+        "data-dir" = %layout.root().display(),
+        "start-revision" = plan.outcome.start_revision,
+        fingerprint = %format_args!("{fingerprint:016x}"),
+        "restored from the archive"
+    );
+    Ok(plan.outcome)
+}
+
+/// Writes an archived state to a new file, as an etcd snapshot that only the owner can read. It
+/// needs space for a temporary member next to the file. Blocks like [`restore_archive`].
+///
+/// # Errors
+/// [`RestoreError`]. An existing file is never replaced, and no partial one is left.
+pub fn archive_to_snapshot(point: &RestorePoint, file: &Path) -> Result<Restored, RestoreError> {
+    let failed = |why| RestoreError::Output(file.to_owned(), why);
+    if file.symlink_metadata().is_ok() {
+        return Err(failed(io::Error::new(
+            ErrorKind::AlreadyExists,
+            "it exists; choose a new name",
+        )));
+    }
+    let mut plan = Plan::new(point, None)?;
+    let initial = bootstrap::found(&Config::default())?;
+    let random = u32::from_le_bytes(crate::auth::random_bytes());
+    let scratch = file.with_file_name(format!("revd-restore-{random:08x}.part"));
+    fs::DirBuilder::new().mode(0o700).create(&scratch).map_err(failed)?;
+    let disk: Arc<dyn Disk> = Arc::new(Real::without_sync());
+    let written = match plan.create_member(&disk, &scratch, &initial) {
+        Ok(_) => write_snapshot(disk, &scratch, file).map_err(|why| failed(io::Error::other(why))),
+        Err(error) => Err(error.into()),
+    };
+    if let Err(error) = fs::remove_dir_all(&scratch) {
+        tracing::warn!(path = %scratch.display(), %error, "cannot remove the temporary member");
+    }
+    written.map(|()| plan.outcome)
+}
+
+fn write_snapshot(
+    disk: Arc<dyn Disk>,
+    scratch: &Path,
+    path: &Path,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let mut member = stopped::replay(disk, scratch)?;
+    let mut backup = member.machine.backup()?.ok_or("another backup is in progress")?.measure()?;
+    let partial = scratch.join("snapshot");
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&partial)?;
+    while let Some(chunk) = backup.next_chunk(CHUNK_BYTES)? {
+        file.write_all(&chunk)?;
+    }
+    file.sync_all()?;
+    // Neither call replaces a file. NFS lacks the first, and FAT the second.
+    renameat_with(CWD, &partial, CWD, path, RenameFlags::NOREPLACE)
+        .or_else(|_| fs::hard_link(&partial, path))?;
+    Ok(Real::new().sync_dir(path.parent().unwrap_or(Path::new("")))?)
+}
