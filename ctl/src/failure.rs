@@ -99,6 +99,16 @@ impl From<revd_client::Error> for Failure {
     }
 }
 
+impl From<revd_archive::Error> for Failure {
+    fn from(error: revd_archive::Error) -> Self {
+        match error {
+            // A visitor's own failure keeps its exit code.
+            revd_archive::Error::Visitor(it) => it.downcast::<Self>().unwrap_or_else(Self::error),
+            other => Self::error(other),
+        }
+    }
+}
+
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error {

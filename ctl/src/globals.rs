@@ -7,6 +7,8 @@ use clap::ValueHint::FilePath;
 
 use crate::syntax::duration;
 
+pub(crate) const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+
 // clap confuses a global flag with a command's argument of the same ID, so the flags with common
 // names have IDs of their own.
 #[derive(Clone, clap::Args)]
@@ -14,7 +16,7 @@ use crate::syntax::duration;
 pub(crate) struct Globals {
     /// Client URLs of the members, separated by commas
     #[arg(long, global = true, value_name = "URLS", value_delimiter = ',')]
-    #[arg(default_value = "127.0.0.1:2379")]
+    #[arg(default_value = DEFAULT_ENDPOINT)]
     pub(crate) endpoints: Vec<String>,
     /// Output format: simple, json, fields, table or protobuf
     #[arg(short, long, global = true, value_name = "FORMAT", default_value = "simple")]

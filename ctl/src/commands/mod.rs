@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod concurrency;
 pub(crate) mod doctor;
 pub(crate) mod du;
+pub(crate) mod history;
 pub(crate) mod kv;
 pub(crate) mod lease;
 pub(crate) mod load;
@@ -43,6 +44,8 @@ pub(crate) enum Command {
     #[command(flatten)]
     Transfer(transfer::Command),
     #[command(flatten)]
+    History(history::Command),
+    #[command(flatten)]
     Migration(migration::Command),
 }
 
@@ -60,6 +63,7 @@ impl Command {
             Self::Doctor(command) => command.run(context).await,
             Self::Du(command) => command.run(context).await,
             Self::Transfer(command) => command.run(context).await,
+            Self::History(command) => command.run(context).await,
             Self::Migration(command) => command.run(context).await,
         }
     }

@@ -105,7 +105,7 @@ fn restart(cluster: &mut Deployment, member: usize) {
 }
 
 /// For what etcdctl cannot do, or only slowly.
-fn with_client<T>(cluster: &Deployment, work: impl AsyncFnOnce(Client<Connection>) -> T) -> T {
+pub fn with_client<T>(cluster: &Deployment, work: impl AsyncFnOnce(Client<Connection>) -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let connection = Connection::open(Options::new(&cluster.endpoints)).await.unwrap();
@@ -194,7 +194,7 @@ fn a_single_member_on_loopback_is_healthy_and_is_not_written_to() {
             index() == before
         });
         let summary = "No problems found. Members: 1 of 1 examined. \
-                       Checks: 9 passed, 0 failed, 0 skipped, 4 not applicable.\n";
+                       Checks: 9 passed, 0 failed, 0 skipped, 5 not applicable.\n";
         let output = cluster.revctl(&["doctor", LONG_TIMEOUTS[0], LONG_TIMEOUTS[1]]);
         assert_eq!(text(&output.stdout), summary);
         assert_eq!(cluster.revctl(&["doctor", "-w", "table"]).status.code(), Some(4));
@@ -550,10 +550,30 @@ fn findings_have_colour_only_on_a_terminal() {
     cluster.kill_member(0);
     let piped = text(&cluster.revctl(&["doctor"]).stdout);
     assert!(piped.starts_with("CRITICAL members: ") && !piped.contains('\x1b'), "{piped}");
-    assert!(piped.contains("1 failed, 13 skipped (1 of them only in part"), "{piped}");
+    assert!(piped.contains("1 failed, 14 skipped (1 of them only in part"), "{piped}");
     let mut terminal = Terminal::revctl(&cluster, "doctor");
     assert_eq!(terminal.exit_code(), 12);
     terminal.expect("\x1b[31mCRITICAL\x1b[0m members");
+}
+
+#[requires(newest_etcd)]
+#[test]
+fn a_lagging_or_failing_archive_is_found() {
+    fn with_archive<const LAG: u32, const FAILING: u32>(line: &str) -> String {
+        match line.starts_with("etcd_server_has_leader ") {
+            true => {
+                format!("{line}\nrevd_archive_lag_seconds {LAG}\nrevd_archive_failing {FAILING}")
+            }
+            false => line.to_owned(),
+        }
+    }
+    let mut cluster = Plan::new(Kind::Revd, 1).start();
+    edit_first_member(&mut cluster, with_archive::<60, 0>);
+    assert_eq!(examine(&cluster)["checks"]["archive"], "passed");
+    edit_first_member(&mut cluster, with_archive::<61, 0>);
+    assert_findings(&examine(&cluster), &["warning archive: the archive lags behind m0"]);
+    edit_first_member(&mut cluster, with_archive::<0, 1>);
+    assert_findings(&examine(&cluster), &["warning archive: archiving fails on m0"]);
 }
 
 #[test]

@@ -22,4 +22,5 @@ mod load;
 mod migration;
 mod offline;
 mod transfer;
+mod undo;
 mod v2;

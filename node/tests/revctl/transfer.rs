@@ -70,7 +70,7 @@ pub fn older_etcd(minor: u64) -> Deployment {
     cluster
 }
 
-fn start_with(kind: Kind, flags: &[&str]) -> Deployment {
+pub fn start_with(kind: Kind, flags: &[&str]) -> Deployment {
     let server_flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
     Plan { server_flags, ..Plan::new(kind, 1) }.start()
 }
@@ -86,7 +86,7 @@ fn number_after(text: &str, start: &str) -> usize {
     rest.split(|character: char| !character.is_ascii_digit()).next().unwrap().parse().unwrap()
 }
 
-fn spawn(cluster: &Deployment, arguments: &[&str]) -> Child {
+pub fn spawn(cluster: &Deployment, arguments: &[&str]) -> Child {
     let mut command = cluster.command(REVCTL);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().unwrap()

@@ -34,8 +34,8 @@ pub(crate) enum Command {
                             List all members of the revd cluster in --endpoints, because only the \
                             leader can cut over.")]
     TakeOver(CutoverFlags),
-    /// Create a member of a new cluster from a snapshot
-    #[command(override_usage = "revctl restore <FILE> [OPTIONS] [SERVER FLAGS]")]
+    /// Create a member of a new cluster from a snapshot or an archive
+    #[command(override_usage = "revctl restore <FILE|URL> [OPTIONS] [SERVER FLAGS]")]
     #[command(after_help = "Examples:\n  revctl restore backup.db --data-dir restored\n\n\
                             This is 'revd restore'. 'revd help restore' lists its flags.")]
     Restore(ServerArguments),

@@ -71,6 +71,15 @@ pub(super) fn records(
     Ok(database.bucket(bucket.as_bytes())?.into_iter().flat_map(|bucket| bucket.records()))
 }
 
+/// The key history, oldest first. A deletion has only its key and mod revision.
+pub(super) fn versions(database: &Database) -> Work<impl Iterator<Item = Work<KeyValue>> + use<>> {
+    Ok(records(database, KEY_BUCKET)?.map(|record| -> Work<KeyValue> {
+        let Record { key, value } = record?;
+        let kv = KeyValue::decode(value).map_err(|why| corrupt(&key, &why))?;
+        Ok(KeyValue { mod_revision: Revision::parse(&key)?.main, ..kv })
+    }))
+}
+
 /// A value in the `meta` bucket.
 pub(super) fn meta(database: &Database, name: &str) -> Work<Option<Bytes>> {
     for record in records(database, "meta")? {

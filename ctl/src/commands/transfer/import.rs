@@ -139,12 +139,12 @@ async fn send(client: &Client<Connection>, batch: &[Put]) -> Result<(), Error> {
     }
 }
 
-fn says(error: &Error, text: &str) -> bool {
+pub(crate) fn says(error: &Error, text: &str) -> bool {
     error.status().is_some_and(|status| status.message().contains(text))
 }
 
 /// The first message is from the server, and the second from its gRPC library.
-fn is_too_large(error: &Error) -> bool {
+pub(crate) fn is_too_large(error: &Error) -> bool {
     says(error, "too large") || says(error, "larger than max")
 }
 

@@ -1,14 +1,16 @@
 //! `export` and `import`, which copy keys to and from JSON Lines.
 //!
-//! `scan` reads a prefix at one revision, also for `du` and `make-mirror`. `du` also uses `sorter`.
+//! Other commands also use `scan`, which reads a prefix at one revision, `replay`, which reads past
+//! changes, and `sorter`.
 
 mod export;
-mod import;
+pub(crate) mod import;
 mod input;
 mod record;
+pub(crate) mod replay;
 pub(crate) mod scan;
 pub(crate) mod sorter;
-mod spool;
+pub(crate) mod spool;
 mod window;
 
 use crate::context::Context;

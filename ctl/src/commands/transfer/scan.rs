@@ -23,6 +23,20 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The default for `--max-recv-bytes`. It does not apply to a response with a single key.
 const PART_BYTES_MAX: usize = 32 << 20;
 
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) timeout: Duration,
+    /// Whether the client already limits the size of responses.
+    pub(crate) has_response_limit: bool,
+}
+
+impl Limits {
+    pub(crate) fn of(globals: &Globals) -> Self {
+        let timeout = globals.command_timeout.unwrap_or(REQUEST_TIMEOUT);
+        Self { timeout, has_response_limit: globals.max_recv_bytes > 0 }
+    }
+}
+
 pub(crate) struct Scan {
     pub(crate) client: Client<Connection>,
     /// For responses with several keys, whose size the server does not limit.
@@ -67,16 +81,24 @@ impl Scan {
         // An unavailable cluster is reported after the usual, short timeout.
         let first = client.range(probe(&prefix, 0)).await.map_err(|e| failure(e, &prefix, 0))?;
         let revision = first.header.unwrap_or_default().revision;
-        let timeout = globals.command_timeout.unwrap_or(REQUEST_TIMEOUT);
+        Self::at(client, Limits::of(globals), prefix, revision).await
+    }
+
+    pub(crate) async fn at(
+        client: Client<Connection>,
+        Limits { timeout, has_response_limit }: Limits,
+        prefix: Bytes,
+        revision: i64,
+    ) -> Outcome<Self> {
         let client = client.with_call_timeout(timeout);
         let all = request::get(Keys::prefix(prefix.clone()));
         let counted = client.range(RangeRequest { count_only: true, revision, ..all }).await;
         let total = counted.map_err(|error| failure(error, &prefix, revision))?.count as u64;
         Ok(Self {
             window: Window::new(prefix.clone()),
-            limited_client: match globals.max_recv_bytes {
-                0 => client.clone().with_message_limits(None, Some(PART_BYTES_MAX)),
-                _ => client.clone(),
+            limited_client: match has_response_limit {
+                false => client.clone().with_message_limits(None, Some(PART_BYTES_MAX)),
+                true => client.clone(),
             },
             client,
             timeout,
@@ -162,7 +184,7 @@ impl Scan {
     }
 }
 
-fn decode(response: &RangeResponse) -> Result<Vec<KeyValue>, Error> {
+pub(crate) fn decode(response: &RangeResponse) -> Result<Vec<KeyValue>, Error> {
     let attempt = || "read a range".to_owned();
     response.kvs.decode().map_err(|why| Error::Answer { attempt: attempt(), why: why.to_string() })
 }

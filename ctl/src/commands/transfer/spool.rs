@@ -11,7 +11,7 @@ pub(super) struct Writer(BufWriter<File>);
 
 pub(super) struct Reader(BufReader<File>);
 
-fn failed(error: io::Error) -> Failure {
+pub(crate) fn failed(error: io::Error) -> Failure {
     Failure::error(format!(
         "cannot use a temporary file in {}: {error}; set TMPDIR to a directory with free space",
         std::env::temp_dir().display()

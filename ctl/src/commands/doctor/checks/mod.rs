@@ -67,7 +67,7 @@ pub(super) struct Verdict {
 
 type Check = fn(&Cluster, &mut Verdict);
 
-const CHECKS: [(&str, Check); 13] = [
+const CHECKS: [(&str, Check); 14] = [
     ("members", availability::members),
     ("quorum", availability::quorum),
     ("fault-tolerance", availability::fault_tolerance),
@@ -76,6 +76,7 @@ const CHECKS: [(&str, Check); 13] = [
     ("quota", storage::quota),
     ("compaction", storage::compaction),
     ("hashes", storage::hashes),
+    ("archive", storage::archive),
     ("disk", machines::disk),
     ("clocks", machines::clocks),
     ("versions", machines::versions),

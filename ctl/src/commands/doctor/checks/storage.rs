@@ -1,4 +1,4 @@
-//! Checks the stored data: alarms, the quota, the history, and whether the members agree.
+//! Checks the stored data: alarms, the quota, the history, its archive, and whether members agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -16,6 +16,8 @@ const REVISIONS_PER_KEY_MIN: i64 = 10;
 /// History that was never compacted matters from this share of the quota, or this many revisions.
 const HISTORY_PERCENT: i64 = 25;
 const HISTORY_REVISIONS: i64 = 1_000_000;
+
+const ARCHIVE_LAG_SECONDS_MAX: i64 = 60;
 
 const ALARMS_METRIC: &str = "etcd_debugging_server_alarms";
 
@@ -147,6 +149,26 @@ pub(super) fn compaction(cluster: &Cluster, verdict: &mut Verdict) {
                  now, run `revctl compaction {revision}`"
             ),
         );
+    }
+}
+
+pub(super) fn archive(cluster: &Cluster, verdict: &mut Verdict) {
+    let known = verdict.gather(cluster, |member| {
+        let metrics = member.metrics.as_ref()?;
+        let is_failing = metrics.integer("revd_archive_failing").is_some_and(|it| it > 0);
+        Ok((metrics.integer("revd_archive_lag_seconds"), is_failing))
+    });
+    verdict.is_applicable = known.iter().any(|(_, (lag, _))| lag.is_some());
+    for (member, (lag, is_failing)) in known {
+        let (name, lag) = (member.name(), lag.unwrap_or(0));
+        let problem = match is_failing {
+            true => format!("archiving fails on {name}"),
+            false if lag > ARCHIVE_LAG_SECONDS_MAX => format!("the archive lags behind {name}"),
+            false => continue,
+        };
+        let remedy = "find the cause in the member's log output; until `revctl archive verify URL` \
+                      shows recent changes, take backups with `revctl snapshot save FILE`";
+        verdict.report(Warning, problem, format!("the archive is {lag} s behind"), remedy.into());
     }
 }
 

@@ -1,0 +1,70 @@
+//! `history`, `diff`, `undo` and `archive`: their flags and output. `operations` has the logic.
+
+mod archive;
+mod command_line;
+mod diff;
+mod flags;
+mod list;
+mod operations;
+mod print;
+mod undo;
+mod undo_output;
+
+use crate::context::{Context, interruption};
+use crate::failure::{Failure, Outcome, code};
+use crate::output::terminal::note;
+use crate::output::{Format, Output};
+
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// List the versions of a key, or the revisions that changed a prefix
+    #[command(after_help = "Examples:\n  revctl history /app/colour\n  \
+                            revctl history --prefix /app/ --from '1h ago' --archive s3://backups")]
+    History(list::History),
+    /// Show how the keys of a prefix differ between two revisions or times
+    #[command(after_help = "Examples:\n  revctl diff /app/ --from 1200\n  \
+                            revctl diff /app/ --from 1200 --to 1300 --snapshot backup.db")]
+    Diff(diff::Diff),
+    /// Return the keys of a prefix to an earlier state, after showing a plan
+    #[command(after_help = "Examples:\n  revctl undo /app/ --revisions 1201..1204\n  \
+                            revctl undo /app/ --to '10m ago' --archive s3://backups\n  \
+                            revctl undo /app/ --to latest --snapshot backup.db --dry-run")]
+    Undo(undo::Undo),
+    /// Show and verify what a continuous backup can restore
+    #[command(subcommand, after_help = "Examples:\n  revctl archive list s3://backups")]
+    Archive(archive::Command),
+}
+
+impl Command {
+    pub(crate) async fn run(self, context: &mut Context) -> Outcome {
+        if !matches!(context.out.format, Format::Simple | Format::Json) {
+            return Err(context.out.unsupported());
+        }
+        match self {
+            Self::History(history) => history.run(context).await,
+            Self::Diff(diff) => diff.run(context).await,
+            Self::Undo(undo) => undo.run(context).await,
+            Self::Archive(command) => read_on_thread(context, |out| command.run(out)).await,
+        }
+    }
+}
+
+/// Runs blocking work that changes nothing, so that a signal may end it at any point.
+async fn read_on_thread<T: Send + 'static>(
+    context: &Context,
+    work: impl FnOnce(&mut Output) -> Outcome<T> + Send + 'static,
+) -> Outcome<T> {
+    let (interrupted, mut out) =
+        (interruption()?, Output::new(context.out.format, context.out.hex));
+    let thread = tokio::task::spawn_blocking(move || {
+        work(&mut out).and_then(|result| out.flush().map(|()| result))
+    });
+    tokio::select! {
+        done = thread => done.map_err(Failure::error)?,
+        () = interrupted => {
+            note("Error: interrupted; nothing was changed");
+            // Returning would shut the runtime down, which makes the thread's timers panic.
+            std::process::exit(code::INTERRUPTED.into())
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Compares two states of a source.
+
+use revd_client::KeyValue;
+
+use super::source::{Scope, Source};
+use super::table::Table;
+use crate::failure::Outcome;
+
+/// Visits each key whose value or lease differs, in key order, with its version at each revision.
+pub(crate) fn compare(
+    source: &mut dyn Source,
+    scope: &Scope,
+    revisions: [i64; 2],
+    mut visit: impl FnMut(&[u8], [Option<KeyValue>; 2]) -> Outcome,
+) -> Outcome {
+    let mut table = Table::<KeyValue, 2>::new()?;
+    for (column, revision) in revisions.into_iter().enumerate() {
+        source.state(scope, revision, &mut |kv| table.set(&kv.key, column, &kv))?;
+    }
+    let mut rows = table.into_rows()?;
+    while let Some((key, pair)) = rows.next()? {
+        if !matches!(&pair, [Some(a), Some(b)] if a.value == b.value && a.lease == b.lease) {
+            visit(&key, pair)?;
+        }
+    }
+    Ok(())
+}
