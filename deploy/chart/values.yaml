@@ -90,6 +90,29 @@ persistence:
   labels: {}
   selector: {}
 
+# Continuous backup. Give each release a location of its own.
+archive:
+  enabled: false
+  # s3://BUCKET/PREFIX?endpoint=URL&region=R. With existingClaim, by default file:///archive.
+  url: ""
+  # A ReadWriteMany claim, which is mounted at /archive.
+  existingClaim: ""
+  # A Secret with variables such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  credentialsSecret: ""
+  # A Secret with the key file. Without it, the archive is not encrypted.
+  keySecret: ""
+  keySecretKey: archive-key
+  retention: 7d
+  # Restores the archive whenever a cluster is founded, in place of disasterRecovery's snapshots.
+  restore:
+    enabled: true
+    # A revision, a time such as "2026-01-31T14:05:00Z", or latest.
+    at: latest
+    # Needed for a time or revision if the archive has several timelines.
+    timeline: ""
+    # Another cluster's archive, with the same credentials and keys.
+    url: ""
+
 # Scheduled snapshots.
 disasterRecovery:
   enabled: false
@@ -116,7 +139,8 @@ disasterRecovery:
     size: 8Gi
     subPath: ""
 
-# Restores a snapshot whenever a cluster is founded. It takes precedence over disasterRecovery.
+# Restores a snapshot whenever a cluster is founded. It takes precedence over archive and
+# disasterRecovery.
 startFromSnapshot:
   enabled: false
   # A ReadOnlyMany or ReadWriteMany claim.

@@ -335,3 +335,31 @@ tests:
           - {labels: '{alertname="RevdCertificateExpiring"}', value: 1}
           - {labels: '{alertname="RevdMigrationLagging"}', value: 1}
           - {labels: '{alertname="RevdMembershipBlocked"}', value: 1}
+
+  - name: an archive survives a brief outage, then fails for 45 min and continues after a gap
+    interval: 1m
+    input_series:
+      - series: revd_archive_lag_seconds{job="kv",instance="a"}
+        values: 0+60x3 4x55 0+60x45 4x70
+      - {series: 'revd_archive_lag_seconds{job="kv",instance="b"}', values: 14x59}
+      - {series: 'revd_archive_failing{job="kv",instance="a"}', values: 1x3 0x55 1x45 0x70}
+      - {series: 'revd_archive_gaps_total{job="kv",instance="a"}', values: 0x105 1x70}
+      - series: revd_archive_restorable_last_timestamp_seconds{job="kv",instance="a"}
+        values: 0+60x59 3540x45 6360+60x70
+      - series: revd_archive_restorable_last_timestamp_seconds{job="kv",instance="b"}
+        values: 0x176
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[1h])
+        eval_time: 1h
+      - expr: *firing
+        eval_time: 100m
+        exp_samples:
+          - {labels: '{alertname="RevdArchiveLagging"}', value: 1}
+          - {labels: '{alertname="RevdArchiveFailing"}', value: 1}
+          - {labels: '{alertname="RevdArchiveNotRestorable"}', value: 1}
+      - expr: *firing
+        eval_time: 110m
+        exp_samples:
+          - {labels: '{alertname="RevdArchiveGap"}', value: 1}
+      - expr: *firing
+        eval_time: 170m

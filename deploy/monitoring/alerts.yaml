@@ -268,3 +268,41 @@ groups:
             {{ $labels.instance }} of {{ $labels.job }} was last caught up with the source cluster
             {{ $value | humanizeDuration }} ago.
           runbook: docs/operations/troubleshooting.md#a-live-migration-lags
+
+      - alert: RevdArchiveLagging
+        expr: revd_archive_lag_seconds > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The archive of a revd cluster lags.
+          description: >-
+            {{ $labels.instance }} of {{ $labels.job }} has changes from
+            {{ $value | humanizeDuration }} ago that it does not know to be archived.
+          runbook: docs/operations/troubleshooting.md#the-archive-lags-or-fails
+
+      - alert: RevdArchiveFailing
+        expr: revd_archive_failing == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A revd member cannot use its archive.
+          description: The log of {{ $labels.instance }} of {{ $labels.job }} has the cause.
+          runbook: docs/operations/troubleshooting.md#the-archive-lags-or-fails
+
+      - alert: RevdArchiveGap
+        expr: sum by (job) (increase(revd_archive_gaps_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The archive of a revd cluster has a new gap.
+          description: Some past states of {{ $labels.job }} cannot be restored.
+          runbook: docs/operations/troubleshooting.md#the-archive-lags-or-fails
+
+      # Members other than the writer report 0, and so does a writer without a base.
+      - alert: RevdArchiveNotRestorable
+        expr: time() - max by (job) (revd_archive_restorable_last_timestamp_seconds) > 300
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: No recent state of a revd cluster can be restored from its archive.
+          description: The archive of {{ $labels.job }} lacks a base, or has stopped growing.
+          runbook: docs/operations/troubleshooting.md#the-archive-lags-or-fails

@@ -29,6 +29,12 @@ initial-advertise-peer-urls: http://127.0.0.1:2380
 #auto-compaction-retention: 1h
 #quota-backend-bytes: 2147483648
 
+# Continuous backup. Run `systemctl edit revd`, and add ReadWritePaths=DIRECTORY for a directory, or
+# EnvironmentFile=FILE with the AWS_* variables for s3://BUCKET/PREFIX.
+#archive-url: file:///mnt/backup/revd
+#archive-key-file: /etc/revd/archive.key
+#archive-retention: 7d
+
 # A port with only metrics and health checks.
 #listen-metrics-urls: http://127.0.0.1:2381
 

@@ -52,6 +52,17 @@
 {{- if and .Values.startFromSnapshot.enabled (not .Values.startFromSnapshot.existingClaim) -}}
 {{- fail "startFromSnapshot needs a claim: set startFromSnapshot.existingClaim" -}}
 {{- end -}}
+{{- with .Values.archive -}}
+{{- if and .enabled (not .url) (not .existingClaim) -}}
+{{- fail "the archive needs a location: set archive.url or archive.existingClaim" -}}
+{{- end -}}
+{{- $isChosen := or .restore.url .restore.timeline (ne (toString .restore.at) "latest") -}}
+{{- $isUsed := and .enabled .restore.enabled (not $.Values.startFromSnapshot.enabled) -}}
+{{- if and $isChosen (not $isUsed) -}}
+{{- fail (print "archive.restore would be ignored: set archive.enabled and "
+  "archive.restore.enabled, and disable startFromSnapshot") -}}
+{{- end -}}
+{{- end -}}
 {{- with .Values.disasterRecovery -}}
 {{- if and .enabled .restore (not .pvc.existingClaim) (not .pvc.storageClassName) -}}
 {{- fail (print "all members mount the claim for snapshots: set disasterRecovery.pvc.existingClaim "

@@ -7,10 +7,18 @@
 {{- $password := include "revd.rootPassword" . | fromYaml }}
 {{- $clusterSecret := include "revd.clusterSecret" . | fromYaml }}
 
+{{- $archive := dict }}
+{{- if (.Values.archive).enabled }}
+{{- $archive = .Values.archive }}
+{{- end }}
+
+{{- $restoresArchive := false }}
 {{- $restore := dict }}
 {{- if .Values.startFromSnapshot.enabled }}
 {{- $restore = dict "claim" .Values.startFromSnapshot.existingClaim
   "file" .Values.startFromSnapshot.snapshotFilename }}
+{{- else if ($archive.restore).enabled }}
+{{- $restoresArchive = true }}
 {{- else if and .Values.disasterRecovery.enabled .Values.disasterRecovery.restore }}
 {{- $restore = dict "claim" (include "revd.snapshotClaim" .)
   "subPath" .Values.disasterRecovery.pvc.subPath }}
@@ -43,6 +51,19 @@
 {{- $path := list "/snapshots" $restore.file | compact | join "/" }}
 {{- $_ := set $env "ETCD_CLUSTER_RESTORE_FROM" $path }}
 {{- $_ = set $env "ETCD_CLUSTER_RESTORE_BUMP_REVISION" .Values.startFromSnapshot.bumpRevision }}
+{{- end }}
+{{- with $archive }}
+{{- $url := .url | default "file:///archive" }}
+{{- $_ := set $env "ETCD_ARCHIVE_URL" $url }}
+{{- $_ = set $env "ETCD_ARCHIVE_RETENTION" .retention }}
+{{- if .keySecret }}
+{{- $_ = set $env "ETCD_ARCHIVE_KEY_FILE" "/etc/revd/archive/key" }}
+{{- end }}
+{{- if $restoresArchive }}
+{{- $_ = set $env "ETCD_CLUSTER_RESTORE_FROM" (.restore.url | default $url) }}
+{{- $_ = set $env "ETCD_CLUSTER_RESTORE_AT" .restore.at }}
+{{- $_ = set $env "ETCD_CLUSTER_RESTORE_TIMELINE" .restore.timeline }}
+{{- end }}
 {{- end }}
 {{- range .Values.extraEnvVars }}
 {{- $_ := unset $env .name }}
@@ -105,8 +126,11 @@ spec:
             {{- with .Values.extraEnvVars }}
             {{- tpl (toYaml .) $ | nindent 12 }}
             {{- end }}
-          {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
+          {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret $archive.credentialsSecret }}
           envFrom:
+            {{- with $archive.credentialsSecret }}
+            - secretRef: {name: {{ tpl . $ | quote }}}
+            {{- end }}
             {{- with .Values.extraEnvVarsCM }}
             - configMapRef: {name: {{ tpl . $ | quote }}}
             {{- end }}
@@ -154,6 +178,12 @@ spec:
               subPath: {{ quote . }}
               {{- end }}
             {{- end }}
+            {{- if $archive.existingClaim }}
+            - {name: archive, mountPath: /archive}
+            {{- end }}
+            {{- if $archive.keySecret }}
+            - {name: archive-key, mountPath: /etc/revd/archive, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- tpl (toYaml .) $ | nindent 12 }}
             {{- end }}
@@ -188,6 +218,16 @@ spec:
         {{- with $restore }}
         - name: snapshots
           persistentVolumeClaim: {claimName: {{ quote .claim }}, readOnly: true}
+        {{- end }}
+        {{- with $archive.existingClaim }}
+        - name: archive
+          persistentVolumeClaim: {claimName: {{ tpl . $ | quote }}}
+        {{- end }}
+        {{- with $archive.keySecret }}
+        - name: archive-key
+          secret:
+            secretName: {{ tpl . $ | quote }}
+            items: [{key: {{ quote $archive.keySecretKey }}, path: key}]
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- tpl (toYaml .) $ | nindent 8 }}
