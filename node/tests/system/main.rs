@@ -8,6 +8,7 @@
 
 mod addresses;
 mod api_semantics;
+mod archive;
 mod authorization;
 mod catch_up;
 mod client_port;

@@ -149,8 +149,18 @@ fn proxies() {
 
 #[requires(newest_etcd)]
 #[test]
+fn snapshots() {
+    run_with_etcd("operations/snapshots.md");
+}
+
+#[test]
 fn backup() {
-    run_with_etcd("operations/backup.md");
+    run("operations/backup.md");
+}
+
+#[test]
+fn undo() {
+    run("guides/undo.md");
 }
 
 #[requires(newest_etcd)]

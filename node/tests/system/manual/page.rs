@@ -72,6 +72,7 @@ fn parse_block(block: &[(usize, &str)], is_retried: bool) -> Result<Vec<Example>
 /// Rejects the addresses that the manual uses for other machines, and those whose port would not
 /// be mapped.
 fn is_loopback_only(command: &str) -> bool {
+    let command = command.replace("file://", "");
     let mut hosts = command.split("://").skip(1);
     let mut ports = command.split("127.0.0.1:").skip(1);
     hosts.all(|rest| rest.starts_with("127.0.0.1:"))

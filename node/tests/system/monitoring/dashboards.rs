@@ -18,9 +18,16 @@ use crate::support::scratch;
 /// The labels that Prometheus adds to every series that it scrapes.
 const TARGET_LABELS: [&str; 2] = ["job", "instance"];
 
-/// Exported only during a live migration, or with self-managed membership. They are looked up in
-/// the metrics reference instead, which is generated from the code.
-const OPTIONAL_METRICS: [&str; 2] = ["revd_migration_lag_seconds", "revd_membership_blocked"];
+/// Exported only during a live migration, with self-managed membership or with an archive. They are
+/// looked up in the metrics reference instead, which is generated from the code.
+const OPTIONAL_METRICS: [&str; 6] = [
+    "revd_migration_lag_seconds",
+    "revd_membership_blocked",
+    "revd_archive_lag_seconds",
+    "revd_archive_failing",
+    "revd_archive_gaps_total",
+    "revd_archive_restorable_last_timestamp_seconds",
+];
 
 /// The PromQL keywords that precede a list of labels.
 const GROUPINGS: [&str; 6] = ["by", "without", "on", "ignoring", "group_left", "group_right"];

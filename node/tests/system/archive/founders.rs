@@ -1,0 +1,60 @@
+//! Self-managed members that found their cluster from an archive.
+
+use std::fs;
+
+use super::*;
+
+fn configure(store: &Store, size: usize) -> Cluster {
+    let mut cluster = Cluster::configure(size, "http", &["--initial-cluster=", &store.flag()]);
+    let urls: Vec<String> = cluster.members.iter().map(|it| it.peer_url()).collect();
+    fs::write(store.path("secret"), "s3cret").unwrap();
+    cluster.more.extend([
+        format!("--cluster-peers={}", urls.join(",")),
+        format!("--cluster-size={size}"),
+        format!("--cluster-secret-file={}", store.path("secret").display()),
+        format!("--cluster-restore-from={}", store.url()),
+    ]);
+    cluster
+}
+
+#[tokio::test]
+async fn the_same_flags_found_an_empty_cluster_and_restore_it_after_each_loss() {
+    let store = Store::new();
+    let mut cluster = configure(&store, 1);
+    cluster.start_member(0);
+    cluster.server(0).logs("cannot use the archive in --cluster-restore-from").await;
+    cluster.kill(0);
+    fs::create_dir(store.path("archive")).unwrap();
+    let mut seen = 0;
+    for (found, written) in [("", "first"), ("first", "second"), ("second", "third")] {
+        cluster.start_member(0);
+        assert_eq!(value(&mut cluster, 0).await, found);
+        assert!(revision(&mut cluster, 0).await > seen);
+        seen = set(&mut cluster, written).await;
+        destroy(&mut cluster);
+    }
+    cluster.start_member_with(0, &["--cluster-restore-at=2"]);
+    cluster.server(0).logs("choose one with --cluster-restore-timeline").await;
+}
+
+#[tokio::test]
+async fn three_founders_restore_a_revision_and_a_replacement_needs_no_archive() {
+    let store = Store::new();
+    let mut source = store.cluster(1, &[]).await;
+    let wanted = set(&mut source, "wanted").await;
+    set(&mut source, "mistake").await;
+    destroy(&mut source);
+    let mut cluster = configure(&store, 3);
+    cluster.more.push(format!("--cluster-restore-at={wanted}"));
+    (0..3).for_each(|n| cluster.start_member(n));
+    for n in 0..3 {
+        assert_eq!(value(&mut cluster, n).await, "wanted");
+    }
+    assert_eq!(set(&mut cluster, "later").await, RESTORED_REVISION + 1);
+
+    let n = (cluster.leader().await + 1) % 3;
+    cluster.kill(n);
+    fs::remove_dir_all(data(&cluster, n)).unwrap();
+    cluster.start_member_with(n, &[&format!("--cluster-restore-from={}-missing", store.url())]);
+    assert_eq!(value(&mut cluster, n).await, "later");
+}
