@@ -335,8 +335,8 @@ fn every_etcd_flag_and_variable_is_accepted() {
         // These options require another one.
         let is_half = name.ends_with("cert-file") || name.ends_with("key-file");
         let is_half = is_half || name.contains("discovery") || name.starts_with("follow-");
-        // `config::self_managed` tests these in their valid combinations.
-        let is_half = is_half || name.starts_with("cluster-");
+        // `config::self_managed` and `config::archive` test these in their valid combinations.
+        let is_half = is_half || name.starts_with("cluster-") || name.starts_with("archive-");
         if is_half || name.ends_with("checkpoint-persist") {
             continue;
         }
