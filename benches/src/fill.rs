@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use bytes::Bytes;
 use prost::Message;
 use revd_api::etcdserverpb::request_op::Request;
 use revd_api::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
@@ -27,12 +26,25 @@ pub async fn records(
     keys: u64,
     value_bytes: usize,
 ) -> Result<i64, String> {
-    let filling = Rc::new(Filling {
-        next: Cell::new(0),
-        transactions: records / BATCH,
-        keys,
-        value: incompressible(value_bytes),
-    });
+    let value = incompressible(value_bytes);
+    let put = move |k: u64| PutRequest {
+        key: (k % keys).to_be_bytes().to_vec().into(),
+        value: value.clone(),
+        ..PutRequest::default()
+    };
+    puts(connections, records - records % BATCH, put).await
+}
+
+/// As [`records`], with the request that `put` returns for each number below `count`.
+///
+/// # Errors
+/// The error of the first failed call.
+pub async fn puts(
+    connections: &[Connection],
+    count: u64,
+    put: impl Fn(u64) -> PutRequest + 'static,
+) -> Result<i64, String> {
+    let filling = Rc::new(Filling { next: Cell::new(0), count, put: Box::new(put) });
     let mut loaders = Vec::new();
     for n in 0..LOADERS {
         let method = connections[n % connections.len()].method("/etcdserverpb.KV/Txn");
@@ -48,20 +60,14 @@ pub async fn records(
 struct Filling {
     /// The number of the next transaction.
     next: Cell<u64>,
-    transactions: u64,
-    keys: u64,
-    value: Bytes,
+    count: u64,
+    put: Box<dyn Fn(u64) -> PutRequest>,
 }
 
 impl Filling {
     fn transaction(&self, n: u64) -> TxnRequest {
-        let put = |k: u64| PutRequest {
-            key: (k % self.keys).to_be_bytes().to_vec().into(),
-            value: self.value.clone(),
-            ..PutRequest::default()
-        };
-        let op = |k| RequestOp { request: Some(Request::RequestPut(put(k))) };
-        let success = (n * BATCH..(n + 1) * BATCH).map(op).collect();
+        let op = |k| RequestOp { request: Some(Request::RequestPut((self.put)(k))) };
+        let success = (n * BATCH..self.count.min((n + 1) * BATCH)).map(op).collect();
         TxnRequest { success, ..TxnRequest::default() }
     }
 }
@@ -70,7 +76,7 @@ async fn load(mut method: MethodCall, filling: Rc<Filling>) -> Result<i64, Strin
     let mut revision = 0;
     loop {
         let n = filling.next.get();
-        if n >= filling.transactions {
+        if n * BATCH >= filling.count {
             return Ok(revision);
         }
         filling.next.set(n + 1);

@@ -23,6 +23,7 @@ pub mod open_loop;
 pub mod process;
 pub mod sides;
 pub mod statistics;
+pub mod timed;
 pub mod usage;
 pub mod watching;
 mod wire;

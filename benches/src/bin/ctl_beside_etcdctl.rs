@@ -7,17 +7,13 @@
 //!
 //! It needs GNU `time`, which reports the peak memory of a process after its exit.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use benches::client::Connection;
-use benches::fill;
 use benches::process::Server;
 use benches::sides::Sides;
 use benches::statistics::median;
+use benches::{fill, timed};
 use clap::Parser;
 use tokio::task::LocalSet;
 
@@ -82,8 +78,8 @@ fn compare(tools: &Arguments, server: &Server, words: &[&str], runs: u32) -> Res
     let (mut times, mut peaks) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
     for _ in 0..runs {
         for (side, tool) in [&tools.revctl, &tools.etcdctl].into_iter().enumerate() {
-            let (milliseconds, mebibytes) = run(tool, server, words)?;
-            times[side].push(milliseconds);
+            let (seconds, mebibytes) = run(tool, server, words)?;
+            times[side].push(seconds * 1000.0);
             peaks[side].push(mebibytes);
         }
     }
@@ -99,22 +95,6 @@ fn compare(tools: &Arguments, server: &Server, words: &[&str], runs: u32) -> Res
     Ok(())
 }
 
-/// Runs a tool with its output discarded. Returns its wall time in milliseconds, which includes
-/// the start of `time`, and its peak resident memory in MiB.
 fn run(tool: &Path, server: &Server, words: &[&str]) -> Result<(f64, f64), String> {
-    let mut command = Command::new("time");
-    command.arg("--format=%M").arg(tool).args(words).stdout(Stdio::null());
-    command.args(["--endpoints", &server.address, "--command-timeout=10m"]);
-    let is_setting = |name: &OsStr| name.as_bytes().starts_with(b"ETCDCTL_");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| is_setting(name)) {
-        command.env_remove(name);
-    }
-    let start = Instant::now();
-    let output = command.output().map_err(|e| format!("cannot start GNU time: {e}"))?;
-    let milliseconds = start.elapsed().as_secs_f64() * 1000.0;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    match errors.lines().last().and_then(|line| line.parse::<f64>().ok()) {
-        Some(kibibytes) if output.status.success() => Ok((milliseconds, kibibytes / 1024.0)),
-        _ => Err(format!("{} {words:?} failed: {errors}", tool.display())),
-    }
+    timed::run(tool, &[words, &["--endpoints", &server.address, "--command-timeout=10m"]].concat())
 }
