@@ -113,6 +113,14 @@ archive:
     # Another cluster's archive, with the same credentials and keys.
     url: ""
 
+# The members' ServiceAccount, for access to S3 through a role. No API token is mounted.
+serviceAccount:
+  create: false
+  # With create, by default RELEASE-etcd. Without it, the name of an existing ServiceAccount.
+  name: ""
+  # For example eks.amazonaws.com/role-arn. Needs create.
+  annotations: {}
+
 # Scheduled snapshots.
 disasterRecovery:
   enabled: false

@@ -24,6 +24,7 @@ disasterRecovery:
   enabled: true
   cronjob: {podAnnotations: {note: job}, nodeSelector: {disk: nfs}}
   pvc: {storageClassName: nfs, subPath: etcd}
+serviceAccount: {create: true}
 service: {type: NodePort, ports: {client: 12379}, nodePorts: {client: 31379}}
 networkPolicy:
   allowExternal: false

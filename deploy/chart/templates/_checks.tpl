@@ -63,6 +63,9 @@
   "archive.restore.enabled, and disable startFromSnapshot") -}}
 {{- end -}}
 {{- end -}}
+{{- if and (.Values.serviceAccount).annotations (not (.Values.serviceAccount).create) -}}
+{{- fail "serviceAccount.annotations would be ignored: set serviceAccount.create=true" -}}
+{{- end -}}
 {{- with .Values.disasterRecovery -}}
 {{- if and .enabled .restore (not .pvc.existingClaim) (not .pvc.storageClassName) -}}
 {{- fail (print "all members mount the claim for snapshots: set disasterRecovery.pvc.existingClaim "

@@ -29,6 +29,13 @@
   | default (printf "%s-snapshotter" (include "revd.fullname" .)) -}}
 {{- end -}}
 
+{{/* The ServiceAccount of the members. Empty for the namespace's default. */}}
+{{- define "revd.serviceAccount" -}}
+{{- with .Values.serviceAccount -}}
+{{- if .name }}{{ tpl .name $ }}{{ else if .create }}{{ include "revd.fullname" $ }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The alert rules need one Prometheus job per cluster. */}}
 {{- define "revd.job" -}}
 {{ .Release.Namespace }}/{{ include "revd.fullname" . }}

@@ -89,6 +89,11 @@ spec:
       {{- end }}
     spec:
       {{- include "revd.podDefaults" . | nindent 6 }}
+      {{- with include "revd.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      # Kubernetes fills in this alias, and would restore a removed name from it.
+      serviceAccount: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
       {{- include "revd.placement" . | trim | nindent 6 }}
       {{- with .Values.initContainers }}
