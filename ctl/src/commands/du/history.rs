@@ -104,5 +104,5 @@ async fn watch(
         count(&kv)?;
         previous.iter().filter(|old| old.mod_revision <= compacted).try_for_each(&mut count)
     };
-    replay.run((compacted, scan.revision), "add --history=false", visit).await
+    replay.run((compacted, scan.revision), &scan.prefix, "add --history=false", visit).await
 }

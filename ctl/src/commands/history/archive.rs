@@ -1,6 +1,8 @@
 //! `archive list` and `archive verify`.
 
-use revd_archive::{Moment, Span, Timeline, Verification};
+use std::time::{Duration, SystemTime};
+
+use revd_archive::{Moment, Span, Time, Timeline, Verification};
 use serde_json::{Value, json};
 
 use super::flags::ArchiveFlags;
@@ -9,6 +11,7 @@ use crate::commands::transfer::counted;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::{Unit, progress};
 use crate::output::{Format, Output, text};
+use crate::syntax;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -17,9 +20,8 @@ pub(crate) enum Command {
                             revctl archive list s3://backups -w json")]
     List(Selection),
     /// Read and replay every file. Fails on corruption, or if the newest changes cannot be restored
-    #[command(
-        after_help = "Examples:\n  revctl archive verify s3://backups --archive-key-file key"
-    )]
+    #[command(after_help = "Examples:\n  revctl archive verify s3://backups --max-age 5m\n  \
+                            revctl archive verify s3://backups --archive-key-file key")]
     Verify(Selection),
 }
 
@@ -28,6 +30,10 @@ pub(crate) struct Selection {
     /// The members' --archive-url
     #[arg(value_name = "URL")]
     archive: String,
+    /// Fail if the newest restorable point is older than this, such as 5m. That of an idle cluster
+    /// is up to a minute old. If clusters share the URL, add --timeline
+    #[arg(long, value_name = "DURATION", value_parser = syntax::duration)]
+    max_age: Option<Duration>,
     #[command(flatten)]
     access: ArchiveFlags,
 }
@@ -35,6 +41,8 @@ pub(crate) struct Selection {
 impl Command {
     pub(super) fn run(self, out: &mut Output) -> Outcome {
         let (Self::List(selection) | Self::Verify(selection)) = &self;
+        // Ages are as of the listing, so that a long verification does not add to them.
+        let now = Time::from(SystemTime::now());
         let mut timelines = selection.access.open(&selection.archive)?.timelines()?;
         if let Some(name) = selection.access.timeline.as_deref() {
             timelines = vec![Timeline::choose(timelines, Some(name), None)?];
@@ -49,15 +57,15 @@ impl Command {
                 failed.push(timeline.name().to_owned());
             }
             match out.format {
-                Format::Json => objects.push(object(timeline, result.as_ref())),
-                _ => print(out, timeline, result.as_ref())?,
+                Format::Json => objects.push(object(timeline, result.as_ref(), now)),
+                _ => print(out, timeline, result.as_ref(), now)?,
             }
         }
         if out.format == Format::Json {
             out.json(&json!({ "timelines": objects }))?;
         }
         if failed.is_empty() {
-            return Ok(());
+            return selection.max_age.map_or(Ok(()), |limit| check_age(&timelines, now, limit));
         }
         Err(Failure::error(format!(
             "a part of {} cannot be restored; take a backup with `revctl snapshot save`, and check \
@@ -65,6 +73,27 @@ impl Command {
             failed.join(" and ")
         )))
     }
+}
+
+/// The age of the newest restorable point.
+fn age(timeline: &Timeline, now: Time) -> Option<Duration> {
+    let end = timeline.spans().last()?.last.time;
+    Some(Duration::from_millis(now.unix_ms().saturating_sub(end.unix_ms())))
+}
+
+/// One recent timeline is enough, because each restore leaves one that has ended.
+fn check_age(timelines: &[Timeline], now: Time, limit: Duration) -> Outcome {
+    let why = match timelines.iter().filter_map(|timeline| age(timeline, now)).min() {
+        Some(age) if age <= limit => return Ok(()),
+        Some(age) => {
+            let [age, limit] = [age, limit].map(text::duration);
+            format!("the newest restorable point is {age} old, which exceeds --max-age {limit}")
+        }
+        None => "the archive has no restorable point".to_owned(),
+    };
+    Err(Failure::error(format!(
+        "{why}; check that the cluster runs with this --archive-url, and the members' log output"
+    )))
 }
 
 fn verify(timeline: &mut Timeline) -> Outcome<Verification> {
@@ -77,7 +106,12 @@ fn has_passed(timeline: &Timeline, result: &Verification) -> bool {
     result.is_complete && result.problems.is_empty() && timeline.unrestorable_end().is_none()
 }
 
-fn print(out: &mut Output, timeline: &Timeline, result: Option<&Verification>) -> Outcome {
+fn print(
+    out: &mut Output,
+    timeline: &Timeline,
+    result: Option<&Verification>,
+    now: Time,
+) -> Outcome {
     out.line(format_args!("Timeline {} of cluster {:x}", timeline.name(), timeline.cluster()))?;
     let mut previous: Option<Moment> = None;
     for Span { first, last, bases, files, bytes, .. } in timeline.spans() {
@@ -87,9 +121,12 @@ fn print(out: &mut Output, timeline: &Timeline, result: Option<&Verification>) -
         let sizes = [counted(bases as u64, "base"), counted(files, "file"), text::size(bytes)];
         out.line(format_args!("  restorable: {first} to {last}; {}", sizes.join(", ")))?;
     }
+    if let Some(age) = age(timeline, now).map(text::duration) {
+        out.line(format_args!("  age: the newest restorable point is {age} old"))?;
+    }
     if let Some(end) = timeline.unrestorable_end() {
         out.line(format_args!("  not restorable: the newest changes, up to {end}"))?;
-    } else if previous.is_some_and(|end| !ArchiveSource::is_recent(end)) {
+    } else if previous.is_some_and(|end| !ArchiveSource::is_recent(end, now)) {
         out.line("  ended: nothing was written for minutes; if its cluster runs, archiving fails")?;
     }
     if let Some(result) = result {
@@ -108,7 +145,7 @@ fn print(out: &mut Output, timeline: &Timeline, result: Option<&Verification>) -
     out.flush()
 }
 
-fn object(timeline: &Timeline, result: Option<&Verification>) -> Value {
+fn object(timeline: &Timeline, result: Option<&Verification>, now: Time) -> Value {
     let moment = |it: Moment| json!({ "revision": it.revision, "time": it.time.to_string() });
     let span = |it: &Span| {
         json!({
@@ -131,6 +168,7 @@ fn object(timeline: &Timeline, result: Option<&Verification>) -> Value {
         "cluster": format!("{:x}", timeline.cluster()),
         "spans": Vec::from_iter(spans.iter().map(span)),
         "gaps": Vec::from_iter(spans.windows(2).map(gap)),
+        "age_seconds": age(timeline, now).map(|age| age.as_secs_f64()),
         "unrestorable_end": timeline.unrestorable_end().map(moment),
         "verification": verification,
     })

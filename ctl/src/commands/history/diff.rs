@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use revd_client::KeyValue;
 use serde_json::json;
 
-use super::flags::{SourceFlags, target};
+use super::flags::{PrefixFlag, SourceFlags, target};
 use super::operations::diff::compare;
 use super::operations::source::Scope;
 use super::{print, read_on_thread};
@@ -20,6 +20,8 @@ use crate::syntax;
 pub(crate) struct Diff {
     /// Compare the keys that start with this
     prefix: OsString,
+    #[command(flatten)]
+    _prefix_flag: PrefixFlag,
     /// The old state
     #[arg(long, value_name = "TIME|REVISION")]
     from: String,
@@ -40,13 +42,17 @@ impl Diff {
         let mut source = self.source.open(context, &prefix, None).await?;
         read_on_thread(context, move |out| {
             let (from, to, mut keys) = (source.resolve(from)?, source.resolve(to)?, 0_u64);
-            compare(&mut *source, &Scope::Prefix(prefix), [from, to], |key, pair| {
-                keys += 1;
-                self.print(out, key, &pair)
-            })?;
+            let has_keys =
+                compare(&mut *source, &Scope::Prefix(prefix), [from, to], |key, pair| {
+                    keys += 1;
+                    self.print(out, key, &pair)
+                })?;
             out.flush()?;
             let (keys, name) = (counted(keys, "key"), source.name());
             note(format_args!("{keys} changed from revision {from} to {to} in {name}"));
+            if !has_keys {
+                note(format_args!("Warning: {}", print::NO_KEYS));
+            }
             Ok(())
         })
         .await

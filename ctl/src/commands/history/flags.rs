@@ -14,6 +14,17 @@ use crate::commands::transfer::scan::Limits;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 
+// Users of etcdctl add `--prefix` out of habit. `--prefix=false` is rejected, because the command
+// would cover more keys than the user expects.
+#[derive(clap::Args)]
+pub(super) struct PrefixFlag {
+    /// Has no effect, because the argument is always a prefix
+    #[arg(long = "prefix", hide = true, requires = "prefix", value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", value_parser = ["true"])]
+    _is_prefix: Option<String>,
+}
+
 #[derive(Clone, clap::Args)]
 pub(super) struct ArchiveFlags {
     /// A timeline of the archive, by its name or the end of its name

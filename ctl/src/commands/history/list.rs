@@ -52,8 +52,11 @@ impl History {
             let last = versions::list(&mut *source, &scope, (from, to), |it| printer.add(it));
             printer.end_line()?;
             let (changes, name) = (counted(printer.changes, "change"), source.name());
-            let is_unknown = printer.changes == 0 && matches!(scope, Scope::Key(_));
-            let hint = if is_unknown { "; for a prefix, add --prefix" } else { "" };
+            let hint = match (printer.changes, &scope) {
+                (0, Scope::Key(_)) => "; for a prefix, add --prefix",
+                (0, Scope::Prefix(it)) if !it.is_empty() => "; check the prefix and the period",
+                _ => "",
+            };
             printer.note(&format!("{changes} up to revision {} in {name}{hint}", last?))
         })
         .await

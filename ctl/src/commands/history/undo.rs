@@ -11,9 +11,9 @@ use revd_archive::Target;
 use revd_client::{Client, Connection};
 
 use super::command_line::CommandLine;
-use super::flags::{SourceFlags, connect, target};
+use super::flags::{PrefixFlag, SourceFlags, connect, target};
 use super::operations::source::{LiveSource, Source};
-use super::operations::undo::{Action, Goal, Plan, Request, Revisions, apply};
+use super::operations::undo::{Action, Goal, NO_SPACE, Plan, Request, Revisions, apply};
 use super::{print, read_on_thread, undo_output};
 use crate::commands::transfer::counted;
 use crate::context::{Context, interruption};
@@ -26,6 +26,7 @@ use crate::syntax;
 /// A longer list of revisions is saved to a file, to keep the printed command short.
 const INLINE_REVISIONS_BYTES_MAX: usize = 200;
 const REVISIONS_FILE_BYTES_MAX: u64 = 256 << 20;
+const SNAPSHOT_FILE: &str = "before-compaction.db";
 const REPLY_BYTES_MAX: u64 = 1024;
 
 #[derive(clap::Args)]
@@ -33,6 +34,8 @@ pub(crate) struct Undo {
     /// Change only keys that start with this. With --revisions, the default is all keys
     #[arg(required_unless_present = "revisions")]
     prefix: Option<OsString>,
+    #[command(flatten)]
+    _prefix_flag: PrefixFlag,
     /// Take back all changes after this state
     #[arg(long, value_name = "TIME|REVISION", required_unless_present = "revisions")]
     to: Option<String>,
@@ -169,6 +172,17 @@ impl Undo {
                 "{} could not be undone; to list them all, add --dry-run --show 0 to: {resume}",
                 counted(left, "key")
             ))),
+            // The usual remedy, a compaction, would discard the versions that remain to be written.
+            (Err(why), _) if self.source.is_live() && why.message.contains(NO_SPACE) => {
+                let resume =
+                    resume.replacen("undo", &format!("undo --snapshot {SNAPSHOT_FILE}"), 1);
+                Err(Failure::error(format!(
+                    "the undo stopped: etcdserver: mvcc: {NO_SPACE}. Do not compact yet, because \
+                     that discards the versions to restore. First run 'snapshot save \
+                     {SNAPSHOT_FILE}', then 'compaction', 'defrag' and 'alarm disarm', and then \
+                     finish with: {resume}"
+                )))
+            }
             (Err(why), _) => Err(Failure::new(
                 why.code,
                 format!("the undo stopped: {why}; continue with: {resume}"),

@@ -53,6 +53,18 @@ fn warnings(summary: &Summary) -> Vec<String> {
         Vec::from_iter(summary.encryption_keys.iter().map(String::as_str)).join(", ")
     );
     let all = [
+        (!summary.has_keys, print::NO_KEYS),
+        (
+            summary.may_exceed_quota,
+            "the writes may exceed the quota. A compaction frees space but discards the cluster's \
+             history, so use --archive, or first run `revctl snapshot save FILE` and use \
+             --snapshot FILE",
+        ),
+        (
+            summary.has_keys && summary.has_unrelated_revisions,
+            "these revisions changed no key with this prefix; find the change with `revctl history \
+             --prefix PREFIX`",
+        ),
         (
             summary.is_unconfirmed,
             "no version was found in both the source and the cluster; make sure that the source \

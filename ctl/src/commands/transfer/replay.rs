@@ -7,7 +7,7 @@ use revd_client::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use revd_client::{Client, Connection, Error, Event, KeyValue, Keys, request};
 use tokio::time::{Instant, timeout};
 
-use super::scan::{is_compacted, probe};
+use super::scan::{failure, is_compacted, probe};
 use crate::failure::{Failure, Outcome};
 
 /// A server ignores progress requests until the watch has caught up, so they are repeated.
@@ -42,10 +42,11 @@ impl<'a> Replay<'a> {
     }
 
     /// Visits the changes above the revision `after`, up to `last`. They can include other keys
-    /// than the requested ones. An error suggests the `alternative`.
+    /// than the requested ones. An error names the `prefix`, or suggests the `alternative`.
     pub(crate) async fn run(
         self,
         (after, last): (i64, i64),
+        prefix: &[u8],
         alternative: &str,
         mut visit: impl FnMut(KeyValue, Option<KeyValue>) -> Outcome,
     ) -> Outcome {
@@ -70,7 +71,8 @@ impl<'a> Replay<'a> {
                 }
                 continue;
             };
-            let changes = next.map_err(|error| watch_failure(error, alternative))?.changes;
+            let changes =
+                next.map_err(|error| watch_failure(error, prefix, last, alternative))?.changes;
             if changes.events.is_empty() && self.trusts_progress {
                 reached = changes.header.revision;
             }
@@ -120,12 +122,12 @@ async fn may_read_all(client: &Client<Connection>) -> bool {
     client.range(RangeRequest { count_only: true, ..request::get(Keys::all()) }).await.is_ok()
 }
 
-fn watch_failure(error: Error, alternative: &str) -> Failure {
+fn watch_failure(error: Error, prefix: &[u8], last: i64, alternative: &str) -> Failure {
     match error {
         Error::Compacted { revision, .. } => Failure::error(format!(
             "the history was compacted up to revision {revision} while it was being read; run the \
              command again, or {alternative}"
         )),
-        other => other.into(),
+        other => failure(other, prefix, last),
     }
 }

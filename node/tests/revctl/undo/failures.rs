@@ -31,17 +31,26 @@ fn transactions_shrink_to_the_limits_and_a_key_above_them_is_reported() {
 #[test]
 #[requires(newest_etcd)]
 fn permissions_for_the_prefix_are_necessary_and_sufficient() {
+    let grant = |cluster: &mut Deployment, permission: &str| {
+        let reader = cluster.variables.pop().unwrap();
+        run(cluster, &format!("role grant-permission reader {permission}"));
+        cluster.variables.push(reader);
+    };
     for kind in KINDS {
         let mut cluster = Plan::new(kind, 1).secure().start();
         make_mistake(&cluster);
         add_reader(&mut cluster, "a/");
+        grant(&mut cluster, "readwrite a/1");
+        // With this, only the watch is denied.
+        grant(&mut cluster, "read a");
+        expect(&cluster, "history --prefix a", 1, "may not read all keys with the prefix \"a\"");
         assert_eq!(run(&cluster, "history --prefix a/ --from 5"), MISTAKE_HISTORY);
         expect(&cluster, "undo '' --to 4 --yes", 1, "may not read all keys");
         let undo = "undo a/ --revisions 5..7 --delete-created --yes";
         let denied = expect(&cluster, undo, 1, "permission denied");
-        let reader = cluster.variables.pop().unwrap();
-        run(&cluster, "role grant-permission reader readwrite a/ --prefix");
-        cluster.variables.push(reader);
+        expect(&cluster, "undo a/ --to 4 --yes", 1, "the user may not write \"a/2\"");
+        assert_eq!(dump(&cluster, "a/"), AFTER_MISTAKE);
+        grant(&mut cluster, "readwrite a/ --prefix");
         run(&cluster, &printed(&denied, RESUME));
         assert_eq!(dump(&cluster, "a/"), BEFORE_MISTAKE);
     }
@@ -63,6 +72,23 @@ fn a_full_cluster_keeps_the_object_that_was_to_be_replaced() {
         run(cluster, &format!("alarm disarm; del /registry/a; {}", printed(&stopped, RESUME)));
         assert_eq!(dump(cluster, "/"), "/registry/a old");
     }
+}
+
+#[test]
+#[requires(newest_etcd)]
+fn the_advice_for_an_undo_that_exceeds_the_quota_keeps_its_source() {
+    let cluster = &start_with(Kind::Revd, &["--quota-backend-bytes=15000000"]);
+    let content = lines(10, 1_000_000);
+    import(cluster, &content);
+    let undo = format!("undo k/ --to {} --yes", revision(cluster));
+    run(cluster, "del k/ --prefix");
+    let warns = || run(cluster, &format!("{undo} --dry-run")).contains("may exceed the quota");
+    wait_until("the member reports its size", warns);
+    let stopped = expect(cluster, &undo, 1, "First run 'snapshot save before-compaction.db'");
+    run(cluster, "snapshot save before-compaction.db");
+    compact(cluster);
+    run(cluster, &format!("defrag; alarm disarm; {}", printed(&stopped, "finish with: revctl ")));
+    assert!(run(cluster, "export") == content);
 }
 
 #[test]

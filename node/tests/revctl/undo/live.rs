@@ -58,6 +58,41 @@ fn only_the_named_revisions_are_taken_back() {
 
 #[test]
 #[requires(newest_etcd)]
+fn a_change_between_two_named_changes_of_a_key_is_a_conflict() {
+    let cluster = &start_with(Kind::Revd, &[]);
+    run(
+        cluster,
+        "put a 2; put b 3; put c 4; put c 5; put a 6; put a 7; put a 8; put b 9; put b 10",
+    );
+    run(cluster, "put c 11");
+    expect(cluster, "undo --revisions 5,6,8,10,11 --yes", 1, "conflict         \"a\"");
+    assert_eq!(dump(cluster, ""), "a 8 b 9 c 4");
+}
+
+#[test]
+#[requires(newest_etcd)]
+fn the_prefix_flag_is_accepted_and_a_selection_without_keys_gets_a_hint() {
+    let cluster = &start_with(Kind::Revd, &[]);
+    make_mistake(cluster);
+    for line in ["undo b/ --to 4", "undo b/ --revisions 5 -w json", "diff b/ --from 4"] {
+        expect(cluster, line, 0, "no key has this prefix");
+    }
+    expect(cluster, "undo a/x --revisions 5", 0, "these revisions changed no key");
+    expect(cluster, "history a/", 0, "add --prefix");
+    expect(cluster, "history b/ --prefix", 0, "check the prefix");
+    for line in ["undo a/ --to 7", "undo a/ --revisions 5 --dry-run", "diff a/ --from 7"] {
+        assert!(!expect(cluster, line, 0, "").contains("Warning"), "{line}");
+    }
+
+    expect(cluster, "undo a/ --prefix=false --to 4 --yes", 1, "--prefix");
+    assert!(!output(cluster, "undo --prefix --revisions 5 --yes").status.success());
+    assert_eq!(run(cluster, "diff --prefix a/ --from 4"), MISTAKE_DIFF);
+    run(cluster, "undo a/ --prefix --to 4 --delete-created --yes");
+    assert_eq!(dump(cluster, ""), BEFORE_MISTAKE);
+}
+
+#[test]
+#[requires(newest_etcd)]
 fn changes_after_the_plan_survive_the_undo_and_the_printed_commands() {
     for kind in KINDS {
         let cluster = &start_with(kind, &[]);

@@ -1,5 +1,6 @@
 //! Tests of `history`, `diff`, `undo` and `archive`.
 
+mod archive;
 mod failures;
 mod kubernetes;
 mod live;

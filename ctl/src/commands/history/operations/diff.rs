@@ -7,21 +7,23 @@ use super::table::Table;
 use crate::failure::Outcome;
 
 /// Visits each key whose value or lease differs, in key order, with its version at each revision.
+/// Returns whether either state has a key.
 pub(crate) fn compare(
     source: &mut dyn Source,
     scope: &Scope,
     revisions: [i64; 2],
     mut visit: impl FnMut(&[u8], [Option<KeyValue>; 2]) -> Outcome,
-) -> Outcome {
+) -> Outcome<bool> {
     let mut table = Table::<KeyValue, 2>::new()?;
     for (column, revision) in revisions.into_iter().enumerate() {
         source.state(scope, revision, &mut |kv| table.set(&kv.key, column, &kv))?;
     }
-    let mut rows = table.into_rows()?;
+    let (mut rows, mut has_keys) = (table.into_rows()?, false);
     while let Some((key, pair)) = rows.next()? {
+        has_keys = true;
         if !matches!(&pair, [Some(a), Some(b)] if a.value == b.value && a.lease == b.lease) {
             visit(&key, pair)?;
         }
     }
-    Ok(())
+    Ok(has_keys)
 }

@@ -40,12 +40,27 @@ impl<T: Message, const N: usize> Table<T, N> {
 
     /// Replaces an earlier message of this key and column.
     pub(super) fn set(&mut self, key: &[u8], column: usize, message: &T) -> Outcome {
+        self.offsets.entry(key)?[column] = self.append(message)?;
+        Ok(())
+    }
+
+    /// Keeps an earlier message of this key and column.
+    pub(super) fn set_first(&mut self, key: &[u8], column: usize, message: &T) -> Outcome {
+        // The highest number of a cell counts, so the offset is inverted.
+        let inverted = !self.append(message)?;
+        let cell = &mut self.offsets.entry(key)?[column];
+        *cell = inverted.max(*cell);
+        Ok(())
+    }
+
+    /// Returns the message's offset.
+    fn append(&mut self, message: &T) -> Outcome<u64> {
         let bytes = message.encode_to_vec();
         let (offset, length) = (self.file_bytes + LENGTH_BYTES, bytes.len() as u64);
-        self.offsets.entry(key)?[column] = offset;
         self.file_bytes = offset + length;
         self.file.write_all(&length.to_le_bytes()).map_err(failed)?;
-        self.file.write_all(&bytes).map_err(failed)
+        self.file.write_all(&bytes).map_err(failed)?;
+        Ok(offset)
     }
 
     pub(super) fn into_rows(self) -> Outcome<Rows<T, N>> {
@@ -62,7 +77,7 @@ impl<T: Message + Default, const N: usize> Rows<T, N> {
         }
         let mut cells: [Option<T>; N] = std::array::from_fn(|_| None);
         for (cell, offset) in cells.iter_mut().zip(offsets).filter(|(_, offset)| *offset > 0) {
-            *cell = Some(self.read(offset).map_err(failed)?);
+            *cell = Some(self.read(offset.min(!offset)).map_err(failed)?);
         }
         Ok(Some((key.into(), cells)))
     }
@@ -81,15 +96,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_message_counts_also_if_the_keys_do_not_fit_in_memory() {
-        let mut table = Table::<u32, 3>::new().unwrap();
+    fn the_first_or_last_message_counts_also_if_the_keys_do_not_fit_in_memory() {
+        let mut table = Table::<u32, 4>::new().unwrap();
         for (column, message) in [(0, 0_u32), (1, 7), (1, 5)] {
             (0..20_u8).for_each(|n| table.set(&vec![n; 1 << 20], column, &message).unwrap());
+            (0..20_u8).for_each(|n| table.set_first(&vec![n; 1 << 20], 3, &message).unwrap());
         }
         let mut rows = table.into_rows().unwrap();
         for n in 0..20_u8 {
             let (key, cells) = rows.next().unwrap().unwrap();
-            assert_eq!((key[0], cells), (n, [Some(0), Some(5), None]));
+            assert_eq!((key[0], cells), (n, [Some(0), Some(5), None, Some(0)]));
         }
         assert!(rows.next().unwrap().is_none());
     }

@@ -33,15 +33,15 @@ impl ArchiveSource {
     }
 
     /// Whether a timeline that ends here may still be written.
-    pub(crate) fn is_recent(end: Moment) -> bool {
-        let now = Time::from(SystemTime::now());
+    pub(crate) fn is_recent(end: Moment, now: Time) -> bool {
         now.unix_ms().saturating_sub(end.time.unix_ms()) < ACTIVE_AGE_MS_MAX
     }
 
     /// Whether a target after the timeline's `end` is worth waiting for.
     fn may_arrive(&self, target: Target, end: Moment) -> bool {
         let highest = self.live_revision.unwrap_or(i64::MAX);
-        Self::is_recent(end) && !matches!(target, Target::Revision(it) if it > highest)
+        Self::is_recent(end, SystemTime::now().into())
+            && !matches!(target, Target::Revision(it) if it > highest)
     }
 }
 
@@ -76,6 +76,10 @@ impl Source for ArchiveSource {
             else {
                 return Err(error.into());
             };
+            if target == Target::Latest {
+                let remedy = format!("to read up to there, use --to {}", end.revision);
+                return Err(Failure::error(format!("{error}; {remedy}")));
+            }
             // No key has changed since the archive's end.
             if matches!(target, Target::Time(_)) && self.live_revision == Some(end.revision) {
                 return Ok(end.revision);

@@ -53,6 +53,12 @@ impl LiveSource {
         Ok(Handle::current().block_on(read_key(&self.client, key, revision))?.0)
     }
 
+    /// The unused part of a member's quota, if the member reports it to this user.
+    pub(crate) fn free_bytes(&self) -> Option<i64> {
+        let status = Handle::current().block_on(self.client.status()).ok()?;
+        (status.db_size_quota > 0).then(|| status.db_size_quota - status.db_size_in_use)
+    }
+
     /// The granted TTL of a lease, or 0 if it has ended.
     pub(crate) fn ttl(&self, lease: i64) -> Outcome<i64> {
         Ok(Handle::current().block_on(self.client.lease_time_to_live(lease, false))?.granted_ttl)
@@ -100,7 +106,8 @@ impl Source for LiveSource {
         else {
             return Err(Failure::error(format!("cannot read the history: {NEEDS_ALL_KEYS}")));
         };
-        runtime.block_on(replay.run((after, last), "use --archive or --snapshot", |kv, _| {
+        let alternative = "use --archive or --snapshot";
+        runtime.block_on(replay.run((after, last), &self.readable, alternative, |kv, _| {
             if scope.contains(&kv.key) { visit(None, kv) } else { Ok(()) }
         }))
     }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 pub(crate) use self::apply::apply;
 pub(crate) use self::plan::{Action, Plan, Summary};
 pub(crate) use self::revisions::Revisions;
-pub(crate) use self::write::Report;
+pub(crate) use self::write::{NO_SPACE, Report};
 
 /// What to take back.
 pub(crate) enum Goal {

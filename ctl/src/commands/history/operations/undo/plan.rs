@@ -23,7 +23,9 @@ const UNDONE: usize = 1;
 const LATER_PUT: usize = 2;
 const LATER_DELETION: usize = 3;
 const CURRENT: usize = 4;
-const COLUMNS: usize = 5;
+/// Has only the first of the named revisions that changed the key.
+const FIRST_UNDONE: usize = 5;
+const COLUMNS: usize = 6;
 
 type Versions = [Option<KeyValue>; COLUMNS];
 
@@ -54,10 +56,17 @@ pub(crate) struct Summary {
     /// The cluster's revision on which the plan is based.
     pub(crate) revision: i64,
     pub(crate) counts: BTreeMap<Action, u64>,
+    /// Whether the prefix has a key in any state that was read.
+    pub(crate) has_keys: bool,
+    /// Whether the request names revisions, of which none has changed a key of the prefix.
+    pub(crate) has_unrelated_revisions: bool,
     /// Whether the source was checked, but had no version in common with the cluster.
     pub(crate) is_unconfirmed: bool,
     /// Whether some of the later changes were compacted, so that deletions can be overlooked.
     pub(crate) lacks_later_changes: bool,
+    /// About the size of all puts.
+    put_bytes: i64,
+    pub(crate) may_exceed_quota: bool,
     pub(crate) writes_objects: bool,
     /// What the API server needs to read the objects that are written.
     pub(crate) encryption_keys: BTreeSet<String>,
@@ -104,7 +113,10 @@ impl Plan {
         let mut rows = plan.read(source, live, request, limit)?.into_rows()?;
         plan.summary.is_unconfirmed =
             request.checks_source && !source_check::sample(source, live, target)?;
+        plan.summary.has_unrelated_revisions = matches!(request.goal, Goal::Without(_));
         while let Some((key, versions)) = rows.next()? {
+            plan.summary.has_keys = true;
+            plan.summary.has_unrelated_revisions &= versions[UNDONE].is_none();
             for stored in versions[..=UNDONE].iter().flatten().filter(|_| request.checks_source) {
                 let is_equal = source_check::confirms(stored, versions[CURRENT].as_ref())?;
                 plan.summary.is_unconfirmed &= !(is_equal && stored.mod_revision <= target);
@@ -116,6 +128,8 @@ impl Plan {
             *plan.summary.counts.entry(action).or_default() += 1;
             visit(action, &key, plan.summary.count(action))?;
         }
+        let bytes = plan.summary.put_bytes;
+        plan.summary.may_exceed_quota = bytes > 0 && live.free_bytes().is_some_and(|it| it < bytes);
         Ok(plan)
     }
 
@@ -129,7 +143,13 @@ impl Plan {
     ) -> Outcome<Table<KeyValue, COLUMNS>> {
         let (scope, span) = (&Scope::Prefix(request.prefix.clone()), live.span);
         let mut table = Table::<KeyValue, COLUMNS>::new()?;
-        let mut set = |column: usize, kv: KeyValue| table.set(&kv.key, column, &kv);
+        let mut set = |column: usize, kv: KeyValue| {
+            if column == UNDONE {
+                let revision = KeyValue { mod_revision: kv.mod_revision, ..KeyValue::default() };
+                table.set_first(&kv.key, FIRST_UNDONE, &revision)?;
+            }
+            table.set(&kv.key, column, &kv)
+        };
         let later = |kv: &KeyValue| if kv.version > 0 { LATER_PUT } else { LATER_DELETION };
         live.state(scope, span.last, &mut |kv| set(CURRENT, kv))?;
         live.changes(scope, limit.max(span.first), span.last, &mut |_, kv| set(later(&kv), kv))?;
@@ -189,6 +209,7 @@ impl Plan {
                 self.summary.encryption_keys.extend(needed);
             }
         }
+        self.summary.put_bytes += wanted.map_or(0, |_| step.bytes() as i64);
         self.steps.set(&step.sort_key(wanted.map_or(0, |kv| kv.create_revision)), 0, &step)?;
         Ok(true)
     }
@@ -204,7 +225,7 @@ fn decide(request: &Request, limit: i64, key: &[u8], versions: &Versions) -> Opt
     // Whether a revision between those that are taken back has changed the key again.
     let is_superseded = match request.goal {
         Goal::State { .. } => false,
-        Goal::Without(_) => revision(WANTED).unwrap_or(0) > revision(UNDONE)?,
+        Goal::Without(_) => revision(WANTED).unwrap_or(0) > revision(FIRST_UNDONE)?,
     };
     let (wanted, current) = (existing(&versions[WANTED]), existing(&versions[CURRENT]));
     // The lease's ID does not count, because an earlier run may have replaced the lease.

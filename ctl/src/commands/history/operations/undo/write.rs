@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use revd_client::{Client, Connection, Error, Txn};
+use revd_client::{Client, Code, Connection, Error, Txn};
 
 use super::super::source::read_key;
 use super::Revisions;
@@ -25,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(300);
 const LISTED_KEYS_MAX: usize = 10;
 
 /// A server can report this after it has applied the request.
-const NO_SPACE: &str = "database space exceeded";
+pub(crate) const NO_SPACE: &str = "database space exceeded";
 
 /// A number of keys, and the first few of them.
 #[derive(Default)]
@@ -96,16 +96,36 @@ impl<'a> Writer<'a> {
                 [step] => self.write_one(step).await.map(|()| true),
                 _ => self.write_several(steps).await,
             };
-            let failed = |error: Error| {
-                let (key, cause) = (quote(&steps[0].key), Failure::from(error));
-                Failure::error(format!("the transaction that starts with {key} failed: {cause}"))
-            };
-            if !is_finished.map_err(failed)? {
-                let (first, second) = steps.split_at(steps.len() / 2);
-                pending.extend([second, first]);
+            match is_finished {
+                Ok(true) => {}
+                Ok(false) => {
+                    let (first, second) = steps.split_at(steps.len() / 2);
+                    pending.extend([second, first]);
+                }
+                Err(error) => return Err(self.failure(steps, error).await),
             }
         }
         Ok(())
+    }
+
+    /// The server does not say for which key of a transaction a permission is missing.
+    async fn failure(&self, steps: &[Step], error: Error) -> Failure {
+        let mut what = format!("the transaction that starts with {} failed", quote(&steps[0].key));
+        if is_denied(&error) {
+            for step in steps {
+                let Err(rejection) = self.probe(step).await else { continue };
+                if is_denied(&rejection) {
+                    what = format!("the user may not write {}", quote(&step.key));
+                }
+                break;
+            }
+        }
+        Failure::error(format!("{what}: {}", Failure::from(error)))
+    }
+
+    /// Shows whether the server rejects a step. It writes nothing, because no key has this guard.
+    async fn probe(&self, step: &Step) -> Result<(), Error> {
+        self.send(&[Step { guard: -1, ..step.clone() }]).await.0.map(drop)
     }
 
     /// Returns false if the steps have to be divided.
@@ -145,9 +165,8 @@ impl<'a> Writer<'a> {
     }
 
     async fn replace(&self, step: &Step) -> Result<bool, Error> {
-        // No key has this guard. The request shows, before the object is deleted, whether the
-        // server would reject the put for its size or the quota.
-        self.send(&[Step { guard: -1, ..step.clone() }]).await.0?;
+        // The object must stay if the server would reject the put for its size or the quota.
+        self.probe(step).await?;
         if !self.commit(&[Step { value: None, ..step.clone() }]).await? {
             return Ok(false);
         }
@@ -229,4 +248,8 @@ impl<'a> Writer<'a> {
 
 fn exceeds_size_limit(error: &Error) -> bool {
     is_too_large(error) || says(error, "above the client's limit")
+}
+
+fn is_denied(error: &Error) -> bool {
+    error.status().is_some_and(|status| status.code() == Code::PermissionDenied)
 }
