@@ -24,7 +24,9 @@ fn a_snapshot_replaces_the_compacted_history_of_its_own_cluster() {
         let other = cluster.plan.start();
         run(&other, "put b other");
         let undo = format!("undo a/ --to 4 --yes --snapshot '{}/s.db'", cluster.dir().display());
-        expect(&other, &undo, 1, "not this cluster's history");
+        expect(&other, &undo, 1, "it has revision 4, but the cluster is at 2");
+        run(&other, "put b 3; put b 4");
+        expect(&other, &undo, 1, "not this cluster's history: they differ");
         expect(&other, &format!("{undo} --skip-source-check"), 0, "Changed 3 of 3 keys");
     }
 }

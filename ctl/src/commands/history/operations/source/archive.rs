@@ -85,7 +85,7 @@ impl Source for ArchiveSource {
                 return Ok(end.revision);
             }
             if started.elapsed() > WAIT_MAX || !self.may_arrive(target, end) {
-                let remedy = "for a later revision, omit --archive to read the cluster's history";
+                let remedy = "for a later revision that is not yet compacted, omit --archive";
                 return Err(Failure::error(format!("{error}; {remedy}")));
             }
             std::thread::sleep(POLL_INTERVAL);

@@ -19,10 +19,13 @@ pub(super) fn confirms(stored: &KeyValue, live: Option<&KeyValue>) -> Outcome<bo
     }
 }
 
-/// Looks up the source's last puts up to `revision` in the cluster. They may be to any key, because
+/// Looks up the source's last puts up to `last` in the cluster. They may be to any key, because
 /// a deleted prefix has nothing left to compare. Returns whether one was confirmed.
-pub(super) fn sample(source: &mut dyn Source, live: &LiveSource, revision: i64) -> Outcome<bool> {
-    let last = revision.min(live.span.last);
+pub(super) fn sample(source: &mut dyn Source, live: &LiveSource, last: i64) -> Outcome<bool> {
+    if last > live.span.last {
+        let current = live.span.last;
+        return Err(mismatch(&format!("it has revision {last}, but the cluster is at {current}")));
+    }
     let Some(span) = source.spans().into_iter().rfind(|span| span.contains(last)) else {
         return Ok(false);
     };
@@ -47,10 +50,12 @@ pub(super) fn sample(source: &mut dyn Source, live: &LiveSource, revision: i64) 
 }
 
 fn contradiction(stored: &KeyValue) -> Failure {
+    mismatch(&format!("they differ in {} at revision {}", quote(&stored.key), stored.mod_revision))
+}
+
+fn mismatch(why: &str) -> Failure {
     Failure::error(format!(
-        "the source is not this cluster's history: they differ in {} at revision {}; check \
-         --endpoints and --timeline, or add --skip-source-check to write its values anyway",
-        quote(&stored.key),
-        stored.mod_revision
+        "the source is not this cluster's history: {why}; check --endpoints and --timeline, or add \
+         --skip-source-check to write its values anyway"
     ))
 }
