@@ -8,7 +8,7 @@
 //! beyond that contract, so code that survives `Sim` relies only on the contract.
 //!
 //! The crate defines no file format, reads no clock, starts no thread and depends on no other revd
-//! crate. Two functions are unrelated to files: [`request_short_time_slices`], for threads that
+//! crate. Some functions are unrelated to files: [`request_short_time_slices`], for threads that
 //! wait for a disk, and [`address_space_limit`], for code that maps files.
 //!
 //! ```
@@ -75,7 +75,7 @@ pub use file::File;
 pub use mapping::{Mapping, address_space_limit, report_bus_errors};
 pub use real::Real;
 pub use sim::{Chances, Effect, Fault, Sim, Survivors};
-pub use system::request_short_time_slices;
+pub use system::{request_default_time_slices, request_short_time_slices};
 
 #[doc(hidden)]
 #[expect(deprecated, reason = "keeps the former name importable")]

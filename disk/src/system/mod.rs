@@ -22,11 +22,11 @@ pub(crate) use linux::{
 #[cfg(target_os = "linux")]
 pub(crate) use marks::Mark;
 #[cfg(not(target_os = "linux"))]
-pub use other::request_short_time_slices;
-#[cfg(not(target_os = "linux"))]
 pub(crate) use other::{
     BUS_FAULTS, Mark, allocate, keep_in_place, lock_holder, memory_file, open_direct, punch_hole,
     use_huge_pages, write_durably,
 };
+#[cfg(not(target_os = "linux"))]
+pub use other::{request_default_time_slices, request_short_time_slices};
 #[cfg(target_os = "linux")]
-pub use time_slice::request_short_time_slices;
+pub use time_slice::{request_default_time_slices, request_short_time_slices};

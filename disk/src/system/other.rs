@@ -69,3 +69,11 @@ impl Mark {
 pub fn request_short_time_slices() -> io::Result<()> {
     Ok(())
 }
+
+/// Undoes [`request_short_time_slices`] on Linux. Does nothing on this platform.
+///
+/// # Errors
+/// None.
+pub fn request_default_time_slices() -> io::Result<()> {
+    Ok(())
+}

@@ -21,12 +21,25 @@ const SIZE: u32 = size_of::<libc::sched_attr>() as u32;
 /// # Errors
 /// If the system call fails. The thread then keeps its time slices.
 pub fn request_short_time_slices() -> io::Result<()> {
+    request(SLICE_NS_MIN)
+}
+
+/// Undoes [`request_short_time_slices`] for a thread that computes for milliseconds, so that the
+/// threads with short slices preempt it. Its share of the CPU is unchanged.
+///
+/// # Errors
+/// If the system call fails. The thread then keeps its time slices.
+pub fn request_default_time_slices() -> io::Result<()> {
+    request(0)
+}
+
+fn request(slice_ns: u64) -> io::Result<()> {
     let mut attributes = attributes()?;
     if attributes.sched_policy != libc::SCHED_OTHER as u32 {
         return Ok(());
     }
     attributes.size = SIZE;
-    attributes.sched_runtime = SLICE_NS_MIN;
+    attributes.sched_runtime = slice_ns;
     // SAFETY: the kernel reads `SIZE` bytes, as the field `size` says. The structure has that many,
     // and is borrowed for the call.
     let result =
@@ -71,5 +84,7 @@ mod tests {
         assert_eq!(after.sched_nice, before.sched_nice);
         // Kernels without this feature report 0.
         assert!([0, SLICE_NS_MIN].contains(&after.sched_runtime), "{}", after.sched_runtime);
+        request_default_time_slices().unwrap();
+        assert_ne!(attributes().unwrap().sched_runtime, SLICE_NS_MIN);
     }
 }

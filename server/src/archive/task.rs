@@ -97,6 +97,9 @@ fn spawn(
 ) {
     let own = status.clone();
     let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        // Otherwise requests wait for the CPU while this thread compresses. A lower priority would
+        // let a saturated member outrun its archive.
+        let _ = revd_disk::request_default_time_slices();
         if catch_unwind(AssertUnwindSafe(|| work(own.clone()))).is_err() {
             own.record_lost_thread(name, "it has panicked");
         }
