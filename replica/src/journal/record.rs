@@ -1,4 +1,5 @@
 //! The records of the journal and of the archive. `archive/FORMAT.md` specifies their encoding.
+//! The log entries of a live migration also contain [`KeyChange`] and [`Grant`].
 
 use std::collections::BTreeMap;
 
@@ -64,9 +65,9 @@ pub struct KeyChange {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Grant {
     #[prost(int64, tag = "1")]
-    pub(super) id: i64,
+    pub(crate) id: i64,
     #[prost(int64, tag = "2")]
-    pub(super) ttl: i64,
+    pub(crate) ttl: i64,
 }
 
 /// Whether authentication is enabled, and the auth revision.
@@ -79,10 +80,15 @@ pub struct AuthState {
 }
 
 impl From<Change> for Record {
+    fn from(change: Change) -> Self {
+        Self::Key(Box::new(change.into()))
+    }
+}
+
+impl From<Change> for KeyChange {
     fn from(Change { sub, kv, .. }: Change) -> Self {
         let KeyValue { key, create_revision, mod_revision, version, value, lease } = kv;
-        let change = KeyChange { key, create_revision, mod_revision, version, value, lease, sub };
-        Self::Key(Box::new(change))
+        Self { key, create_revision, mod_revision, version, value, lease, sub }
     }
 }
 
@@ -104,7 +110,7 @@ impl Record {
     }
 
     pub(super) fn auth_change(change: &auth::Change) -> Self {
-        // Whoever has the secret can sign tokens for the running cluster.
+        // With the secret, a reader of the archive could sign tokens for the running cluster.
         let enable = auth::Change::Enable { secret: Secret::default() };
         let change = if matches!(change, auth::Change::Enable { .. }) { &enable } else { change };
         Self::AuthChange(Payload::from(change).encode_to_vec().into())

@@ -14,9 +14,10 @@
 use bytes::Bytes;
 use prost::Message;
 use revd_btree::{Growth, Key, Table};
-use revd_mvcc::{self as mvcc, Change, KeyValue, LeaseId, Repeat, Store};
+use revd_mvcc::{self as mvcc, Change, LeaseId, Repeat, Store};
 
 use crate::auth;
+use crate::journal::{Grant, KeyChange};
 
 /// The staging table for the parts of an incomplete revision, keyed by (part number, row number,
 /// 0). All rows concatenated in key order form one protobuf message with the changes.
@@ -114,7 +115,7 @@ pub(crate) fn store_part(
     part: u64,
     changes: &[Change],
 ) -> Result<(), mvcc::Fatal> {
-    let changes = changes.iter().map(ChangePayload::from).collect();
+    let changes = changes.iter().cloned().map(KeyChange::from).collect();
     let bytes = Payload { changes, ..Payload::default() }.encode_to_vec();
     // A part without changes also gets a row, because `has_parts` counts parts by their rows.
     let rows = bytes.len().div_ceil(ROW_BYTES_MAX).max(1);
@@ -174,9 +175,9 @@ pub(crate) struct Payload {
     #[prost(bool, tag = "5")]
     is_part: bool,
     #[prost(message, repeated, tag = "6")]
-    granted: Vec<GrantPayload>,
+    granted: Vec<Grant>,
     #[prost(message, repeated, tag = "7")]
-    changes: Vec<ChangePayload>,
+    changes: Vec<KeyChange>,
     #[prost(int64, repeated, tag = "8")]
     gone: Vec<i64>,
     #[prost(int64, optional, tag = "9")]
@@ -185,55 +186,11 @@ pub(crate) struct Payload {
     account: Option<auth::Payload>,
 }
 
-#[derive(Clone, Copy, PartialEq, Message)]
-struct GrantPayload {
-    #[prost(int64, tag = "1")]
-    id: i64,
-    #[prost(int64, tag = "2")]
-    ttl: i64,
-}
-
-/// A change. The first fields are those of etcd's `KeyValue`; a deletion has version 0.
-#[derive(Clone, PartialEq, Message)]
-struct ChangePayload {
-    #[prost(bytes = "bytes", tag = "1")]
-    key: Bytes,
-    #[prost(int64, tag = "2")]
-    create_revision: i64,
-    #[prost(int64, tag = "3")]
-    mod_revision: i64,
-    #[prost(int64, tag = "4")]
-    version: i64,
-    #[prost(bytes = "bytes", tag = "5")]
-    value: Bytes,
-    #[prost(int64, tag = "6")]
-    lease: i64,
-    #[prost(uint64, tag = "7")]
-    sub: u64,
-}
-
 const BEGIN: u32 = 1;
 const BATCH: u32 = 2;
 const ACCOUNT: u32 = 3;
 const END: u32 = 4;
 const END_IN: u32 = 5;
-
-impl From<&Change> for ChangePayload {
-    fn from(change: &Change) -> Self {
-        let KeyValue { key, create_revision, mod_revision, version, value, lease } =
-            change.kv.clone();
-        Self { key, create_revision, mod_revision, version, value, lease, sub: change.sub }
-    }
-}
-
-impl From<ChangePayload> for Change {
-    fn from(payload: ChangePayload) -> Self {
-        let ChangePayload { key, create_revision, mod_revision, version, value, lease, sub } =
-            payload;
-        let kv = KeyValue { key, create_revision, mod_revision, version, value, lease };
-        Self { is_put: version != 0, sub, kv }
-    }
-}
 
 impl From<&Follow> for Payload {
     fn from(step: &Follow) -> Self {
@@ -246,12 +203,8 @@ impl From<&Follow> for Payload {
                 after: batch.after,
                 parts: batch.parts,
                 is_part: batch.is_part,
-                granted: batch
-                    .granted
-                    .iter()
-                    .map(|&(id, ttl)| GrantPayload { id: id.0, ttl })
-                    .collect(),
-                changes: batch.changes.iter().map(ChangePayload::from).collect(),
+                granted: batch.granted.iter().map(|&(id, ttl)| Grant { id: id.0, ttl }).collect(),
+                changes: batch.changes.iter().cloned().map(KeyChange::from).collect(),
                 gone: batch.gone.iter().map(|id| id.0).collect(),
                 compacted: batch.compacted,
                 ..Self::default()
