@@ -14,6 +14,9 @@ pub enum Error {
     /// A URL, key file, time or choice of timeline is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// The location with this URL has no timeline.
+    #[error("there is no archive at {0}; use the members' --archive-url")]
+    Empty(String),
     /// A request to the store has failed.
     #[error("cannot {action} {url}: {source}")]
     Store {

@@ -3,15 +3,11 @@
 
 use std::thread::JoinHandle;
 
-use rustix::process::{getpriority_process, setpriority_process};
 use tokio::sync::oneshot;
 
 /// Added to the nice value of a background thread. When the CPUs are saturated, the thread gets
 /// about 10% of the CPU time of a normal thread.
 const NICE_INCREMENT: i32 = 10;
-
-/// The highest nice value, which is the lowest priority.
-const NICE_MAX: i32 = 19;
 
 /// Why background work did not complete.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +49,8 @@ fn spawn<T: Send + 'static>(
 ) -> std::io::Result<(JoinHandle<()>, oneshot::Receiver<T>)> {
     let (sender, done) = oneshot::channel();
     let thread = std::thread::Builder::new().name("revd-snapshot".into()).spawn(move || {
-        lower_priority();
+        // On Linux this affects only the calling thread. The work can run at any priority.
+        let _ = rustix::process::nice(NICE_INCREMENT);
         // Fails if the caller was cancelled.
         let _ = sender.send(work());
     })?;
@@ -69,17 +66,13 @@ impl Drop for JoinOnDrop {
     }
 }
 
-/// Lowers the priority of the calling thread. On Linux, the "process" priority is per thread.
-fn lower_priority() {
-    // Ignore errors: the work can run at any priority.
-    if let Ok(priority) = getpriority_process(None) {
-        let _ = setpriority_process(None, (priority + NICE_INCREMENT).min(NICE_MAX));
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use rustix::process::getpriority_process;
+
     use super::*;
+
+    const NICE_MAX: i32 = 19;
 
     #[tokio::test]
     async fn work_runs_at_a_lower_priority() {

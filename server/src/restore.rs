@@ -139,7 +139,8 @@ pub(crate) fn restore_into(
         if let Progress::Records(records) = progress {
             copied = records;
         }
-    })?;
+    })
+    .inspect_err(|_| layout.discard_import())?;
     let fingerprint = import::fingerprint(disk, &staging).map_err(revd_etcd::Error::from)?;
     layout.commit_import(Origin::Snapshot(fingerprint))?;
     tracing::info!(

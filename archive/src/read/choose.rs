@@ -18,7 +18,7 @@ impl Archive {
     /// Lists all timelines, oldest first.
     ///
     /// # Errors
-    /// [`Error::Store`]; [`Error::Invalid`] if there is none.
+    /// [`Error::Store`]; [`Error::Empty`]; [`Error::Invalid`] for the directory of a timeline.
     pub fn timelines(&self) -> Result<Vec<Timeline>, Error> {
         let names = self.timeline_names()?;
         let all = names.iter().map(|name| Timeline::load(self, name));
@@ -26,8 +26,12 @@ impl Archive {
         all.retain(|timeline| timeline.highest_revision() > 0);
         if all.is_empty() {
             let url = self.store.url();
-            let why = format!("there is no archive at {url}; use the members' --archive-url");
-            return Err(Error::Invalid(why));
+            return Err(match url.rsplit_once('/').filter(|it| cluster_of(it.1).is_some()) {
+                Some((parent, name)) => Error::Invalid(format!(
+                    "{url} is one timeline of an archive; use {parent} with --timeline {name}"
+                )),
+                None => Error::Empty(url),
+            });
         }
         Ok(all)
     }
@@ -46,15 +50,13 @@ impl Timeline {
         cluster: Option<u64>,
     ) -> Result<Self, Error> {
         let listed: Vec<_> = all.iter().rev().take(LISTED_MAX).map(Self::summary).collect();
-        let time = |it: Option<&crate::format::Segment>| it.map(|segment| segment.stem.time);
         match (name, cluster) {
             (Some(name), _) => {
                 all.retain(|it| it.name.ends_with(name.trim().trim_end_matches('/')))
             }
             (None, Some(cluster)) => {
                 all.retain(|it| it.cluster() == cluster);
-                let start = all.last().and_then(|newest| time(newest.segments.first()));
-                all.retain(|it| time(it.segments.last()) >= start);
+                Self::retain_current(&mut all);
             }
             (None, None) => {}
         }
@@ -69,6 +71,13 @@ impl Timeline {
             }
         };
         Err(Error::Invalid(format!("{why}; choose one with --timeline: {}", listed.join("; "))))
+    }
+
+    /// Removes the timelines that had ended before the newest began.
+    pub fn retain_current(all: &mut Vec<Self>) {
+        let time = |it: Option<&crate::format::Segment>| it.map(|segment| segment.stem.time);
+        let start = all.last().and_then(|newest| time(newest.segments.first()));
+        all.retain(|it| time(it.segments.last()) >= start);
     }
 
     fn summary(&self) -> String {

@@ -31,6 +31,8 @@ pub struct Archiver {
     /// When the last round started, and when the head last changed.
     round_at: Option<Duration>,
     head_at: Duration,
+    /// When to check next that the newest base still exists.
+    base_check_at: Duration,
     /// The last head that this member has written or verified.
     intact: Option<Id>,
     /// A head that is corrupt, or after which this member cannot read its changes.
@@ -59,6 +61,7 @@ impl Archiver {
             waiting_since: None,
             round_at: None,
             head_at: Duration::ZERO,
+            base_check_at: Duration::ZERO,
             intact: None,
             unusable: None,
             new_timeline: None,
@@ -190,6 +193,10 @@ impl Archiver {
         if (is_joined && self.has_changes()) || (!is_forced && cluster.catch_up()) {
             self.write(cluster)?;
         }
+        if let (Link::Joined(head), true) = (&self.link, self.base_check_at <= now) {
+            self.base_check_at = now + self.options.idle_interval / 2;
+            self.schedule.check_base(&self.archive, &head.timeline)?;
+        }
         Ok(())
     }
 
@@ -284,6 +291,9 @@ impl Archiver {
             self.unusable = Some(stem.parent);
         }
         let segment = read.and_then(|()| writer.finish())?;
+        if previous.is_none() {
+            self.events.extend(self.journal.timeline().map(Event::Lost));
+        }
         self.journal.release(&timeline, cut.end);
         match (previous, parent) {
             (None, _) => self.events.push(Event::Started(timeline.clone())),

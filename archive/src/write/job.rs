@@ -34,6 +34,8 @@ struct Survey {
     spans: Vec<Span>,
     /// The newest segment, if it can be restored.
     end: Option<(u64, u64)>,
+    /// The base that a restore of that segment starts from.
+    base: Option<Segment>,
     /// The next base is due after changes of this cost, or at this time.
     cost_left: u64,
     base_at: Duration,
@@ -71,6 +73,20 @@ impl Schedule {
 
     pub(super) fn spans(&self) -> Option<Vec<Span>> {
         Some(self.survey.as_ref()?.spans.clone())
+    }
+
+    /// Checks that the newest base still exists, which takes one short listing. If it does not, the
+    /// next survey is due at once.
+    pub(super) fn check_base(&mut self, archive: &Archive, timeline: &str) -> Result<(), Error> {
+        let Some(base) = self.survey.as_ref().and_then(|it| it.base) else { return Ok(()) };
+        let mut files = 0;
+        archive.list(&format!("{timeline}/bases"), &base.stem.name(timeline), |name, _| {
+            files += u32::from(name.stem() == base.stem);
+        })?;
+        if files <= base.parts {
+            self.job_at = Duration::ZERO;
+        }
+        Ok(())
     }
 
     /// The head no longer follows from the last survey and this member's own changes.
@@ -123,9 +139,13 @@ impl Schedule {
     }
 
     pub(super) fn finish(&mut self, done: JobDone, options: &Options, now: Now) -> Vec<Event> {
-        let (JobDone { survey, events }, now) = (done, now.monotonic);
+        let (JobDone { timeline, survey, mut events }, now) = (done, now.monotonic);
         self.is_running = false;
         if !self.is_outdated {
+            let is_restorable = |it: &Option<Survey>| it.as_ref().map(|it| it.end.is_some());
+            if (is_restorable(&self.survey), is_restorable(&survey)) == (Some(true), Some(false)) {
+                events.push(Event::Lost(timeline));
+            }
             self.survey = survey;
             self.extend_survey();
             self.job_at = now + (options.retention / 4).min(JOB_INTERVAL_MAX).max(options.interval);
@@ -156,6 +176,7 @@ pub struct Job {
 /// The result of a [`Job`], for [`Archiver::finish`](super::Archiver::finish).
 #[derive(Debug)]
 pub struct JobDone {
+    timeline: String,
     survey: Option<Survey>,
     events: Vec<Event>,
 }
@@ -170,7 +191,7 @@ impl Job {
         }
         let survey = self.expire_and_survey(&mut events);
         let survey = survey.map_err(|error| events.push(Event::Failed(error))).ok();
-        JobDone { survey, events }
+        JobDone { timeline: self.timeline, survey, events }
     }
 
     fn write_base(&self, changes: &Segment, base: &Base) -> Result<Event, Error> {
@@ -195,7 +216,8 @@ impl Job {
             }
         }
         let base_at = self.now.monotonic;
-        let mut survey = Survey { spans: timeline.spans(), end: None, cost_left: 0, base_at };
+        let mut survey =
+            Survey { spans: timeline.spans(), end: None, base: None, cost_left: 0, base_at };
         let head = timeline.segments.iter().rfind(|segment| segment.stem.kind == Kind::Changes);
         if let Some(chain) = timeline.chains.last()
             && chain.nodes.last().map(Segment::state) == head.map(Segment::state)
@@ -205,6 +227,7 @@ impl Job {
             let spent = chain.nodes[node + 1..].iter().map(cost).sum();
             let age = Duration::from_millis(self.now.unix_ms.saturating_sub(base.stem.time));
             survey.end = chain.nodes.last().map(|last| last.stem.order());
+            survey.base = Some(base);
             survey.cost_left = base.bytes.max(self.options.segment_bytes).saturating_sub(spent);
             survey.base_at += self.options.retention.min(BASE_INTERVAL_MAX).saturating_sub(age);
         }

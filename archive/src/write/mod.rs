@@ -92,6 +92,8 @@ pub enum Event {
     Left(String),
     /// The changes between these two states are lost, and a new base follows.
     Gap(Moment, Moment),
+    /// Files that the newest state of this timeline needs have disappeared. A new base follows.
+    Lost(String),
     /// A base for this state, of this many bytes, is complete.
     Base(Moment, u64),
     /// Retention has deleted this many files.

@@ -61,3 +61,19 @@ fn compacted_history_is_kept_until_it_is_archived_or_exceeds_the_limit() {
         assert!(member.opened.machine.store().bytes_in_use() < 1_000_000);
     }
 }
+
+#[test]
+fn deleted_files_are_reported_and_replaced_by_a_new_base() {
+    for deleted in ["/bases/", "/"] {
+        let mut member = with_retention(86_400);
+        member.put("a", "1", 0);
+        let losses = |all: Vec<Event>| all.iter().filter(|it| matches!(it, Event::Lost(_))).count();
+        assert_eq!(losses(member.pass(130)), 0);
+        member.store.0.lock().retain(|name, _| !name.contains(deleted));
+        if let Ok(mut all) = member.archive.timelines() {
+            assert!(all[0].verify().unwrap().problems[0].to_string().contains("there is no base"));
+        }
+        assert_eq!(losses(member.pass(70)), 1, "{deleted}");
+        assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=1");
+    }
+}

@@ -96,6 +96,7 @@ impl Core {
     /// Schedules the maintenance that follows from applying entries of this many bytes.
     pub(super) fn schedule_after_apply(&mut self, bytes: usize, now: Instant) {
         self.checkpoints.applied(bytes, now);
+        self.maintenance.journal_at = self.maintenance.journal_at.map(|_| now);
         self.maintenance.sizes_at.get_or_insert(now + SIZES_DELAY);
     }
 
@@ -150,10 +151,24 @@ impl Core {
         self.machine.can_checkpoint(self.consensus.status().persisted)
     }
 
-    fn limit_journal(&mut self, now: Instant) {
-        if self.maintenance.journal_at.is_none_or(|at| at <= now) {
-            self.maintenance.journal_at = self.shared.journal.get().map(|_| now + JOURNAL_INTERVAL);
+    pub(super) fn start_journal(&mut self, is_wanted: bool) -> Result<(), revd_mvcc::Fatal> {
+        if is_wanted {
+            let journal = self.machine.enable_journal()?;
+            self.shared.journal.get_or_init(|| journal);
+        } else if self.machine.has_stored_journal()? {
+            tracing::warn!(
+                "this member last ran with --archive-url, and now archives nothing; if no other \
+                 member has that flag, the timeline ends here"
+            );
         }
+        Ok(())
+    }
+
+    fn limit_journal(&mut self, now: Instant) {
+        if self.maintenance.journal_at.is_some_and(|at| now < at) {
+            return;
+        }
+        self.maintenance.journal_at = self.shared.journal.get().map(|_| now + JOURNAL_INTERVAL);
         let is_disk_full = self.shared.is_disk_full.load(Relaxed);
         if let Some(limit) = self.machine.limit_journal(self.shared.options.quota(), is_disk_full) {
             tracing::warn!(

@@ -207,10 +207,7 @@ pub fn start_with(
     };
     shared.routes.set_origin(origin);
     *shared.routes.incarnations.lock() = incarnations;
-    if has_journal {
-        let journal = core.machine.enable_journal().map_err(OpenError::from)?;
-        shared.journal.get_or_init(|| journal);
-    }
+    core.start_journal(has_journal).map_err(OpenError::from)?;
     core.initialize(&report, now)?;
     Ok((Handle { shared }, spawn(core)?, report))
 }

@@ -58,6 +58,14 @@ impl Recorder {
 }
 
 impl Machine {
+    /// Whether the last checkpoint has a journal.
+    ///
+    /// # Errors
+    /// [`Fatal`] if the tree cannot be read.
+    pub fn has_stored_journal(&self) -> Result<bool, Fatal> {
+        rows::exist(&self.store)
+    }
+
     /// Starts recording the journal, and resumes the one in the last checkpoint. Call it before
     /// anything is applied or swept. Without this call, the next checkpoint removes that journal.
     ///

@@ -50,6 +50,10 @@ const fn key(main: u64) -> Key {
     Key { main, sub: 0, kind: 0 }
 }
 
+pub(super) fn exist(store: &Store) -> Result<bool, Fatal> {
+    Ok(store.get(JOURNAL, key(0))?.is_some())
+}
+
 /// Reads the stored journal into `shared`, if it is valid.
 pub(super) fn load(store: &Store, shared: &mut Shared) -> Result<Saved, Fatal> {
     let state = store.get(JOURNAL, key(0))?.and_then(|row| StateRow::decode(&row[..]).ok());

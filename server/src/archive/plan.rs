@@ -53,15 +53,13 @@ impl Plan {
             dir.read_dir().map_err(|why| Error::Invalid(format!("{}: {why}", dir.display())))?;
         }
         let all = match Archive::open(&point.location)?.timelines() {
-            Err(Error::Invalid(_)) => return Ok(None),
+            Err(Error::Empty(_)) => return Ok(None),
             all => all?,
         };
-        let end = |it: &Timeline| it.unrestorable_end().or(it.spans().last().map(|it| it.last));
-        let newest = all.split_last().filter(|(newest, older)| {
-            let start = newest.spans().first().map(|span| span.first.time);
-            older.iter().filter_map(end).all(|end| Some(end.time) < start)
-        });
-        Self::choose(&all, newest.map(|(newest, _)| newest.name()), point, None).map(Some)
+        let mut current = all.clone();
+        Timeline::retain_current(&mut current);
+        let only = current.first().filter(|_| current.len() == 1);
+        Self::choose(&all, only.map(Timeline::name), point, None).map(Some)
     }
 
     fn choose(

@@ -29,7 +29,7 @@ struct State {
 impl State {
     /// Counts an event, and returns whether to log it.
     fn count(&mut self, event: &Event, now: Instant) -> bool {
-        self.gaps += u64::from(matches!(event, Event::Gap(..)));
+        self.gaps += u64::from(matches!(event, Event::Gap(..) | Event::Lost(_)));
         let Event::Failed(_) = event else { return true };
         self.failures += 1;
         let is_due = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
@@ -98,7 +98,11 @@ impl ArchiveStatus {
                 self.is_failing().into(),
             ),
             counter("revd_archive_failures_total", "Failed attempts to use the archive.", failures),
-            counter("revd_archive_gaps_total", "Gaps that this member has recorded.", gaps),
+            counter(
+                "revd_archive_gaps_total",
+                "Gaps and losses of files that this member has found.",
+                gaps,
+            ),
             counter(
                 "revd_archive_written_bytes_total",
                 "Bytes that this member has written to the archive.",
@@ -166,6 +170,11 @@ fn log(event: Event) {
             %from,
             %to,
             "the archive has a gap, in which nothing can be restored; a new base follows"
+        ),
+        Event::Lost(timeline) => tracing::warn!(
+            timeline,
+            "files of the archive have disappeared, and a new base follows; unless --archive-url \
+             was changed, check the mount, and that nothing else deletes there"
         ),
         Event::Base(Moment { revision, .. }, bytes) => {
             tracing::info!(revision, bytes, "wrote a base to the archive");

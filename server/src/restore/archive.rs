@@ -40,7 +40,8 @@ pub(crate) fn restore_plan(
 ) -> Result<Restored, RestoreError> {
     let Restored { timeline, moment, .. } = &plan.outcome;
     tracing::info!(timeline, at = %moment, "restoring from the archive");
-    let fingerprint = plan.create_member(layout.disk(), &layout.begin_import(false)?, initial)?;
+    let created = plan.create_member(layout.disk(), &layout.begin_import(false)?, initial);
+    let fingerprint = created.inspect_err(|_| layout.discard_import())?;
     layout.commit_import(Origin::Snapshot(fingerprint))?;
     tracing::info!(
         "data-dir" = %layout.root().display(),

@@ -117,3 +117,16 @@ async fn an_embedded_server_restarts_while_its_predecessor_waits_for_the_store()
     let read = std::io::copy(&mut request.into_std().unwrap(), &mut std::io::sink());
     assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "it is still open");
 }
+
+#[tokio::test]
+async fn a_member_that_loses_its_archive_flag_warns() {
+    let store = Store::new();
+    let mut cluster = store.cluster(1, &[]).await;
+    cluster.server(0).signal(rustix::process::Signal::TERM);
+    cluster.server(0).ended().await;
+    cluster.more.clear();
+    cluster.start_member(0);
+    set(&mut cluster, "v").await;
+    cluster.server(0).signal(rustix::process::Signal::TERM);
+    assert_has(&cluster.server(0).ended().await.1, "last ran with --archive-url");
+}

@@ -96,6 +96,7 @@ async fn an_encrypted_archive_needs_its_key_and_a_failed_restore_can_be_repeated
     for line in ["--at latest", "--at latest --archive-key-file wrong"] {
         assert_has(&store.restore(&cluster, 0, line).unwrap_err(), "cannot read the archive file");
     }
+    assert!(!files(&data(&cluster, 0)).iter().any(|file| file.ends_with("tree.import")));
     cluster.start_member(0);
     assert_has(&cluster.server(0).ended().await.1, "Run `revd restore` again");
     let line = "--at latest --archive-key-file right";

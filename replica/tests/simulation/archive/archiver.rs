@@ -152,7 +152,7 @@ impl Archiving {
                 self.totals.overtaken += u64::from(moment.revision < compacted);
             }
             Event::Expired(files) => self.totals.expired += *files as u64,
-            Event::Gap(..) => self.totals.gaps += 1,
+            Event::Gap(..) | Event::Lost(_) => self.totals.gaps += 1,
             Event::Failed(error) => {
                 let history = &mut self.members[idx];
                 let has_reason = match error {

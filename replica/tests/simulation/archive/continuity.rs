@@ -79,7 +79,7 @@ impl Archiving {
 
     pub(super) fn timelines(&self) -> Checked<Vec<Timeline>> {
         match self.reader.timelines() {
-            Err(Error::Invalid(_)) if self.store.archived() == 0 => Ok(Vec::new()),
+            Err(Error::Empty(_)) if self.store.archived() == 0 => Ok(Vec::new()),
             result => result.map_err(|error| Violation(error.to_string())),
         }
     }

@@ -250,6 +250,12 @@ impl Layout {
         Ok(staging)
     }
 
+    /// Frees the space of a failed import. Its directory stays, so that no empty member starts.
+    pub(crate) fn discard_import(&self) {
+        // The caller reports the import's own error, and the next attempt replaces the file.
+        drop(files::remove(&*self.disk, &self.member(IMPORT).join("tree.import")));
+    }
+
     /// Makes the files in the directory of [`Layout::begin_import`] the member's state.
     pub(crate) fn commit_import(&self, origin: Origin) -> Result<(), DirectoryError> {
         let stored = origin.store(&*self.disk, &self.member(IMPORT));

@@ -168,7 +168,11 @@ pub(super) fn archive(cluster: &Cluster, verdict: &mut Verdict) {
         };
         let remedy = "find the cause in the member's log output; until `revctl archive verify URL` \
                       shows recent changes, take backups with `revctl snapshot save FILE`";
-        verdict.report(Warning, problem, format!("the archive is {lag} s behind"), remedy.into());
+        let evidence = match lag {
+            0 => "its last request to the archive has failed".to_owned(),
+            _ => format!("the archive is {lag} s behind"),
+        };
+        verdict.report(Warning, problem, evidence, remedy.into());
     }
 }
 
