@@ -90,6 +90,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for SharedStream<S> {
         let mut inner = self.0.lock();
         if let Some(byte) = inner.peeked.take_if(|_| buffer.remaining() > 0) {
             buffer.put_slice(&[byte]);
+            // Otherwise a reader that alternates with `eof` would get one byte at a time.
+            if buffer.remaining() > 0 {
+                let _ = Pin::new(&mut inner.stream).poll_read(cx, buffer)?;
+            }
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut inner.stream).poll_read(cx, buffer)
@@ -132,6 +136,15 @@ mod tests {
     use tokio::time::{Instant, timeout};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_after_a_check_for_the_end_returns_all_available_bytes() {
+        let (mut client, server) = duplex(64);
+        let mut server = SharedStream::new(server);
+        client.write_all(b"body").await.unwrap();
+        assert!(timeout(DRAIN_TIMEOUT, server.eof(|| true)).await.is_err());
+        assert_eq!(server.read(&mut [0; 64]).await.unwrap(), 4);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn waiting_for_end_of_file_loses_no_data() {
