@@ -4,10 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueHint::FilePath;
+use revd_admin::read::Limits;
 
 use crate::syntax::duration;
 
 pub(crate) const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+
+/// The default `--command-timeout` of scans, because counting millions of keys takes etcd seconds.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(60);
 
 // clap confuses a global flag with a command's argument of the same ID, so the flags with common
 // names have IDs of their own.
@@ -92,6 +96,13 @@ pub(crate) struct Globals {
 }
 
 impl Globals {
+    /// For the commands that read whole prefixes.
+    pub(crate) fn limits(&self) -> Limits {
+        let mut limits = Limits::new(self.command_timeout.unwrap_or(SCAN_TIMEOUT));
+        limits.has_response_limit = self.max_recv_bytes > 0;
+        limits
+    }
+
     pub(crate) fn request_timeout(&self) -> Duration {
         self.command_timeout.unwrap_or(Duration::from_secs(5))
     }

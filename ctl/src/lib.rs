@@ -8,12 +8,12 @@ mod cli;
 mod commands;
 mod connect;
 mod context;
-mod diagnosis;
-mod failure;
 mod globals;
 mod output;
 mod server_binary;
 mod syntax;
+
+use revd_admin::failure;
 
 pub use cli::main;
 #[doc(hidden)]

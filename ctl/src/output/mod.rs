@@ -7,13 +7,13 @@ mod fields;
 pub(crate) mod json;
 pub(crate) mod table;
 pub(crate) mod terminal;
-pub(crate) mod text;
 
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 
 use clap::builder::styling::Style;
 use prost::Message;
+pub(crate) use revd_admin::text;
 
 use crate::failure::{Failure, Outcome, code};
 

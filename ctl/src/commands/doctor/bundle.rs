@@ -7,10 +7,10 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use revd_admin::doctor::{Cluster, Observed};
 use revd_net::fields::redact;
 use serde_json::{Value, json};
 
-use super::observation::{Cluster, Observed};
 use crate::failure::{Failure, Outcome};
 use crate::output::json;
 
@@ -56,7 +56,7 @@ fn files(cluster: &Cluster, report: &Value) -> Vec<(String, Observed<String>)> {
         let name = name.chars().take(40).map(|it| if is_safe(&it) { it } else { '_' });
         let directory = format!("{}-{}", index + 1, name.collect::<String>());
         let status = member.status.clone().map(|it| pretty(&json::of("StatusResponse", &it)));
-        let metrics = member.metrics.as_ref().map(|metrics| metrics.0.clone());
+        let metrics = member.metrics.as_ref().map(|metrics| metrics.text().to_owned());
         let contents = [
             ("status.json", status),
             ("metrics.txt", metrics.map_err(String::clone)),

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jiff::Timestamp;
+use revd_admin::doctor::{
+    ClockOffset, Cluster, Contact, Member, Metrics, Observed, Progress, address,
+};
 use revd_api::etcdserverpb as pb;
 use revd_client::{Client, Connection, EndpointFailure, FailureKind, Options};
 use revd_net::fields::redact;
@@ -15,9 +18,7 @@ use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tokio::time::{sleep, timeout};
 
-use super::metrics::Metrics;
-use super::observation::{ClockOffset, Cluster, Contact, Member, Observed, Progress};
-use super::{address, bundle};
+use super::bundle;
 use crate::connect::Target;
 use crate::failure::{Failure, Outcome};
 use crate::globals::Globals;
@@ -61,11 +62,7 @@ pub(super) async fn observe(
         members = collector.complete(members, list).await;
     }
     finish_step();
-    let mut goal = Progress::default();
-    for progress in members.iter().filter_map(|member| member.progress().ok()) {
-        goal.committed = goal.committed.max(progress.committed);
-        goal.revision = goal.revision.max(progress.revision);
-    }
+    let goal = Progress::highest(&members);
     let responding = members.iter_mut().filter(|member| member.responds());
     join_all(responding.map(|member| collector.wait_for(member, goal))).await;
     finish_step();
@@ -74,7 +71,7 @@ pub(super) async fn observe(
     join_all(responding.map(|member| collector.inspect(member, has_peers, goal.revision))).await;
     finish_step();
     let (patience, now) = (collector.request_timeout, Timestamp::now().as_second());
-    Ok(Cluster { member_list, members, goal, patience, now })
+    Ok(Cluster::new(member_list, members, goal, patience, now))
 }
 
 /// Takes the most recent member list of the first cluster that responded, and drops endpoints that
@@ -204,8 +201,13 @@ impl Collector {
                 *url = redact::urls(url).into_owned();
             }
         }
-        let blank = Member::new(url.to_owned(), Contact::Responds);
-        (Member { status, metrics, version, clock, arguments, certificate_expiry, ..blank }, list)
+        let mut member = Member::new(url.to_owned(), Contact::Responds);
+        (member.status, member.metrics, member.version) = (status, metrics, version);
+        (member.clock, member.certificate_expiry) = (clock, certificate_expiry);
+        member.arguments = arguments;
+        let retention = member.flag("auto-compaction-retention").unwrap_or_default();
+        member.compacts_automatically = retention.contains(|digit| ('1'..='9').contains(&digit));
+        (member, list)
     }
 
     async fn page(&self, url: &str, path: &str) -> Observed<http::Response<bytes::Bytes>> {
@@ -217,7 +219,8 @@ impl Collector {
     }
 
     async fn metrics(&self, url: &str) -> Observed<Metrics> {
-        Ok(Metrics(String::from_utf8_lossy(self.page(url, "/metrics").await?.body()).into_owned()))
+        let page = self.page(url, "/metrics").await?;
+        Ok(Metrics::new(String::from_utf8_lossy(page.body()).into_owned()))
     }
 
     async fn version_and_clock(&self, url: &str) -> (Observed<Value>, Observed<ClockOffset>) {
@@ -232,7 +235,7 @@ impl Collector {
         });
         // The member read its clock at some time during the request, and rounded it down.
         let clock = date.map(|date| date.as_second() as f64);
-        let clock = clock.map(|date| ClockOffset { min: date - received, max: date + 1.0 - sent });
+        let clock = clock.map(|date| ClockOffset::new(date - received, date + 1.0 - sent));
         let version = serde_json::from_slice(page.body()).ok();
         let version = version.filter(|version: &Value| version["etcdserver"].is_string());
         (
@@ -271,11 +274,12 @@ impl Collector {
         let searches = list.members.iter().map(|listed| {
             let found = take(listed);
             async move {
-                let member = match found {
+                let mut member = match found {
                     Some(member) => member,
                     None => self.find(listed).await,
                 };
-                Member { listed: Some(listed.clone()), ..member }
+                member.listed = Some(listed.clone());
+                member
             }
         });
         let mut members = join_all(searches).await;

@@ -1,17 +1,15 @@
 //! `revctl doctor`: examines a cluster, and says what is wrong and what to do.
 //!
-//! `collect` asks the members and fills an `observation`. The `checks` are pure functions of that
-//! observation. `report` prints their verdicts, and `bundle` packs everything into an archive.
+//! `collect` queries the members, and `revd_admin::doctor` checks the observations. `report` prints
+//! the verdicts, and `bundle` packs everything into an archive.
 
-mod address;
 mod bundle;
-mod checks;
 mod collect;
-mod metrics;
-mod observation;
 mod report;
 
 use std::path::PathBuf;
+
+use revd_admin::doctor;
 
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
@@ -51,8 +49,8 @@ impl Command {
         let spinner = progress("steps of the examination:", Unit::Items, Some(collect::STEPS));
         let cluster = collect::observe(target, &context.globals, || spinner.inc(1)).await?;
         drop(spinner);
-        let verdicts = checks::run(&cluster);
-        let json = report::json(&cluster, &verdicts);
+        let verdicts = doctor::run(&cluster);
+        let json = doctor::json(&cluster, &verdicts);
         match context.out.format {
             Format::Json => context.out.json(&json)?,
             _ => report::print(&mut context.out, &cluster, &verdicts)?,
@@ -62,7 +60,7 @@ impl Command {
             bundle::write(&path, &cluster, &json)?;
             note(format_args!("Wrote {}", path.display()));
         }
-        match report::overall(&verdicts).exit_code() {
+        match doctor::overall(&verdicts).exit_code() {
             0 => Ok(()),
             code => Err(Failure::silent(code)),
         }

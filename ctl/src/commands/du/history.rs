@@ -4,12 +4,11 @@
 //! store holds each change after the compacted revision, and the value that each key had at that
 //! revision. Such a value is either still current, or the previous value in the key's first change.
 
-use revd_client::{KeyValue, Keys};
+use revd_admin::du::{Shape, Tree, Usage};
+use revd_admin::read::{NEEDS_ALL_KEYS, Replay, Scan, compacted_revision};
+use revd_admin::sort::{Sorted, Sorter};
+use revd_client::{Connection, KeyValue, Keys};
 
-use super::tree::{Shape, Tree, Usage};
-use crate::commands::transfer::replay::{NEEDS_ALL_KEYS, Replay, compacted_revision};
-use crate::commands::transfer::scan::Scan;
-use crate::commands::transfer::sorter::{Sorted, Sorter};
 use crate::connect::Target;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::{Unit, note, progress};
@@ -33,11 +32,12 @@ impl History {
     /// note where that could harm the cluster or is not permitted.
     pub(super) async fn read(
         target: &Target,
-        scan: &Scan,
+        scan: &Scan<Connection>,
         shape: &Shape,
         is_required: bool,
     ) -> Outcome<Option<Self>> {
-        let compacted = compacted_revision(&scan.client, &scan.prefix, scan.revision).await?;
+        let compacted =
+            compacted_revision(&scan.client, scan.limits, &scan.prefix, scan.revision).await?;
         let revisions = scan.revision - compacted;
         let skip = |why: String| match is_required {
             true => Err(Failure::error(format!("cannot count the history: {why}"))),
@@ -55,7 +55,7 @@ impl History {
         let mut totals = Sorter::default();
         if revisions > 0 {
             let keys = Keys::prefix(scan.prefix.clone());
-            let Some(replay) = Replay::new(&scan.client, keys, scan.timeout).await else {
+            let Some(replay) = Replay::new(&scan.client, keys, scan.limits).await else {
                 return skip(NEEDS_ALL_KEYS.to_owned());
             };
             watch(scan, compacted, replay, |kv| {
@@ -72,7 +72,7 @@ impl History {
     pub(super) fn add_to(&mut self, tree: &mut Tree, last: Option<&[u8]>) -> Outcome {
         let is_due = |key: &[u8]| last.is_none_or(|last| key <= last);
         while let Some((key, [revisions, stored_bytes])) = self.totals.next_if(is_due)? {
-            tree.add(&key, Usage { revisions, stored_bytes, ..Usage::default() });
+            tree.add(&key, Usage::of_history(revisions, stored_bytes));
         }
         Ok(())
     }
@@ -89,9 +89,9 @@ async fn is_revd(target: &Target) -> bool {
 /// Passes each stored revision of the prefix to `count`, except current values that are no newer
 /// than the compacted revision.
 async fn watch(
-    scan: &Scan,
+    scan: &Scan<Connection>,
     compacted: i64,
-    mut replay: Replay<'_>,
+    mut replay: Replay<'_, Connection>,
     mut count: impl FnMut(&KeyValue) -> Outcome,
 ) -> Outcome {
     replay.prev_kv = compacted > 1;

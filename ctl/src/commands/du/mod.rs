@@ -5,15 +5,15 @@
 
 mod history;
 mod print;
-mod tree;
 
 use std::ffi::OsString;
 
 use clap::value_parser;
+use revd_admin::du::{Shape, Tree, Usage};
+use revd_admin::read::Scan;
 
 use self::history::History;
-use self::tree::{Shape, Tree, Usage};
-use super::transfer::scan::{Scan, prefix_argument};
+use super::transfer::prefix_argument;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::Format;
@@ -62,14 +62,11 @@ impl Command {
         if !matches!(context.out.format, Format::Simple | Format::Json) {
             return Err(context.out.unsupported());
         }
-        let shape = Shape {
-            prefix_bytes: prefix.len(),
-            separator: syntax::bytes(&du.separator),
-            depth: du.depth.into(),
-            top: du.top.into(),
-        };
+        let separator = syntax::bytes(&du.separator);
+        let shape = Shape::new(prefix.len(), separator, du.depth.into(), du.top.into());
         let target = context.target().await?;
-        let mut scan = Scan::start(target.client().await?, &context.globals, prefix).await?;
+        let mut scan =
+            Scan::start(target.client().await?, context.globals.limits(), prefix).await?;
         let mut history = match du.history {
             Some(false) => None,
             wanted => History::read(&target, &scan, &shape, wanted.is_some()).await?,
@@ -78,7 +75,7 @@ impl Command {
         let bar = progress("Reading keys", Unit::Items, Some(scan.total));
         while let Some(kvs) = scan.next().await? {
             for kv in &kvs {
-                let mut usage = Usage { keys: 1, bytes: history::bytes(kv), ..Usage::default() };
+                let mut usage = Usage::of_key(history::bytes(kv));
                 if let Some(history) = &mut history {
                     history.add_to(&mut tree, Some(&kv.key))?;
                     // The history has the newer revisions.

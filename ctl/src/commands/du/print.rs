@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use clap::builder::styling::AnsiColor;
+use revd_admin::du::{Node, Usage};
 use serde_json::{Map, Value, json};
 
-use super::tree::{Node, Usage};
 use crate::failure::Outcome;
 use crate::output::json::base64;
 use crate::output::text::{hex, quote, size};
@@ -58,7 +58,7 @@ impl Report {
     }
 
     fn row(&self, out: &mut Output, usage: Usage, label: &str) -> Outcome {
-        let Usage { keys, bytes, revisions, stored_bytes } = usage;
+        let Usage { keys, bytes, revisions, stored_bytes, .. } = usage;
         let cells = [keys.to_string(), size(bytes), revisions.to_string(), size(stored_bytes)];
         out.write(self.columns(cells).as_bytes())?;
         let bar = bar(usage.weight(), self.root.usage.weight());

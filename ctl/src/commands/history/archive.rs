@@ -6,7 +6,7 @@ use revd_archive::{Moment, Span, Time, Timeline, Verification};
 use serde_json::{Value, json};
 
 use super::flags::ArchiveFlags;
-use super::operations::source::ArchiveSource;
+use super::source::ArchiveSource;
 use crate::commands::transfer::counted;
 use crate::failure::{Failure, Outcome};
 use crate::output::terminal::{Unit, progress};

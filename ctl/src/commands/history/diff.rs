@@ -2,12 +2,12 @@
 
 use std::ffi::OsString;
 
+use revd_admin::history::Scope;
+use revd_admin::history::diff::{NO_KEYS, compare};
 use revd_client::KeyValue;
 use serde_json::json;
 
 use super::flags::{PrefixFlag, SourceFlags, target};
-use super::operations::diff::compare;
-use super::operations::source::Scope;
 use super::{print, read_on_thread};
 use crate::commands::transfer::counted;
 use crate::context::Context;
@@ -51,7 +51,7 @@ impl Diff {
             let (keys, name) = (counted(keys, "key"), source.name());
             note(format_args!("{keys} changed from revision {from} to {to} in {name}"));
             if !has_keys {
-                note(format_args!("Warning: {}", print::NO_KEYS));
+                note(format_args!("Warning: {NO_KEYS}"));
             }
             Ok(())
         })

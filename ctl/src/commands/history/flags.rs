@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use revd_admin::history::{LiveSource, Source};
 use revd_archive::{Archive, Location, Target};
+use revd_client::Connection;
 
 use super::command_line::CommandLine;
-use super::operations::source::{ArchiveSource, LiveSource, Source};
 use super::read_on_thread;
+use super::source::ArchiveSource;
 use crate::commands::offline::KeyHistory;
-use crate::commands::transfer::scan::Limits;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 
@@ -67,7 +68,7 @@ impl SourceFlags {
         &mut self,
         context: &Context,
         key: &Bytes,
-        live: Option<LiveSource>,
+        live: Option<LiveSource<Connection>>,
     ) -> Outcome<Box<dyn Source + Send>> {
         if let Some(path) = &self.snapshot {
             return Ok(Box::new(KeyHistory::open(path).await?));
@@ -93,8 +94,8 @@ impl SourceFlags {
     }
 }
 
-pub(super) async fn connect(context: &Context, key: &Bytes) -> Outcome<LiveSource> {
-    LiveSource::open(context.client().await?, Limits::of(&context.globals), key.clone()).await
+pub(super) async fn connect(context: &Context, key: &Bytes) -> Outcome<LiveSource<Connection>> {
+    LiveSource::open(context.client().await?, context.globals.limits(), key.clone()).await
 }
 
 pub(super) fn target(flag: &str, text: &str) -> Outcome<Target> {

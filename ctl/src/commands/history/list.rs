@@ -2,12 +2,12 @@
 
 use std::ffi::OsString;
 
+use revd_admin::history::Scope;
+use revd_admin::history::versions::{self, Entry};
 use revd_archive::Time;
 use revd_client::KeyValue;
 
 use super::flags::{SourceFlags, target};
-use super::operations::source::Scope;
-use super::operations::versions::{self, Entry};
 use super::{print, read_on_thread};
 use crate::commands::transfer::counted;
 use crate::context::Context;
@@ -88,6 +88,7 @@ impl Printer<'_> {
             Entry::Missing(first, last) => {
                 return self.note(&format!("Revisions {first} to {last} are compacted or missing"));
             }
+            _ => return Ok(()),
         };
         self.changes += 1;
         if self.out.format == Format::Json {

@@ -1,12 +1,12 @@
-//! `history`, `diff`, `undo` and `archive`: their flags and output. `operations` has the logic.
+//! `history`, `diff`, `undo` and `archive`: their flags and output. `revd_admin` has the logic.
 
 mod archive;
 mod command_line;
 mod diff;
 mod flags;
 mod list;
-mod operations;
 mod print;
+mod source;
 mod undo;
 mod undo_output;
 

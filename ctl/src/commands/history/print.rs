@@ -9,9 +9,6 @@ const EXCERPT_BYTES: usize = 60;
 /// How much an excerpt shows in front of the position that it is about.
 const CONTEXT_BYTES: usize = 20;
 
-pub(super) const NO_KEYS: &str = "no key has this prefix in either state; check its spelling, or \
-                                  find the change with `revctl history --prefix ''`";
-
 pub(super) fn quote(out: &Output, bytes: &[u8]) -> String {
     if out.hex { text::hex(bytes) } else { text::quote(bytes) }
 }

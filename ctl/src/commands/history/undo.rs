@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use revd_admin::history::{LiveSource, Source};
+use revd_admin::undo::{Action, Goal, Plan, Request, Revisions, apply};
 use revd_archive::Target;
 use revd_client::{Client, Connection};
 
 use super::command_line::CommandLine;
 use super::flags::{PrefixFlag, SourceFlags, connect, target};
-use super::operations::source::{LiveSource, Source};
-use super::operations::undo::{Action, Goal, NO_SPACE, Plan, Request, Revisions, apply};
 use super::{print, read_on_thread, undo_output};
 use crate::commands::transfer::counted;
 use crate::context::{Context, interruption};
@@ -116,7 +116,7 @@ impl Undo {
         &self,
         out: &mut Output,
         source: &mut dyn Source,
-        mut live: LiveSource,
+        mut live: LiveSource<Connection>,
         goal: Goal,
     ) -> Outcome<Plan> {
         if out.format == Format::Simple {
@@ -124,19 +124,16 @@ impl Undo {
             let revisions = self.revisions.as_deref().unwrap_or_default();
             let what = match &goal {
                 Goal::State { revision, .. } => format!("return {prefix} to revision {revision}"),
-                Goal::Without(_) => format!("take back revisions {revisions} in {prefix}"),
+                _ => format!("take back revisions {revisions} in {prefix}"),
             };
             out.line(format_args!("Plan to {what}, from {}:", source.name()))?;
             out.flush()?;
         }
-        let request = Request {
-            prefix: self.prefix(),
-            goal,
-            deletes_created: self.delete_created,
-            includes_leased: self.include_leased,
-            includes_ephemeral: self.include_ephemeral,
-            checks_source: !self.source.is_live() && !self.skip_source_check,
-        };
+        let mut request = Request::new(self.prefix(), goal);
+        request.deletes_created = self.delete_created;
+        request.includes_leased = self.include_leased;
+        request.includes_ephemeral = self.include_ephemeral;
+        request.checks_source = !self.source.is_live() && !self.skip_source_check;
         Plan::new(source, &mut live, &request, |action, key, number| {
             let is_shown = self.show == 0 || number <= self.show;
             if is_shown { undo_output::planned_key(out, action, key) } else { Ok(()) }
@@ -173,12 +170,12 @@ impl Undo {
                 counted(left, "key")
             ))),
             // The usual remedy, a compaction, would discard the versions that remain to be written.
-            (Err(why), _) if self.source.is_live() && why.message.contains(NO_SPACE) => {
+            (Err(why), _) if self.source.is_live() && why.is_out_of_space() => {
                 let resume =
                     resume.replacen("undo", &format!("undo --snapshot {SNAPSHOT_FILE}"), 1);
                 Err(Failure::error(format!(
-                    "the undo stopped: etcdserver: mvcc: {NO_SPACE}. Do not compact yet, because \
-                     that discards the versions to restore. First run 'snapshot save \
+                    "the undo stopped: etcdserver: mvcc: database space exceeded. Do not compact \
+                     yet, because that discards the versions to restore. First run 'snapshot save \
                      {SNAPSHOT_FILE}', then 'compaction', 'defrag' and 'alarm disarm', and then \
                      finish with: {resume}"
                 )))

@@ -1,41 +1,39 @@
 //! Prints the plan and the result of an undo.
 
+use revd_admin::undo::{Action, Report, Summary};
 use serde_json::{Map, Value, json};
 
-use super::operations::undo::{Action, Report, Summary};
 use super::print;
 use crate::commands::transfer::counted;
 use crate::failure::Outcome;
 use crate::output::{Format, Output};
 
-/// The name of an action, and what follows its number of keys.
-const fn describe(action: Action) -> (&'static str, &'static str) {
+/// What follows an action's number of keys.
+const fn describe(action: Action) -> &'static str {
     match action {
-        Action::Create => ("create", "to create"),
-        Action::Overwrite => ("overwrite", "to overwrite"),
-        Action::Replace => ("replace", "to delete and create, because another object has the name"),
-        Action::Delete => ("delete", "to delete"),
-        Action::Conflict => ("conflict", "in conflict: changed again, and left alone"),
-        Action::SkipCreated => ("skip-created", "skipped: created since; see --delete-created"),
-        Action::SkipLeased => ("skip-leased", "skipped: with a lease; see --include-leased"),
-        Action::SkipExpired => (
-            "skip-expired",
-            "skipped: the lease has ended, and its TTL is unknown; an archive records it",
-        ),
-        Action::SkipEphemeral => (
-            "skip-ephemeral",
-            "skipped: Kubernetes maintains these itself; see --include-ephemeral",
-        ),
-        Action::SkipTerminating => (
-            "skip-terminating",
+        Action::Create => "to create",
+        Action::Overwrite => "to overwrite",
+        Action::Replace => "to delete and create, because another object has the name",
+        Action::Delete => "to delete",
+        Action::Conflict => "in conflict: changed again, and left alone",
+        Action::SkipCreated => "skipped: created since; see --delete-created",
+        Action::SkipLeased => "skipped: with a lease; see --include-leased",
+        Action::SkipExpired => {
+            "skipped: the lease has ended, and its TTL is unknown; an archive records it"
+        }
+        Action::SkipEphemeral => {
+            "skipped: Kubernetes maintains these itself; see --include-ephemeral"
+        }
+        Action::SkipTerminating => {
             "skipped: already being deleted then, so Kubernetes would delete them again; go back \
-             to before the deletion began, which `revctl history KEY` shows",
-        ),
+             to before the deletion began, which `revctl history KEY` shows"
+        }
+        _ => action.name(),
     }
 }
 
 pub(super) fn planned_key(out: &mut Output, action: Action, key: &[u8]) -> Outcome {
-    key_line(out, describe(action).0, key)
+    key_line(out, action.name(), key)
 }
 
 fn key_line(out: &mut Output, action: &str, key: &[u8]) -> Outcome {
@@ -44,46 +42,6 @@ fn key_line(out: &mut Output, action: &str, key: &[u8]) -> Outcome {
     }
     let key = print::quote(out, key);
     out.line(format_args!("  {action:<16} {key}"))
-}
-
-fn warnings(summary: &Summary) -> Vec<String> {
-    let encryption = format!(
-        "the API server needs these encryption keys, or it cannot list the objects: {}. Encrypted \
-         objects were not checked for a deletion that had already begun",
-        Vec::from_iter(summary.encryption_keys.iter().map(String::as_str)).join(", ")
-    );
-    let all = [
-        (!summary.has_keys, print::NO_KEYS),
-        (
-            summary.may_exceed_quota,
-            "the writes may exceed the quota. A compaction frees space but discards the cluster's \
-             history, so use --archive, or first run `revctl snapshot save FILE` and use \
-             --snapshot FILE",
-        ),
-        (
-            summary.has_keys && summary.has_unrelated_revisions,
-            "these revisions changed no key with this prefix; find the change with `revctl history \
-             --prefix PREFIX`",
-        ),
-        (
-            summary.is_unconfirmed,
-            "no version was found in both the source and the cluster; make sure that the source \
-             is from this cluster",
-        ),
-        (
-            summary.lacks_later_changes,
-            "some later changes were compacted, so the plan may create keys that a client has \
-             deleted since",
-        ),
-        (
-            summary.writes_objects,
-            "Kubernetes objects are written without admission or validation, and their volumes and \
-             load balancers do not return. Deleted secrets do: archives and snapshots keep them. \
-             For a large undo, stop kube-controller-manager first",
-        ),
-        (!summary.encryption_keys.is_empty(), encryption.as_str()),
-    ];
-    all.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect()
 }
 
 /// Follows the keys, of which at most `shown` were printed for each action.
@@ -96,10 +54,10 @@ pub(super) fn plan(
     if out.format == Format::Json {
         let counts = summary.counts.iter();
         let counts: Map<String, Value> =
-            counts.map(|(action, keys)| (describe(*action).0.to_owned(), json!(keys))).collect();
+            counts.map(|(action, keys)| (action.name().to_owned(), json!(keys))).collect();
         out.json(&json!({ "plan": {
             "source": source, "source_revision": revision, "cluster_revision": summary.revision,
-            "counts": counts, "warnings": warnings(summary),
+            "counts": counts, "warnings": summary.warnings(),
         }}))?;
         return out.flush();
     }
@@ -107,9 +65,9 @@ pub(super) fn plan(
         out.line("  ... (--show 0 lists all keys)")?;
     }
     for (action, keys) in &summary.counts {
-        out.line(format_args!("{} {}", counted(*keys, "key"), describe(*action).1))?;
+        out.line(format_args!("{} {}", counted(*keys, "key"), describe(*action)))?;
     }
-    for warning in warnings(summary) {
+    for warning in summary.warnings() {
         out.line(format_args!("Warning: {warning}"))?;
     }
     if summary.writes() == 0 {

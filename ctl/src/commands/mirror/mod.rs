@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use revd_admin::read::Scan;
 use revd_api::mvccpb::event::EventType;
 use revd_client::{Client, Connection, Event, Keys, Txn, request};
 use tokio::time::sleep;
 
-use super::transfer::scan::Scan;
 use crate::context::Context;
 use crate::failure::{Failure, Outcome};
 use crate::output::Output;
@@ -93,7 +93,8 @@ impl Command {
                 return mirror.copy_changes(flags.rev).await;
             }
             let scan =
-                Scan::start(mirror.source.clone(), &context.globals, mirror.prefix.clone()).await;
+                Scan::start(mirror.source.clone(), context.globals.limits(), mirror.prefix.clone())
+                    .await;
             let revision = mirror.copy_keys(scan.map_err(unreadable)?).await?;
             mirror.copy_changes(revision + 1).await
         };
@@ -138,7 +139,7 @@ impl Mirror {
     }
 
     /// Copies the keys as of one revision, and returns that revision.
-    async fn copy_keys(&self, mut scan: Scan) -> Outcome<i64> {
+    async fn copy_keys(&self, mut scan: Scan<Connection>) -> Outcome<i64> {
         let bar = progress("Copying", Unit::Items, Some(scan.total));
         while let Some(kvs) = scan.next().await.map_err(unreadable)? {
             let puts = stream::iter(&kvs).map(Ok).try_for_each_concurrent(CONCURRENT_PUTS, |kv| {

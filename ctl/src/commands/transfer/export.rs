@@ -4,8 +4,10 @@ use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::scan::{Scan, prefix_argument};
-use super::{counted, record};
+use revd_admin::read::Scan;
+use revd_client::Connection;
+
+use super::{counted, prefix_argument, record};
 use crate::commands::offline::{PartialFile, check_replaceable};
 use crate::context::{Context, interruption};
 use crate::failure::{Failure, Outcome, code};
@@ -28,7 +30,8 @@ impl Export {
         if !matches!(context.out.format, Format::Simple | Format::Json) {
             return Err(context.out.unsupported());
         }
-        let mut scan = Scan::start(context.client().await?, &context.globals, prefix).await?;
+        let mut scan =
+            Scan::start(context.client().await?, context.globals.limits(), prefix).await?;
         let leased = match self.output.filter(|path| path.as_os_str() != "-") {
             Some(path) => to_file(&mut scan, &path).await?,
             None => {
@@ -52,7 +55,7 @@ impl Export {
 
 /// Returns the number of keys that have a lease.
 async fn copy(
-    scan: &mut Scan,
+    scan: &mut Scan<Connection>,
     has_bar: bool,
     mut write: impl FnMut(&[u8]) -> Outcome,
 ) -> Outcome<u64> {
@@ -74,7 +77,7 @@ async fn copy(
     Ok(leased)
 }
 
-async fn to_file(scan: &mut Scan, path: &Path) -> Outcome<u64> {
+async fn to_file(scan: &mut Scan<Connection>, path: &Path) -> Outcome<u64> {
     let failed = |error| Failure::error(format!("cannot write {}: {error}", path.display()));
     // The rename must not replace a symbolic link.
     let target = if path.is_symlink() { &path.canonicalize().map_err(failed)? } else { path };

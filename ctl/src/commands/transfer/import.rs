@@ -14,7 +14,7 @@ use serde_json::json;
 use super::counted;
 use super::input::{Input, Put, Selection};
 use crate::context::{Context, interruption};
-use crate::failure::{Failure, Outcome, code};
+use crate::failure::{Failure, Outcome, code, is_too_large, says};
 use crate::output::Format;
 use crate::output::terminal::{Unit, progress};
 use crate::output::text::size;
@@ -137,15 +137,6 @@ async fn send(client: &Client<Connection>, batch: &[Put]) -> Result<(), Error> {
         [put] => client.put_with(request(put)).await.map(drop),
         _ => client.txn(batch.iter().map(request).fold(Txn::new(), Txn::then)).await.map(drop),
     }
-}
-
-pub(crate) fn says(error: &Error, text: &str) -> bool {
-    error.status().is_some_and(|status| status.message().contains(text))
-}
-
-/// The first message is from the server, and the second from its gRPC library.
-pub(crate) fn is_too_large(error: &Error) -> bool {
-    says(error, "too large") || says(error, "larger than max")
 }
 
 /// Says what happened to a batch, and why.

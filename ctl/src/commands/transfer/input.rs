@@ -9,10 +9,10 @@ use std::path::Path;
 
 use bytes::Bytes;
 use flate2::read::MultiGzDecoder;
+use revd_admin::sort::Sorter;
+use revd_admin::sort::spool::{Reader, Writer};
 
 use super::record;
-use super::sorter::Sorter;
-use super::spool::{Reader, Writer};
 use crate::failure::{Failure, Outcome, code};
 use crate::output::terminal::{Unit, progress};
 use crate::output::text::quote;

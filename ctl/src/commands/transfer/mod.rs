@@ -1,20 +1,17 @@
 //! `export` and `import`, which copy keys to and from JSON Lines.
-//!
-//! Other commands also use `scan`, which reads a prefix at one revision, `replay`, which reads past
-//! changes, and `sorter`.
 
 mod export;
-pub(crate) mod import;
+mod import;
 mod input;
 mod record;
-pub(crate) mod replay;
-pub(crate) mod scan;
-pub(crate) mod sorter;
-pub(crate) mod spool;
-mod window;
+
+use std::ffi::OsString;
+
+use bytes::Bytes;
 
 use crate::context::Context;
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
+use crate::syntax;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
@@ -41,4 +38,13 @@ impl Command {
 /// Formats a number with a noun, such as `1 key` or `2 keys`.
 pub(crate) fn counted(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The optional PREFIX argument of a command.
+pub(crate) fn prefix_argument(command: &str, arguments: &[OsString]) -> Outcome<Bytes> {
+    match arguments {
+        [] => Ok(Bytes::new()),
+        [prefix] => Ok(syntax::bytes(prefix)),
+        _ => Err(Failure::bad_arguments(format!("{command} takes at most one prefix"))),
+    }
 }

@@ -4,7 +4,7 @@ use super::Finding;
 use super::workspace::{Crate, Workspace};
 
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
-const ALLOWED: [(&str, &[&str]); 21] = [
+const ALLOWED: [(&str, &[&str]); 23] = [
     ("disk", &[]),
     ("raft", &[]),
     ("api", &[]),
@@ -20,9 +20,15 @@ const ALLOWED: [(&str, &[&str]); 21] = [
     ("archive", &["replica", "mvcc", "raft", "disk", "net"]),
     // The member uses the crates below replica only for the types in replica's interface.
     ("member", &["replica", "mvcc", "raft", "wal", "disk", "net"]),
+    ("admin", &["api", "client", "net", "archive"]),
+    // The console reaches the store only through the API.
+    ("console", &["admin", "api", "client", "archive"]),
     (
         "server",
-        &["member", "client", "http2", "api", "etcd", "archive", "replica", "mvcc", "disk", "net"],
+        &[
+            "member", "client", "http2", "api", "etcd", "archive", "replica", "mvcc", "disk",
+            "net", "console",
+        ],
     ),
     // The proxies are independent of members, storage and consensus.
     ("proxy", &["client", "http2", "api", "net"]),
@@ -33,7 +39,7 @@ const ALLOWED: [(&str, &[&str]); 21] = [
         "ctl",
         &[
             "api", "client", "net", "etcd", "archive", "member", "replica", "mvcc", "wal", "bolt",
-            "disk",
+            "disk", "admin",
         ],
     ),
     // Other crates use these two only in tests.

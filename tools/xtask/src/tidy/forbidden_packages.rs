@@ -57,7 +57,7 @@ fn unwanted_in(crate_dir: &str) -> Vec<&'static str> {
     }
     match crate_dir {
         "member" => unwanted.extend(NOT_IN_MEMBER),
-        "server" | "proxy" => unwanted.extend(NOT_IN_SERVER),
+        "server" | "proxy" | "admin" | "console" => unwanted.extend(NOT_IN_SERVER),
         _ => {}
     }
     unwanted

@@ -69,9 +69,9 @@ const SANS_IO: [&str; 9] =
     ["disk", "wal", "btree", "raft", "mvcc", "replica", "api", "bolt", "http2"];
 
 /// Crates that other programs embed. Only the binary reads environment variables.
-const EMBEDDED: [&str; 15] = [
+const EMBEDDED: [&str; 17] = [
     "disk", "wal", "btree", "raft", "mvcc", "replica", "api", "bolt", "client", "net", "member",
-    "server", "proxy", "archive", SERVICES,
+    "server", "proxy", "archive", "admin", "console", SERVICES,
 ];
 
 /// The part of the server that must not use the libraries for gRPC and HTTP, so that they can be
