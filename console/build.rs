@@ -1,0 +1,44 @@
+//! Compresses the files in `assets`, and writes the table that embeds them.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+const TYPES: [(&str, &str); 5] = [
+    ("html", "text/html; charset=utf-8"),
+    ("css", "text/css; charset=utf-8"),
+    ("js", "text/javascript; charset=utf-8"),
+    ("svg", "image/svg+xml"),
+    ("txt", "text/plain; charset=utf-8"),
+];
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed=assets");
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
+    let (mut files, mut rows) = (Vec::new(), String::new());
+    list(Path::new("assets"), &mut files)?;
+    files.sort();
+    for (number, file) in files.iter().enumerate() {
+        let extension = file.extension().unwrap_or_default();
+        let Some((_, kind)) = TYPES.iter().find(|it| it.0 == extension) else { continue };
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(&fs::read(file)?)?;
+        fs::write(out.join(format!("{number}.gz")), encoder.finish()?)?;
+        let path = &file.to_string_lossy()["assets".len()..];
+        rows += &format!("({path:?}, {kind:?}, include_bytes!(\"{number}.gz\")),\n");
+    }
+    fs::write(out.join("assets.rs"), format!("&[{rows}]"))
+}
+
+fn list(dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        match entry?.path() {
+            path if path.is_dir() => list(&path, files)?,
+            path => files.push(path),
+        }
+    }
+    Ok(())
+}

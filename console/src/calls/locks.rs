@@ -1,0 +1,78 @@
+//! Finds locks and elections. The store has no list of them: each holder or waiter has the key
+//! `NAME/LEASE`, attached to that lease, and the oldest key of a name holds the lock.
+
+use bytes::Bytes;
+use revd_client::KeyValue;
+use serde_json::{Value, json};
+
+use super::Context;
+use crate::error::Result;
+use crate::store::Cursor;
+use crate::wire::{self, Page, key, merge};
+
+const SHOWN_MAX: usize = 10;
+
+/// Splits a key into `NAME/` and the lease that it names.
+fn parse(key: &Bytes) -> Option<(Bytes, i64)> {
+    let at = memchr::memrchr(b'/', key)? + 1;
+    let lease = i64::from_str_radix(str::from_utf8(&key[at..]).ok()?, 16).ok()?;
+    (key[at] != b'0').then(|| (key.slice(..at), lease))
+}
+
+fn queue_of(kv: &KeyValue) -> Option<Bytes> {
+    parse(&kv.key).filter(|(_, lease)| *lease == kv.lease && *lease != 0).map(|(queue, _)| queue)
+}
+
+pub(super) async fn list(context: &Context) -> Result<Value> {
+    let (cursor, total) = context.cursor(&context.arguments.key("prefix")?, 0).await?;
+    let (mut cursor, mut page, mut scanned) = (cursor.keys_only(true), Page::new(), 0);
+    let (mut has_leader, mut known) = (context.require_leader().await.is_ok(), Vec::new());
+    while let Some(kv) = cursor.next().await? {
+        scanned += 1;
+        if parse(&kv.key).is_some_and(|(queue, _)| !known.contains(&queue))
+            && let Some(queue) = cursor.complete(kv).await?.as_ref().and_then(queue_of)
+        {
+            describe(context, &queue, &mut has_leader)
+                .await?
+                .into_iter()
+                .for_each(|it| page.push(it));
+            known.push(Bytes::copy_from_slice(&queue));
+        }
+        if page.is_finished() {
+            break;
+        }
+    }
+    let next = cursor.position().map(key::escape);
+    Ok(json!({ "locks": page.items, "scanned": scanned, "total": total, "next": next }))
+}
+
+/// Returns `None` if the lock has been released.
+async fn describe(context: &Context, name: &Bytes, has_leader: &mut bool) -> Result<Option<Value>> {
+    let mut cursor = Cursor::new(&context.client, context.readable(name), 0);
+    let (mut oldest, mut length) = (Vec::<(i64, i64, String)>::new(), 0);
+    // Like the clients, this counts every key below the name as a member of the queue.
+    while let Some(kv) = cursor.next().await? {
+        length += 1;
+        let at = oldest.partition_point(|(revision, ..)| *revision <= kv.create_revision);
+        if at < SHOWN_MAX {
+            oldest.insert(at, (kv.create_revision, kv.lease, wire::preview(&kv.value)));
+            oldest.truncate(SHOWN_MAX);
+        }
+    }
+    let mut queue = Vec::new();
+    for (revision, lease, preview) in oldest {
+        let mut ttl = None;
+        if *has_leader {
+            ttl = context.client.lease_time_to_live(lease, false).await.ok().map(|it| it.ttl);
+            *has_leader = ttl.is_some();
+        }
+        queue.push(json!({
+            "lease": format!("{lease:x}"),
+            "ttl": ttl.filter(|ttl| *ttl >= 0),
+            "revision": revision.to_string(),
+            "preview": preview,
+        }));
+    }
+    let name = wire::short_key(&name[..name.len() - 1]);
+    Ok((length > 0).then(|| merge(name, json!({ "length": length, "queue": queue }))))
+}
