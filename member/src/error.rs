@@ -47,7 +47,7 @@ pub enum CallError {
 
 /// The errors that peers exchange: the wire code, the error, and etcd's message. Codes are never
 /// reused. The first release sends and reads only the message.
-pub(crate) const WIRE_ERRORS: [(u16, CallError, &str); 20] = [
+pub(crate) const WIRE_ERRORS: [(u16, CallError, &str); 22] = [
     (1, CallError::Rejected(Rejected::MemberNotFound), "etcdserver: member not found"),
     (2, CallError::Rejected(Rejected::MemberExists), "etcdserver: member ID already exist"),
     (3, CallError::Rejected(Rejected::PeerUrlExists), "etcdserver: Peer URLs already exists"),
@@ -79,6 +79,12 @@ pub(crate) const WIRE_ERRORS: [(u16, CallError, &str); 20] = [
         20,
         CallError::Rejected(Rejected::Auth(Refused::UserNotFound)),
         "etcdserver: user name not found",
+    ),
+    (21, CallError::BadTransferee, "etcdserver: bad leader transferee"),
+    (
+        22,
+        CallError::TransferTimeout,
+        "etcdserver: request timed out, leader transfer took too long",
     ),
 ];
 

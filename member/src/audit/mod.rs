@@ -50,8 +50,8 @@ pub async fn recorded<T, E>(
     let result = proposal.await;
     pending.0 = None;
     match &result {
-        Ok(_) => log_change(caller, method, subject, "done", ""),
-        Err(error) => log_change(caller, method, subject, "failed", &describe(error)),
+        Ok(_) => log_change(name(caller), method, subject, "done", ""),
+        Err(error) => log_change(name(caller), method, subject, "failed", &describe(error)),
     }
     result
 }
@@ -63,13 +63,14 @@ impl Drop for PendingChange<'_> {
     fn drop(&mut self) {
         if let Some((caller, method, subject)) = self.0 {
             let error = "the request was cancelled; the change may still be applied";
-            log_change(caller, method, subject, "unknown", error);
+            log_change(name(caller), method, subject, "unknown", error);
         }
     }
 }
 
-fn log_change(caller: &Caller, method: &str, subject: &str, outcome: &str, error: &str) {
-    let user = &*truncated(name(caller), USER_BYTES_MAX);
+/// Logs a change with the outcome `done`, `failed` or `unknown`.
+pub fn log_change(user: &str, method: &str, subject: &str, outcome: &str, error: &str) {
+    let user = &*truncated(user, USER_BYTES_MAX);
     let subject = &*truncated(subject, TEXT_BYTES_MAX);
     let error = &*truncated(error, TEXT_BYTES_MAX);
     if outcome == "done" {

@@ -26,10 +26,11 @@ use revd_replica::{Author, Caller, Membership, Rejected};
 
 use super::confirm::{self, Confirmation};
 use super::reply::{self, Reply};
+use super::transfer;
 use crate::error::{CallError, WIRE_ERRORS, error_text};
 use crate::handle::Handle;
 use crate::peer::client::change::{
-    ADD, AUTH_REVISION, ERROR_CODE, ForwardedChange, PROMOTE, REMOVE, USER,
+    ADD, AUTH_REVISION, ERROR_CODE, ForwardedChange, PROMOTE, REMOVE, TRANSFER, USER,
 };
 use crate::peer::client::member_json::{self, write_list};
 use crate::{audit, membership};
@@ -97,7 +98,8 @@ fn write_error(error: &CallError) -> Reply {
 pub fn is_meant<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
     let path = path.strip_prefix(confirm::PREFIX).unwrap_or(path);
-    let is_change = path == ADD || path.starts_with(REMOVE) || path.starts_with(PROMOTE);
+    let is_change =
+        path == ADD || [REMOVE, PROMOTE, TRANSFER].iter().any(|it| path.starts_with(it));
     is_change && request.method() == Method::POST
 }
 
@@ -117,17 +119,24 @@ where
         let request = ForwardedChange { path: path.to_owned(), body, caller };
         return confirm::respond(&handle.calls().forwarding, &request);
     }
-    let Some(change) = read(path, &body) else {
-        let text = "invalid membership change: it needs a decimal member id; a new member also \
-                    needs peer URLs such as https://host:2380, and no name or client URLs";
-        return reply::failure(StatusCode::BAD_REQUEST, text);
-    };
     // During a live migration, the source cluster's users apply, and they may not have been copied
     // yet.
     let is_protected = handle.rights().is_enabled()
         || handle.is_following()
         || head.extensions.get::<NeedsConfirmation>().is_some();
     let request = ForwardedChange { path: path.to_owned(), body, caller };
+    if let Some(to) = path.strip_prefix(TRANSFER).and_then(|id| id.parse().ok()) {
+        let outcome = async {
+            verify(handle, &request, transfer::METHOD, is_protected).await?;
+            transfer::apply_forwarded(handle, to, &request.caller).await
+        };
+        return outcome.await.map_or_else(|error| write_error(&error), |()| reply::json("{}"));
+    }
+    let Some(change) = read(path, &request.body) else {
+        let text = "invalid membership change: it needs a decimal member id; a new member also \
+                    needs peer URLs such as https://host:2380, and no name or client URLs";
+        return reply::failure(StatusCode::BAD_REQUEST, text);
+    };
     match apply_forwarded(handle, &change, &request, is_protected).await {
         Ok(()) => reply::json(write_list(&handle.members())),
         Err(error) => write_error(&error),
@@ -149,10 +158,7 @@ async fn apply_forwarded(
             unreachable!("a peer request can only add, remove or promote a member")
         }
     };
-    verify(handle, request, is_protected).await.inspect_err(|_| {
-        // The user name in the headers is unverified, so it is not logged.
-        audit::deny("", method, "no member confirms that it has forwarded this change");
-    })?;
+    verify(handle, request, method, is_protected).await?;
     let (caller, subject) = (&request.caller, format!("{id:x}"));
     let proposal = membership::change_here(handle, change, caller);
     audit::recorded(caller, method, &subject, proposal, error_text).await
@@ -162,12 +168,13 @@ async fn apply_forwarded(
 async fn verify(
     handle: &Handle,
     request: &ForwardedChange,
+    method: &'static str,
     is_protected: bool,
 ) -> Result<(), CallError> {
     if !is_protected && request.caller == Caller::Anonymous {
         return Ok(());
     }
-    match confirm::request(handle, request).await {
+    let verified = match confirm::request(handle, request).await {
         Confirmation::Confirmed => Ok(()),
         Confirmation::Unsupported(id) => {
             tracing::warn!(
@@ -180,7 +187,11 @@ async fn verify(
         }
         Confirmation::Denied => Err(CallError::Rejected(Rejected::Auth(Refused::Denied))),
         Confirmation::Unknown => Err(CallError::Unhealthy),
-    }
+    };
+    verified.inspect_err(|_| {
+        // The user name in the headers is unverified, so it is not logged.
+        audit::deny("", method, "no member confirms that it has forwarded this change");
+    })
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 
 use super::reply::{self, Reply};
 use crate::handle::Handle;
-use crate::peer::client::change::{ForwardedChange, InFlightChanges, write_caller};
+use crate::peer::client::change::{ForwardedChange, InFlightChanges, TRANSFER, write_caller};
 
 /// Prepended to the path of the change.
 pub(super) const PREFIX: &str = "/revd/confirm";
@@ -50,16 +50,19 @@ pub(super) enum Confirmation {
 /// Checks whether any peer is forwarding this change.
 pub(super) async fn request(handle: &Handle, change: &ForwardedChange) -> Confirmation {
     let (own, mut requests) = (handle.status().member_id, JoinSet::new());
+    // A release that cannot confirm a transfer cannot forward one either.
+    let trusts_older = !change.path.starts_with(TRANSFER);
     for member in handle.members().iter().filter(|member| member.id != own) {
         let (calls, urls) = (handle.calls().clone(), handle.routes().to(member.id));
         let (path, headers) = (format!("{PREFIX}{}", change.path), write_caller(&change.caller));
         // An unrelated HTTP server may be listening at the URL of a member that has never started.
         let (id, has_started, body) = (member.id, !member.name.is_empty(), change.body.clone());
+        let is_trusted = has_started && trusts_older;
         requests.spawn(async move {
             let response = tokio::time::timeout(TIMEOUT, calls.post(&urls, &path, &headers, body));
             match response.await {
                 Ok(Ok(response)) if response.status() == StatusCode::OK => read(response.body()),
-                Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND && has_started => {
+                Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND && is_trusted => {
                     Confirmation::Unsupported(id)
                 }
                 _ => Confirmation::Unknown,

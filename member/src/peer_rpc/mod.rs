@@ -5,10 +5,12 @@
 //! |---|---|---|
 //! | `POST /revd/lease/renew?id=7`, `/revd/lease/remaining?id=7` | the leader | [`lease`] |
 //! | `POST /members/add`, `/members/remove/7`, `/members/promote/7` | the leader | [`change`] |
+//! | `POST /members/transfer/7` | the leader | [`transfer`] |
 //! | `POST /revd/confirm/members/…` | any member | `confirm` |
 //! | `POST /revd/hashes` | any member | [`hashes`] |
 //! | `POST /revd/entries` | any member | [`entries`] |
 //! | `POST /revd/migration` | any member | [`migration`] |
+//! | `POST /revd/report` | any member | [`report`] |
 //! | `POST /revd/self-managed` | any self-managed process | [`self_managed`] |
 //! | `GET /members` | any member | [`members`] |
 //! | `GET /version` | any member | [`version`] |
@@ -30,7 +32,9 @@ pub mod lease;
 pub mod members;
 pub mod migration;
 pub mod reply;
+pub mod report;
 pub mod self_managed;
+pub mod transfer;
 pub mod version;
 
 use http::Request;
@@ -52,8 +56,9 @@ where
     if let Some(reply) = hashes::answer(handle, &request).await {
         return reply;
     }
-    if let Some(reply) =
-        entries::respond(handle, &request).or_else(|| migration::respond(handle, &request))
+    if let Some(reply) = entries::respond(handle, &request)
+        .or_else(|| migration::respond(handle, &request))
+        .or_else(|| report::respond(handle, &request))
     {
         return reply;
     }

@@ -16,6 +16,7 @@ use crate::error::{CallError, WIRE_ERRORS};
 pub(crate) const ADD: &str = "/members/add";
 pub(crate) const REMOVE: &str = "/members/remove/";
 pub(crate) const PROMOTE: &str = "/members/promote/";
+pub(crate) const TRANSFER: &str = "/members/transfer/";
 
 /// The header with the error code from [`WIRE_ERRORS`].
 pub(crate) const ERROR_CODE: &str = "x-revd-refusal";
@@ -40,13 +41,24 @@ impl Calls {
         let (path, body) =
             write(change).expect("only additions, removals and promotions are forwarded");
         let request = ForwardedChange { path, body, caller: caller.clone() };
-        let _registration = self.forwarding.register(&request);
-        match self.post(urls, &request.path, &write_caller(caller), request.body.clone()).await {
-            Ok(response) if response.status().is_success() => {
-                read_list(response.body()).ok_or(CallError::Unanswered)
-            }
+        let response = self.forward(urls, &request).await?;
+        if !response.status().is_success() {
+            return Err(read_error(&response));
+        }
+        read_list(response.body()).ok_or(CallError::Unanswered)
+    }
+
+    /// Sends a change to the leader, and confirms it until the leader has responded.
+    pub(crate) async fn forward(
+        &self,
+        urls: &[String],
+        request: &ForwardedChange,
+    ) -> Result<Response<Bytes>, CallError> {
+        let _registration = self.forwarding.register(request);
+        let headers = write_caller(&request.caller);
+        match self.post(urls, &request.path, &headers, request.body.clone()).await {
             Ok(response) if response.status() == StatusCode::CONFLICT => Err(CallError::NotPrimary),
-            Ok(response) => Err(read_error(&response)),
+            Ok(response) => Ok(response),
             Err(PeerRpcError::Unanswered(_)) => Err(CallError::Unanswered),
             Err(PeerRpcError::Unreachable(_) | PeerRpcError::NotLeader) => {
                 Err(CallError::NotPrimary)
@@ -95,7 +107,7 @@ pub(crate) fn read_error(response: &Response<Bytes>) -> CallError {
     found.map_or(CallError::Unanswered, |(_, error, _)| error.clone())
 }
 
-/// A membership change in the form in which it is forwarded.
+/// A membership change or leadership transfer, in the form in which it is forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ForwardedChange {
     pub(crate) path: String,

@@ -69,9 +69,10 @@ pub struct Calls {
     runtime: Option<Runtime>,
     pub(crate) forwarding: InFlightChanges,
     pub(crate) migration: Reporter,
+    pub(crate) report: Reporter,
 }
 
-/// Produces this member's live migration report, or `None` once the server has stopped.
+/// Produces a report of this member, or `None` once the server has stopped.
 type Reporter = Arc<OnceLock<Box<dyn Fn() -> Option<Value> + Send + Sync>>>;
 
 type PooledConnection = SendRequest<Full<Bytes>>;
