@@ -24,7 +24,7 @@
 //! | configure | [`Config`], the types in [`config`], [`Config::validate`] |
 //! | start | [`Server::start`], [`Server::start_on`] (on a simulated disk), [`StartError`] |
 //! | call it in process | [`Server::channel`] (gRPC clients), [`Server::member`] (typed calls) |
-//! | find its ports | [`Server::client_addresses`], [`Server::peer_addresses`] |
+//! | find its ports | [`Server::client_addresses`], [`Server::peer_addresses`], [`Server::console_addresses`] |
 //! | stop | [`Server::stop`] (graceful shutdown), [`Server::ended`] (failure or removal) |
 //! | restore from an archive | [`restore::restore_archive`], [`restore::archive_to_snapshot`] |
 //! | restore a snapshot, or revert to etcd | [`restore::restore`], [`restore::revert_to_etcd`] |
@@ -38,6 +38,7 @@
 //!
 //! | feature | enables |
 //! | --- | --- |
+//! | `console` | the web console ([`Config::listen_console_urls`]) |
 //! | `pprof` | CPU profiles ([`Config::profiling`]) |
 //! | `s3` | archives in S3 ([`Config::archive`]) |
 //! | `srv` | DNS SRV discovery ([`config::Discovery::Srv`]) |
@@ -51,7 +52,7 @@
 //!
 //! | layer | modules |
 //! | --- | --- |
-//! | lifecycle and routing | `server`, `restore`, `router` |
+//! | lifecycle and routing | `server`, `restore`, `console`, `router` |
 //! | the APIs | `gateway` (JSON), `v2`, `services` (gRPC) |
 //! | operations | `observability`, `self_managed`, `archive`, `migration`, `tls`, `bootstrap` |
 //! | protocols | `transport`, `grpc`, `auth` |
@@ -63,6 +64,8 @@ mod auth;
 pub mod bootstrap;
 mod compat;
 pub mod config;
+#[cfg(feature = "console")]
+mod console;
 mod errors;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

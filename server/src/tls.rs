@@ -42,7 +42,7 @@ impl ServerTls {
                 "ignoring cipher suites that are weak or belong to TLS 1.3"
             );
         }
-        let context = |role, settings: TlsSettings, name, urls: [&Urls; 3]| {
+        let context = |role, settings: TlsSettings, name, urls: [&Urls; 4]| {
             for url in urls.into_iter().flatten().filter(|url| !url.is_secure()) {
                 warn_of_plaintext(url, &settings);
             }
@@ -62,6 +62,7 @@ impl ServerTls {
                 &config.listen_client_urls,
                 &config.listen_client_http_urls,
                 &config.listen_metrics_urls,
+                &config.listen_console_urls,
             ],
             &config.listen_peer_urls,
         );
@@ -79,7 +80,7 @@ impl ServerTls {
         Ok(Self {
             source: source.transpose()?,
             clients: context(TlsRole::Clients, config.client_tls.clone(), "client", clients)?,
-            members: context(TlsRole::Members, peer_tls, "peer", [members, none, none])?,
+            members: context(TlsRole::Members, peer_tls, "peer", [members, none, none, none])?,
         })
     }
 

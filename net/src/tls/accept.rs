@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::context::TlsContext;
+use super::context::{HTTP2, TlsContext};
 use super::hello::{ClientHello, HANDSHAKE_RECORD};
 use super::rejection::{Attempt, is_disconnect};
 use super::{HANDSHAKE, address, sni, timed_out};
@@ -36,6 +36,7 @@ struct TlsPort {
     context: TlsContext,
     also_plain: bool,
     checks_address: bool,
+    offers_http2: bool,
 }
 
 impl std::fmt::Debug for Acceptor {
@@ -46,13 +47,19 @@ impl std::fmt::Debug for Acceptor {
 
 impl Acceptor {
     pub(super) const fn new(context: TlsContext, also_plain: bool, checks_address: bool) -> Self {
-        Self(Some(TlsPort { context, also_plain, checks_address }))
+        Self(Some(TlsPort { context, also_plain, checks_address, offers_http2: true }))
     }
 
     /// Also requires that a client certificate is valid for the client's IP address.
     #[must_use]
     pub fn checking_address(self) -> Self {
         Self(self.0.map(|port| TlsPort { checks_address: true, ..port }))
+    }
+
+    /// Does not negotiate HTTP/2, for a port that serves only HTTP/1.1.
+    #[must_use]
+    pub fn without_http2(self) -> Self {
+        Self(self.0.map(|port| TlsPort { offers_http2: false, ..port }))
     }
 
     /// Registers an accepted socket with the current runtime, and performs the TLS handshake if the
@@ -140,7 +147,8 @@ impl TlsPort {
                 String::from_utf8_lossy(&name[..name.len().min(255)]).into_owned();
             is_masked = !is_only_entry || ServerName::try_from(name).is_err();
         }
-        let (config, verifier) = self.context.server_config(is_masked)?;
+        let (mut config, verifier) = self.context.server_config(is_masked)?;
+        config.alpn_protocols.retain(|name| self.offers_http2 || name != HTTP2);
         let config = Arc::new(config);
         let mut tls = ServerConnection::new(Arc::clone(&config)).map_err(io::Error::other)?;
         let is_fallback = hello.is_fallback();

@@ -25,7 +25,7 @@ use super::x509::TrustStore;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The protocol names for ALPN.
-const HTTP2: &[u8] = b"h2";
+pub(super) const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
 /// A certificate, key or CA file cannot be loaded or generated.

@@ -170,7 +170,9 @@ impl Auth {
         match change {
             Change::Enable { secret } => self.enable(*secret)?,
             Change::Disable => {
-                self.is_enabled = false;
+                if std::mem::take(&mut self.is_enabled) {
+                    self.disabled_at = self.revision;
+                }
                 self.token_keys.revoke_all();
             }
             Change::AddUser { name, hash, no_password } => {

@@ -92,6 +92,7 @@ impl fmt::Debug for PasswordHash {
 pub struct Auth {
     is_enabled: bool,
     revision: u64,
+    disabled_at: u64,
     secret: Secret,
     token_keys: TokenKeys,
     users: Map<Arc<str>, User>,
@@ -132,6 +133,7 @@ impl Default for Auth {
         Self {
             is_enabled: false,
             revision: FIRST_REVISION,
+            disabled_at: 0,
             secret: Secret::default(),
             token_keys: TokenKeys::default(),
             users: Map::default(),
@@ -199,6 +201,13 @@ impl Auth {
     #[must_use]
     pub const fn revision(&self) -> u64 {
         self.revision
+    }
+
+    /// The auth revision at which authentication was last disabled. It is not stored, so it is 0
+    /// if that has not happened since the state was loaded.
+    #[must_use]
+    pub const fn disabled_at(&self) -> u64 {
+        self.disabled_at
     }
 
     /// Whether no user or role has ever existed.

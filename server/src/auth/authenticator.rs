@@ -90,6 +90,12 @@ impl Authenticator {
         Self { permissions: member.rights().clone(), issuer, passwords }
     }
 
+    /// Whether users can log in with a password.
+    #[cfg(feature = "console")]
+    pub(crate) const fn issues_tokens(&self) -> bool {
+        !matches!(self.issuer, Issuer::Disabled)
+    }
+
     /// The simple tokens, if this member issues them.
     pub(crate) fn simple_tokens(&self) -> Option<&SimpleTokens> {
         match &self.issuer {

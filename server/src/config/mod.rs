@@ -7,6 +7,7 @@ mod archive;
 mod auth;
 mod cluster;
 mod discovery;
+mod exposure;
 mod migration;
 mod origin;
 mod self_managed;
@@ -20,6 +21,7 @@ pub use archive::{ArchiveSettings, RestorePoint};
 pub use auth::AuthSettings;
 pub use cluster::{ClusterError, InitialCluster};
 pub use discovery::{Discovery, Registry, RegistryUser, Service, Srv};
+pub(crate) use exposure::{is_local, requires_certificates};
 pub use migration::{Source, SourceUser};
 pub(crate) use origin::{is_valid_origin, parse_origin};
 pub use revd_archive::{Location as ArchiveLocation, Target as RestoreTarget};
@@ -78,6 +80,11 @@ pub struct Config {
     pub listen_client_http_urls: Urls,
     /// Additional listen URLs for metrics and health checks; none by default.
     pub listen_metrics_urls: Urls,
+    /// The listen URLs of the web console; none by default. A URL that is neither loopback nor a
+    /// Unix socket needs TLS and authentication. Requires the cargo feature `console`.
+    pub listen_console_urls: Urls,
+    /// Whether the web console may change keys, members and alarms.
+    pub console_allow_writes: bool,
     /// Whether other processes may listen on the same ports (`SO_REUSEPORT`).
     pub reuse_port: bool,
     /// The accepted `Host` names of clients' HTTP requests; any if empty or `*`.
@@ -183,7 +190,7 @@ pub struct Config {
     /// A separate directory for the WAL, ideally on its own disk. By default the WAL is in the data
     /// directory. It takes effect at the first start, and the data directory remembers it.
     pub wal_dir: Option<PathBuf>,
-    /// TLS settings for the client and metrics ports.
+    /// TLS settings for the client, metrics and console ports.
     pub client_tls: TlsSettings,
     /// TLS settings for the peer ports, and for connections to peers.
     pub peer_tls: TlsSettings,
@@ -214,12 +221,12 @@ pub struct Spans {
     pub sampling_rate: u32,
 }
 
+fn local(port: u16) -> Urls {
+    Urls::parse(&format!("http://localhost:{port}")).expect("the default URLs are well-formed")
+}
+
 impl Default for Config {
     fn default() -> Config {
-        let local = |port| {
-            let text = format!("http://localhost:{port}");
-            Urls::parse(&text).expect("the default URLs are well-formed")
-        };
         Config {
             name: "default".to_owned(),
             data_dir: PathBuf::from("default.revd"),
@@ -228,6 +235,8 @@ impl Default for Config {
             listen_peer_urls: local(2380),
             listen_client_http_urls: Urls::default(),
             listen_metrics_urls: Urls::default(),
+            listen_console_urls: Urls::default(),
+            console_allow_writes: false,
             reuse_port: false,
             host_whitelist: Vec::new(),
             cors: Vec::new(),

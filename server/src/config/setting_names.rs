@@ -20,6 +20,7 @@ pub fn name_flags_in_errors() {
 /// The flags whose field has the same name, with underscores.
 const SAME_NAME: &[&str] = &[
     "advertise-client-urls",
+    "console-allow-writes",
     "cors",
     "data-dir",
     "discovery",
@@ -34,6 +35,7 @@ const SAME_NAME: &[&str] = &[
     "initial-cluster-token",
     "listen-client-http-urls",
     "listen-client-urls",
+    "listen-console-urls",
     "listen-metrics-urls",
     "listen-peer-urls",
     "max-request-bytes",

@@ -2,7 +2,7 @@
 
 use revd_net::tls::{ProtocolError, SettingsError, TlsRole};
 
-use super::{Config, Discovery, Url, Urls};
+use super::{Config, Discovery, Url, Urls, is_local};
 
 /// The flag with the listen URLs for peers.
 const PEER_URLS: &str = "listen-peer-urls";
@@ -101,11 +101,33 @@ pub enum Invalid {
     /// The URL, key file, credentials or another setting of an archive cannot be used.
     #[error("{0}")]
     Archive(String),
+    /// Writes are allowed for a console that is off.
+    #[error("--console-allow-writes has no effect without a console; set --listen-console-urls")]
+    ConsoleWritesWithoutUrls,
+    /// Other machines could reach the console without TLS.
+    #[error(
+        "--listen-console-urls {0} is not a loopback address, so it needs TLS; use an https URL, \
+         or listen on 127.0.0.1"
+    )]
+    ConsoleWithoutTls(Url),
+    /// Other machines could use the console anonymously. Only a start can detect this.
+    #[error(
+        "--listen-console-urls {0} is not a loopback address, so it needs authentication, which \
+         is off; enable it first or with --root-password-file, require client certificates with \
+         --trusted-ca-file, or listen on 127.0.0.1"
+    )]
+    ConsoleWithoutAuth(Url),
 }
 
 impl Config {
     /// Checks that this build has the cargo features that the settings need.
     pub(crate) fn check_features(&self) -> Result<(), Invalid> {
+        if !self.listen_console_urls.is_empty() && !cfg!(feature = "console") {
+            return Err(Invalid::MissingFeature {
+                name: "listen-console-urls",
+                feature: "console",
+            });
+        }
         if self.profiling && !cfg!(feature = "pprof") {
             return Err(Invalid::MissingFeature { name: "enable-pprof", feature: "pprof" });
         }
@@ -140,12 +162,13 @@ impl Config {
     }
 
     /// All lists of listen URLs, each with its flag name.
-    pub(crate) const fn listen_urls(&self) -> [(&'static str, &Urls); 4] {
+    pub(crate) const fn listen_urls(&self) -> [(&'static str, &Urls); 5] {
         [
             (PEER_URLS, &self.listen_peer_urls),
             ("listen-client-urls", &self.listen_client_urls),
             ("listen-client-http-urls", &self.listen_client_http_urls),
             ("listen-metrics-urls", &self.listen_metrics_urls),
+            ("listen-console-urls", &self.listen_console_urls),
         ]
     }
 
@@ -160,6 +183,13 @@ impl Config {
                     return Err(Invalid::ListenName(url.clone()));
                 }
             }
+        }
+        if self.console_allow_writes && self.listen_console_urls.is_empty() {
+            return Err(Invalid::ConsoleWritesWithoutUrls);
+        }
+        let is_open = |url: &&Url| !is_local(url) && !url.is_secure();
+        if let Some(url) = self.listen_console_urls.iter().find(is_open) {
+            return Err(Invalid::ConsoleWithoutTls(url.clone()));
         }
         let is_shared =
             |url: &&Url| self.listen_client_urls.iter().any(|other| other.shares_place(url));
@@ -251,7 +281,10 @@ mod tests {
             crate::config::Srv { domain: "a".into(), suffix: String::new(), name_server: None };
         let with_srv = Config { discovery: Some(Discovery::Srv(srv)), ..Config::default() };
         let with_pprof = Config { profiling: true, ..Config::default() };
+        let listen_console_urls = Urls::parse("http://127.0.0.1:1").unwrap();
+        let with_console = Config { listen_console_urls, ..Config::default() };
         for (config, feature, is_enabled) in [
+            (with_console, "feature `console`", cfg!(feature = "console")),
             (with_srv, "feature `srv`", cfg!(feature = "srv")),
             (with_pprof, "feature `pprof`", cfg!(feature = "pprof")),
         ] {

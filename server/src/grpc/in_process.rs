@@ -254,6 +254,19 @@ where
     }
 }
 
+#[cfg(feature = "console")]
+impl Services {
+    /// Starts a call as if it had arrived on the connection with this identity and account.
+    pub(crate) fn call_as(
+        &self,
+        identity_source: Option<Arc<IdentitySource>>,
+        account: &Account,
+        request: Request<tonic::body::Body>,
+    ) -> Served {
+        serve(request, |head| Exchange::begin_with(identity_source, self, head, account))
+    }
+}
+
 fn serve<B>(request: Request<B>, begin: impl FnOnce(&RequestHead) -> Exchange) -> Served
 where
     B: Body<Data = Bytes> + Send + 'static,

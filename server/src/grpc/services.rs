@@ -57,6 +57,11 @@ impl Services {
         }))
     }
 
+    #[cfg(feature = "console")]
+    pub(crate) fn downgrade(&self) -> WeakServices {
+        WeakServices(Arc::downgrade(&self.0))
+    }
+
     pub(super) fn dispatch(&self) -> &dyn Dispatch {
         &*self.0.dispatch
     }

@@ -141,6 +141,15 @@ impl Migration {
         }
     }
 
+    /// Whether [`Self::authorize`] rejects anonymous callers.
+    #[cfg(feature = "console")]
+    pub(crate) async fn has_users(&self) -> Result<bool, Status> {
+        match self.0.member.rights().is_enabled() {
+            true => Ok(!self.has_source_disabled_auth().await),
+            false => self.source_auth().await,
+        }
+    }
+
     fn unreachable_source(&self) -> Status {
         Status::new(
             Code::Unavailable,

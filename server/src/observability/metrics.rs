@@ -28,6 +28,12 @@ use revd_member::peer_rpc::version::REVD_VERSION;
 
 /// Handles `/metrics`.
 pub(crate) fn respond(member: &impl Member) -> Reply {
+    let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    reply::with_type(content_type, render(member, true))
+}
+
+/// The page. The metrics of gRPC traffic are its largest part.
+pub(crate) fn render(member: &impl Member, has_traffic: bool) -> String {
     let mut page = Page::default();
     server(&mut page, &member.facts());
     member.metrics().iter().for_each(|metric| page.metric(metric));
@@ -39,10 +45,11 @@ pub(crate) fn respond(member: &impl Member) -> Reply {
     member.families().iter().for_each(|family| page.family(family));
     health(&mut page, member.verdicts());
     peers::render(&mut page, member.facts().member_id, &member.peers());
-    traffic::render(&mut page, member.traffic());
+    if has_traffic {
+        traffic::render(&mut page, member.traffic());
+    }
     process::render(&mut page);
-    let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    reply::with_type(content_type, page.0)
+    page.0
 }
 
 fn server(page: &mut Page, facts: &MemberFacts) {

@@ -39,6 +39,12 @@ impl Backend {
         assert!(is_first, "a server instance attaches only one member");
     }
 
+    /// Waits until a member is attached.
+    #[cfg(feature = "console")]
+    pub(crate) async fn attached(&self) -> &ServerContext {
+        &self.member.wait().await.context
+    }
+
     pub(crate) const fn start(&self) -> &Starting {
         &self.start
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use revd_member::Handle;
 use revd_net::fields::list;
 
-use crate::config::{Config, Url};
+use crate::config::{Config, Url, is_local, requires_certificates};
 use crate::tls::ServerTls;
 
 /// How often a member with an exposed peer port checks whether authentication is enabled.
@@ -59,15 +59,8 @@ pub(super) fn warn_of_open_peer_port(
 
 /// The peer URLs that other machines can reach without a certificate.
 fn unverified_peer_urls(config: &Config) -> Vec<Url> {
-    let tls = &config.peer_tls;
-    // A configured certificate turns `auto_tls` off.
-    let is_self_signed = tls.auto_tls && tls.cert_file.is_empty();
-    let verifies = !is_self_signed && (tls.client_cert_auth || !tls.trusted_ca_file.is_empty());
-    let is_exposed = |url: &&Url| {
-        let is_loopback = url.listen_address().is_some_and(|at| at.ip().is_loopback());
-        let is_protected = is_loopback || url.socket().is_some() || (verifies && url.is_secure());
-        !is_protected
-    };
+    let verifies = requires_certificates(&config.peer_tls);
+    let is_exposed = |url: &&Url| !(is_local(url) || (verifies && url.is_secure()));
     config.listen_peer_urls.iter().filter(is_exposed).cloned().collect()
 }
 

@@ -175,7 +175,7 @@ impl ServerInstance {
         report::shutdown(&config, "closing etcd server");
         transfer_leadership(&member).await;
         let peer_endpoints = ports.peer_endpoints();
-        let Ports { stopper, peer_stopper, workers, .. } = ports;
+        let Ports { stopper, peer_stopper, workers, console_thread, .. } = ports;
         let connections = stopper.stop_accepting_until(drain_deadline(&member)).await;
         if let Some(archive) = archive {
             archive.flush().await;
@@ -199,7 +199,7 @@ impl ServerInstance {
         drop(directory);
         connections.ended(FLUSH_TIMEOUT).await;
         streams.ended(FLUSH_TIMEOUT).await;
-        drop(workers);
+        drop((workers, console_thread));
         for address in &peer_endpoints {
             tracing::info!(address, "stopped serving peer traffic");
         }
@@ -246,6 +246,7 @@ async fn bring_up(
         None => Box::pin(std::future::pending()),
     };
     let services = ports.attach(&member, migration.clone());
+    ports.set_startup_step("waiting for the other members");
     report::serving(config, &member);
     // A member that is joining or recovering from peers has no data to serve yet.
     let has_data = !is_joining && !report.is_refilled;
@@ -271,6 +272,8 @@ async fn bring_up(
     if migration.conflicts_with_own_data() {
         return Err(own_data());
     }
+    #[cfg(feature = "console")]
+    crate::console::check_exposure(config, &services).await?;
     report::alarms(&member);
     report::enabled_downgrade(&member);
     Ok((member, driver, membership))

@@ -47,6 +47,7 @@ pub struct Server {
     current: Arc<RwLock<CurrentInstance>>,
     client_addresses: Vec<SocketAddr>,
     peer_addresses: Vec<SocketAddr>,
+    console_addresses: Vec<SocketAddr>,
     stop: oneshot::Sender<()>,
     stopped: oneshot::Receiver<()>,
     ended: oneshot::Receiver<Result<Ended, String>>,
@@ -123,6 +124,7 @@ impl Server {
         let instance = instance?;
         let ports = instance.ports();
         let (client_addresses, peer_addresses) = (ports.client_addresses(), ports.peer_addresses());
+        let console_addresses = ports.console_addresses();
         ports.store_listen_urls(&mut supervisor.config);
         let current = Arc::new(RwLock::new(CurrentInstance::of(&instance)));
         let (stop, stopping) = oneshot::channel();
@@ -138,6 +140,7 @@ impl Server {
             current,
             client_addresses,
             peer_addresses,
+            console_addresses,
             stop,
             stopped,
             ended,
@@ -170,6 +173,12 @@ impl Server {
     #[must_use]
     pub fn peer_addresses(&self) -> &[SocketAddr] {
         &self.peer_addresses
+    }
+
+    /// The TCP addresses of the web console, with port 0 replaced likewise.
+    #[must_use]
+    pub fn console_addresses(&self) -> &[SocketAddr] {
+        &self.console_addresses
     }
 
     /// Resolves when the server stops on its own, because the member was removed from the cluster

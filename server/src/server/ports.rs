@@ -1,4 +1,4 @@
-//! A server's peer, client and metrics listeners, with their connection limits.
+//! A server's peer, client, metrics and console listeners, with their connection limits.
 //!
 //! The ports are open from early in startup until shutdown. While the member is starting, the HTTP
 //! endpoints report the current step, peers get status 503, and gRPC clients wait at the [`Gate`].
@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use revd_member::Handle;
 use revd_member::Port;
 use revd_member::peer_rpc::change::NeedsConfirmation;
+use revd_member::peer_rpc::report;
 use revd_net::connection::Connection;
 use revd_net::fields::list;
 use revd_net::tls::TlsContext;
@@ -58,11 +59,12 @@ pub(super) struct Ports {
     gate: Gate,
     /// What `/metrics` reports about the archive.
     pub(super) archive: ArchiveStatus,
-    /// Shuts down the client and metrics ports.
+    /// Shuts down the client, metrics and console ports.
     pub(super) stopper: Stopper,
     /// Shuts down the peer ports, which are needed until the last client call has completed.
     pub(super) peer_stopper: Stopper,
     pub(super) workers: Option<Arc<Workers>>,
+    pub(super) console_thread: Option<Arc<Workers>>,
 }
 
 /// The listen URLs, with port 0 replaced by the port that the kernel chose.
@@ -72,6 +74,7 @@ struct BoundUrls {
     clients: Urls,
     http: Urls,
     metrics: Urls,
+    console: Urls,
 }
 
 impl Ports {
@@ -85,7 +88,7 @@ impl Ports {
         connections: usize,
         participant: Option<&Participant>,
     ) -> Result<Self, StartError> {
-        let [peers, clients, http, metrics] = listen(config, &tls).await?;
+        let [peers, clients, http, metrics, console] = listen(config, &tls).await?;
         let has_clients = !(clients.is_empty() && http.is_empty());
         let workers = if has_clients { Some(Workers::start(worker_count())?) } else { None };
         let traffic = Traffic::new(config.extensive_metrics);
@@ -102,6 +105,7 @@ impl Ports {
                 clients: urls(&clients),
                 http: urls(&http),
                 metrics: urls(&metrics),
+                console: urls(&console),
             },
             backend: Arc::new(Backend::new(start)),
             gate: Gate::default(),
@@ -109,10 +113,18 @@ impl Ports {
             stopper: Stopper::default(),
             peer_stopper: Stopper::default(),
             workers: workers.map(Arc::new),
+            console_thread: None,
+        };
+        let bounds = ports.bounds(connections);
+        #[cfg(feature = "console")]
+        let ports = {
+            let target = (&ports.backend, &ports.gate);
+            let console_thread =
+                crate::console::start(config, console, target, &bounds, &ports.stopper)?;
+            Self { console_thread, ..ports }
         };
         ports.serve_metrics(metrics);
         ports.serve_peers(peers, participant);
-        let bounds = ports.bounds(connections);
         let offer = if http.is_empty() { Offer::Both } else { Offer::Grpc };
         for (listeners, offer) in [(clients, offer), (http, Offer::Http)] {
             for listener in listeners {
@@ -146,6 +158,8 @@ impl Ports {
         };
         let context = context.with_tracing(&self.stopper);
         let port = Port::new(context.member.clone());
+        let backend = Arc::downgrade(&self.backend);
+        report::serve(&context.member, move || Some(backend.upgrade()?.context()?.report()));
         self.backend.attach(context, port);
         for address in endpoints(&self.urls.peers) {
             tracing::info!(address, "serving peer traffic");
@@ -193,6 +207,11 @@ impl Ports {
         self.urls.peers.iter().filter_map(Url::listen_address).collect()
     }
 
+    /// The TCP addresses of the console.
+    pub(super) fn console_addresses(&self) -> Vec<SocketAddr> {
+        self.urls.console.iter().filter_map(Url::listen_address).collect()
+    }
+
     /// The peer addresses and socket paths, for log lines.
     pub(super) fn peer_endpoints(&self) -> Vec<String> {
         endpoints(&self.urls.peers).collect()
@@ -200,11 +219,12 @@ impl Ports {
 
     /// Writes the bound ports into the configuration, so that the next instance uses the same ones.
     pub(super) fn store_listen_urls(&self, config: &mut Config) {
-        let BoundUrls { peers, clients, http, metrics } = self.urls.clone();
+        let BoundUrls { peers, clients, http, metrics, console } = self.urls.clone();
         config.listen_peer_urls = peers;
         config.listen_client_urls = clients;
         config.listen_client_http_urls = http;
         config.listen_metrics_urls = metrics;
+        config.listen_console_urls = console;
     }
 
     /// Closes the ports after a failed start.
@@ -309,12 +329,12 @@ impl Ports {
     }
 }
 
-/// Binds all listen URLs. Returns the peer, client, HTTP-only and metrics listeners, which accept
-/// no connections yet.
+/// Binds all listen URLs. Returns the peer, client, HTTP-only, metrics and console listeners, which
+/// accept no connections yet.
 async fn listen(
     config: &Config,
     ServerTls { clients: client_tls, members: peer_tls, .. }: &ServerTls,
-) -> Result<[Vec<Listener>; 4], ListenError> {
+) -> Result<[Vec<Listener>; 5], ListenError> {
     let sockets = Sockets::of(config);
     let urls = list(&config.listen_peer_urls);
     tracing::info!("listen-peer-urls" = urls.as_slice(), "configuring peer listeners");
@@ -324,6 +344,7 @@ async fn listen(
     let clients = sockets.listen(&config.listen_client_urls).await?;
     let http = sockets.listen(&config.listen_client_http_urls).await?;
     let metrics = sockets.listen(&config.listen_metrics_urls).await?;
+    let console = sockets.listen(&config.listen_console_urls).await?;
     let secured = |listeners: Vec<Listener>, tls| -> Vec<Listener> {
         listeners.into_iter().map(|listener| listener.secured(tls)).collect()
     };
@@ -333,6 +354,7 @@ async fn listen(
         secured(clients, client_tls),
         secured(http, client_tls),
         metrics.collect(),
+        secured(console, client_tls).into_iter().map(Listener::without_http2).collect(),
     ])
 }
 

@@ -263,7 +263,7 @@ impl ServiceContext {
 }
 
 /// Why a member for which [`lacks_required_auth`] holds is not ready, and rejects all clients.
-pub(super) const AUTH_REQUIRED: &str = "this member has --root-password-file, but authentication \
+pub(crate) const AUTH_REQUIRED: &str = "this member has --root-password-file, but authentication \
     is off; it enables authentication when it starts, and its log says what it waits for";
 
 /// Whether the member must not serve clients: it has not enabled authentication yet, or a peer

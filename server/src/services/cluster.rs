@@ -71,7 +71,7 @@ impl ClusterService {
     }
 }
 
-fn to_message(member: &Member) -> pb::Member {
+pub(crate) fn to_message(member: &Member) -> pb::Member {
     pb::Member {
         id: member.id,
         name: member.name.clone(),

@@ -4,8 +4,9 @@
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
+use revd_member::peer_rpc::transfer;
 use revd_mvcc::View;
-use revd_replica::{AlarmAction, AlarmType, Answer, Command};
+use revd_replica::{AlarmAction, AlarmType, Answer, Caller, Command};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::checks::ServiceContext;
@@ -15,10 +16,13 @@ use crate::ETCD_VERSION;
 use crate::auth::audit;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::Call;
-use crate::status::Status;
+use crate::status::{Code, Status};
 
 /// The method name for the audit log.
 const ALARM: &str = "Alarm";
+
+/// With this metadata set to `true`, a follower forwards `MoveLeader` instead of rejecting it.
+const TO_LEADER: &str = "revd-to-leader";
 
 /// The handlers of the Maintenance service.
 pub(crate) struct MaintenanceService {
@@ -178,11 +182,17 @@ impl MaintenanceService {
         &self,
         call: Call<pb::MoveLeaderRequest>,
     ) -> Result<pb::MoveLeaderResponse, Status> {
-        self.context.admit(&call)?;
+        let caller = self.context.admit(&call)?;
         let pb::MoveLeaderRequest { target_id } = call.message;
         let status = self.context.member.status();
         if status.leader != status.member_id {
-            return Err(EtcdError::NotLeader.into());
+            if call.metadata.get(TO_LEADER).is_none_or(|value| value != "true") {
+                return Err(EtcdError::NotLeader.into());
+            }
+            let (subject, transfer) =
+                (format!("{target_id:x}"), self.forward_transfer(target_id, &caller));
+            audit::recorded(&caller, call.method.name, &subject, transfer).await?;
+            return Ok(pb::MoveLeaderResponse::default());
         }
         let members = self.context.member.members();
         if !members.iter().any(|member| member.id == target_id && !member.is_learner) {
@@ -190,6 +200,15 @@ impl MaintenanceService {
         }
         self.context.member.transfer(target_id).await.map_err(errors::call_failed)?;
         Ok(pb::MoveLeaderResponse::default())
+    }
+
+    async fn forward_transfer(&self, to: u64, caller: &Caller) -> Result<(), Status> {
+        if transfer::request(&self.context.member, to, caller).await.map_err(errors::call_failed)? {
+            return Ok(());
+        }
+        let text = "cannot forward the leadership transfer: the leader runs an earlier release of \
+                    revd; run `revctl move-leader` with the leader's endpoint, or upgrade it";
+        Err(Status::new(Code::FailedPrecondition, text))
     }
 
     pub(crate) async fn downgrade(

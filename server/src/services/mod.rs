@@ -11,7 +11,7 @@
 mod auth;
 mod backup;
 pub mod checks;
-mod cluster;
+pub(crate) mod cluster;
 mod deferred;
 mod dispatch;
 mod downgrade;
@@ -28,6 +28,7 @@ mod migration;
 mod monitoring;
 mod range_stream;
 mod read_limit;
+mod report;
 mod responses;
 mod server_context;
 mod slow_requests;

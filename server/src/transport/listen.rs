@@ -76,6 +76,12 @@ impl Listener {
         self
     }
 
+    /// Does not negotiate HTTP/2.
+    pub(crate) fn without_http2(mut self) -> Self {
+        self.acceptor = std::mem::take(&mut self.acceptor).without_http2();
+        self
+    }
+
     /// Turns accepted sockets into connections, with a TLS handshake if necessary.
     pub(crate) fn acceptor(&self) -> &Acceptor {
         &self.acceptor

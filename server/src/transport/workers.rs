@@ -42,6 +42,12 @@ impl Workers {
         Ok(Workers { workers })
     }
 
+    /// A pool of one thread.
+    #[cfg(feature = "console")]
+    pub(crate) fn of(worker: Worker) -> Workers {
+        Workers { workers: vec![worker] }
+    }
+
     /// Runs a connection on the thread with the fewest connections.
     pub fn spawn(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let worker = self.workers.iter().min_by_key(|worker| worker.load.load(Relaxed));

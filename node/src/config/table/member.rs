@@ -59,6 +59,21 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
     option(
         MEMBER,
+        "listen-console-urls",
+        Field::Urls(|c| &mut c.listen_console_urls),
+        "",
+        "URLs to serve the web console on. An address other than loopback needs https, and \
+         authentication or client certificates.",
+    ),
+    option(
+        MEMBER,
+        "console-allow-writes",
+        Field::Bool(|c| &mut c.console_allow_writes),
+        "false",
+        "Let the web console change keys, members and alarms, within its user's permissions.",
+    ),
+    option(
+        MEMBER,
         "socket-reuse-port",
         Field::Bool(|c| &mut c.reuse_port),
         "false",

@@ -11,6 +11,8 @@ data-dir: /d
 listen-client-urls: http://127.0.0.1:1,http://127.0.0.1:11
 listen-peer-urls: http://127.0.0.1:2
 listen-metrics-urls: http://127.0.0.1:3
+listen-console-urls: http://127.0.0.1:4
+console-allow-writes: true
 initial-cluster: 'a=http://localhost:2380'
 initial-cluster-state: existing
 heartbeat-interval: 12
@@ -29,6 +31,8 @@ experimental-enable-lease-checkpoint: true
     expected.listen_client_urls = urls("http://127.0.0.1:1,http://127.0.0.1:11");
     expected.advertise_client_urls = expected.listen_client_urls.clone();
     expected.listen_peer_urls = urls("http://127.0.0.1:2");
+    expected.listen_console_urls = urls("http://127.0.0.1:4");
+    expected.console_allow_writes = true;
     expected.listen_metrics_urls = urls("http://127.0.0.1:3");
     expected.initial_cluster = "a=http://localhost:2380".into();
     expected.initial_cluster_state = ClusterState::Existing;

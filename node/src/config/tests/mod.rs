@@ -51,6 +51,8 @@ fn every_flag_is_read() {
         "--advertise-client-urls=http://example.com:1",
         "--listen-peer-urls=http://127.0.0.1:2",
         "--listen-metrics-urls=http://127.0.0.1:3",
+        "--listen-console-urls=http://127.0.0.1:44",
+        "--console-allow-writes",
         "--initial-advertise-peer-urls=http://example.com:2",
         "--initial-cluster=a=http://example.com:2",
         "--initial-cluster-state=existing",
@@ -106,6 +108,8 @@ fn every_flag_is_read() {
     expected.listen_client_urls = urls("http://127.0.0.1:1");
     expected.advertise_client_urls = urls("http://example.com:1");
     expected.listen_peer_urls = urls("http://127.0.0.1:2");
+    expected.listen_console_urls = urls("http://127.0.0.1:44");
+    expected.console_allow_writes = true;
     expected.listen_metrics_urls = urls("http://127.0.0.1:3");
     expected.initial_advertise_peer_urls = urls("http://example.com:2");
     expected.initial_cluster = "a=http://example.com:2".into();
@@ -337,12 +341,13 @@ fn every_etcd_flag_and_variable_is_accepted() {
         let is_half = is_half || name.contains("discovery") || name.starts_with("follow-");
         // `config::self_managed` and `config::archive` test these in their valid combinations.
         let is_half = is_half || name.starts_with("cluster-") || name.starts_with("archive-");
-        if is_half || name.ends_with("checkpoint-persist") {
+        if is_half || name.ends_with("checkpoint-persist") || name == "console-allow-writes" {
             continue;
         }
         let text = match name {
             "election-timeout" => "1s",
             "heartbeat-interval" => "100ms",
+            "listen-console-urls" => "http://127.0.0.1:1",
             "cipher-suites" => "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
             "tls-min-version" | "tls-max-version" => "TLS1.3",
             _ => example(options::kind(name)),

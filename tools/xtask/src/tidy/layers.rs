@@ -9,11 +9,12 @@ use super::source::Source;
 const SOURCES: &str = "server/src";
 
 /// From top to bottom. A module may import only those after it, so there can be no cycle.
-const ORDER: [&str; 22] = [
+const ORDER: [&str; 23] = [
     "fuzzing",
     "compat",
     "server",
     "restore",
+    "console",
     "router",
     "gateway",
     "v2",
