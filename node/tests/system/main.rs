@@ -14,6 +14,7 @@ mod catch_up;
 mod client_port;
 mod clients;
 mod cluster;
+mod console;
 mod corruption;
 mod debian_service;
 mod deprecated_names;

@@ -193,7 +193,7 @@ impl Http1 {
         let mut socket = UnixStream::connect(path).unwrap();
         socket.set_write_timeout(Some(BLOCKED)).unwrap();
         let length = body.len() * bodies;
-        let mut head = format!("{method} {target} HTTP/1.1\r\nhost: a\r\n");
+        let mut head = format!("{method} {target} HTTP/1.1\r\nhost: localhost\r\n");
         headers.iter().for_each(|(name, value)| head += &format!("{name}: {value}\r\n"));
         let head = format!("{head}content-length: {length}\r\n\r\n");
         let mut parts = std::iter::once(head.as_bytes()).chain(vec![&body[..]; *bodies]);

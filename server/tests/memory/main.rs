@@ -2,9 +2,9 @@
 //! constant.
 //!
 //! From a seed, it generates requests within the documented limits for every method, over gRPC,
-//! JSON and the v2 API. The requests have long values or many elements, or are deeply nested,
-//! compressed, repeated or cancelled, or their responses are never read. A counting allocator
-//! measures the heap of all threads, so this binary has only one test.
+//! JSON, the v2 API and the console. The requests have long values or many elements, or are deeply
+//! nested, compressed, repeated or cancelled, or their responses are never read. A counting
+//! allocator measures the heap of all threads, so this binary has only one test.
 //!
 //! `SEED=n` repeats a run, and `REVD_SOAK_SECONDS=n` tries new seeds for that long.
 
@@ -12,6 +12,7 @@
 
 mod client;
 mod cluster;
+mod console;
 mod message;
 mod methods;
 
@@ -78,6 +79,10 @@ fn run(seed: u64) {
     let pool = DescriptorPool::decode(revd_api::FILE_DESCRIPTOR_SET).unwrap();
     let mut run = Run { cluster: Cluster::start(), rng: Chance::new(seed), cases: Vec::new() };
     run.settle();
+    if cfg!(feature = "console") {
+        run.console_requests();
+        run.console_downloads();
+    }
     for service in pool.services() {
         service.methods().for_each(|method| run.method(&method));
     }

@@ -154,6 +154,22 @@ impl Admin {
         headers.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
+    /// The headers that carry credentials to a console. A user gets a new session, which the
+    /// request may end.
+    pub async fn console_headers(&self, url: &str, credentials: &[Credential]) -> Headers {
+        let [Credential::Token(user) | Credential::Bearer(user), ..] = credentials else {
+            return self.headers(credentials, Protocol::Http1);
+        };
+        let mut token = (*user).to_owned();
+        if USERS.contains(user) {
+            let login = format!("name: {user}, password: {PASSWORD}");
+            let body = self.try_call(url, "POST /api/log-in", &login).await.unwrap();
+            let body: Value = serde_json::from_str(body.as_str().unwrap()).unwrap();
+            token = body["token"].as_str().unwrap().to_owned();
+        }
+        vec![("authorization".to_owned(), format!("Bearer {token}"))]
+    }
+
     /// Calls a method or a route as root, at a given member.
     pub async fn try_call(&self, url: &str, name: &str, body: &str) -> Result<Value, Response> {
         let request = match name.split_once(' ') {

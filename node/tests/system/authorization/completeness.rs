@@ -28,8 +28,15 @@ fn every_grpc_method_is_in_the_matrix() {
     assert!(missing.is_empty(), "add these methods to operations.rs: {missing:?}");
 }
 
+#[test]
+fn every_console_call_is_in_the_matrix() {
+    let rows = OPERATIONS.iter().filter_map(|operation| operation.name.strip_prefix("POST /api/"));
+    assert_eq!(rows.collect::<BTreeSet<_>>(), revd_console::calls().collect());
+}
+
 /// The crates that serve HTTP. Any string in them that starts with a slash may be a route.
-const CRATES: [&str; 4] = ["server/src", "member/src", "proxy/src", "node/src"];
+const CRATES: [&str; 5] =
+    ["server/src", "member/src", "proxy/src", "node/src", "console/src/web/mod.rs"];
 
 /// The routers that split paths. Any string that they compare with may be a path segment.
 const ROUTERS: [&str; 9] = [
@@ -132,6 +139,7 @@ const MODE_FLAGS: &str = "
     enable-pprof initial-cluster-state discovery follow follow-cacert follow-cert follow-key
     follow-user follow-password-file cert-file key-file client-cert-auth trusted-ca-file
     peer-cert-file peer-key-file peer-trusted-ca-file auth-token
+    listen-console-urls console-allow-writes
     endpoints advertise-client-url metrics-addr cert key cacert";
 
 /// The flags that give no caller more access than in a mode of the matrix. A name that ends with a

@@ -73,12 +73,13 @@ struct Member {
 impl Member {
     /// The only member of a new cluster, unless later flags say otherwise. It does not run yet.
     fn new(dir: &Path, name: &str, certificates: &Certificates) -> Self {
-        let [client, metrics, peer] = [(); 3].map(|()| new_urls());
+        let [client, metrics, peer, console] = [(); 4].map(|()| new_urls());
         let mut flags = vec![
             format!("--name={name}"),
             format!("--listen-client-urls={}", client.join(",")),
             format!("--advertise-client-urls={}", client[0]),
             format!("--listen-metrics-urls={}", metrics.join(",")),
+            format!("--listen-console-urls={}", console.join(",")),
             format!("--listen-peer-urls={}", peer.join(",")),
             format!("--initial-advertise-peer-urls={}", peer[0]),
             format!("--initial-cluster={name}={}", peer[0]),
@@ -86,9 +87,15 @@ impl Member {
         flags.extend(certificates.flags("").into_iter().chain(certificates.flags("peer-")));
         let fixed = "--client-cert-auth --enable-v2 --enable-pprof --bcrypt-cost=4 \
                      --auth-token-ttl=3600 --max-learners=16 --strict-reconfig-check=false \
-                     --unsafe-no-fsync";
+                     --unsafe-no-fsync --console-allow-writes";
         flags.extend(fixed.split(' ').map(str::to_owned));
-        let urls = [(Port::Client, client), (Port::Metrics, metrics), (Port::Peer, peer)].into();
+        let urls = [
+            (Port::Client, client),
+            (Port::Metrics, metrics),
+            (Port::Peer, peer),
+            (Port::Console, console),
+        ]
+        .into();
         let dir = dir.join(name);
         std::fs::create_dir(&dir).unwrap();
         Self { dir, urls, flags, server: None }
@@ -154,7 +161,9 @@ impl Deployment {
         let mut admin = Admin::populate(this.first.url(Port::Client)).await;
         let urls = this.enter_mode(&mut admin).await;
         let status = admin.call("Maintenance/Status", "").await;
-        admin.variables.set("$SELF", status["header"]["member_id"].as_str().unwrap());
+        let id: u64 = status["header"]["member_id"].as_str().unwrap().parse().unwrap();
+        admin.variables.set("$SELF", id);
+        admin.variables.set("$OWN_HEX", format!("{id:x}"));
         let peer = urls.get(&Port::Peer).unwrap_or(&this.first.urls[&Port::Peer]);
         admin.variables.set("$OWN_URL", &peer[0]);
         admin.variables.set("$DIR", this.dir.path().display());

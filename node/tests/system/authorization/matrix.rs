@@ -101,14 +101,16 @@ fn check(mode: Mode, cell: &Cell, response: &Response) -> Result<(), &'static st
     }
     let error = response.error.as_deref();
     let has = |text: &str| error.is_some_and(|error| error.contains(text));
-    let closes_connection = matches!(cell.port, Port::Peer | Port::Metrics | Port::HttpOnly)
-        && matches!(cell.protocol, Protocol::Grpc | Protocol::Http2);
+    let closes_connection =
+        matches!(cell.port, Port::Peer | Port::Metrics | Port::HttpOnly | Port::Console)
+            && matches!(cell.protocol, Protocol::Grpc | Protocol::Http2);
     let is_met = match expected {
         Expected::Success(_) if error.is_some() || response.timed_out => return Err("fails"),
         Expected::Success(text) => text.is_none_or(|text| response.contains(text)),
         _ if !response.messages.is_empty() => return Err("succeeds"),
         Expected::Error(text) => has(text),
         Expected::Rejected(texts) => texts.iter().any(|text| has(text)),
+        Expected::Absent if cell.port == Port::Console && has("POST below /api/") => true,
         Expected::Absent => has("404 ") || (closes_connection && has("connection failed")),
         Expected::Unavailable { .. } => true,
     };
@@ -140,7 +142,11 @@ async fn send(
         admin.remove_learners().await;
     }
     let (path, body) = (variables.expand(&cell.path), variables.expand(operation.request));
-    let headers = admin.headers(cell.caller.headers, cell.protocol);
+    let headers = if cell.port == Port::Console && cell.exists() && mode.has_console_logins() {
+        admin.console_headers(&target.urls[&cell.port][0], cell.caller.headers).await
+    } else {
+        admin.headers(cell.caller.headers, cell.protocol)
+    };
     let mut request = match operation.route() {
         Some((method, _)) => Request::http(method, &path, &body, headers),
         None => Request::rpc(operation.name, cell.protocol, &path, &body, headers),

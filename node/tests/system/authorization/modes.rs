@@ -69,6 +69,8 @@ pub enum Port {
     HttpOnly,
     /// `--listen-metrics-urls`
     Metrics,
+    /// `--listen-console-urls`
+    Console,
     /// `--listen-peer-urls`
     Peer,
     /// `--listen-addr` of the gRPC proxy.
@@ -121,7 +123,7 @@ impl Mode {
             Self::Proxy | Self::ProxyWithCertificate | Self::ProxyAsRoot => {
                 &[Port::Proxy, Port::ProxyMetrics]
             }
-            _ => &[Port::Client, Port::Metrics, Port::Peer],
+            _ => &[Port::Client, Port::Metrics, Port::Peer, Port::Console],
         }
     }
 
@@ -131,6 +133,10 @@ impl Mode {
 
     pub fn is_migrating(self) -> bool {
         self.is_before_copy() || matches!(self, Self::UserAfterCopy | Self::CertificateAfterCopy)
+    }
+
+    pub fn has_console_logins(self) -> bool {
+        !matches!(self, Self::Discovering | Self::Restarting | Self::SourceDown)
     }
 
     /// Whether the member has what an operation needs at a port.
@@ -159,7 +165,9 @@ impl Mode {
 
     /// Whether the member responds to the request at all.
     fn serves(self, Cell { operation, port, .. }: &Cell) -> bool {
-        let is_api = operation.route().is_none() || operation.is_v2();
+        let is_api = operation.route().is_none()
+            || operation.is_v2()
+            || (*port == Port::Console && operation.needs != Needs::Nothing);
         let serves_api = match self {
             Self::Restarting => false,
             Self::SourceDown => operation.name.starts_with("Health/"),
@@ -176,6 +184,12 @@ impl Mode {
             self.is_before_copy() || (self.is_migrating() && cell.operation.is_forwarded());
         match cell.caller.certificate_only() {
             _ if cell.operation.is_v2() => cell.caller.v2,
+            // The console asks for a login if the certificate names no user.
+            Some(Identity::Unknown | Identity::Nameless) if cell.port == Port::Console => {
+                cell.caller.v3
+            }
+            Some(identity) if cell.port == Port::Console && !needs_source => identity,
+            _ if cell.port == Port::Console => cell.caller.v3,
             Some(identity) if is_direct && !needs_source => identity,
             // A JSON Web Token outlives its user.
             _ if self == Self::Jwt && matches!(cell.caller.headers, [Token(DELETED)]) => {
@@ -190,6 +204,9 @@ impl Mode {
             name if name.starts_with("Follow/") || name.starts_with("Migration/") => {
                 if self.is_migrating() { operation.permission } else { Permission::Public }
             }
+            "POST /api/migration" if self.is_migrating() => Permission::Admin,
+            // The console does not know yet which key another user could read.
+            "POST /api/revisions" if self.is_before_copy() => Permission::Admin,
             // The proxy lists only itself.
             "Cluster/MemberList" if self == Self::Proxy => Permission::Public,
             _ => operation.permission,
@@ -232,6 +249,8 @@ impl Mode {
             && identity == Identity::Anonymous;
         Expected::Rejected(match cell.operation.permission {
             _ if cell.operation.is_v2() => &["401 "],
+            _ if cell.port == Port::Console && identity.has(Permission::User) => &["403 "],
+            _ if cell.port == Port::Console => &["401 "],
             // The second error means that a member is down, and could not deny the request.
             Permission::Peer => &["permission denied", "unhealthy cluster"],
             _ if ignores_certificate => &["a client certificate cannot identify the caller"],

@@ -9,7 +9,7 @@
 //! | `$N` | a number that is unique to the request and its setup |
 //! | `$REV` | the revision in the last response of the setup |
 //! | `$ID`, `$HEX` | the id of the member that the setup or the request has added |
-//! | `$SELF`, `$OWN_URL` | the id and the peer URL of the member under test |
+//! | `$SELF`, `$OWN_HEX`, `$OWN_URL` | the id and the peer URL of the member under test |
 //! | `$URL` | an unused peer URL |
 
 use super::callers::Permission::{self, Admin, Owner, Peer, Public, Read, ReadWrite, User, Write};
@@ -81,6 +81,10 @@ const fn http(ports: &'static [Port], name: &'static str, permission: Permission
     Operation { ports, needs: Files, ..rpc(name, permission, "") }
 }
 
+const fn console(name: &'static str, permission: Permission, request: &'static str) -> Operation {
+    http(&[Port::Console], name, permission).body(request)
+}
+
 impl Operation {
     const fn body(self, request: &'static str) -> Self {
         Self { request, ..self }
@@ -121,6 +125,11 @@ impl Operation {
 
     /// Whether the source cluster serves this method during a live migration.
     pub fn is_forwarded(&self) -> bool {
+        if let Some(call) = self.name.strip_prefix("POST /api/") {
+            let local = "log-out session cluster charts migration snapshot transfer-leadership \
+                         promote-member remove-member disarm-alarm";
+            return !local.split(' ').any(|name| name == call);
+        }
         let local = ["Cluster/", "Maintenance/", "Follow/", "Migration/", "Health/"];
         self.route().is_none() && !local.iter().any(|service| self.name.starts_with(service))
     }
@@ -157,6 +166,8 @@ const REMOVE_LEARNER: Step = ("Cluster/MemberRemove", "ID: $ID");
 const DISARM: Step = ("Maintenance/Alarm", "action: DEACTIVATE, memberID: 1, alarm: NOSPACE");
 /// Stands for a new login of all users.
 pub const LOG_IN: Step = ("Auth/Authenticate", "");
+const UNDO: &str = "prefix: app/$N/, revision: '2', plannedAt: '$REV', deletesCreated: true, \
+                    includesLeased: false";
 const V2_KEY: Step = ("PUT /v2/keys/$N", "value=confidential-value");
 
 /// Authorized requests are sent in this order. Rows that affect other rows come last.
@@ -240,11 +251,55 @@ pub static OPERATIONS: &[Operation] = &[
     http(PEER, "POST /revd/confirm/members/remove/1", Public).returns("\"confirmed\":false"),
     http(PEER, "POST /revd/entries", Public).returns("newest"),
     http(PEER, "POST /revd/migration", Public).returns("has_follow"),
+    http(PEER, "POST /revd/report", Public).returns("etcd_server_has_leader"),
+    http(PEER, "POST /revd/confirm/members/transfer/1", Public).returns("\"confirmed\":false"),
     // Only a self-managed member serves it. `self_managed` tests that it needs the secret.
     http(PEER, "POST /revd/self-managed", Public).fails_with("404 "),
     http(PEER, "POST /revd/hashes", Public).returns("hashes"),
     http(PEER, "POST /revd/lease/renew?id=1", Public).returns("3600").needs(Quorum),
     http(PEER, "POST /revd/lease/remaining?id=1", Public).returns("3600").needs(Quorum),
+
+    // The console. `console::keys` tests that listings omit what a user may not read.
+    console("GET /", Public, "").needs(Nothing),
+    console("GET /download?ticket=guess", Public, "").fails_with("403 ").needs(Nothing),
+    console("POST /api/log-in", Public, "name: norole, password: password-of-the-matrix")
+        .returns("token"),
+    console("POST /api/log-in", Public, "name: root, password: guess").fails_with("401 "),
+    console("POST /api/log-out", Public, "").needs(Nothing),
+    console("POST /api/session", User, "").returns("isAdmin"),
+    console("POST /api/cluster", User, "").returns("peerUrls"),
+    console("POST /api/charts", User, "").returns("latencyMs"),
+    console("POST /api/migration", User, "").returns("phase"),
+    console("POST /api/list", Read, "prefix: app/s").returns("entries"),
+    console("POST /api/search", Read, "prefix: app/s, text: c, inValues: true").returns("entries"),
+    console("POST /api/locks", Read, "prefix: app/e").returns("locks"),
+    console("POST /api/revisions", Read, "").returns("first"),
+    console("POST /api/usage", Read, "prefix: app/s").returns("children"),
+    console("POST /api/get", Read, "key: app/secret").returns("value"),
+    console("POST /api/get", Admin, "key: other/secret").returns("value"),
+    console("POST /api/count", Read, "prefix: app/").returns("keys"),
+    console("POST /api/versions", Read, "key: app/secret").returns(SECRET),
+    console("POST /api/changes", Read, "prefix: app/secret, text: '', after: '1'")
+        .returns("changes").needs(Voter),
+    console("POST /api/undo-plan", Read, "prefix: app/secret, revision: '1'")
+        .returns("plannedAt").needs(Voter),
+    console("POST /api/leases", Read, "").returns("grantedTtl").needs(VoterAndQuorum),
+    console("POST /api/snapshot", Admin, "").returns("ticket").serial(),
+    console("POST /api/put", ReadWrite, "key: app/$N, value: '', expected: '0'")
+        .needs(VoterAndQuorum),
+    console("POST /api/delete", ReadWrite, "key: app/$N/key, expected: '$REV'")
+        .setup(&[KEY]).needs(VoterAndQuorum),
+    console("POST /api/delete-prefix", ReadWrite, "prefix: app/$N/, countedAt: '$REV'")
+        .setup(&[KEY]).needs(VoterAndQuorum),
+    console("POST /api/undo", ReadWrite, UNDO).setup(&[KEY]).returns("\"done\":1")
+        .needs(VoterAndQuorum),
+    console("POST /api/transfer-leadership", Admin, "member: '1'")
+        .fails_with("bad leader transferee").needs(VoterAndQuorum),
+    console("POST /api/promote-member", Admin, "member: '$OWN_HEX'")
+        .fails_with("can only promote a learner").needs(VoterAndQuorum),
+    console("POST /api/remove-member", Admin, "member: '$HEX'")
+        .setup(&[LEARNER]).serial().needs(VoterAndQuorum),
+    console("POST /api/disarm-alarm", Admin, "member: '1', alarm: NOSPACE").needs(VoterAndQuorum),
 
     // Users and roles.
     rpc("Auth/AuthStatus", Public, "").returns("enabled"),
@@ -298,6 +353,7 @@ pub static OPERATIONS: &[Operation] = &[
     http(PEER, "POST /members/add", Peer).body("id: $N, peerURLs: ['$URL'], isLearner: true"),
     http(PEER, "POST /members/remove/$ID", Peer).setup(&[LEARNER]),
     http(PEER, "POST /members/promote/$ID", Peer).setup(&[LEARNER]),
+    http(PEER, "POST /members/transfer/$SELF", Peer),
 
     // These invalidate all tokens.
     rpc("Tokens/RotateKeys", Admin, "").cleanup(&[LOG_IN]),

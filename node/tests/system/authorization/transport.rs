@@ -57,7 +57,7 @@ impl Request {
 
     /// A request to an HTTP route. The body is a form, or fields that are sent as JSON.
     pub fn http(method: &str, path: &str, body: &str, mut headers: Headers) -> Self {
-        let (kind, body) = match body.contains(": ") {
+        let (kind, body) = match body.contains(": ") || path.starts_with("/api/") {
             true => ("application/json", messages::parse(body).to_string()),
             false => ("application/x-www-form-urlencoded", body.to_owned()),
         };
