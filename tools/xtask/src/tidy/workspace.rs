@@ -116,8 +116,8 @@ fn own_dependencies(package: &Package) -> Vec<String> {
         .collect()
 }
 
-/// All files below a directory, sorted. Build results, hidden files and nested packages are left
-/// out.
+/// All files below a directory, sorted. Build results, third-party code, hidden files and nested
+/// packages are left out.
 pub(super) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut entries: Vec<PathBuf> =
         fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
@@ -125,7 +125,8 @@ pub(super) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in entries {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if name.starts_with('.') || name == "target" || path.join("Cargo.toml").exists() {
+        let is_foreign = ["target", "node_modules", "vendor"].contains(&name);
+        if name.starts_with('.') || is_foreign || path.join("Cargo.toml").exists() {
             continue;
         }
         if path.is_dir() {

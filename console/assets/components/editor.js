@@ -1,0 +1,139 @@
+// Creates, edits or restores a key. Nothing is written before the user has seen the difference.
+
+import { CallError, call } from '../lib/api.js';
+import { div, h, p, span, useMemo, useState } from '../lib/dom.js';
+import { editable } from '../lib/editable.js';
+import { size } from '../lib/format.js';
+import { useAction } from '../lib/requests.js';
+import { keyHref } from '../lib/route.js';
+import { fromBase64, toBase64 } from '../lib/values.js';
+import { button, field, form } from './controls.js';
+import { Modal, openDialog, target, writeFailure } from './dialog.js';
+import { Diff } from './diff.js';
+import { notice } from './display.js';
+
+/** @typedef {{ bytes: Uint8Array, revision: string, lease: string | null }} Stored */
+/** @typedef {{ key: string, base: Stored, bytes: Uint8Array }} Draft */
+
+/** Protects the page. The member applies its own limit. */
+const FILE_BYTES_MAX = 16 * 1024 * 1024;
+/** @type {Stored} */
+const ABSENT = { bytes: new Uint8Array(), revision: '0', lease: null };
+
+/** @param {string} key @param {string} [revision] @returns {Promise<Stored>} */
+async function read(key, revision) {
+  try {
+    const stored = await call('get', { key, revision, isWhole: true });
+    return { ...stored, bytes: fromBase64(stored.value) };
+  } catch (error) {
+    if (!revision && CallError.from(error).kind === 'not-found') return ABSENT;
+    throw error;
+  }
+}
+
+/** @param {{ draft: Draft, isNew?: boolean, close(): void, review(draft: Draft): void }} props */
+function Input({ draft, isNew, close, review }) {
+  const [bytes, setBytes] = useState(draft.bytes);
+  const { text, hint, parse } = useMemo(() => editable(bytes), [bytes]);
+  const [typed, setTyped] = useState(/** @type {string | null} */ (null));
+  const { isBusy, error, run } = useAction();
+  const onChange = (/** @type {Event} */ event) => run(async () => {
+    const file = /** @type {HTMLInputElement} */ (event.target).files?.[0];
+    if (!file) return;
+    if (file.size > FILE_BYTES_MAX) throw new Error(`The file exceeds ${size(FILE_BYTES_MAX)}.`);
+    setBytes(new Uint8Array(await file.arrayBuffer()));
+    setTyped(null);
+  });
+  const onInput = (/** @type {Event} */ event) =>
+    setTyped(/** @type {HTMLTextAreaElement} */ (event.target).value);
+  const submit = ({ key = draft.key }) => run(() => review({
+    key,
+    base: key === draft.key ? draft.base : ABSENT,
+    bytes: typed === null ? bytes : parse(typed),
+  }));
+  return form('stack', submit,
+    isNew ? [
+      field('Key', 'key', draft.key, { required: true }),
+      p('muted small', 'In a key, write \\\\ for a backslash and \\xNN for any byte.'),
+    ] : target(draft.key),
+    hint && notice('info', hint),
+    text !== null && h('label', { class: 'field' }, span('', 'Value'),
+      h('textarea', { value: typed ?? text, onInput, spellcheck: false, autofocus: !isNew })),
+    h('label', { class: 'row small muted' }, 'Load a file', h('input', { type: 'file', onChange })),
+    writeFailure(error),
+    div('actions', button('Cancel', close),
+      button('Review', null, { kind: 'primary', denial: isBusy && 'In progress' })));
+}
+
+/** @param {Stored} base */
+function conflict({ revision }) {
+  return notice('critical', h('strong', null, 'Not saved. '), revision === ABSENT.revision
+    ? 'The key was deleted meanwhile. Saving again creates it with your value.'
+    : `The key has another value since revision ${revision}. The difference now compares it with `
+      + 'yours, and saving again overwrites it.');
+}
+
+/** @param {import('./dialog.js').DialogProps<Draft & { isNew?: boolean, old?: Stored }>} props */
+function Editor({ title, data, close }) {
+  const [draft, setDraft] = useState(/** @type {Draft} */ (data));
+  const [step, setStep] = useState(data.old ? 'review' : 'input');
+  const [isDirty, setDirty] = useState(false);
+  const { isBusy, error, run } = useAction();
+  const { key, base, bytes } = draft;
+  const denial = isBusy && 'In progress';
+  async function save() {
+    try {
+      const saved = await call('put', { key, value: toBase64(bytes), expected: base.revision });
+      if (data.isNew) location.assign(keyHref(key));
+      close(`Saved at revision ${saved.revision}.`);
+    } catch (error) {
+      if (CallError.from(error).kind !== 'conflict') throw error;
+      setDraft({ ...draft, base: await read(key) });
+      setStep('conflict');
+    }
+  }
+  /** @param {Draft} edited */
+  function review(edited) {
+    setDraft(edited);
+    setStep('review');
+  }
+  const content = step === 'input'
+    ? h(Input, { draft, isNew: data.isNew, close, review })
+    : form('stack', () => run(save),
+      target(key),
+      step === 'conflict' && conflict(base),
+      data.old?.lease && notice('warning', 'This version had a lease, which is not restored. ',
+        base.lease ? 'The key keeps its current lease.' : 'The key will never expire.'),
+      h(Diff, { before: base.bytes, after: bytes }),
+      writeFailure(error),
+      div('actions', isBusy && p('muted grow', 'Saving…'),
+        button('Cancel', close, { denial }),
+        button('Back to editing', () => setStep('input'), { denial }),
+        button(step === 'conflict' ? 'Save anyway' : 'Save', null, { kind: 'primary', denial })));
+  // Each step opens a dialog of its own, which moves the focus to its start. A repeated Enter
+  // therefore cannot overwrite a conflicting value.
+  return h(Modal, { key: step, title, isWide: true, close: isDirty || isBusy ? undefined : close },
+    h('div', { onInput: () => setDirty(true) }, content));
+}
+
+/** @param {string} prefix */
+export function createKey(prefix) {
+  openDialog('New key',
+    async () => ({ key: prefix, base: ABSENT, bytes: ABSENT.bytes, isNew: true }), Editor);
+}
+
+/** @param {string} key */
+export function editKey(key) {
+  openDialog('Edit value', async () => {
+    const base = await read(key);
+    return { key, base, bytes: base.bytes };
+  }, Editor);
+}
+
+/** @param {string} key @param {string} revision */
+export function restoreKey(key, revision) {
+  openDialog(`Restore the value of revision ${revision}`, async () => {
+    const old = await read(key, revision);
+    return { key, base: await read(key), bytes: old.bytes, old };
+  }, Editor);
+}

@@ -1,0 +1,39 @@
+import { button, field, filters } from '../components/controls.js';
+import { empty, heading, loaded } from '../components/display.js';
+import { div, h, span } from '../lib/dom.js';
+import { useCall, useLoad } from '../lib/requests.js';
+import { href } from '../lib/route.js';
+
+const INTERVAL_MS = 3000;
+
+/** @param {import('../lib/route.js').PageProps} props */
+export default function History({ session, params }) {
+  const { scope, key, prefix, revision } = params;
+  const isPrefix = scope === 'prefix';
+  const { data: range } = useCall('revisions', {}, INTERVAL_MS);
+  const name = (isPrefix ? revision && 'state' : key && 'versions') || null;
+  const view = useLoad(name, () => import(`./history/${name}.js`));
+  const introduction = isPrefix
+    ? empty('history', 'Choose a revision', 'See a prefix as it was, and what an undo would do.')
+    : empty('history', 'Choose a key', 'Compare its versions and restore one, even after a delete.',
+      button('Browse keys', href('keys')));
+  return [
+    heading('History', range
+      ? `Revisions ${range.first} to ${range.last} can be read and restored.`
+      : 'Earlier revisions can be read and restored.',
+    span('segments',
+      h('a', { href: href('history', { key }), 'aria-current': !isPrefix }, 'One key'),
+      h('a', { href: href('history', { scope: 'prefix', prefix }), 'aria-current': isPrefix },
+        'A prefix'))),
+    filters(
+      !isPrefix && field('Key', 'key', key, { required: true, placeholder: '/app/config' }),
+      !isPrefix && h('input', { type: 'hidden', name: 'revision' }),
+      isPrefix && field('Prefix', 'prefix', prefix, { placeholder: 'All keys' }),
+      isPrefix && field('Revision', 'revision', revision, {
+        required: true, pattern: '[1-9][0-9]*', inputMode: 'numeric', placeholder: range?.last,
+      }),
+      button('Show', null)),
+    name ? loaded(view, (module) => h(module.default, { session, params }))
+      : div('card', introduction),
+  ];
+}

@@ -1,0 +1,88 @@
+import { button, field, filters, keyLink } from '../components/controls.js';
+import { badge, card, empty, heading, loaded, progress, table } from '../components/display.js';
+import { SMALL_STORE_KEYS, pager, useScan } from '../components/paging.js';
+import { call } from '../lib/api.js';
+import { div, h, p, span } from '../lib/dom.js';
+import { counted, duration, number } from '../lib/format.js';
+import { refresh, useCall } from '../lib/requests.js';
+import { href } from '../lib/route.js';
+
+/** @import { Lease, Lock } from '../../api.js' */
+
+const INTERVAL_MS = 3000;
+const LOCKS_PER_PAGE = 50;
+
+/** Two responses can have the same lock. @param {Lock[]} locks */
+const distinct = (locks) => [...new Map(locks.map((lock) => [lock.key, lock])).values()];
+
+/** @param {Lock} lock */
+function queue(lock) {
+  const hidden = lock.length - lock.queue.length;
+  return h('div', { class: 'group', key: lock.key },
+    div('row', keyLink(lock, href('keys', { prefix: lock.key })),
+      lock.length > 1 && span('muted small', `${number(lock.length - 1)} waiting`)),
+    h('ol', { class: 'queue' }, lock.queue.map(({ lease, ttl, revision, preview }, position) =>
+      h('li', null,
+        position === 0 ? badge('Holds', 'good') : badge('Waits'),
+        span('key', lease),
+        span('preview grow', preview),
+        span('detail optional', `queued at revision ${revision}`),
+        span('detail', ttl === null ? 'time unknown' : `${duration(ttl)} left`)))),
+    hidden > 0 && p('muted small', `and ${number(hidden)} more`));
+}
+
+/** @param {{ prefix: string, from?: string }} props */
+function Locks({ prefix, from }) {
+  const scan = useScan(prefix, {
+    from,
+    load: (from, signal) => call('locks', { prefix, from }, signal),
+    items: (response) => response.locks,
+    wanted: LOCKS_PER_PAGE,
+    intervalMs: INTERVAL_MS,
+  });
+  return card('Locks and elections',
+    filters(field('Prefix', 'prefix', prefix, { placeholder: 'Prefix' }), button('Find', null)),
+    loaded(scan, ({ items, isDone, last }) => [
+      scan.status,
+      isDone && items.length === 0
+        && empty('leases', 'No locks are held', 'Holders and waiting clients appear here.'),
+      distinct(items).map(queue),
+      isDone && last.total > SMALL_STORE_KEYS && div('card-foot',
+        span('muted grow', `With ${counted(last.total, 'key')} to search, this list does not `
+          + 'refresh itself. Enter a prefix to keep it current.'),
+        button('Refresh', refresh, { icon: 'refresh' })),
+      pager(from, scan.next),
+    ]));
+}
+
+/** @param {Lease} lease */
+function attachedKeys({ keys, keyCount }) {
+  if (keyCount === 0) return span('muted', 'None');
+  return [
+    keys.map((key) => p('', keyLink(key))),
+    keyCount === null ? p('muted', 'Too many to list')
+      : keyCount > keys.length && p('muted small', `and ${number(keyCount - keys.length)} more`),
+  ];
+}
+
+/** @param {import('../lib/route.js').PageProps} props */
+export default function Leases({ params: { prefix = '', from, lease } }) {
+  const state = useCall('leases', { from: lease }, INTERVAL_MS);
+  return [
+    heading('Leases and locks', 'Which client holds what, for how long, and which ones wait.'),
+    h(Locks, { prefix, from }),
+    card('Leases', state.data && span('muted small', counted(state.data.total, 'lease')),
+      loaded(state, ({ leases, next }) => [
+        leases.length === 0
+          ? empty('history', 'No leases', 'A lease deletes its keys unless a client renews it.')
+          : table({ Lease: '', Keys: '', 'Time left': 'fit' }, leases.map((one) => [
+            one.id,
+            span('key', one.id),
+            attachedKeys(one),
+            [duration(one.ttl), span('muted optional', ` of ${duration(one.grantedTtl)}`),
+              progress('Time left', one.ttl, one.grantedTtl)],
+          ])),
+        pager(lease, next, 'lease'),
+      ])),
+  ];
+}
