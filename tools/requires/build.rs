@@ -33,21 +33,23 @@ fn succeeds(probe: &Probe) -> bool {
             finds(&directories.map(|directory| directory.join(name)).collect::<Vec<_>>())
         }
         Probe::File(path) => finds(&[path.into()]),
-        Probe::Built(path) => {
-            let path = target_directory().join(path);
-            // Cargo can only watch a directory that exists.
-            if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
-                fs::create_dir_all(directory).expect("the target directory is writable");
-                // Otherwise the new directory counts as a change in the next build.
-                let _ = File::open(directory).and_then(|file| file.set_modified(UNIX_EPOCH));
-            }
-            finds(&[path])
-        }
+        Probe::Built(path) => finds_generated(target_directory().join(path)),
+        Probe::Source(path) => finds_generated(Path::new("../..").join(path)),
         Probe::Shell(command) => {
             let output = Command::new("sh").args(["-c", command]).output();
             output.is_ok_and(|output| output.status.success())
         }
     }
+}
+
+fn finds_generated(path: PathBuf) -> bool {
+    // Cargo can only watch a directory that exists.
+    if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
+        // With the current time, the new directory would count as a change in the next build.
+        let created = fs::create_dir_all(directory).and_then(|()| File::open(directory));
+        let _ = created.and_then(|file| file.set_modified(UNIX_EPOCH));
+    }
+    finds(&[path])
 }
 
 /// Whether one of the files exists. Cargo then watches that file, and otherwise the directories in

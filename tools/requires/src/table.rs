@@ -19,11 +19,13 @@ pub(crate) enum Probe {
     File(&'static str),
     /// A file exists in the target directory.
     Built(&'static str),
+    /// A file that git ignores exists in the checkout.
+    Source(&'static str),
     /// A shell command succeeds.
     Shell(&'static str),
 }
 
-use Probe::{Built, File, Program, Shell};
+use Probe::{Built, File, Program, Shell, Source};
 
 const fn tool(name: &'static str, probes: &'static [Probe], remedy: &'static str) -> Requirement {
     Requirement { name, probes, remedy, is_mandatory_in_ci: true }
@@ -72,6 +74,11 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     tool("go", &[Program("go")], "install Go 1.26"),
     tool("java", &[Program("javac"), Program("mvn")], "apt-get install default-jdk-headless maven"),
     tool("node", &[Program("node"), Program("npm")], "apt-get install npm"),
+    tool(
+        "browser",
+        &[Program("chromium"), Source("console/node_modules/.package-lock.json")],
+        "apt-get install chromium, and run npm ci in console/",
+    ),
     tool("python", &[Program("python3"), Program("pip3")], "apt-get install python3-pip"),
     tool("nginx", &[Program("nginx")], "apt-get install nginx"),
     tool("haproxy", &[Program("haproxy")], "apt-get install haproxy"),

@@ -14,7 +14,7 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 12] = [
+const PARTS: [Part; 13] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the standard tier runs only a sample",
@@ -31,6 +31,11 @@ const PARTS: [Part; 12] = [
         name: "revctl",
         what: "all etcdctl comparisons, etcd 3.5 and 3.6, large data, `undo` with a kube-apiserver",
         command: "cargo test --workspace --test revctl -- --include-ignored",
+    },
+    Part {
+        name: "console",
+        what: "the browser tests of the web console, with a million keys",
+        command: "cargo test --workspace --test browser -- --include-ignored",
     },
     Part {
         name: "migration",
