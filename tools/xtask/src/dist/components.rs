@@ -25,6 +25,44 @@ pub(super) struct Components {
     checksums: BTreeMap<String, String>,
     /// The name, version and licence of each library that comes with the compilers.
     runtime: [(&'static str, String, &'static str); 3],
+    scripts: Vec<Script>,
+}
+
+/// A JavaScript library that the console embeds.
+struct Script {
+    name: String,
+    version: String,
+    licence: String,
+    licence_text: String,
+}
+
+impl Script {
+    fn find_all(root: &Path) -> Result<Vec<Self>> {
+        let lock: Value = fs::read_to_string(root.join("console/package-lock.json"))?.parse()?;
+        let mut scripts = Vec::new();
+        for entry in fs::read_dir(root.join("console/assets/vendor"))? {
+            let (file, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
+            let file = file.to_string_lossy();
+            let Some(name) = file.strip_suffix(".LICENSE.txt") else { continue };
+            let field = |field: &str| {
+                let value = lock["packages"][format!("node_modules/{name}")][field].as_str();
+                let missing = || format!("console/package-lock.json has no {field} for {name}");
+                value.map(str::to_owned).ok_or_else(missing)
+            };
+            scripts.push(Self {
+                name: name.to_owned(),
+                version: field("version")?,
+                licence: field("license")?,
+                licence_text: fs::read_to_string(path)?,
+            });
+        }
+        scripts.sort_by_key(Self::url);
+        Ok(scripts)
+    }
+
+    fn url(&self) -> String {
+        format!("pkg:npm/{}@{}", self.name, self.version)
+    }
 }
 
 fn package_url(name: &str, version: impl std::fmt::Display) -> String {
@@ -59,7 +97,7 @@ impl Components {
             ("rust-std", rustc_property(root, "release")?, "MIT OR Apache-2.0"),
         ];
         let checksums = checksums(&fs::read_to_string(root.join("Cargo.lock"))?);
-        Ok(Self { crates, checksums, runtime })
+        Ok(Self { crates, checksums, runtime, scripts: Script::find_all(root)? })
     }
 
     /// It has no time stamp and no serial number, which would differ between builds.
@@ -81,6 +119,7 @@ impl Components {
         for (url, (package, used)) in &self.crates {
             let mut used = Vec::from_iter(used.iter().cloned());
             if *url == own {
+                used.extend(self.scripts.iter().map(Script::url));
                 used.extend(
                     self.runtime.iter().map(|(name, version, _)| runtime_url(name, version)),
                 );
@@ -92,6 +131,9 @@ impl Components {
         }
         for (name, version, licence) in &self.runtime {
             components.push(component(&runtime_url(name, version), name, version, licence));
+        }
+        for one in &self.scripts {
+            components.push(component(&one.url(), &one.name, &one.version, &one.licence));
         }
         json!({
             "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1,
@@ -109,6 +151,10 @@ impl Components {
         }
         let lgpl = fs::read_to_string(LGPL).map_err(about(LGPL.as_ref()))?;
         let mut texts = BTreeMap::from([(lgpl, vec!["glibc"])]);
+        for Script { name, version, licence, licence_text } in &self.scripts {
+            notices += &format!("{name} {version}: {licence}\n");
+            texts.entry(licence_text.clone()).or_default().push(name);
+        }
         for (package, _) in self.crates.values().filter(|(package, _)| package.source.is_some()) {
             notices += &format!("{} {}: {}\n", package.name, package.version, licence(package));
             let found = licence_texts(package)?;
@@ -181,6 +227,13 @@ fn checksums(lock_file: &str) -> BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_libraries_of_the_console_are_found_with_their_licences() {
+        let scripts = Script::find_all(crate::root()).unwrap();
+        let found = Vec::from_iter(scripts.iter().map(|one| (&*one.name, &*one.licence)));
+        assert_eq!(found, [("diff", "BSD-3-Clause"), ("preact", "MIT"), ("uplot", "MIT")]);
+    }
 
     #[test]
     fn a_crate_that_appears_twice_keeps_its_dependencies() {
