@@ -83,6 +83,12 @@ fn every_guide_and_every_runnable_operations_page_has_a_test() {
 
 #[requires(curl)]
 #[test]
+fn console() {
+    run("guides/console.md");
+}
+
+#[requires(curl)]
+#[test]
 fn install() {
     run("guides/install.md");
 }
