@@ -59,7 +59,7 @@ impl ArchiveTask {
         spawn("revd-archive-bg", status, move |_| {
             // On Linux this affects only the calling thread. Jobs can run at any priority.
             let _ = rustix::process::nice(NICE_INCREMENT);
-            drop(queued.iter().try_for_each(|job| finished.send(job.run())));
+            queued.iter().try_for_each(|job| finished.send(job.run()).ok());
         });
         spawn("revd-archive", status, move |status| {
             if let Some(dir) = settings.location.directory() {
