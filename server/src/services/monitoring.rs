@@ -31,6 +31,18 @@ fn features(config: &Config) -> Family {
     }
 }
 
+fn free_space(config: &Config) -> Option<Metric> {
+    let systems = config.wal_dir.iter().chain([&config.data_dir]).flat_map(rustix::fs::statvfs);
+    // A file system without a size limit reports no blocks.
+    let free =
+        systems.filter(|it| it.f_blocks > 0).map(|it| it.f_bavail.saturating_mul(it.f_frsize));
+    Some(Metric {
+        name: "revd_disk_free_bytes",
+        help: "Free space for the data directory, or for the WAL directory if that is less.",
+        value: Value::Gauge(free.min()?.try_into().unwrap_or(i64::MAX)),
+    })
+}
+
 impl Member for ServerContext {
     fn facts(&self) -> MemberFacts {
         let (status, alarms) = (self.member.status(), self.member.alarms());
@@ -52,6 +64,7 @@ impl Member for ServerContext {
 
     fn metrics(&self) -> Vec<Metric> {
         let mut all = self.member.metrics();
+        all.extend(free_space(&self.config));
         all.extend(self.tracer.iter().flat_map(|tracer| tracer.metrics()));
         all.extend(self.migration.iter().flat_map(Migration::metrics));
         all.extend(self.membership.iter().map(MembershipStatus::metric));

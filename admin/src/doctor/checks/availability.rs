@@ -51,7 +51,8 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
     let known = verdict.gather(cluster, Member::progress);
     let leaderless = known.iter().filter(|(_, progress)| !progress.has_leader);
     let leaderless: Vec<_> = leaderless.map(|(member, _)| member.name()).collect();
-    let evidence = format!("no leader for {:?} on {}", cluster.patience, leaderless.join(", "));
+    let evidence =
+        format!("no leader for at least {:?} on {}", cluster.patience, leaderless.join(", "));
     if leaderless.len() < known.len() {
         // One member with a leader shows that there is a quorum.
         verdict.skips.clear();
@@ -67,9 +68,12 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
             names if names.is_empty() => "start all members, and check their network".to_owned(),
             names => format!("start {names}"),
         };
+        // With authentication, `endpoint status` needs a login, and so a quorum.
+        let indexes =
+            list(known.iter().map(|(member, it)| format!("{} {}", member.name(), it.committed)));
         let remedy = format!(
-            "{first}. Only if a majority is lost for good, restart the member with the highest \
-             index in `revctl endpoint status -w table` once with --force-new-cluster"
+            "{first}. Only if a majority is lost for good, restart the voter with the highest \
+             Raft index ({indexes}) once with --force-new-cluster"
         );
         let problem = "no member that responds has a leader, so writes fail".to_owned();
         verdict.report(Critical, problem, evidence, remedy);

@@ -13,6 +13,9 @@ const SLOW_SYNCS: [(f64, f64); 2] = [(1.0, 0.512), (10.0, 0.128)];
 /// Fewer slow syncs than this are outliers, whatever their share.
 const SLOW_SYNCS_MIN: f64 = 10.0;
 
+/// With less, the WAL may be unable to create its next files.
+const FREE_BYTES_MIN: i64 = 100_000_000;
+
 const MEMBER_SKEW_SECONDS_MAX: f64 = 2.0;
 /// The caller's clock matters only for certificates and tokens.
 const CALLER_SKEW_SECONDS_MAX: f64 = 60.0;
@@ -47,6 +50,14 @@ pub(super) fn disk(cluster: &Cluster, verdict: &mut Verdict) {
         let remedy = "look for other users of the disk with `iostat -x 1`, or move the WAL to a \
                       dedicated SSD with --wal-dir";
         let problem = format!("the disk of {} is slow", member.name());
+        verdict.report(Warning, problem, evidence, remedy.to_owned());
+    }
+    for member in &cluster.members {
+        let Ok(free @ ..FREE_BYTES_MIN) = member.metric("revd_disk_free_bytes") else { continue };
+        let problem = format!("the disk of {} is full, or nearly so", member.name());
+        let evidence = format!("{} free", crate::text::size(free.unsigned_abs()));
+        let remedy = "remove other files from the file systems of --data-dir and --wal-dir, or \
+                      enlarge them";
         verdict.report(Warning, problem, evidence, remedy.to_owned());
     }
 }
@@ -174,5 +185,21 @@ pub(super) fn authentication(cluster: &Cluster, verdict: &mut Verdict) {
              with `revctl member update ID --peer-urls https://HOST:PORT`"
                 .to_owned(),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::doctor::{Cluster, Contact, Member, Metrics, Progress, findings, run};
+
+    #[test]
+    fn a_nearly_full_disk_is_reported() {
+        for (free, is_reported) in [(0, true), (super::FREE_BYTES_MIN, false)] {
+            let mut member = Member::new("m".to_owned(), Contact::Responds);
+            member.metrics = Ok(Metrics::new(format!("revd_disk_free_bytes {free}")));
+            let (list, goal) = (Ok(Default::default()), Progress::default());
+            let verdicts = run(&Cluster::new(list, vec![member], goal, Default::default(), 0));
+            assert_eq!(findings(&verdicts).iter().any(|(check, _)| *check == "disk"), is_reported);
+        }
     }
 }
