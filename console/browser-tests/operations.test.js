@@ -6,6 +6,12 @@ import { suite } from './fixtures/suite.js';
 const cluster = new Cluster();
 const FLAGS = [WRITABLE, `--archive-url=file://${cluster.directory}/archive`];
 
+/** @param {string} path @param {object} request */
+async function callGateway(path, request, authorization = '') {
+  const options = { method: 'POST', headers: { authorization }, body: JSON.stringify(request) };
+  return (await fetch(`${cluster.members[0].client}/v3/${path}`, options)).json();
+}
+
 suite('operations and failures', cluster, async () => {
   await cluster.start(() => FLAGS);
   await cluster.put('/greeting', 'hello');
@@ -35,8 +41,9 @@ suite('operations and failures', cluster, async () => {
   async 'an alarm is reported and disarmed'(tab) {
     const memberID = BigInt(`0x${(await cluster.ctl('member', 'list')).split(',')[0]}`).toString();
     // revctl cannot raise an alarm. NOSPACE would clear itself, because there is space.
-    const body = JSON.stringify({ action: 'ACTIVATE', memberID, alarm: 'CORRUPT' });
-    await fetch(`${cluster.members[0].client}/v3/maintenance/alarm`, { method: 'POST', body });
+    const { token } = await callGateway('auth/authenticate', { name: 'root', password: 'secret' });
+    const alarm = { action: 'ACTIVATE', memberID, alarm: 'CORRUPT' };
+    await callGateway('maintenance/alarm', alarm, token);
     assert.match(await cluster.ctl('alarm', 'list'), /CORRUPT/);
     await tab.go('overview');
     await tab.sees('CORRUPT', tab.card('Health'));

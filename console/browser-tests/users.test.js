@@ -10,12 +10,11 @@ suite('with users', cluster, async () => {
   await cluster.start((index) => (index === 2 ? [] : [WRITABLE]));
   revision = await putExamples(cluster);
   for (const command of [
-    'user add root:secret', 'role add root', 'user grant-role root root',
     'user add ada:secret', 'role add app', 'user grant-role ada app',
     'role grant-permission app read /config/ --prefix',
-    'role grant-permission app readwrite /config/flags/ --prefix', 'auth enable',
+    'role grant-permission app readwrite /config/flags/ --prefix',
   ]) await cluster.ctl(...command.split(' '));
-  cluster.credentials = ['--user=root:secret'];
+  await cluster.enableAuth();
 }, {
   async 'a login returns to the linked page, and lasts until the logout'(tab) {
     await tab.go('keys', { key: '/config/checkout' });
@@ -41,7 +40,7 @@ suite('with users', cluster, async () => {
   async 'a user sees and changes only what the roles permit'(tab) {
     await tab.go('keys', { prefix: '/' });
     await tab.logIn('ada', 'secret');
-    await tab.sees('Your roles let you read only');
+    await tab.sees('You have access to');
     await tab.sees('config/', tab.card('Contents'));
     await tab.lacks('registry');
     await tab.go('keys', { key: '/services/api/host-a' });

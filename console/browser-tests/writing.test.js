@@ -159,6 +159,18 @@ suite('writing', cluster, () => cluster.start(), {
     assert.equal(await cluster.get('/raced/a'), 'newest');
   },
 
+  async 'a version from before a compaction is restored, and the key keeps its lease'(tab) {
+    const [revision, lease] = [await cluster.put('/aged', 'former'), await cluster.grant()];
+    await cluster.ctl('compaction', await cluster.put('/other', 'value'));
+    await cluster.put('/aged', 'mistake', '--lease', lease);
+    await tab.go('history', { key: '/aged', revision });
+    await tab.sees('former', tab.page.locator('ins'));
+    await tab.click('Restore this version');
+    await tab.finish('Save');
+    assert.equal(await cluster.get('/aged'), 'former');
+    assert.match(await cluster.ctl('lease', 'timetolive', lease, '--keys'), /aged/);
+  },
+
   async 'a prefix is shown at a revision until that is compacted'(tab) {
     const revision = await cluster.put('/past/name', 'former');
     const last = await cluster.put('/past/name', 'present');

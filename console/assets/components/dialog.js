@@ -70,7 +70,7 @@ export function openDialog(title, load, Content) {
 
 /** @param {import('../lib/api.js').CallError} [error] */
 export function writeFailure(error) {
-  return error && [failure(error), ['uncertain', 'unreachable'].includes(error.kind)
+  return error && [failure(error), error.kind === 'unreachable'
     && notice('warning', 'The change may have been applied. Check before you try again.')];
 }
 

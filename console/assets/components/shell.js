@@ -34,7 +34,7 @@ function banner({ member, hasLeader }, error) {
   if (error && error.kind !== 'login') {
     const problem = error.kind === 'unreachable' ? ' is unreachable' : `: ${error.message}`;
     return notice('critical', h('strong', null, `Member ${member}${problem}. `),
-      'The data below is stale. The console reconnects automatically.');
+      'The data below is stale. If the member does not return, use the console of another one.');
   }
   return !hasLeader && notice('critical', h('strong', null, `Member ${member} has no leader. `),
     'You can read its own data, which may be stale. Changes need a quorum.');

@@ -31,7 +31,7 @@ export function breadcrumbs(prefix) {
 
 /** @param {Session} session */
 export function permittedPrefixes({ prefixes }) {
-  return prefixes.length > 0 && div('row small', span('muted', 'Your roles let you read only'),
+  return prefixes.length > 0 && div('row small', span('muted', 'You have access to'),
     prefixes.map((one) => h('a', { class: 'key', href: prefixHref(one) }, shortened(one, 40))));
 }
 

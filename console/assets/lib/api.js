@@ -48,6 +48,9 @@ export async function call(name, request, signal) {
       : 'The member does not respond.');
   }
   signal?.throwIfAborted();
+  // An ended login must not hide a client certificate.
+  const hasEnded = response.status === 401 && localStorage.getItem(TOKEN) === token;
+  if (hasEnded) localStorage.removeItem(TOKEN);
   if (!response.ok) throw new CallError(body.kind, body.message);
   return body;
 }

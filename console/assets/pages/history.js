@@ -11,7 +11,8 @@ export default function History({ session, params }) {
   const { scope, key, prefix, revision } = params;
   const isPrefix = scope === 'prefix';
   const { data: range } = useCall('revisions', {}, INTERVAL_MS);
-  const name = (isPrefix ? revision && 'state' : key && 'versions') || null;
+  const isRevision = /^[1-9]\d*$/.test(revision ?? '');
+  const name = (isPrefix ? isRevision && 'state' : key && 'versions') || null;
   const view = useLoad(name, () => import(`./history/${name}.js`));
   const introduction = isPrefix
     ? empty('history', 'Choose a revision', 'See a prefix as it was, and what an undo would do.')

@@ -19,7 +19,7 @@ const CHANGED: &str =
 pub(super) async fn get(Context { client, arguments, host, .. }: &Context) -> Result<Value> {
     let revision = arguments.optional("revision", Arguments::revision)?.unwrap_or(0);
     let bytes_max = if arguments.flag("isWhole")? { usize::MAX } else { VALUE_START_BYTES };
-    let kv = store::get(client, &arguments.key("key")?, revision).await?;
+    let kv = store::get_version(client, &arguments.key("key")?, revision).await?;
     let kv = kv.ok_or_else(|| Kind::NotFound.error("the key does not exist; see its history"))?;
     let value = &kv.value[..kv.value.len().min(bytes_max)];
     let _memory = host.reserve(2 * value.len())?;
@@ -53,7 +53,8 @@ pub(super) async fn delete_prefix(context: &Context) -> Result<Value> {
     let keys = Keys::prefix(context.arguments.key("prefix")?);
     let counted_at = context.arguments.revision("countedAt")?;
     let txn = Txn::new().when(compare::create_revision(keys.clone()).less(counted_at + 1));
-    let conflict = "keys were created since the count, so nothing was deleted; count them again";
+    let conflict =
+        "keys were created since the count, so nothing was deleted; cancel, and start again";
     let response = commit(context, txn.then(request::delete(keys)), conflict).await?;
     let deleted = match response.responses.first().and_then(|it| it.response.as_ref()) {
         Some(Response::ResponseDeleteRange(range)) => range.deleted,

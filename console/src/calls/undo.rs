@@ -19,8 +19,9 @@ use crate::{store, wire};
 const KEYS_MAX: i64 = 100_000;
 const SHOWN_KEYS_MAX: u64 = 10;
 
-/// A plan's two tables, and a part of a scan.
-const MEMORY_BYTES: usize = 64 << 20;
+/// A plan's two tables and a part of a scan, as a multiple of the database's size, and at most.
+const MEMORY_FACTOR: usize = 8;
+const MEMORY_BYTES_MAX: usize = 64 << 20;
 
 struct Planned {
     plan: Plan,
@@ -47,7 +48,13 @@ async fn plan(context: &Context, unchanged_since: Option<i64>) -> Result<Planned
     let mut request = Request::new(prefix.clone(), Goal::State { revision, unchanged_since });
     request.deletes_created = arguments.flag("deletesCreated")?;
     request.includes_leased = arguments.flag("includesLeased")?;
-    let limits = (context.shared.scan_permit().await?, context.host.reserve(MEMORY_BYTES)?);
+    let status = client.status().await?;
+    if status.is_learner {
+        return Err(Kind::Failed.error("a learner cannot plan an undo; use a voter's console"));
+    }
+    let bytes =
+        (status.db_size_in_use as usize).saturating_mul(MEMORY_FACTOR).min(MEMORY_BYTES_MAX);
+    let limits = (context.shared.scan_permit().await?, context.host.reserve(bytes)?);
     let mut live = LiveSource::open(client.clone(), store::limits(), prefix).await?;
     let planning = tokio::task::spawn_blocking(move || {
         let mut examples = BTreeMap::<_, Vec<_>>::new();

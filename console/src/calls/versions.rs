@@ -18,20 +18,15 @@ const WINDOW_VERSIONS_MAX: usize = 20;
 
 pub(super) async fn span(context: &Context) -> Result<Value> {
     let key = context.require_readable(&Bytes::new())?.start().cloned().unwrap_or_default();
-    let (first, last) = first_and_last(context, &key).await?;
+    let (first, last) = store::revisions(&context.client, &key).await?;
     Ok(json!({ "first": first.to_string(), "last": last.to_string() }))
-}
-
-async fn first_and_last(Context { client, .. }: &Context, key: &Bytes) -> Result<(i64, i64)> {
-    let (_, last) = store::count(client, Keys::one(key.clone()), 0).await?;
-    Ok((revd_admin::read::compacted_revision(client, store::limits(), key, last).await?, last))
 }
 
 /// While the key exists, one read finds the previous version. Only a deletion takes a replay.
 pub(super) async fn list(context: &Context) -> Result<Value> {
     let Context { client, arguments, .. } = context;
     let (key, from) = (arguments.key("key")?, arguments.optional("from", Arguments::revision)?);
-    let (first, last) = first_and_last(context, &key).await?;
+    let (first, last) = store::revisions(client, &key).await?;
     let (mut page, mut at) = (Page::new(), from.unwrap_or(last).min(last));
     while at >= first {
         at = match store::get(client, &key, at).await? {

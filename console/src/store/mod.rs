@@ -11,14 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use http::{HeaderValue, Request, Response};
-use revd_admin::read::Limits;
+use revd_admin::read::{Limits, compacted_revision};
 use revd_api::etcdserverpb::RangeRequest;
 use revd_client::{Client, Code, KeyValue, Keys, request};
 use tonic::body::Body;
 
 pub(crate) use self::cursor::Cursor;
 pub(crate) use self::ranges::Ranges;
-use crate::error::Result;
+use crate::error::{Kind, Result};
 use crate::host::Transport;
 
 /// Longer than the server's own default timeout, whose error says more.
@@ -67,6 +67,27 @@ pub(crate) async fn get(
     revision: i64,
 ) -> Result<Option<KeyValue>> {
     Ok(client.range(range(key.clone(), revision)).await?.kvs.decode()?.pop())
+}
+
+/// Like [`get`], but also finds the version that a compaction has kept, because it was the newest.
+pub(crate) async fn get_version(
+    client: &Client<Channel>,
+    key: &Bytes,
+    revision: i64,
+) -> Result<Option<KeyValue>> {
+    match get(client, key, revision).await {
+        Err(error) if error.kind == Kind::Compacted => {
+            let oldest = get(client, key, revisions(client, key).await?.0).await?;
+            oldest.filter(|kv| kv.mod_revision <= revision).map(Some).ok_or(error)
+        }
+        found => found,
+    }
+}
+
+/// The first and the last revision that can be read. `key` is any key that the caller may read.
+pub(crate) async fn revisions(client: &Client<Channel>, key: &Bytes) -> Result<(i64, i64)> {
+    let (_, last) = count(client, Keys::one(key.clone()), 0).await?;
+    Ok((compacted_revision(client, limits(), key, last).await?, last))
 }
 
 /// Returns the number of keys, and the current revision.

@@ -40,24 +40,10 @@ async fn store_odd_keys(cluster: &mut Cluster) -> Vec<Vec<u8>> {
     keys
 }
 
-/// The entries of all pages.
-async fn entries(console: &Console, name: &str, mut request: Value) -> Vec<Value> {
-    let mut entries = Vec::new();
-    loop {
-        let mut page = console.call(name, request.clone()).await;
-        entries.append(page["entries"].as_array_mut().unwrap());
-        if page["next"].is_null() {
-            return entries;
-        }
-        assert_ne!(request["from"], page["next"], "{name} makes no progress");
-        request["from"] = page["next"].take();
-    }
-}
-
 /// The keys of a whole subtree.
 async fn walk(console: &Console, prefix: &str) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
-    for entry in entries(console, "list", json!({ "prefix": prefix })).await {
+    for entry in console.all_pages("list", "entries", json!({ "prefix": prefix })).await {
         let name = format!("{prefix}{}", entry["name"].as_str().unwrap());
         if let Some(count) = entry.get("keys") {
             let below = Box::pin(walk(console, &name)).await;
@@ -79,7 +65,7 @@ async fn assert_shows(console: &Console, keys: &[Vec<u8>]) {
             has(key) || (in_values && has(&Vec::from_iter(key.iter().rev().copied())))
         };
         let request = json!({ "prefix": "", "text": text, "inValues": in_values });
-        let found = entries(console, "search", request).await;
+        let found = console.all_pages("search", "entries", request).await;
         let found = found.iter().map(|entry| unescape(entry["name"].as_str().unwrap()));
         assert!(found.eq(keys.iter().filter(matches).cloned()), "the search for {text} differs");
     }

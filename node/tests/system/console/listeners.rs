@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use revd_requires::requires;
+
 use super::*;
 use crate::support::certificates::Authority;
 use crate::support::scratch;
@@ -89,4 +91,23 @@ async fn shutdown_does_not_drain_a_pending_request() {
     cluster.server(0).signal(rustix::process::Signal::TERM);
     let (_, log) = cluster.server(0).ended().await;
     assert!(log.contains("closed etcd server") && !log.contains("stopped waiting"), "{log}");
+}
+
+#[requires(containers, curl)]
+#[test]
+fn a_console_on_all_addresses_starts_only_with_authentication() {
+    let script = r#"
+        ip link set lo up; echo secret > password
+        start=(timeout 60 "$1" --auto-tls --listen-console-urls=https://0.0.0.0:2390)
+        "${start[@]}" 2>&1 || echo "exit code $?"
+        "${start[@]}" --root-password-file=password &
+        curl --insecure --fail-with-body --retry 60 --retry-delay 1 --retry-connrefused \
+          --noproxy '*' --json '{}' https://127.0.0.1:2390/api/session"#;
+    let (dir, mut command) = (scratch(), Command::new("unshare"));
+    command.args(["--net", "--pid", "--fork", "--kill-child", "bash", "-ec", script, "bash"]);
+    let output = command.arg(env!("CARGO_BIN_EXE_revd")).current_dir(dir.path()).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    for expected in ["so it needs authentication", "exit code 1\n", r#""kind":"login""#] {
+        assert!(text.contains(expected), "{text}{}", String::from_utf8_lossy(&output.stderr));
+    }
 }

@@ -2,7 +2,9 @@
 //! call, and the browser tests have the pages.
 
 mod cluster;
+mod history;
 mod keys;
+mod leases;
 mod listeners;
 mod logins;
 mod requests;
@@ -89,6 +91,20 @@ impl Console {
     async fn log_in(&self, name: &str) -> Self {
         let response = self.call("log-in", json!({ "name": name, "password": PASSWORD })).await;
         Self { token: Some(response["token"].as_str().unwrap().to_owned()), ..self.clone() }
+    }
+
+    /// The items that all pages have in `field`.
+    async fn all_pages(&self, name: &str, field: &str, mut request: Value) -> Vec<Value> {
+        let mut items = Vec::new();
+        loop {
+            let mut page = self.call(name, request.clone()).await;
+            items.append(page[field].as_array_mut().unwrap());
+            if page["next"].is_null() {
+                return items;
+            }
+            assert_ne!(request["from"], page["next"], "{name} makes no progress");
+            request["from"] = page["next"].take();
+        }
     }
 
     /// Creates a key, and returns its revision.
