@@ -1,7 +1,7 @@
 //! Compresses the files in `assets`, and writes the table that embeds them.
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::{env, fs};
 
 use flate2::Compression;
@@ -18,8 +18,8 @@ const TYPES: [(&str, &str); 5] = [
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=assets");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
-    let (mut files, mut rows) = (Vec::new(), String::new());
-    list(Path::new("assets"), &mut files)?;
+    let files = fs::read_dir("assets")?.map(|entry| Ok(entry?.path()));
+    let (mut files, mut rows) = (files.collect::<io::Result<Vec<_>>>()?, String::new());
     files.sort();
     for (number, file) in files.iter().enumerate() {
         let extension = file.extension().unwrap_or_default();
@@ -31,14 +31,4 @@ fn main() -> io::Result<()> {
         rows += &format!("({path:?}, {kind:?}, include_bytes!(\"{number}.gz\")),\n");
     }
     fs::write(out.join("assets.rs"), format!("&[{rows}]"))
-}
-
-fn list(dir: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        match entry?.path() {
-            path if path.is_dir() => list(&path, files)?,
-            path => files.push(path),
-        }
-    }
-    Ok(())
 }

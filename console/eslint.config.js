@@ -1,7 +1,7 @@
 import js from '@eslint/js';
 
 export default [
-  { ignores: ['assets/vendor'] },
+  { ignores: ['assets'] },
   js.configs.recommended,
   {
     rules: {

@@ -10,7 +10,7 @@ import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Tab, launch } from './fixtures/browser.js';
-import { Cluster } from './fixtures/cluster.js';
+import { Cluster, TIMEOUT_MS } from './fixtures/cluster.js';
 import { putBulk, putExamples, putOddKeys, views } from './fixtures/data.js';
 import { record, replay } from './fixtures/replay.js';
 
@@ -66,7 +66,10 @@ async function measurePage([name, link, content]) {
     // Otherwise the disposal of the previous page would be measured too.
     await sleep(500);
     await page.goto(`${origin}/#/${link}`);
-    loads.push(await page.evaluate('firstContent'));
+    const late = sleep(TIMEOUT_MS, null, { ref: false });
+    const measured = await Promise.race([page.evaluate('firstContent'), late]);
+    assert(measured, `${name} shows no content`);
+    loads.push(/** @type {typeof loads[0]} */ (measured));
   }
   await page.close();
   // The first load competes with the start of the browser's window.

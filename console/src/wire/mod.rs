@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 pub(crate) use arguments::Arguments;
 
 /// The limits of a page. Its last item can exceed the size.
-const PAGE_ITEMS_MAX: usize = 100;
+const PAGE_ITEMS_MAX: usize = 50;
 const PAGE_BYTES_MAX: usize = 24 << 10;
 const PAGE_TIME_MAX: Duration = Duration::from_millis(80);
 

@@ -40,7 +40,7 @@ impl Script {
     fn find_all(root: &Path) -> Result<Vec<Self>> {
         let lock: Value = fs::read_to_string(root.join("console/package-lock.json"))?.parse()?;
         let mut scripts = Vec::new();
-        for entry in fs::read_dir(root.join("console/assets/vendor"))? {
+        for entry in fs::read_dir(root.join("console/assets"))? {
             let (file, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
             let file = file.to_string_lossy();
             let Some(name) = file.strip_suffix(".LICENSE.txt") else { continue };

@@ -125,7 +125,7 @@ pub(super) fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in entries {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let is_foreign = ["target", "node_modules", "vendor"].contains(&name);
+        let is_foreign = ["target", "node_modules"].contains(&name);
         if name.starts_with('.') || is_foreign || path.join("Cargo.toml").exists() {
             continue;
         }

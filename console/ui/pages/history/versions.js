@@ -4,6 +4,7 @@ import { changeKind } from '../../components/badges.js';
 import { button, writeDenial } from '../../components/controls.js';
 import { Diff } from '../../components/diff.js';
 import { card, empty, loaded, notice } from '../../components/display.js';
+import { restoreKey } from '../../components/editor.js';
 import { pager, useScan } from '../../components/paging.js';
 import { CallError, call } from '../../lib/api.js';
 import { div, h, p, span, useState } from '../../lib/dom.js';
@@ -13,8 +14,6 @@ import { hrefWith, keyHref } from '../../lib/route.js';
 import { fromBase64 } from '../../lib/values.js';
 
 const VERSIONS_PER_PAGE = 20;
-
-const editor = () => import('../../components/editor.js');
 
 /** @param {import('../../../api.js').Calls['get'][0]} request @param {AbortSignal} signal */
 async function read(request, signal) {
@@ -37,8 +36,7 @@ function Change({ name: key, revision, denial }) {
     before: await read({ key, revision: String(BigInt(revision) - 1n || 1n), isWhole }, signal),
   }));
   const isDeletion = sides.data?.after.state === 'not-found';
-  const restore = async () =>
-    (await editor()).restoreKey(key, isDeletion ? String(BigInt(revision) - 1n) : revision);
+  const restore = () => restoreKey(key, isDeletion ? String(BigInt(revision) - 1n) : revision);
   return card(`Change at revision ${revision}`,
     sides.data && button(isDeletion ? 'Restore the deleted value' : 'Restore this version', restore,
       { icon: 'history', denial }),

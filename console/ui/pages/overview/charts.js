@@ -11,7 +11,6 @@ import { useLoad } from '../../lib/requests.js';
 /** @typedef {{ title: string, format(value: number): string, series: Series[] }} Chart */
 /** @typedef {[name: keyof Samples, label: string]} Series */
 
-const LIBRARY = '../../vendor/uplot.js';
 const STEP_MS = 5000;
 const SPAN_SECONDS = 3600;
 /** They suit both themes, so a switch needs no redraw. */
@@ -112,11 +111,8 @@ function Plot({ chart, samples, Library }) {
 }
 
 export function Charts() {
-  const library = useLoad(LIBRARY, () => import(LIBRARY));
+  const library = useLoad('uplot', () => import('uplot'));
   const state = useLoad('charts', extend, { delayMs: () => STEP_MS });
-  return [
-    h('link', { rel: 'stylesheet', href: 'vendor/uplot.css' }),
-    loaded(state, (samples) => loaded(library, ({ default: Library }) =>
-      div('columns charts', CHARTS.map((chart) => h(Plot, { chart, samples, Library }))))),
-  ];
+  return loaded(state, (samples) => loaded(library, ({ default: Library }) =>
+    div('columns charts', CHARTS.map((chart) => h(Plot, { chart, samples, Library })))));
 }

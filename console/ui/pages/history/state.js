@@ -2,6 +2,7 @@
 
 import { button, writeDenial } from '../../components/controls.js';
 import { card, empty } from '../../components/display.js';
+import { restoreKey } from '../../components/editor.js';
 import { breadcrumbs, tree, useTree } from '../../components/tree.js';
 import { Value } from '../../components/value.js';
 import { div, h, span } from '../../lib/dom.js';
@@ -9,14 +10,12 @@ import { counted } from '../../lib/format.js';
 import { hrefWith } from '../../lib/route.js';
 import { Undo } from './undo.js';
 
-const editor = () => import('../../components/editor.js');
-
 /** @param {import('../../lib/route.js').PageProps} props */
 export default function State({ session, params }) {
   const { prefix = '', revision = '', key = '', view, from } = params;
   const scan = useTree({ prefix, revision, from });
   const actions = () => button('Restore this version',
-    async () => (await editor()).restoreKey(key, revision), { denial: writeDenial(session) });
+    () => restoreKey(key, revision), { denial: writeDenial(session) });
   const undo = view === 'undo' ? h(Undo, { session, params }) : card('Undo plan', null,
     empty('history', `Return this prefix to revision ${revision}`,
       'The plan lists what would change. Nothing is written until you apply it.',

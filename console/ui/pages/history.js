@@ -1,8 +1,10 @@
 import { button, field, filters } from '../components/controls.js';
-import { empty, heading, loaded } from '../components/display.js';
+import { empty, heading } from '../components/display.js';
 import { div, h, span } from '../lib/dom.js';
-import { useCall, useLoad } from '../lib/requests.js';
+import { useCall } from '../lib/requests.js';
 import { href } from '../lib/route.js';
+import State from './history/state.js';
+import Versions from './history/versions.js';
 
 const INTERVAL_MS = 3000;
 
@@ -12,8 +14,7 @@ export default function History({ session, params }) {
   const isPrefix = scope === 'prefix';
   const { data: range } = useCall('revisions', {}, INTERVAL_MS);
   const isRevision = /^[1-9]\d*$/.test(revision ?? '');
-  const name = (isPrefix ? isRevision && 'state' : key && 'versions') || null;
-  const view = useLoad(name, () => import(`./history/${name}.js`));
+  const view = isPrefix ? isRevision && State : key && Versions;
   const introduction = isPrefix
     ? empty('history', 'Choose a revision', 'See a prefix as it was, and what an undo would do.')
     : empty('history', 'Choose a key', 'Compare its versions and restore one, even after a delete.',
@@ -34,7 +35,6 @@ export default function History({ session, params }) {
         required: true, pattern: '[1-9][0-9]*', inputMode: 'numeric', placeholder: range?.last,
       }),
       button('Show', null)),
-    name ? loaded(view, (module) => h(module.default, { session, params }))
-      : div('card', introduction),
+    view ? h(view, { session, params }) : div('card', introduction),
   ];
 }

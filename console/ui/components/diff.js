@@ -1,12 +1,11 @@
 // The difference between two values, within limits of time and size.
 
+import { diffArrays } from 'diff';
 import { div, h, p, useMemo } from '../lib/dom.js';
 import { counted, size } from '../lib/format.js';
-import { useLoad } from '../lib/requests.js';
 import { hexLines, indentJson, toText } from '../lib/values.js';
-import { loaded, notice, scrollable } from './display.js';
+import { notice, scrollable } from './display.js';
 
-const LIBRARY = '../vendor/diff.js';
 const CONTEXT_LINES = 3;
 const RUN_LINES_MAX = 200;
 const ROWS_MAX = 600;
@@ -44,7 +43,7 @@ function difference(before, after) {
     return notice('info', after.length ? 'The values are equal.' : 'The value is empty.');
   }
   const [form, [old, changed]] = comparable([before, after]);
-  const runs = window.Diff.diffArrays(old, changed, { timeout: TIMEOUT_MS })
+  const runs = diffArrays(old, changed, { timeout: TIMEOUT_MS })
     ?? [{ removed: true, value: old }, { added: true, value: changed }];
   const all = runs.flatMap(rows);
   return [
@@ -57,6 +56,5 @@ function difference(before, after) {
 
 /** @param {{ before: Uint8Array, after: Uint8Array }} props */
 export function Diff({ before, after }) {
-  const library = useLoad(LIBRARY, () => import(LIBRARY));
-  return useMemo(() => loaded(library, () => difference(before, after)), [library, before, after]);
+  return useMemo(() => difference(before, after), [before, after]);
 }

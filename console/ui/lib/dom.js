@@ -1,7 +1,9 @@
 // Preact, and short forms of the most frequent elements. Strings always become text nodes.
 
-export const { h, render } = window.preact;
-export const { useEffect, useLayoutEffect, useMemo, useRef, useState } = window.preactHooks;
+import { h, render } from 'preact';
+
+export { h, render };
+export { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 
 /** @typedef {import('preact').ComponentChildren} Child */
 

@@ -1,15 +1,14 @@
 import { button, field, filters, option, writeDenial } from '../components/controls.js';
 import { card, heading } from '../components/display.js';
+import { createKey, editKey } from '../components/editor.js';
 import { breadcrumbs, permittedPrefixes, tree, useTree } from '../components/tree.js';
 import { Value } from '../components/value.js';
 import { div, h, span } from '../lib/dom.js';
 import { counted } from '../lib/format.js';
 import { refresh } from '../lib/requests.js';
 import { href, hrefWith } from '../lib/route.js';
+import { deleteKey, deletePrefix } from './keys/deletion.js';
 import { Space } from './keys/space.js';
-
-const editor = () => import('../components/editor.js');
-const deletion = () => import('./keys/deletion.js');
 
 /** @param {import('../lib/route.js').PageProps} props */
 export default function Keys({ session, params }) {
@@ -18,15 +17,15 @@ export default function Keys({ session, params }) {
   const total = scan.data?.last.total;
   const denial = writeDenial(session);
   const actions = (/** @type {import('../../api.js').Version} */ { revision }) => [
-    button('Edit', async () => (await editor()).editKey(key), { icon: 'edit', denial }),
-    button('Delete', async () => (await deletion()).deleteKey(key, revision),
+    button('Edit', () => editKey(key), { icon: 'edit', denial }),
+    button('Delete', () => deleteKey(key, revision),
       { icon: 'delete', denial }),
   ];
   return [
     heading('Keys', 'Browse, search and edit what the cluster stores.',
       button('Watch', href('live', { prefix }), { icon: 'live' }),
       button('Earlier state', href('history', { scope: 'prefix', prefix }), { icon: 'history' }),
-      button('New key', async () => (await editor()).createKey(prefix),
+      button('New key', () => createKey(prefix),
         { icon: 'add', kind: 'primary', denial })),
     permittedPrefixes(session),
     div('locator', breadcrumbs(prefix), filters(
@@ -38,7 +37,7 @@ export default function Keys({ session, params }) {
         search ? button('Clear search', hrefWith({ search: '', from: '' }))
           : total !== undefined && span('muted small', counted(total, 'key')),
         prefix && !search && button('Delete prefix',
-          async () => (await deletion()).deletePrefix(prefix), { icon: 'delete', denial }),
+          () => deletePrefix(prefix), { icon: 'delete', denial }),
         button('Refresh', refresh, { icon: 'refresh', kind: 'bare' }),
       ], tree(scan, params)),
       key ? h(Value, { key, name: key, view, actions })

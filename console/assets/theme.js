@@ -1,2 +1,0 @@
-// A blocking script, so that the first paint already has the chosen theme.
-document.documentElement.dataset.theme = localStorage.getItem('revd-theme') ?? '';

@@ -1,0 +1,43 @@
+// Loads the session, and shows the page that the URL names.
+
+import { failure } from './components/display.js';
+import { PAGES, shell } from './components/shell.js';
+import { h, render, useLayoutEffect } from './lib/dom.js';
+import { useCall } from './lib/requests.js';
+import { useRoute } from './lib/route.js';
+import history from './pages/history.js';
+import keys from './pages/keys.js';
+import leases from './pages/leases.js';
+import live from './pages/live.js';
+import login from './pages/login.js';
+import operations from './pages/operations.js';
+import overview from './pages/overview.js';
+
+const SESSION_INTERVAL_MS = 2000;
+const VIEWS = { overview, keys, history, live, leases, operations };
+
+function App() {
+  const { page, params } = useRoute();
+  const [name, title] = PAGES.find(([name]) => name === page) ?? PAGES[0];
+  const { data: session, error } = useCall('session', {}, SESSION_INTERVAL_MS);
+  const needsLogin = error?.kind === 'login';
+  useLayoutEffect(() => {
+    document.title = `${title} · ${session?.member ?? 'console'} · revd`;
+  }, [title, session?.member]);
+  useLayoutEffect(() => {
+    scrollTo(0, 0);
+    document.querySelector('main')?.focus({ preventScroll: true });
+  }, [name]);
+
+  if (!session) {
+    return h('main', { class: 'start' },
+      needsLogin ? h(login, { hasExpired: false }) : error && failure(error));
+  }
+  // The page stays when a token expires, because it can hold an unsaved edit.
+  return shell(name, session, error,
+    h(VIEWS[name], { key: session.user, session, params }),
+    needsLogin && h(login, { hasExpired: true }));
+}
+
+document.documentElement.dataset.theme = localStorage.getItem('revd-theme') ?? '';
+render(h(App, null), /** @type {HTMLElement} */ (document.getElementById('app')));
