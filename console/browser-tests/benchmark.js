@@ -4,7 +4,9 @@
 //                        [--rounds N] [--seconds N] [--rate PUTS_PER_SECOND]
 //
 // `browsers` renders the consoles on this machine, where they compete with the cluster for CPUs.
-// `replay` sends the same requests without rendering. The default is all three parts.
+// `replay` sends the same requests without rendering. Even that client takes more CPU time than the
+// member needs to respond, so further rounds send it to a call that does nothing.
+// The default is all three parts.
 
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -54,7 +56,7 @@ function observeFirstContent(selector) {
 }
 
 /** @param {string[]} view */
-async function measurePage([name, link, content]) {
+async function measurePage([name, path, content]) {
   const page = await browser.newPage();
   const devtools = await page.context().newCDPSession(page);
   await page.addInitScript(observeFirstContent, content);
@@ -65,7 +67,7 @@ async function measurePage([name, link, content]) {
     await devtools.send('Network.clearBrowserCache');
     // Otherwise the disposal of the previous page would be measured too.
     await sleep(500);
-    await page.goto(`${origin}/#/${link}`);
+    await page.goto(`${origin}/${path}`);
     const late = sleep(TIMEOUT_MS, null, { ref: false });
     const measured = await Promise.race([page.evaluate('firstContent'), late]);
     assert(measured, `${name} shows no content`);
@@ -104,22 +106,26 @@ async function putP99Ms() {
   return report.latency_us.p99 / 1000;
 }
 
-/** @param {string} title @param {() => Promise<() => Promise<unknown>>} open Returns `close`. */
-async function comparePuts(title, open) {
+/**
+ * @param {string} title
+ * @param {Record<string, () => Promise<() => Promise<unknown>>>} loads Each returns its `stop`.
+ */
+async function comparePuts(title, loads) {
   console.log(`\nPut p99 in ms, ${title}: median (range); each round`);
+  const names = ['no consoles', ...Object.keys(loads)];
   /** @type {number[][]} */
-  const results = [[], []];
+  const results = names.map(() => []);
   await putP99Ms();
   for (let round = 0; round < sizes.rounds; round++) {
-    // The order alternates, so that a drift affects both sides.
-    for (const side of round % 2 ? [1, 0] : [0, 1]) {
-      const close = side ? await open() : undefined;
+    // The order rotates, so that a drift affects all sides.
+    for (const side of names.map((_, index) => (index + round) % names.length)) {
+      const stop = await loads[names[side]]?.();
       results[side].push(await putP99Ms());
-      await close?.();
+      await stop?.();
     }
   }
   results.forEach((rounds, side) =>
-    console.log(`${side * sizes.consoles} consoles: ${summary(rounds, 2)}; ${rounds.join(' ')}`));
+    console.log(`${names[side]}: ${summary(rounds, 2)}; ${rounds.join(' ')}`));
 }
 
 console.log(sizes);
@@ -138,12 +144,15 @@ const browser = await launch();
 
 if (parts.includes('pages')) {
   console.log('\nFirst content with an empty cache: median (range)');
-  for (const view of pages) await measurePage(view);
+  await measurePage(['text file', 'preact.LICENSE.txt', 'pre']);
+  for (const [name, link, content] of pages) await measurePage([name, `#/${link}`, content]);
 }
 if (parts.includes('browsers')) {
-  await comparePuts('consoles of the leader in Chromium', async () => {
-    const tabs = await openConsoles();
-    return () => closeAll(tabs);
+  await comparePuts('consoles of the leader in Chromium', {
+    async consoles() {
+      const tabs = await openConsoles();
+      return () => closeAll(tabs);
+    },
   });
 }
 const recorded = parts.includes('replay') ? await openConsoles() : [];
@@ -151,6 +160,9 @@ const polls = (await Promise.all(recorded.map(record))).flat();
 await browser.close();
 if (polls.length > 0) {
   const rate = polls.reduce((sum, { intervalMs }) => sum + 1000 / intervalMs, 0);
-  await comparePuts(`replay of ${rate.toFixed(1)} requests/s`, async () => replay(polls));
+  await comparePuts(`replay of ${rate.toFixed(1)} requests/s`, {
+    'client only': async () => replay(polls.map((it) => ({ ...it, url: `${origin}/api/log-out` }))),
+    consoles: async () => replay(polls),
+  });
 }
 cluster.stop();
