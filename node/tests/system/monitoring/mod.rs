@@ -66,7 +66,8 @@ fn start(ports: &Ports, dir: &Path, more: &str) -> Server {
 /// Sends a GET request, and returns the status and the body.
 fn get(port: u16, path: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    // With HTTP/1.1, etcd sends chunks, whose boundaries can split a line.
+    let request = format!("GET {path} HTTP/1.0\r\nhost: a\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
