@@ -73,7 +73,7 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
             list(known.iter().map(|(member, it)| format!("{} {}", member.name(), it.committed)));
         let remedy = format!(
             "{first}. Only if a majority is lost for good, restart the voter with the highest \
-             Raft index ({indexes}) once with --force-new-cluster"
+             Raft index ({indexes}) once as `revd --force-new-cluster`, with its usual flags"
         );
         let problem = "no member that responds has a leader, so writes fail".to_owned();
         verdict.report(Critical, problem, evidence, remedy);

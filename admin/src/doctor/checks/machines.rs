@@ -56,8 +56,8 @@ pub(super) fn disk(cluster: &Cluster, verdict: &mut Verdict) {
         let Ok(free @ ..FREE_BYTES_MIN) = member.metric("revd_disk_free_bytes") else { continue };
         let problem = format!("the disk of {} is full, or nearly so", member.name());
         let evidence = format!("{} free", crate::text::size(free.unsigned_abs()));
-        let remedy = "remove other files from the file systems of --data-dir and --wal-dir, or \
-                      enlarge them";
+        let remedy = "check the file systems of --data-dir and --wal-dir with `df -h`, and remove \
+                      other files from them or enlarge them";
         verdict.report(Warning, problem, evidence, remedy.to_owned());
     }
 }
