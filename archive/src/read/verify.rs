@@ -65,10 +65,7 @@ impl Timeline {
         let incomplete = self.incomplete.iter().map(|it| it.name(&self.name));
         let incomplete =
             incomplete.map(|name| Error::corrupt(&name, "one of its parts is missing"));
-        let bases = format!("{}/bases/*.seg", self.name);
-        let why = "there is no base: it was deleted, or the first one is not complete yet";
-        let base = all().all(|it| it.stem.kind != Kind::Base).then(|| Error::corrupt(&bases, why));
-        base.into_iter().chain(incomplete).chain(orphans).take(PROBLEMS_MAX).collect()
+        incomplete.chain(orphans).take(PROBLEMS_MAX).collect()
     }
 
     /// `replayed` has the pairs of bases that an earlier call has compared.

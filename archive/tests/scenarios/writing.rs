@@ -70,9 +70,6 @@ fn deleted_files_are_reported_and_replaced_by_a_new_base() {
         let losses = |all: Vec<Event>| all.iter().filter(|it| matches!(it, Event::Lost(_))).count();
         assert_eq!(losses(member.pass(130)), 0);
         member.store.0.lock().retain(|name, _| !name.contains(deleted));
-        if let Ok(mut all) = member.archive.timelines() {
-            assert!(all[0].verify().unwrap().problems[0].to_string().contains("there is no base"));
-        }
         assert_eq!(losses(member.pass(70)), 1, "{deleted}");
         assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=1");
     }
