@@ -22,7 +22,7 @@ pub struct Cluster {
     /// The highest commit index and revision that any member reported at first.
     pub goal: Progress,
     /// How long each member had to reach the goal, and to find a leader.
-    pub patience: Duration,
+    pub catch_up_timeout: Duration,
     /// The Unix time in seconds.
     pub now: i64,
 }
@@ -107,16 +107,16 @@ pub struct Space {
 }
 
 impl Cluster {
-    /// Combines the observations. The goal must have been taken `patience` earlier, unless all
-    /// members have reached it, or the usual delay of a follower is reported as lag.
+    /// Combines the observations. The goal must have been taken `catch_up_timeout` earlier,
+    /// unless all members have reached it, or the usual delay of a follower is reported as lag.
     pub const fn new(
         member_list: Observed<pb::MemberListResponse>,
         members: Vec<Member>,
         goal: Progress,
-        patience: Duration,
+        catch_up_timeout: Duration,
         now: i64,
     ) -> Self {
-        Self { member_list, members, goal, patience, now }
+        Self { member_list, members, goal, catch_up_timeout, now }
     }
 }
 

@@ -51,8 +51,11 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
     let known = verdict.gather(cluster, Member::progress);
     let leaderless = known.iter().filter(|(_, progress)| !progress.has_leader);
     let leaderless: Vec<_> = leaderless.map(|(member, _)| member.name()).collect();
-    let evidence =
-        format!("no leader for at least {:?} on {}", cluster.patience, leaderless.join(", "));
+    let evidence = format!(
+        "no leader for at least {:?} on {}",
+        cluster.catch_up_timeout,
+        leaderless.join(", ")
+    );
     if leaderless.len() < known.len() {
         // One member with a leader shows that there is a quorum.
         verdict.skips.clear();
@@ -143,7 +146,7 @@ pub(super) fn lag(cluster: &Cluster, verdict: &mut Verdict) {
         if progress.applied < goal {
             let evidence = format!(
                 "it has applied entry {}, although entry {goal} was committed {:?} earlier",
-                progress.applied, cluster.patience
+                progress.applied, cluster.catch_up_timeout
             );
             let remedy = "check its disk, CPU and network, and follow its applied index with \
                           `revctl endpoint status --cluster -w table`";

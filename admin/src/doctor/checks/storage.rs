@@ -249,7 +249,7 @@ mod tests {
             member_list: Ok(pb::MemberListResponse::default()),
             members: states.iter().enumerate().map(member).collect(),
             goal: Progress { revision, ..Progress::default() },
-            patience: std::time::Duration::ZERO,
+            catch_up_timeout: std::time::Duration::ZERO,
             now: 0,
         };
         let mut verdict =

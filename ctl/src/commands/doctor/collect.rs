@@ -70,8 +70,8 @@ pub(super) async fn observe(
     let responding = members.iter_mut().filter(|member| member.responds());
     join_all(responding.map(|member| collector.inspect(member, has_peers, goal.revision))).await;
     finish_step();
-    let (patience, now) = (collector.request_timeout, Timestamp::now().as_second());
-    Ok(Cluster::new(member_list, members, goal, patience, now))
+    let (catch_up_timeout, now) = (collector.request_timeout, Timestamp::now().as_second());
+    Ok(Cluster::new(member_list, members, goal, catch_up_timeout, now))
 }
 
 /// Takes the most recent member list of the first cluster that responded, and drops endpoints that
