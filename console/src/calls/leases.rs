@@ -23,7 +23,9 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
     ids.shrink_to_fit();
     let (mut page, mut ids) = (Page::new(), ids.into_iter());
     for id in ids.by_ref().take(LEASES_MAX) {
-        describe(context, id as i64).await?.into_iter().for_each(|lease| page.push(lease));
+        if let Some(lease) = describe(context, id as i64).await? {
+            page.push(lease);
+        }
         if page.is_finished() {
             break;
         }

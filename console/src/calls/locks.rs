@@ -32,10 +32,9 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
         if parse(&kv.key).is_some_and(|(queue, _)| !known.contains(&queue))
             && let Some(queue) = cursor.complete(kv).await?.as_ref().and_then(queue_of)
         {
-            describe(context, &queue, &mut has_leader)
-                .await?
-                .into_iter()
-                .for_each(|it| page.push(it));
+            if let Some(lock) = describe(context, &queue, &mut has_leader).await? {
+                page.push(lock);
+            }
             known.push(Bytes::copy_from_slice(&queue));
         }
         if page.is_finished() {

@@ -57,8 +57,9 @@ pub(super) async fn search(context: &Context) -> Result<Value> {
     let (mut cursor, mut page, mut scanned) = (cursor.keys_only(!in_values), Page::new(), 0);
     while let Some(kv) = cursor.next().await? {
         scanned += 1;
-        if matches(&kv.key) || (in_values && matches(&kv.value)) {
-            cursor.complete(kv).await?.iter().for_each(|kv| page.push(entry(&prefix, kv)));
+        let is_match = matches(&kv.key) || (in_values && matches(&kv.value));
+        if is_match && let Some(kv) = cursor.complete(kv).await? {
+            page.push(entry(&prefix, &kv));
         }
         if page.is_finished() {
             break;
