@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Context;
 use crate::error::Result;
-use crate::store::Cursor;
+use crate::store;
 use crate::wire::{self, Page, key, merge};
 
 const SHOWN_MAX: usize = 10;
@@ -47,19 +47,17 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
 
 /// Returns `None` if the lock has been released.
 async fn describe(context: &Context, name: &Bytes, has_leader: &mut bool) -> Result<Option<Value>> {
-    let mut cursor = Cursor::new(&context.client, context.readable(name), 0);
-    let (mut oldest, mut length) = (Vec::<(i64, i64, String)>::new(), 0);
     // Like the clients, this counts every key below the name as a member of the queue.
-    while let Some(kv) = cursor.next().await? {
-        length += 1;
-        let at = oldest.partition_point(|(revision, ..)| *revision <= kv.create_revision);
-        if at < SHOWN_MAX {
-            oldest.insert(at, (kv.create_revision, kv.lease, wire::preview(&kv.value)));
-            oldest.truncate(SHOWN_MAX);
-        }
-    }
+    let (oldest, length) = context.readable(name).oldest(&context.client, SHOWN_MAX).await?;
     let mut queue = Vec::new();
-    for (revision, lease, preview) in oldest {
+    for listed in oldest {
+        // One request for each value, because they can be large.
+        let kv = store::get(&context.client, &listed.key, 0).await?;
+        let Some(KeyValue { create_revision, lease, value, .. }) =
+            kv.filter(|kv| kv.create_revision == listed.create_revision)
+        else {
+            continue;
+        };
         let mut ttl = None;
         if *has_leader {
             ttl = context.client.lease_time_to_live(lease, false).await.ok().map(|it| it.ttl);
@@ -68,8 +66,8 @@ async fn describe(context: &Context, name: &Bytes, has_leader: &mut bool) -> Res
         queue.push(json!({
             "lease": format!("{lease:x}"),
             "ttl": ttl.filter(|ttl| *ttl >= 0),
-            "revision": revision.to_string(),
-            "preview": preview,
+            "revision": create_revision.to_string(),
+            "preview": wire::preview(&value),
         }));
     }
     let name = wire::short_key(&name[..name.len() - 1]);

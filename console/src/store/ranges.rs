@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use revd_client::{Client, Keys};
+use revd_api::etcdserverpb::RangeRequest;
+use revd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use revd_client::{Client, KeyValue, Keys};
 
 use super::{Channel, successor};
 use crate::error::Result;
@@ -86,6 +88,30 @@ impl Ranges {
             total += super::count(client, keys, revision).await?.0;
         }
         Ok(total)
+    }
+
+    /// The keys that were created first, without values and leases, and the number of all keys.
+    pub(crate) async fn oldest(
+        &self,
+        client: &Client<Channel>,
+        limit: usize,
+    ) -> Result<(Vec<KeyValue>, i64)> {
+        let (mut oldest, mut total) = (Vec::new(), 0);
+        for keys in self.iter() {
+            let request = RangeRequest {
+                limit: limit as i64,
+                keys_only: true,
+                sort_order: SortOrder::Ascend.into(),
+                sort_target: SortTarget::Create.into(),
+                ..super::range(keys, 0)
+            };
+            let response = client.range(request).await?;
+            total += response.count;
+            oldest.extend(response.kvs.decode()?);
+            oldest.sort_by_key(|kv| kv.create_revision);
+            oldest.truncate(limit);
+        }
+        Ok((oldest, total))
     }
 }
 
