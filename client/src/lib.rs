@@ -91,6 +91,9 @@ pub use watch::{Changes, Notification, Watch};
 /// takes no identity from the client certificate of such a request.
 pub const FORWARDED: &str = "revd-forwarded";
 
+/// With this metadata set to `true`, a follower forwards `MoveLeader` instead of rejecting it.
+pub const TO_LEADER: &str = "revd-to-leader";
+
 /// Compiles the examples of the README.
 #[cfg(all(doctest, feature = "connect"))]
 #[doc = include_str!("../README.md")]

@@ -7,4 +7,4 @@ mod window;
 
 pub use self::limits::Limits;
 pub use self::replay::{NEEDS_ALL_KEYS, Replay, compacted_revision};
-pub use self::scan::Scan;
+pub use self::scan::{Scan, exceeds_limit};

@@ -44,6 +44,12 @@ pub(crate) fn is_compacted(error: &Error) -> bool {
     error.status().is_some_and(|status| status.message().ends_with("has been compacted"))
 }
 
+/// Whether a request for a smaller response may succeed.
+pub fn exceeds_limit(error: &Error) -> bool {
+    let code = error.status().map(|status| status.code());
+    matches!(code, Some(Code::OutOfRange | Code::ResourceExhausted)) && !is_compacted(error)
+}
+
 impl<C: Channel> Scan<C> {
     /// Starts at the current revision.
     pub async fn start(client: Client<C>, limits: Limits, prefix: Bytes) -> Outcome<Self> {
@@ -99,9 +105,7 @@ impl<C: Channel> Scan<C> {
             match error.status().map(|status| status.code()) {
                 Some(Code::Unimplemented) if self.can_stream => self.can_stream = false,
                 // Large values after many small ones can exceed the limit of a message.
-                Some(Code::ResourceExhausted | Code::OutOfRange)
-                    if self.window.limit > 1 && !is_compacted(&error) =>
-                {
+                _ if self.window.limit > 1 && exceeds_limit(&error) => {
                     (self.can_stream, self.window.limit) = (false, 1);
                 }
                 _ if error.is_transient() && retries < RETRIES_MAX => {

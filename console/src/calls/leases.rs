@@ -38,7 +38,7 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
 async fn describe(context: &Context, id: i64) -> Result<Option<Value>> {
     let client = context.client.clone().with_message_limits(None, Some(KEYS_BYTES_MAX));
     let (lease, has_keys) = match client.lease_time_to_live(id, true).await {
-        Err(error) if crate::store::exceeds_limit(&error) => {
+        Err(error) if revd_admin::read::exceeds_limit(&error) => {
             (client.lease_time_to_live(id, false).await?, false)
         }
         lease => (lease?, true),

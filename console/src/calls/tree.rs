@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::Context;
 use crate::error::Result;
+use crate::store::Cursor;
 use crate::wire::{self, Arguments, Page, key, merge};
 
 /// The levels of the picture of space, and the entries of each.
@@ -77,7 +78,7 @@ pub(super) fn matcher(text: &[u8]) -> impl Fn(&[u8]) -> bool + use<> {
 
 pub(super) async fn usage(context: &Context) -> Result<Value> {
     let prefix = context.arguments.key("prefix")?;
-    let (mut cursor, _) = context.cursor(&prefix, 0).await?;
+    let mut cursor = Cursor::new(&context.client, context.require_readable(&prefix)?, 0);
     let _permit = context.shared.scan_permit().await?;
     let mut tree = Tree::new(shape(&prefix, USAGE_DEPTH));
     while let Some(kv) = cursor.next().await? {

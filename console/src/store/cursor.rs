@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use revd_admin::read::exceeds_limit;
 use revd_api::etcdserverpb::RangeRequest;
 use revd_client::{Client, KeyValue, Keys};
 
@@ -91,7 +92,7 @@ impl<'a> Cursor<'a> {
         let request =
             RangeRequest { limit, keys_only, ..super::range(keys.clone(), self.revision) };
         let response = match client.range(request).await {
-            Err(error) if limit > 1 && super::exceeds_limit(&error) => {
+            Err(error) if limit > 1 && exceeds_limit(&error) => {
                 self.limit = (limit / 8).max(1);
                 return Ok(());
             }

@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use http::{HeaderValue, Request, Response};
 use revd_admin::read::{Limits, compacted_revision};
 use revd_api::etcdserverpb::RangeRequest;
-use revd_client::{Client, Code, KeyValue, Keys, request};
+use revd_client::{Client, KeyValue, Keys, TO_LEADER, request};
 use tonic::body::Body;
 
 pub(crate) use self::cursor::Cursor;
@@ -38,7 +38,7 @@ impl tower_service::Service<Request<Body>> for Channel {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         if request.uri().path().ends_with("/MoveLeader") {
-            request.headers_mut().insert("revd-to-leader", HeaderValue::from_static("true"));
+            request.headers_mut().insert(TO_LEADER, HeaderValue::from_static("true"));
         }
         // An in-process call can complete without waiting, and all browsers share one thread.
         let response = (self.0)(request).map(Ok);
@@ -99,9 +99,4 @@ pub(crate) async fn count(client: &Client<Channel>, keys: Keys, at: i64) -> Resu
 /// The lowest key above this one.
 pub(crate) fn successor(key: &[u8]) -> Bytes {
     [key, b"\0"].concat().into()
-}
-
-/// Whether a request for a smaller response may succeed.
-pub(crate) fn exceeds_limit(error: &revd_client::Error) -> bool {
-    error.status().is_some_and(|it| matches!(it.code(), Code::OutOfRange | Code::ResourceExhausted))
 }

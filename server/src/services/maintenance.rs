@@ -21,9 +21,6 @@ use crate::status::{Code, Status};
 /// The method name for the audit log.
 const ALARM: &str = "Alarm";
 
-/// With this metadata set to `true`, a follower forwards `MoveLeader` instead of rejecting it.
-const TO_LEADER: &str = "revd-to-leader";
-
 /// The handlers of the Maintenance service.
 pub(crate) struct MaintenanceService {
     context: ServiceContext,
@@ -186,7 +183,7 @@ impl MaintenanceService {
         let pb::MoveLeaderRequest { target_id } = call.message;
         let status = self.context.member.status();
         if status.leader != status.member_id {
-            if call.metadata.get(TO_LEADER).is_none_or(|value| value != "true") {
+            if call.metadata.get(revd_client::TO_LEADER).is_none_or(|value| value != "true") {
                 return Err(EtcdError::NotLeader.into());
             }
             let (subject, transfer) =
