@@ -61,7 +61,7 @@ impl Plan {
         }
         (0..self.ports.len()).for_each(|member| it.start_member(member));
         (0..self.ports.len()).for_each(|member| it.wait_for_member(member));
-        if self.kind == Kind::Etcd {
+        if self.kind == Kind::Etcd && !it.members.is_empty() {
             // Until then, which can take seconds, its snapshots have no version.
             wait_until("a new etcd has raised its storage version", || {
                 !it.succeed(&["endpoint", "status", "-w=json"]).contains(r#""storageVersion":"3.5"#)
