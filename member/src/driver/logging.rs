@@ -90,6 +90,14 @@ pub(super) fn forced_new_cluster(survival: Option<&Survival>) {
     tracing::warn!("--force-new-cluster has taken effect; remove it from the configuration");
 }
 
+/// An operator needs this revision to tell the lost writes from those after the recovery.
+pub(super) fn surviving_revision(revision: Revision) {
+    tracing::warn!(
+        revision = revision.0,
+        "the new cluster lacks any write of the old one after this revision"
+    );
+}
+
 fn quota(options: &Options) {
     let name = "v3-applier";
     match options.quota_backend_bytes {

@@ -156,15 +156,17 @@ pub fn start_with(
     let opening = Instant::now();
     let Bootstrap { identity, founders, met, generation } = bootstrap;
     let settings = settings(&options, identity, founders);
-    if options.force_new_cluster {
-        force_new_cluster(&options, &disk, dir, &settings)?;
-    }
+    let is_forced =
+        options.force_new_cluster && force_new_cluster(&options, &disk, dir, &settings)?;
     let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
     let incarnations = Incarnations::open(&disk, dir, origin).map_err(OpenError::from)?;
     let admission = Admission::new(&*disk, dir);
     let opened = recover::open(disk, dir, settings)?;
     let (report, machine) = (opened.report, opened.machine);
     logging::opened(&options, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
+    if is_forced {
+        logging::surviving_revision(machine.store().revision());
+    }
     logging::starting(report.identity, &options.version, machine.members().version());
     let now = Instant::now();
     let shared = Arc::new(Shared::new(
@@ -345,24 +347,25 @@ impl Drop for Driver {
 }
 
 /// Removes all other members from the cluster before startup (`--force-new-cluster`).
+/// Returns whether this start has changed the membership.
 fn force_new_cluster(
     options: &Options,
     disk: &Arc<dyn Disk>,
     dir: &Path,
     settings: &Settings,
-) -> Result<(), OpenError> {
+) -> Result<bool, OpenError> {
     if !disk.exists(&dir.join(revd_replica::raft_log::vote::FILE_NAME))? {
         tracing::warn!(
             path = %dir.display(),
             "--force-new-cluster has no effect, because the data directory is empty; check \
              --data-dir"
         );
-        return Ok(());
+        return Ok(false);
     }
     let forced_new_cluster =
         survivor::survive(Arc::clone(disk), dir, settings, &options.peer_urls)?;
     logging::forced_new_cluster(forced_new_cluster.as_ref());
-    Ok(())
+    Ok(forced_new_cluster.is_some())
 }
 
 fn lessor_options(options: &Options) -> lessor::Options {

@@ -106,3 +106,40 @@ fn an_encrypted_archive_is_listed_without_its_key_but_read_only_with_it() {
     assert_eq!(dump(cluster, ""), BEFORE_MISTAKE);
     expect(cluster, &printed(&last, RESUME), 0, "Nothing to write");
 }
+
+#[test]
+#[requires(newest_etcd)]
+fn writes_lost_by_a_forced_recovery_return_and_later_ones_stay() {
+    let (archive, mut plan) = (scratch(), crate::deployment::Plan::new(Kind::Revd, 3));
+    let url = url(archive.path());
+    plan.server_flags.push(format!("--archive-url={url}"));
+    let mut cluster = plan.start();
+    let put = |cluster: &Deployment, member: usize, pair: &str| {
+        cluster.wait_for_member(member);
+        let mut put = cluster.command(REVCTL);
+        put.arg("put").args(pair.split(' ')).env("ETCDCTL_ENDPOINTS", &cluster.endpoints[member]);
+        let put = put.output().unwrap();
+        assert!(put.status.success(), "{put:?}");
+    };
+    let wait_for = |cluster: &Deployment, revision: i64| {
+        let diff = format!("diff a --from {revision} --archive {url}");
+        wait_until("the put is archived", || output(cluster, &diff).status.success());
+    };
+    put(&cluster, 0, "a old");
+    wait_for(&cluster, 2);
+    cluster.kill_member(0);
+    put(&cluster, 1, "b lost");
+    wait_for(&cluster, 3);
+    (1..3).for_each(|member| cluster.kill_member(member));
+
+    cluster.plan.server_flags = vec!["--force-new-cluster".to_owned()];
+    cluster.variables = vec![("ETCDCTL_ENDPOINTS", cluster.endpoints[0].clone())];
+    cluster.start_member(0);
+    put(&cluster, 0, "a new");
+    let log = fs::read_to_string(cluster.dir().join("m0.log")).unwrap();
+    let line = log.lines().find(|line| line.contains("the new cluster lacks any write")).unwrap();
+    let kept = serde_json::from_str::<Value>(line).unwrap()["revision"].take();
+    let flags = format!("--archive {url} --skip-source-check --unchanged-since {kept}");
+    expect(&cluster, &format!("undo '' --to latest --yes {flags}"), 1, "1 key could not be undone");
+    assert_eq!(dump(&cluster, ""), "a new b lost");
+}
