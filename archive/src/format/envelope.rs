@@ -73,6 +73,10 @@ pub(super) fn open(keys: &Keys, name: &str, expected: Id, file: Bytes) -> Result
     }
 }
 
+pub(super) fn is_encrypted_with(key: &Key, file: &[u8]) -> bool {
+    file.get(KEY_ID_AT..SALT_AT) == Some(&key.id())
+}
+
 fn find_key<'k>(keys: &'k Keys, header: &[u8]) -> Result<Option<&'k Key>, String> {
     let key = keys.0.iter().find(|key| key.id() == header[KEY_ID_AT..SALT_AT]);
     let why = match (header[VERSION_AT], header[CIPHER_AT], keys.0.is_empty()) {

@@ -135,6 +135,12 @@ impl Archive {
         self.open_last(timeline, segment, self.get(&segment.name(timeline))?).map(drop)
     }
 
+    /// Whether a segment needs another key than the one that encrypts new files.
+    pub(crate) fn needs_other_key(&self, timeline: &str, segment: &Segment) -> Result<bool, Error> {
+        let Some(key) = self.keys.0.first() else { return Ok(false) };
+        Ok(!envelope::is_encrypted_with(key, &self.get(&segment.name(timeline))?))
+    }
+
     /// Returns the parts, and the records that follow theirs.
     fn open_last(
         &self,

@@ -230,6 +230,10 @@ impl Job {
             survey.base = Some(base);
             survey.cost_left = base.bytes.max(self.options.segment_bytes).saturating_sub(spent);
             survey.base_at += self.options.retention.min(BASE_INTERVAL_MAX).saturating_sub(age);
+            // Otherwise new changes would depend on a key that the operator is retiring.
+            if self.archive.needs_other_key(&self.timeline, &base)? {
+                survey.cost_left = 0;
+            }
         }
         Ok(survey)
     }

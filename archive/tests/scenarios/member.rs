@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use revd_archive::{Archive, Archiver, Cluster, Error, Event, Keys, Now, Options, Store};
 use revd_archive::{Target, Timeline};
 use revd_raft::{Config, Input, NodeId};
+use revd_replica::journal::Journal;
 use revd_replica::{Author, Command, Decoded, Identity, JobDone, Opened, RequestId};
 use revd_replica::{Retention, Settings, entry, recover};
 
@@ -84,6 +85,7 @@ pub(crate) struct Member {
     pub(crate) store: Arc<Memory>,
     pub(crate) archive: Archive,
     archiver: Archiver,
+    journal: Journal,
     clock: Clock,
 }
 
@@ -108,11 +110,17 @@ impl Member {
             bytes[..4].copy_from_slice(&count.fetch_add(1, Relaxed).to_le_bytes()[..4]);
         });
         let journal = opened.machine.enable_journal().unwrap();
-        let archiver = Archiver::new(archive.clone(), journal, options);
+        let archiver = Archiver::new(archive.clone(), journal.clone(), options);
         opened.consensus.step(Input::Campaign).unwrap();
-        let mut member = Self { opened, store, archive, archiver, clock: Clock(0) };
+        let mut member = Self { opened, store, archive, archiver, journal, clock: Clock(0) };
         member.drive();
         member
+    }
+
+    pub(crate) fn restart_archiver(&mut self, keys: Keys) {
+        self.archive = Archive::new(self.store.clone(), keys);
+        self.archiver =
+            Archiver::new(self.archive.clone(), self.journal.clone(), Options::default());
     }
 
     /// Applies, sweeps and checkpoints everything.

@@ -74,3 +74,18 @@ fn deleted_files_are_reported_and_replaced_by_a_new_base() {
         assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=1");
     }
 }
+
+#[test]
+fn after_a_rotation_the_newest_state_needs_only_the_new_key() {
+    let keys = |all: &[u8]| {
+        Keys::parse(&String::from_iter(all.iter().map(|key| format!("{key:064}\n")))).unwrap()
+    };
+    let mut member = Member::start(keys(&[1]), Options::default());
+    for (order, bases) in [(&[1][..], 1), (&[1, 2], 1), (&[2, 1], 2), (&[2], 2)] {
+        member.restart_archiver(keys(order));
+        member.put("a", &format!("{order:?}"), 0);
+        member.pass(20);
+        assert_eq!(timeline(&member.archive).spans()[0].bases, bases, "{order:?}");
+    }
+    assert_eq!(state(&member.archive, Target::Latest).unwrap(), "a=[2]");
+}
