@@ -43,7 +43,7 @@ impl Plan {
 
     /// The plan of self-managed founders, whose settings last from the first start through any
     /// number of restores. For them, `latest` is an empty cluster (`None`) if the archive is empty,
-    /// and is in the newest timeline if all others had ended before it began.
+    /// and is in the newest timeline if all others had ended before it began, at lower revisions.
     pub(crate) fn for_founders(point: &RestorePoint) -> Result<Option<Self>, Error> {
         if point.target != Target::Latest || point.timeline.is_some() {
             return Self::new(point, None).map(Some);
@@ -58,7 +58,11 @@ impl Plan {
         };
         let mut current = all.clone();
         Timeline::retain_current(&mut current);
-        let only = current.first().filter(|_| current.len() == 1);
+        // A restored cluster starts above all revisions, unlike one that started empty by mistake.
+        let highest = all.iter().map(Timeline::highest_revision).max();
+        let only = current
+            .first()
+            .filter(|it| current.len() == 1 && Some(it.highest_revision()) == highest);
         Self::choose(&all, only.map(Timeline::name), point, None).map(Some)
     }
 

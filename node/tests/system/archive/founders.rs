@@ -58,3 +58,18 @@ async fn three_founders_restore_a_revision_and_a_replacement_needs_no_archive() 
     cluster.start_member_with(n, &[&format!("--cluster-restore-from={}-missing", store.url())]);
     assert_eq!(value(&mut cluster, n).await, "later");
 }
+
+#[tokio::test]
+async fn a_cluster_that_started_empty_is_not_restored_in_place_of_its_predecessor() {
+    let store = Store::new();
+    for values in [&["first", "second"][..], &["by mistake"]] {
+        let mut source = store.cluster(1, &[]).await;
+        for value in values {
+            set(&mut source, value).await;
+        }
+        destroy(&mut source);
+    }
+    let mut cluster = configure(&store, 1);
+    cluster.start_member(0);
+    cluster.server(0).logs("choose one with --cluster-restore-timeline").await;
+}
