@@ -66,21 +66,34 @@ pub(super) fn quorum(cluster: &Cluster, verdict: &mut Verdict) {
             verdict.report(Warning, problem, evidence, remedy.to_owned());
         }
     } else if !known.is_empty() {
-        let absent = cluster.members.iter().filter(|member| !member.responds());
-        let first = match list(absent.map(Member::name)) {
-            names if names.is_empty() => "start all members, and check their network".to_owned(),
-            names => format!("start {names}"),
-        };
-        // With authentication, `endpoint status` needs a login, and so a quorum.
-        let indexes =
-            list(known.iter().map(|(member, it)| format!("{} {}", member.name(), it.committed)));
-        let remedy = format!(
-            "{first}. Only if a majority is lost for good, restart the voter with the highest \
-             Raft index ({indexes}) once as `revd --force-new-cluster`, with its usual flags"
-        );
         let problem = "no member that responds has a leader, so writes fail".to_owned();
-        verdict.report(Critical, problem, evidence, remedy);
+        verdict.report(Critical, problem, evidence, quorum_remedy(cluster));
     }
+}
+
+fn quorum_remedy(cluster: &Cluster) -> String {
+    let may_run = |it: &&Member| matches!(it.contact, Contact::Responds | Contact::NoAddress(_));
+    let (running, absent): (Vec<_>, Vec<_>) = cluster.members.iter().partition(may_run);
+    let first = match list(absent.into_iter().map(Member::name)) {
+        names if names.is_empty() => "start all members, and check their network".to_owned(),
+        names => format!("start {names}"),
+    };
+    // With authentication, `endpoint status` needs a login, and so a quorum. Every voter is named,
+    // because one that could not be examined may be the only one with the newest writes.
+    let voters = cluster.members.iter().filter(|member| !member.is_learner());
+    let indexes = list(voters.map(|member| match member.progress() {
+        Ok(progress) => format!("{} {}", member.name(), progress.committed),
+        Err(_) => format!("{} unknown", member.name()),
+    }));
+    let unexamined = running.into_iter().filter(|it| !it.is_learner() && it.progress().is_err());
+    let caution = match list(unexamined.map(Member::name)) {
+        names if names.is_empty() => String::new(),
+        names => format!(". First get the index of {names}: run `revctl doctor` there"),
+    };
+    format!(
+        "{first}. Only if a majority is lost for good, restart the voter with the highest Raft \
+         index ({indexes}) once as `revd --force-new-cluster`, with its usual flags{caution}"
+    )
 }
 
 pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
@@ -118,7 +131,8 @@ pub(super) fn fault_tolerance(cluster: &Cluster, verdict: &mut Verdict) {
             ),
         };
         let problem = "no fault tolerance: one more failure stops the cluster".to_owned();
-        let evidence = format!("{working} of {count} voters work, and a quorum is {quorum}");
+        let bound = if working < quorum { "up to " } else { "" };
+        let evidence = format!("{bound}{quorum} of {count} voters work, and a quorum is {quorum}");
         verdict.report(Warning, problem, evidence, remedy);
     }
     fast_failover(&voters, verdict);
@@ -152,6 +166,44 @@ pub(super) fn lag(cluster: &Cluster, verdict: &mut Verdict) {
                           `revctl endpoint status --cluster -w table`";
             let problem = format!("{} lags behind", member.name());
             verdict.report(Warning, problem, evidence, remedy.to_owned());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use revd_api::etcdserverpb as pb;
+
+    use super::*;
+    use crate::doctor::{Progress, findings, run};
+
+    /// The findings for an examined voter `a`, an unexamined `b` and a stopped `c`.
+    fn report(leader: u64) -> String {
+        let mut members = [
+            ("a", Contact::Responds),
+            ("b", Contact::NoAddress(String::new())),
+            ("c", Contact::Unreachable(String::new())),
+        ]
+        .map(|(name, contact)| Member {
+            listed: Some(pb::Member { name: name.into(), ..Default::default() }),
+            ..Member::new(String::new(), contact)
+        });
+        members[0].status = Ok(pb::StatusResponse { leader, raft_index: 68, ..Default::default() });
+        let (listed, timeout) = Default::default();
+        let verdicts =
+            run(&Cluster::new(Ok(listed), members.into(), Progress::default(), timeout, 0));
+        list(findings(&verdicts).iter().map(|(_, it)| format!("{}: {}", it.evidence, it.remedy)))
+    }
+
+    #[test]
+    fn an_unexamined_voter_does_not_count_as_stopped() {
+        for (leader, text) in [
+            (0, "start c. "),
+            (0, "(a 68, b unknown, c unknown)"),
+            (0, "First get the index of b:"),
+            (1, "up to 2 of 3 voters work"),
+        ] {
+            assert!(report(leader).contains(text), "no {text:?} in {}", report(leader));
         }
     }
 }
