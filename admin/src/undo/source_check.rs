@@ -60,6 +60,6 @@ fn contradiction(stored: &KeyValue) -> Failure {
 fn mismatch(why: &str) -> Failure {
     Failure::error(format!(
         "the source is not this cluster's history: {why}; check --endpoints and --timeline, or add \
-         --skip-source-check to write its values anyway"
+         --skip-source-check to write its values anyway, as for a snapshot from `revd restore`"
     ))
 }

@@ -68,8 +68,9 @@ impl Command {
             return selection.max_age.map_or(Ok(()), |limit| check_age(&timelines, now, limit));
         }
         Err(Failure::error(format!(
-            "a part of {} cannot be restored; take a backup with `revctl snapshot save`, and check \
-             the store and the members' log output",
+            "a part of {} cannot be restored; check the store and the members' log output. If that \
+             includes the newest changes, take a backup with `revctl snapshot save`, and move any \
+             corrupt file out of the archive, so that a member writes a new base",
             failed.join(" and ")
         )))
     }
@@ -125,7 +126,10 @@ fn print(
         out.line(format_args!("  age: the newest restorable point is {age} old"))?;
     }
     if let Some(end) = timeline.unrestorable_end() {
-        out.line(format_args!("  not restorable: the newest changes, up to {end}"))?;
+        out.line(format_args!(
+            "  not restorable: the newest changes, up to {end}; their base or an earlier file is \
+             missing, corrupt or still being written"
+        ))?;
     } else if previous.is_some_and(|end| !ArchiveSource::is_recent(end, now)) {
         out.line("  ended: nothing was written for minutes; if its cluster runs, archiving fails")?;
     }

@@ -53,7 +53,7 @@ impl History {
             printer.end_line()?;
             let (changes, name) = (counted(printer.changes, "change"), source.name());
             let hint = match (printer.changes, &scope) {
-                (0, Scope::Key(_)) => "; for a prefix, add --prefix",
+                (0, Scope::Key(_)) => "; check the key and the period, or add --prefix",
                 (0, Scope::Prefix(it)) if !it.is_empty() => "; check the prefix and the period",
                 _ => "",
             };

@@ -67,7 +67,7 @@ impl Source for ArchiveSource {
                 Err(error) => error,
             };
             if let Error::Unavailable { before: None, damage: None, .. } = error {
-                let remedy = "for a state before a restore, choose an earlier --timeline";
+                let remedy = "if `revctl archive list` shows an earlier timeline, use --timeline";
                 return Err(Failure::error(format!("{error}; {remedy}")));
             }
             let Error::Unavailable { before: Some(end), after: None, damage: None, .. } = error
@@ -83,7 +83,10 @@ impl Source for ArchiveSource {
                 return Ok(end.revision);
             }
             if started.elapsed() > WAIT_MAX || !self.may_arrive(target, end) {
-                let remedy = "for a later revision that is not yet compacted, omit --archive";
+                let remedy = match target {
+                    Target::Time(_) => "give `latest` or a revision, or try again in a minute",
+                    _ => "for a later revision that is not yet compacted, omit --archive",
+                };
                 return Err(Failure::error(format!("{error}; {remedy}")));
             }
             std::thread::sleep(POLL_INTERVAL);
