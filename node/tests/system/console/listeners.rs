@@ -111,3 +111,30 @@ fn a_console_on_all_addresses_starts_only_with_authentication() {
         assert!(text.contains(expected), "{text}{}", String::from_utf8_lossy(&output.stderr));
     }
 }
+
+#[tokio::test]
+async fn connections_beyond_the_limit_wait_and_clients_are_still_served() {
+    let (dir, console, mut limited) = (scratch(), Console::new("http"), Command::new("prlimit"));
+    // That leaves 16 connections, and a quarter of them for the console.
+    limited.args(["--nofile=166", env!("CARGO_BIN_EXE_revd")]);
+    let mut server = Server::start_with(limited, dir.path(), &[&console.flag()]);
+    console.wait_for("session", "hasLeader").await;
+    let mut open = Vec::new();
+    for _ in 0..5 {
+        let mut connection = Connection::over(console.dialler.dial(&console.url).await.unwrap());
+        connection.send(&console.request("session", "{}")).await.unwrap();
+        open.push(connection);
+    }
+    let mut last = open.pop().unwrap();
+    for connection in &mut open {
+        assert_eq!(connection.head().await.unwrap().status, 200);
+    }
+    let client = revd_client::Client::new(server.connect().await);
+    tokio::select! {
+        biased;
+        _ = last.head() => panic!("the console has accepted a fifth connection"),
+        put = client.put("key", "value") => drop(put.unwrap()),
+    }
+    open.pop();
+    assert_eq!(last.head().await.unwrap().status, 200);
+}
