@@ -48,6 +48,22 @@ suite('writing', cluster, () => cluster.start(), {
     assert.equal(await cluster.get('/typed'), 'hello');
   },
 
+  async 'Back closes a dialog, unless it has unsaved text'(tab) {
+    await tab.go('leases');
+    await open(tab, '/kept', 'original');
+    await tab.click('Edit');
+    await tab.field('Value').waitFor();
+    await tab.page.goBack();
+    await tab.dialog.waitFor({ state: 'detached' });
+    await tab.page.goForward();
+    await tab.click('Edit');
+    await tab.field('Value').fill('mine');
+    await tab.page.goBack();
+    await tab.click('Review');
+    await tab.finish('Save');
+    assert.equal(await cluster.get('/kept'), 'mine');
+  },
+
   async 'a conflict keeps the text and shows the new value'(tab) {
     await open(tab, '/registry/edited', 'original');
     await tab.click('Edit');
@@ -67,6 +83,24 @@ suite('writing', cluster, () => cluster.start(), {
     await tab.click('Review');
     await tab.finish('Save');
     assert.equal(await cluster.get('/registry/edited'), 'mine');
+  },
+
+  async 'a save reports a value that is already stored, and a lease that has ended'(tab) {
+    await open(tab, '/retried', 'original');
+    await tab.click('Edit');
+    await tab.field('Value').fill('mine');
+    await tab.click('Review');
+    const lease = await cluster.grant();
+    await cluster.put('/retried', 'mine', `--lease=${lease}`);
+    await cluster.settle();
+    await tab.finish('Save');
+    await tab.sees('already has this value');
+    await tab.click('Edit');
+    await tab.click('Review');
+    await cluster.ctl('lease', 'revoke', lease);
+    await tab.click('Save');
+    await tab.sees('it will never expire');
+    await tab.finish('Cancel');
   },
 
   async 'an edit changes no other byte'(tab) {

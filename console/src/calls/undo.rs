@@ -90,8 +90,9 @@ pub(super) async fn apply(context: &Context) -> Result<Value> {
     let is_unchanged = report.revisions.is_empty();
     let problem = match outcome {
         Err(failure) if failure.is_out_of_space() => Some(
-            "the quota is full. Do not compact yet, because that discards the versions to restore: \
-             download a snapshot, free space, and finish with `revctl undo --snapshot FILE`"
+            "the quota or a disk is full. Do not compact yet, because that discards the versions \
+             to restore: download a snapshot, free space, and finish with \
+             `revctl undo --snapshot FILE`"
                 .to_owned(),
         ),
         Err(failure) if is_unchanged && failure.message.contains("permission denied") => {

@@ -20,12 +20,17 @@ function toast(message) {
 }
 
 /**
- * Without `close`, Escape has no effect.
+ * Escape and the browser's Back and Forward call `close`. Without it, the dialog stays.
  * @param {{ title: string, close?: () => void, isWide?: boolean, children?: Child }} props
  */
 export function Modal({ title, close, isWide, children }) {
   const ref = useRef(/** @type {HTMLDialogElement | null} */ (null));
   useLayoutEffect(() => ref.current?.showModal(), []);
+  useLayoutEffect(() => {
+    const leave = () => close?.();
+    addEventListener('popstate', leave);
+    return () => removeEventListener('popstate', leave);
+  }, [close]);
   // Some browsers ignore `closedby`.
   const onClose = () => (close ? close() : ref.current?.showModal());
   const closedby = close ? 'closerequest' : 'none';

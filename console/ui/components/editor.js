@@ -1,7 +1,7 @@
 // Creates, edits or restores a key. Nothing is written before the user has seen the difference.
 
 import { CallError, call } from '../lib/api.js';
-import { div, h, p, span, useMemo, useState } from '../lib/dom.js';
+import { div, h, p, span, useLayoutEffect, useMemo, useState } from '../lib/dom.js';
 import { editable } from '../lib/editable.js';
 import { size } from '../lib/format.js';
 import { useAction } from '../lib/requests.js';
@@ -69,8 +69,8 @@ function Input({ draft, isNew, close, review }) {
 function conflict({ revision }) {
   return notice('critical', h('strong', null, 'Not saved. '), revision === ABSENT.revision
     ? 'The key was deleted meanwhile. Saving again creates it with your value.'
-    : `The key has another value since revision ${revision}. The difference now compares it with `
-      + 'yours, and saving again overwrites it.');
+    : `The key exists with another value since revision ${revision}. The difference now compares `
+      + 'it with yours, and saving again overwrites it.');
 }
 
 /** @param {import('./dialog.js').DialogProps<Draft & { isNew?: boolean, old?: Stored }>} props */
@@ -81,6 +81,10 @@ function Editor({ title, data, close }) {
   const { isBusy, error, run } = useAction();
   const { key, base, bytes } = draft;
   const denial = isBusy && 'In progress';
+  useLayoutEffect(() => {
+    window.onbeforeunload = isDirty ? (event) => event.preventDefault() : null;
+    return () => { window.onbeforeunload = null; };
+  }, [isDirty]);
   async function save() {
     try {
       const saved = await call('put', { key, value: toBase64(bytes), expected: base.revision });
@@ -88,7 +92,13 @@ function Editor({ title, data, close }) {
       close(`Saved at revision ${saved.revision}.`);
     } catch (error) {
       if (CallError.from(error).kind !== 'conflict') throw error;
-      setDraft({ ...draft, base: await read(key) });
+      const current = await read(key);
+      // An earlier attempt that timed out may have been applied.
+      if (current !== ABSENT && toBase64(current.bytes) === toBase64(bytes)) {
+        close(`The key already has this value, since revision ${current.revision}.`);
+        return;
+      }
+      setDraft({ ...draft, base: current });
       setStep('conflict');
     }
   }
@@ -104,6 +114,8 @@ function Editor({ title, data, close }) {
       step === 'conflict' && conflict(base),
       data.old?.lease && notice('warning', 'This version had a lease, which is not restored. ',
         base.lease ? 'The key keeps its current lease.' : 'The key will never expire.'),
+      data.base.lease && !base.lease && !data.old?.lease
+        && notice('warning', 'The key no longer has its lease. If you save, it will never expire.'),
       h(Diff, { before: base.bytes, after: bytes }),
       writeFailure(error),
       div('actions', isBusy && p('muted grow', 'Saving…'),

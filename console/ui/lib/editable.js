@@ -24,7 +24,7 @@ export function editable(bytes) {
   const lines = text?.split(/\r\n?|\n/) ?? [];
   const ending = ['\n', '\r\n'].find((ending) => lines.join(ending) === text);
   if (bytes.length * (ending ? 1 : 3) > CHARACTERS_MAX) {
-    const hint = 'This value is too large to edit here. Download it, and load the changed file.';
+    const hint = 'The value is loaded, but too large to edit here. To change it, load a file.';
     return { text: null, hint, parse: () => bytes };
   }
   if (text === null || !ending) {

@@ -31,8 +31,8 @@ function queue(lock) {
     hidden > 0 && p('muted small', `and ${number(hidden)} more`));
 }
 
-/** @param {{ prefix: string, from?: string }} props */
-function Locks({ prefix, from }) {
+/** @param {{ prefix: string, from?: string, isAdmin: boolean }} props */
+function Locks({ prefix, from, isAdmin }) {
   const scan = useScan(prefix, {
     from,
     load: (from, signal) => call('locks', { prefix, from }, signal),
@@ -45,7 +45,8 @@ function Locks({ prefix, from }) {
     loaded(scan, ({ items, isDone, last }) => [
       scan.status,
       isDone && items.length === 0
-        && empty('leases', 'No locks are held', 'Holders and waiting clients appear here.'),
+        && empty('leases', 'No locks found', 'Holders and waiting clients appear here.'),
+      !isAdmin && p('muted small padded', 'Locks whose keys you may not read are omitted.'),
       distinct(items).map(queue),
       isDone && last.total > SMALL_STORE_KEYS && div('card-foot',
         span('muted grow', `With ${counted(last.total, 'key')} to search, this list does not `
@@ -66,11 +67,11 @@ function attachedKeys({ keys, keyCount }) {
 }
 
 /** @param {import('../lib/route.js').PageProps} props */
-export default function Leases({ params: { prefix = '', from, lease } }) {
+export default function Leases({ session, params: { prefix = '', from, lease } }) {
   const state = useCall('leases', { from: lease }, INTERVAL_MS);
   return [
     heading('Leases and locks', 'Which client holds what, for how long, and which ones wait.'),
-    h(Locks, { prefix, from }),
+    h(Locks, { prefix, from, isAdmin: session.isAdmin }),
     card('Leases', state.data && span('muted small', counted(state.data.total, 'lease')),
       loaded(state, ({ leases, next }) => [
         leases.length === 0

@@ -76,7 +76,7 @@ export default function Live({ session, params }) {
       span('muted small', counted(count, 'change')),
       isPaused ? badge('Paused', 'warning') : feed.data && !feed.error && badge('Watching', 'good'),
     ], loaded(feed, () => [
-      hasGap && notice('warning', 'Some revisions were skipped, so changes may be missing.'),
+      hasGap && notice('warning', 'Some changes were skipped, so the count may be too low.'),
       count > 0 ? content
         : empty('live', 'Waiting for changes', 'Every matching put and delete appears here.'),
     ])),

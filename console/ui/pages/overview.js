@@ -21,7 +21,8 @@ function health({ health, result, findings, skipped, members, keys, revision, by
       div('', h('strong', null, prose(problem)),
         p('muted', prose(evidence)), p('', prose(capitalized(remedy)))))),
     skipped.length > 0 && h('details', { class: 'muted small' },
-      h('summary', null, `${counted(skipped.length, 'check')} skipped`),
+      h('summary', null,
+        `${counted(new Set(skipped.map((it) => it.check)).size, 'check')} skipped`),
       skipped.map(({ check, member, reason }) =>
         p('', check, member && ` on ${member}`, ': ', prose(reason)))),
     facts({
