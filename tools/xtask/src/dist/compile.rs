@@ -15,6 +15,9 @@ pub(super) fn run(root: &Path, target: &Path, architecture: Architecture) -> Res
     };
     let mut rust_flags = flags("--remap-path-prefix");
     rust_flags.push("-Ctarget-feature=+crt-static".to_owned());
+    // By default the crate finds the system call with `dlsym`. That fails in a static program,
+    // which would then need `/dev/urandom`.
+    rust_flags.push(r#"--cfg=getrandom_backend="linux_getrandom""#.to_owned());
     let c_flags = flags("-ffile-prefix-map").into_iter().map(|flag| format!("'{flag}'"));
     let mut cargo = Command::new("cargo");
     cargo
