@@ -78,7 +78,7 @@ pub(super) fn is_encrypted_with(key: &Key, file: &[u8]) -> bool {
 }
 
 fn find_key<'k>(keys: &'k Keys, header: &[u8]) -> Result<Option<&'k Key>, String> {
-    let key = keys.0.iter().find(|key| key.id() == header[KEY_ID_AT..SALT_AT]);
+    let key = keys.0.iter().find(|key| is_encrypted_with(key, header));
     let why = match (header[VERSION_AT], header[CIPHER_AT], keys.0.is_empty()) {
         (VERSION, 0, true) => return Ok(None),
         (VERSION, 1, false) if key.is_some() => return Ok(key),
