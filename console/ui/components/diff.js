@@ -3,7 +3,7 @@
 import { diffArrays } from 'diff';
 import { div, h, p, useMemo } from '../lib/dom.js';
 import { counted, size } from '../lib/format.js';
-import { hexLines, indentJson, toText } from '../lib/values.js';
+import { areEqual, hexLines, indentJson, toText } from '../lib/values.js';
 import { notice, scrollable } from './display.js';
 
 const CONTEXT_LINES = 3;
@@ -39,7 +39,7 @@ function rows({ added, removed, value }) {
 
 /** @param {Uint8Array} before @param {Uint8Array} after */
 function difference(before, after) {
-  if (before.length === after.length && before.every((byte, index) => byte === after[index])) {
+  if (areEqual(before, after)) {
     return notice('info', after.length ? 'The values are equal.' : 'The value is empty.');
   }
   const [form, [old, changed]] = comparable([before, after]);

@@ -6,7 +6,7 @@ import { editable } from '../lib/editable.js';
 import { size } from '../lib/format.js';
 import { useAction } from '../lib/requests.js';
 import { keyHref } from '../lib/route.js';
-import { fromBase64, toBase64 } from '../lib/values.js';
+import { areEqual, fromBase64, toBase64 } from '../lib/values.js';
 import { button, field, form } from './controls.js';
 import { Modal, openDialog, target, writeFailure } from './dialog.js';
 import { Diff } from './diff.js';
@@ -94,7 +94,7 @@ function Editor({ title, data, close }) {
       if (CallError.from(error).kind !== 'conflict') throw error;
       const current = await read(key);
       // An earlier attempt that timed out may have been applied.
-      if (current !== ABSENT && toBase64(current.bytes) === toBase64(bytes)) {
+      if (current !== ABSENT && areEqual(current.bytes, bytes)) {
         close(`The key already has this value, since revision ${current.revision}.`);
         return;
       }

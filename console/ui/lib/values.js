@@ -17,6 +17,11 @@ export function toBase64(bytes) {
   return btoa(chunks(bytes, 8192).map((chunk) => String.fromCharCode(...chunk)).join(''));
 }
 
+/** @param {Uint8Array} one @param {Uint8Array} other */
+export function areEqual(one, other) {
+  return one.length === other.length && one.every((byte, index) => byte === other[index]);
+}
+
 /** @param {Uint8Array} bytes @param {number} length */
 export function chunks(bytes, length) {
   return Array.from({ length: Math.ceil(bytes.length / length) },
