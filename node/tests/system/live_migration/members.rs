@@ -15,7 +15,9 @@ async fn a_leader_without_follow_rejects_calls_and_transfers_leadership() {
     let mut etcd = Etcd::start(Release::Newest, &[]).await;
     let mut cluster = Cluster::configure(3, "http", &[]);
     cluster.start_member_with(0, &["--election-timeout=500"]);
-    (1..3).for_each(|n| cluster.start_member_with(n, &[&etcd.follow(), "--election-timeout=8000"]));
+    // m0 must win the first election. The tick advance would skip most of the others' timeout.
+    let late = [&etcd.follow(), "--election-timeout=8000", "--initial-election-tick-advance=false"];
+    (1..3).for_each(|n| cluster.start_member_with(n, &late));
     cluster.server(0).logs("cannot use the source; transferring leadership").await;
     unready(&cluster.client_urls()[0], "this member has no --follow").await;
     let rejected = put(&mut cluster.kv(0).await, "k", "lost").await.unwrap_err();
