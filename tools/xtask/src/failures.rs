@@ -55,7 +55,11 @@ impl Failures {
         for (name, lines) in self.tests.iter().take(TESTS_MAX) {
             text += &format!("---- {name} ----\n{}\n", lines.join("\n"));
         }
-        text.extend(self.tests.iter().map(|(name, _)| format!("FAILED: {name}\n")));
+        // A panic's message can hold a server's log, so its location and first line are repeated.
+        for (name, lines) in &self.tests {
+            text += &format!("FAILED: {name}\n");
+            text.extend(lines.iter().take(2).map(|line| format!("  {line}\n")));
+        }
         text
     }
 }
@@ -75,7 +79,8 @@ mod tests {
         let log = "successes:\n---- good stdout ----\nseed 1\nfailures:\n\n---- bad stdout ----\n\
                    seed 2\nthread 'bad' (7) panicked at a.rs:1:1:\nwhy\nfailures:\n    bad\n\
                    successes:\n---- later stdout ----\n";
-        let expected = "---- bad ----\nthread 'bad' (7) panicked at a.rs:1:1:\nwhy\nFAILED: bad\n";
+        let expected = "---- bad ----\nthread 'bad' (7) panicked at a.rs:1:1:\nwhy\n\
+                        FAILED: bad\n  thread 'bad' (7) panicked at a.rs:1:1:\n  why\n";
         assert_eq!(summarize(log), expected);
     }
 
@@ -83,7 +88,7 @@ mod tests {
     fn the_output_is_limited_but_names_every_test() {
         let test = format!("---- bad stdout ----\n{}", "line\n".repeat(100));
         let summary = summarize(&format!("failures:\n{}", test.repeat(10)));
-        assert_eq!(summary.matches("line\n").count(), TESTS_MAX * LINES_PER_TEST_MAX);
+        assert_eq!(summary.matches("\nline").count(), TESTS_MAX * LINES_PER_TEST_MAX);
         assert_eq!(summary.matches("FAILED: bad\n").count(), 10);
     }
 }
