@@ -34,6 +34,8 @@ pub struct Process {
     input: Option<ChildStdin>,
     output: Reader,
     errors: Reader,
+    /// The argument of the last [`Process::wait_lines`].
+    pub awaited_lines: usize,
 }
 
 impl Process {
@@ -60,7 +62,8 @@ impl Process {
         let mut child = command.spawn().expect("etcdctl starts");
         let output = Reader::start(child.stdout.take().expect("it is piped"));
         let errors = Reader::start(child.stderr.take().expect("it is piped"));
-        let mut process = Self { input: child.stdin.take(), child, output, errors };
+        let mut process =
+            Self { input: child.stdin.take(), child, output, errors, awaited_lines: 0 };
         process.tell(input);
         process
     }
@@ -74,6 +77,7 @@ impl Process {
 
     /// Waits until this many lines have been printed. Returns false if they do not come.
     pub fn wait_lines(&mut self, lines: usize) -> bool {
+        self.awaited_lines = lines;
         self.wait(|process| process.output.lines() >= lines)
     }
 

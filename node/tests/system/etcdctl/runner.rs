@@ -114,9 +114,16 @@ impl Runner {
     ) {
         let (etcd, revd) = self.on_both(|side| {
             let (call, process) = side.background.remove(name).expect("the script started it");
-            (call, end(process))
+            (call, process.awaited_lines, end(process))
         });
-        self.compare(place, &etcd.0, (etcd.1, revd.1), &step.expect, exit, report);
+        // The signal could have cut off lines that the script did not wait for.
+        for (_, awaited, outcome) in [&etcd, &revd] {
+            let printed = outcome.output.lines().count();
+            if outcome.exit.starts_with("signal") && printed > *awaited && !step.expect.is_untimed {
+                report.fail(place, format!("{name}: await {printed} lines, not {awaited}"));
+            }
+        }
+        self.compare(place, &etcd.0, (etcd.2, revd.2), &step.expect, exit, report);
     }
 
     fn compare(

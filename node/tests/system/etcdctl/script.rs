@@ -21,7 +21,8 @@
 //! await W 3                        waits until it has printed three lines
 //! await W 3 6                      the same, for three lines with etcd and six with revd
 //! tell W progress                  writes a line to its standard input
-//! stop W                           ends it with SIGTERM, and compares its output
+//! stop W                           ends it with SIGTERM, and compares its output, all of which
+//!                                  must have been awaited
 //! join W                           waits until it ends, and compares its output
 //! alarm                            raises the alarm NOSPACE, for which etcdctl has no command
 //! kill                             kills both servers, and starts them again
