@@ -72,20 +72,20 @@ pub fn assert_is_empty(cluster: &Deployment) {
     assert_eq!(cluster.succeed(&["lease", "list"]), "found 0 leases\n");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn leases_match_etcdctl() {
     compare::everywhere("leases.txt");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn locks_elections_and_mirrors_match_etcdctl() {
     compare::everywhere("locks.txt");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn revctl_and_etcdctl_exclude_each_other_and_fencing_tokens_increase() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     let tools = [REVCTL.into(), Release::Newest.program("etcdctl")];
@@ -112,8 +112,8 @@ fn revctl_and_etcdctl_exclude_each_other_and_fencing_tokens_increase() {
     waiter.expect("entered");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_lost_lock_stops_the_command_and_is_an_error() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     let losses: [fn(&mut Deployment, &str); 3] = [
@@ -133,8 +133,8 @@ fn a_lost_lock_stops_the_command_and_is_an_error() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn sigterm_reaches_the_command_which_keeps_the_lock_until_it_ends() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     let slow = "trap 'echo stopping' TERM; echo started; touch stay; \
@@ -149,8 +149,8 @@ fn sigterm_reaches_the_command_which_keeps_the_lock_until_it_ends() {
     assert_is_empty(&cluster);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn ctrl_c_removes_the_key_and_the_lease_of_a_holder_and_of_a_waiter() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     fs::write(cluster.dir().join("patient"), PATIENT).unwrap();
@@ -167,8 +167,8 @@ fn ctrl_c_removes_the_key_and_the_lease_of_a_holder_and_of_a_waiter() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn an_observer_escapes_proposals_on_a_terminal_and_ends_with_ctrl_c() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     let mut observer = Terminal::revctl(&cluster, "elect -l top");
@@ -178,8 +178,8 @@ fn an_observer_escapes_proposals_on_a_terminal_and_ends_with_ctrl_c() {
     assert_eq!(observer.exit_code(), 0);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn keep_alive_fails_if_the_cluster_stays_unreachable() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     let granted = cluster.succeed(&["lease", "grant", "4"]);
@@ -201,8 +201,8 @@ fn put_all(cluster: &Deployment, keys: impl Iterator<Item = String>) {
     assert!(txn.arg("txn").stdin(File::open(input).unwrap()).output().unwrap().status.success());
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_mirror_copies_pages_and_then_changes_to_a_secured_cluster() {
     let source = Plan::new(Kind::Etcd, 1).start();
     let mut plan = Plan::new(Kind::Revd, 1).secure();
@@ -227,8 +227,8 @@ fn a_mirror_copies_pages_and_then_changes_to_a_secured_cluster() {
     wait_until("the changes are copied", is_equal);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_mirror_starts_at_a_revision_unless_that_is_compacted() {
     let [source, destination] = [(); 2].map(|()| Plan::new(Kind::Revd, 1).start());
     for key in ["app/2", "app/3", "app/4"] {
@@ -251,8 +251,8 @@ fn a_mirror_starts_at_a_revision_unless_that_is_compacted() {
     late.expect("compacted the changes before revision 4");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_mirror_rejects_its_own_source_but_not_a_cluster_with_the_same_id() {
     let source = Plan::new(Kind::Revd, 1).start();
     source.succeed(&["put", "m/key", "value"]);

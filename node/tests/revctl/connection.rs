@@ -45,28 +45,28 @@ fn output_of(arguments: &[&str]) -> String {
     text(&output.stdout)
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn command_lines_and_variables_are_parsed_as_by_etcdctl() {
     compare::with(&Plan::new(Kind::Revd, 1), "command_line.txt");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn abbreviations_select_the_same_commands_as_in_etcdctl() {
     compare::with(&Plan::new(Kind::Revd, 1), "abbreviations.txt");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn tls_and_credentials_work_as_in_etcdctl() {
     for kind in [Kind::Revd, Kind::Etcd] {
         compare::with(&Plan::new(kind, 1).secure(), "credentials.txt");
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn tls_errors_name_the_cause_and_the_remedy() {
     let cluster = Plan::new(Kind::Revd, 1).secure().start();
     let plain = cluster.endpoints[0].replace("https", "http");
@@ -100,8 +100,8 @@ fn tls_errors_name_the_cause_and_the_remedy() {
     fails(&cluster, &line, 1, "…does not respond to TLS; use http:// in --endpoints");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn authentication_errors_start_with_the_text_of_the_server() {
     for kind in [Kind::Revd, Kind::Etcd] {
         let cluster = Plan { has_users: true, ..Plan::new(kind, 1) }.start();
@@ -127,8 +127,8 @@ fn authentication_errors_start_with_the_text_of_the_server() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn errors_of_unavailable_members_name_the_cause_and_the_remedy() {
     let mut cluster = Plan::new(Kind::Revd, 2).start();
     fails(&cluster, "--max-request-bytes=5 put a 123", 1, "…raise --max-request-bytes");
@@ -153,8 +153,8 @@ fn errors_of_unavailable_members_name_the_cause_and_the_remedy() {
     fails(&cluster, &line, 1, "etcdserver: no leader; start a quorum…in --endpoints");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_learner_refers_to_the_voting_members() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     let mut plan = Plan::new(Kind::Revd, 2);
@@ -172,8 +172,8 @@ fn a_learner_refers_to_the_voting_members() {
     fails(&cluster, &line, 1, "etcdserver: rpc not supported for learner; list a voting member…");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_command_waits_for_a_member_that_is_starting() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     cluster.kill_member(0);
@@ -188,8 +188,8 @@ fn a_command_waits_for_a_member_that_is_starting() {
     assert!(lines.any(|line| line.starts_with("connected to http://127.0.0.1:")));
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_password_comes_from_a_file_or_a_terminal() {
     let mut cluster = Plan { has_users: true, ..Plan::new(Kind::Revd, 1) }.start();
     cluster.variables.retain(|(name, _)| *name != "ETCDCTL_USER");
@@ -219,8 +219,8 @@ fn a_password_comes_from_a_file_or_a_terminal() {
     assert_eq!(terminal.exit_code(), 130);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn no_message_contains_a_password() {
     let mut cluster = Plan { has_users: true, ..Plan::new(Kind::Revd, 1) }.start();
     cluster.variables.retain(|(name, _)| *name != "ETCDCTL_USER");
@@ -253,8 +253,8 @@ fn no_message_contains_a_password() {
     assert!(run(&cluster, "get a --user root --pasword x").2.contains("'--pasword'"));
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn ignored_variables_cause_warnings() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     for variable in ["BOGUS", "HEX", "DIAL_TIMEOUT", "API"] {

@@ -576,6 +576,7 @@ fn a_lagging_or_failing_archive_is_found() {
     assert_findings(&examine(&cluster), &["warning archive: archiving fails on m0"]);
 }
 
+#[requires(newest_etcd)]
 #[test]
 fn fast_failover_on_only_some_voters_is_found() {
     let mut cluster = Plan::new(Kind::Revd, 3).start();

@@ -47,16 +47,16 @@ fn check_history(cluster: &Deployment) {
     assert_eq!(numbers(&du(cluster, &["--history=false"])), json!([3, 20, null, null]));
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn stored_revisions_include_deleted_keys_and_exclude_compacted_ones() {
     for kind in [Kind::Revd, Kind::Etcd] {
         check_history(&Plan::new(kind, 1).start());
     }
 }
 
-#[test]
 #[requires(etcd, newest_etcd, older_etcds)]
+#[test]
 #[ignore = "long tier: cargo xtask long revctl"]
 fn stored_revisions_are_counted_on_older_etcds() {
     for minor in 4..=6 {
@@ -64,8 +64,8 @@ fn stored_revisions_are_counted_on_older_etcds() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn the_tree_shows_the_largest_entries_and_sums_up_the_others() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     write_history(&cluster);
@@ -101,8 +101,8 @@ At revision 10, with the history from revision 1
     fails(&cluster, &["du", "-w", "fields"], 4, "not supported");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_user_who_may_read_a_prefix_sees_its_history() {
     for kind in [Kind::Revd, Kind::Etcd] {
         let mut cluster = Plan::new(kind, 1).secure().start();
@@ -114,8 +114,8 @@ fn a_user_who_may_read_a_prefix_sees_its_history() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 #[ignore = "long tier: cargo xtask long revctl"]
 fn a_long_history_is_read_from_etcd_only_on_request() {
     for kind in [Kind::Revd, Kind::Etcd] {

@@ -5,8 +5,8 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::deployment::{Kind, Plan, text, wait_until};
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_frozen_first_endpoint_delays_neither_the_login_nor_the_request() {
     let frozen = Plan::new(Kind::Revd, 1).start();
     kill_process(Pid::from_child(frozen.members[0].as_ref().unwrap()), Signal::STOP).unwrap();
@@ -21,8 +21,8 @@ fn a_frozen_first_endpoint_delays_neither_the_login_nor_the_request() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn refused_connections_do_not_hide_the_lost_quorum() {
     let mut cluster = Plan::new(Kind::Revd, 3).start();
     cluster.kill_member(0);

@@ -23,8 +23,8 @@ fn revision(cluster: &Deployment) -> i64 {
     response["header"]["revision"].as_i64().unwrap()
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn each_workload_sends_its_requests_and_removes_only_its_own_keys() {
     // The number of revisions includes the deletion of the keys.
     let workloads = [
@@ -56,8 +56,8 @@ fn each_workload_sends_its_requests_and_removes_only_its_own_keys() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn the_rate_and_the_duration_limit_the_requests() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     let (code, report) = bench(&cluster, "put --rate 20 --duration 500ms");
@@ -66,8 +66,8 @@ fn the_rate_and_the_duration_limit_the_requests() {
     assert!(report["succeeded"] == 5 && report["per_second"].as_f64().unwrap() <= 20.0, "{report}");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn failed_requests_are_counted_by_cause_and_leave_nothing_behind() {
     let mut plan = Plan::new(Kind::Revd, 1);
     plan.server_flags.push("--max-request-bytes=2000".to_owned());
@@ -80,8 +80,8 @@ fn failed_requests_are_counted_by_cause_and_leave_nothing_behind() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn bad_flags_are_rejected_before_anything_is_written() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     for (arguments, code) in [
@@ -102,8 +102,8 @@ fn bad_flags_are_rejected_before_anything_is_written() {
     assert_eq!(revision(&cluster), 1);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn ctrl_c_ends_the_progress_bar_reports_the_partial_run_and_cleans_up() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     for workload in ["put", "lease"] {
@@ -121,8 +121,8 @@ fn ctrl_c_ends_the_progress_bar_reports_the_partial_run_and_cleans_up() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn an_interrupted_check_cleans_up_and_has_no_verdict() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     let mut check = Job::start(&cluster, REVCTL, &["check", "perf"]);
@@ -132,15 +132,15 @@ fn an_interrupted_check_cleans_up_and_has_no_verdict() {
     assert_is_empty(&cluster);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 #[ignore = "long tier: cargo xtask long revctl"]
 fn check_datascale_matches_etcdctl() {
     compare::with(&Plan::new(Kind::Etcd, 1), "datascale.txt");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 #[ignore = "long tier: cargo xtask long revctl"]
 fn check_perf_gives_a_verdict_that_agrees_with_its_lines() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -160,8 +160,8 @@ fn check_perf_gives_a_verdict_that_agrees_with_its_lines() {
     assert_is_empty(&cluster);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn more_keys_than_one_deletion_takes_are_removed() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     let (code, _) = bench(&cluster, "txn --puts 100 --keys 25000 --total 250 --value-size 1");

@@ -90,21 +90,21 @@ fn corrupt(path: &Path) -> bool {
     found.map(|(at, _)| file.write_all_at(b"N", at as u64).unwrap()).count() > 0
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn snapshot_save_matches_etcdctl() {
     compare::with(&Plan::new(Kind::Revd, 1).secure(), "snapshot-save.txt");
     compare::with(&Plan::new(Kind::Etcd, 1), "snapshot-save.txt");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn the_etcdutl_commands_match_etcdutl() {
     compare::with(&Plan::new(Kind::Revd, 1), "etcdutl.txt");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn status_and_hashkv_of_etcds_files_match_etcdutl() {
     let mut cluster = Plan::new(Kind::Etcd, 1).start();
     write_history(&cluster);
@@ -136,8 +136,8 @@ fn status_and_hashkv_of_etcds_files_match_etcdutl() {
     assert!(!cluster.dir().join("own.db").exists() && !cluster.dir().join("own.db.part").exists());
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn stopped_directories_are_read_with_their_wal_and_left_unchanged() {
     for kind in [Kind::Revd, Kind::Etcd] {
         let mut plan = Plan::new(kind, 1);
@@ -182,8 +182,8 @@ fn stopped_directories_are_read_with_their_wal_and_left_unchanged() {
     }
 }
 
-#[test]
 #[requires(newest_etcd, last_release)]
+#[test]
 fn directories_of_the_last_release_are_read() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     cluster.kill_member(0);
@@ -203,8 +203,8 @@ fn directories_of_the_last_release_are_read() {
     assert_eq!(json(&cluster, "inspect old")["checksums"], "verified");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_restored_member_serves_the_data() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     write_history(&cluster);
@@ -227,8 +227,8 @@ fn a_restored_member_serves_the_data() {
     assert!(found.contains("\"Revision\" : 107") && found.contains("needle"), "{found}");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn truncated_and_corrupt_files_are_rejected() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     write_history(&cluster);
@@ -262,8 +262,8 @@ fn truncated_and_corrupt_files_are_rejected() {
     assert!(!cluster.dir().join("b.db").exists() && !cluster.dir().join("b.db.part").exists());
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn mistaken_paths_leave_a_data_directory_unchanged() {
     for (kind, database) in [(Kind::Revd, "revd/tree"), (Kind::Etcd, "snap/db")] {
         let mut cluster = Plan::new(kind, 1).start();
@@ -290,8 +290,8 @@ fn mistaken_paths_leave_a_data_directory_unchanged() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_failed_restore_removes_only_what_it_created() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     fs::write(cluster.dir().join("bad.db"), "not a snapshot").unwrap();
@@ -304,8 +304,8 @@ fn a_failed_restore_removes_only_what_it_created() {
     fail(&cluster, line, 1, "Error: --bump-revision is so large");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn commands_that_need_revd_find_it_on_the_path_or_say_that_it_is_missing() {
     let cluster = Plan::new(Kind::Revd, 1).start();
     succeed(&cluster, "snapshot save a.db");
@@ -326,8 +326,8 @@ fn commands_that_need_revd_find_it_on_the_path_or_say_that_it_is_missing() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn etcd_runs_on_a_defragmented_database() {
     let mut cluster = Plan::new(Kind::Etcd, 1).start();
     cluster.succeed(&["put", "a", &"x".repeat(100_000)]);
@@ -349,8 +349,8 @@ fn etcd_runs_on_a_defragmented_database() {
     cluster.succeed(&words("put later 1"));
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn ctrl_c_during_a_download_leaves_no_file() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
     for _ in 0..6 {

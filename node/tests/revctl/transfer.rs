@@ -92,8 +92,8 @@ pub fn spawn(cluster: &Deployment, arguments: &[&str]) -> Child {
     command.spawn().unwrap()
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn text_binary_and_leased_keys_survive_a_round_trip() {
     for kind in KINDS {
         let cluster = start_with(kind, &[]);
@@ -126,8 +126,8 @@ fn text_binary_and_leased_keys_survive_a_round_trip() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn files_are_read_as_people_save_them_or_rejected_as_a_whole() {
     let cluster = start_with(Kind::Revd, &[]);
     for (line, why) in [
@@ -173,8 +173,8 @@ fn files_are_read_as_people_save_them_or_rejected_as_a_whole() {
     assert_eq!(count(&cluster), 300);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn transactions_shrink_to_the_limits_of_the_server() {
     for kind in KINDS {
         let cluster = start_with(kind, &["--max-txn-ops=5", "--max-request-bytes=10000"]);
@@ -210,20 +210,20 @@ fn check_compaction_during_an_export(cluster: &Deployment) {
     assert_eq!(text(&child.wait_with_output().unwrap().stderr), "");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_streamed_export_fails_if_its_revision_is_compacted() {
     KINDS.iter().for_each(|kind| check_compaction_during_an_export(&start_with(*kind, &[])));
 }
 
-#[test]
 #[requires(etcd, newest_etcd)]
+#[test]
 fn a_paged_export_fails_if_its_revision_is_compacted() {
     check_compaction_during_an_export(&older_etcd(4));
 }
 
-#[test]
 #[requires(etcd, newest_etcd, older_etcds)]
+#[test]
 #[ignore = "long tier: cargo xtask long revctl"]
 fn older_etcds_are_read_in_pages() {
     for minor in 4..=6 {
@@ -233,8 +233,8 @@ fn older_etcds_are_read_in_pages() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn permissions_limit_exports_and_stop_imports() {
     for kind in KINDS {
         let mut cluster = Plan::new(kind, 1).secure().start();
@@ -248,8 +248,8 @@ fn permissions_limit_exports_and_stop_imports() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn an_import_that_exceeds_the_quota_says_how_far_it_got() {
     for kind in KINDS {
         let cluster =
@@ -262,8 +262,8 @@ fn an_import_that_exceeds_the_quota_says_how_far_it_got() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn an_import_continues_after_ctrl_c_and_after_the_loss_of_quorum() {
     // Single puts make the import slow enough to be stopped.
     let mut cluster =
@@ -292,8 +292,8 @@ fn an_import_continues_after_ctrl_c_and_after_the_loss_of_quorum() {
     assert!(succeeds(&cluster, &["export"]) == content);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn ctrl_c_leaves_the_previous_export_and_no_temporary_file() {
     let cluster = start_with(Kind::Revd, &[]);
     import(&cluster, &lines(20, 1_000_000));
@@ -311,8 +311,8 @@ fn ctrl_c_leaves_the_previous_export_and_no_temporary_file() {
     assert_eq!((files(), fs::read(directory.join("out")).unwrap()), (1, b"previous".to_vec()));
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn large_values_after_many_small_ones_are_read_within_the_response_limit() {
     let cluster = Plan::new(Kind::Etcd, 1).start();
     let large = (0..20).map(|n| format!("{{\"key\":\"l/{n:02}\",\"value\":\"{:0>50000}\"}}\n", n));

@@ -23,8 +23,8 @@ fn remove_files(directory: &Path, revision: &str) {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn an_intact_archive_fails_the_check_once_it_exceeds_the_maximum_age() {
     let (archive, mut cluster) = start_archiving();
     let url = url(archive.path());
@@ -42,8 +42,8 @@ fn an_intact_archive_fails_the_check_once_it_exceeds_the_maximum_age() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_gap_is_reported_and_the_states_around_it_can_be_used() {
     let (archive, mut cluster) = start_archiving();
     let url = url(archive.path());
@@ -75,8 +75,8 @@ fn a_gap_is_reported_and_the_states_around_it_can_be_used() {
     assert_eq!(dump(cluster, ""), "a 2");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn an_encrypted_archive_is_listed_without_its_key_but_read_only_with_it() {
     let (archive, keys) = (scratch(), scratch());
     let url = url(archive.path());
@@ -107,8 +107,8 @@ fn an_encrypted_archive_is_listed_without_its_key_but_read_only_with_it() {
     expect(cluster, &printed(&last, RESUME), 0, "Nothing to write");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn writes_lost_by_a_forced_recovery_return_and_later_ones_stay() {
     let (archive, mut plan) = (scratch(), crate::deployment::Plan::new(Kind::Revd, 3));
     let url = url(archive.path());

@@ -13,8 +13,8 @@ use super::*;
 use crate::deployment::{Plan, TIMEOUT};
 use crate::transfer::{add_reader, import, lines, spawn};
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn transactions_shrink_to_the_limits_and_a_key_above_them_is_reported() {
     for kind in KINDS {
         let cluster = &start_with(kind, &["--max-txn-ops=5", "--max-request-bytes=10000"]);
@@ -28,8 +28,8 @@ fn transactions_shrink_to_the_limits_and_a_key_above_them_is_reported() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn permissions_for_the_prefix_are_necessary_and_sufficient() {
     let grant = |cluster: &mut Deployment, permission: &str| {
         let reader = cluster.variables.pop().unwrap();
@@ -56,8 +56,8 @@ fn permissions_for_the_prefix_are_necessary_and_sufficient() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_full_cluster_keeps_the_object_that_was_to_be_replaced() {
     for kind in KINDS {
         let cluster = &start_with(kind, &[]);
@@ -74,8 +74,8 @@ fn a_full_cluster_keeps_the_object_that_was_to_be_replaced() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn the_advice_for_an_undo_that_exceeds_the_quota_keeps_its_source() {
     let cluster = &start_with(Kind::Revd, &["--quota-backend-bytes=15000000"]);
     let content = lines(10, 1_000_000);
@@ -91,8 +91,8 @@ fn the_advice_for_an_undo_that_exceeds_the_quota_keeps_its_source() {
     assert!(run(cluster, "export") == content);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_second_run_finishes_an_interrupted_or_killed_one() {
     let cluster = &start_with(Kind::Revd, &[]);
     // Encrypted objects are written one after another, which leaves time for the signal.
@@ -161,8 +161,8 @@ fn muting_proxy(
     address
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_write_whose_response_is_lost_is_identified_by_reading() {
     for kind in KINDS {
         let cluster = &start_with(kind, &[]);

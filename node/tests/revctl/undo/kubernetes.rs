@@ -11,8 +11,8 @@ use super::*;
 use crate::support::certificates::Authority;
 use crate::support::free_port;
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn objects_return_in_order_and_one_in_each_revision() {
     for kind in KINDS {
         let cluster = &start_with(kind, &[]);
@@ -186,8 +186,8 @@ impl<'a> ApiServer<'a> {
     }
 }
 
-#[test]
 #[requires(newest_etcd, kubernetes)]
+#[test]
 #[ignore = "long tier: cargo xtask long revctl"]
 fn a_deleted_crd_and_its_objects_return_from_the_archive_with_their_uids() {
     let (archive, cluster) = start_archiving();

@@ -10,8 +10,8 @@ use crate::deployment::Plan;
 use crate::terminal::{CTRL_C, Terminal};
 use crate::transfer::{import, lines};
 
-#[test]
 #[requires(etcd, newest_etcd)]
+#[test]
 fn a_mistake_is_found_and_undone_and_so_is_the_undo() {
     for kind in [Kind::Revd, Kind::Etcd, Kind::DebianEtcd] {
         let cluster = &start_with(kind, &[]);
@@ -41,8 +41,8 @@ fn a_mistake_is_found_and_undone_and_so_is_the_undo() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn only_the_named_revisions_are_taken_back() {
     for kind in KINDS {
         let cluster = &start_with(kind, &[]);
@@ -56,8 +56,8 @@ fn only_the_named_revisions_are_taken_back() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_change_between_two_named_changes_of_a_key_is_a_conflict() {
     let cluster = &start_with(Kind::Revd, &[]);
     run(
@@ -69,8 +69,8 @@ fn a_change_between_two_named_changes_of_a_key_is_a_conflict() {
     assert_eq!(dump(cluster, ""), "a 8 b 9 c 4");
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn the_prefix_flag_is_accepted_and_a_selection_without_keys_gets_a_hint() {
     let cluster = &start_with(Kind::Revd, &[]);
     make_mistake(cluster);
@@ -91,8 +91,8 @@ fn the_prefix_flag_is_accepted_and_a_selection_without_keys_gets_a_hint() {
     assert_eq!(dump(cluster, ""), BEFORE_MISTAKE);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn changes_after_the_plan_survive_the_undo_and_the_printed_commands() {
     for kind in KINDS {
         let cluster = &start_with(kind, &[]);
@@ -156,15 +156,15 @@ fn check_undo_under_load(kind: Kind, members: usize, prefix: &str, keys: usize) 
     assert!(run(cluster, "export") == load);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn an_undo_under_write_load_is_exact_and_reversible() {
     check_undo_under_load(Kind::Revd, 1, "/app/", 5000);
     check_undo_under_load(Kind::Etcd, 1, "/registry/pods/", 600);
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 #[ignore = "long tier: cargo xtask long revctl"]
 fn the_deletion_of_100_000_keys_is_undone_under_write_load() {
     for prefix in ["/app/", "/registry/pods/"] {

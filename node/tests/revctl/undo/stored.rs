@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::*;
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn a_snapshot_replaces_the_compacted_history_of_its_own_cluster() {
     for (kind, form) in [(Kind::Revd, ""), (Kind::Revd, "--own-form"), (Kind::Etcd, "")] {
         let mut cluster = start_with(kind, &[]);
@@ -31,8 +31,8 @@ fn a_snapshot_replaces_the_compacted_history_of_its_own_cluster() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn leased_keys_return_only_on_request_and_never_without_a_lease() {
     for kind in KINDS {
         let cluster = &start_with(kind, &[]);
@@ -56,8 +56,8 @@ fn leased_keys_return_only_on_request_and_never_without_a_lease() {
     }
 }
 
-#[test]
 #[requires(newest_etcd)]
+#[test]
 fn an_archive_serves_its_cluster_and_a_restored_one_and_shows_corruption() {
     let (archive, mut cluster) = start_archiving();
     let url = url(archive.path());
