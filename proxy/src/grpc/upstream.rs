@@ -40,10 +40,14 @@ impl Connector {
             let (tls, file) = (tls.clone(), cert_file.clone());
             async move {
                 // Check again: a certificate reload may have introduced a common name.
-                let name = tls.common_name();
-                let named = name.map(|name| io::Error::other(StartError::Named { file, name }));
-                named.map_or(Ok(()), Err)?;
-                tls.dialler().dial(&url).await
+                let check = || {
+                    let error = |name| StartError::Named { file: file.clone(), name };
+                    tls.common_name().map_or(Ok(()), |name| Err(io::Error::other(error(name))))
+                };
+                check()?;
+                let connection = tls.dialler().dial(&url).await?;
+                // The handshake can itself cause that reload.
+                check().map(|()| connection)
             }
         };
         let mut options = revd_client::Options::new(urls.iter().map(ToString::to_string));
