@@ -4,14 +4,14 @@
 use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use benches::process::is_in_memory;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 use revd_btree::{Key, Options, Reader, Tree};
 use revd_disk::Real;
 
 use crate::Bench;
-use crate::write_group::WriteGroup;
+use crate::harness::{CHECKPOINT_RECORDS, Durability, Growing, WriteGroup, scratch, timed};
 
 /// The benchmarks of write throughput.
 pub(crate) const WRITES: &[Bench] = &[append, durable_batches];
@@ -36,28 +36,30 @@ fn fill(tree: &mut Tree, main: &mut u64, records: u64) {
 }
 
 fn append(c: &mut Criterion) {
-    let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let mut group = WriteGroup::new(c, "btree/append and publish");
-    for records in [1_u64, 100] {
-        let dir = tempfile::tempdir_in(base).expect("a temporary directory");
-        let (mut tree, mut main) = (new_tree(dir.path()), 0);
-        group.criterion.throughput(Throughput::Elements(records));
-        group.bench(None, records, |b, payload| {
-            b.iter_custom(|iterations| {
-                payload.add(iterations * records * RECORD_BYTES);
-                let mut took = std::time::Duration::ZERO;
-                for _ in 0..iterations {
-                    let start = std::time::Instant::now();
-                    fill(&mut tree, &mut main, records);
-                    took += start.elapsed();
-                    // Write a checkpoint from time to time, as a server does. Its cost is measured
-                    // below.
-                    if main % 20_000 < records {
-                        checkpoint(&mut tree);
-                    }
-                }
-                took
-            });
+    let description = "B+tree: batches become visible to readers; later checkpoints are not timed";
+    let group = WriteGroup::new(c, "btree/append and publish", Durability::Deferred, description);
+    each_case(group, &[1, 100], |tree, main, records| {
+        let took = timed(1, || fill(tree, main, records));
+        if main.is_multiple_of(CHECKPOINT_RECORDS) {
+            checkpoint(tree);
+        }
+        took
+    });
+}
+
+fn each_case(
+    mut group: WriteGroup<'_>,
+    sizes: &[u64],
+    write_batch: fn(&mut Tree, &mut u64, u64) -> Duration,
+) {
+    for &records in sizes {
+        let (case, create) = (format!("{records} x {RECORD_BYTES} B"), || Growing::new(new_tree));
+        group.bench(&case, records, RECORD_BYTES, create, |growing, batches| {
+            let write = |_| {
+                let (tree, main) = growing.get();
+                write_batch(tree, main, records)
+            };
+            (0..batches).map(write).sum()
         });
     }
 }
@@ -69,22 +71,14 @@ fn checkpoint(tree: &mut Tree) {
 }
 
 fn durable_batches(c: &mut Criterion) {
-    let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    assert!(!is_in_memory(base), "{} is in memory, where syncs are free", base.display());
-    let mut group = WriteGroup::new(c, "btree/batch and checkpoint");
-    group.criterion.sample_size(30);
-    for records in [1_u64, 10, 100, 1_000, 10_000] {
-        let dir = tempfile::tempdir_in(base).expect("a temporary directory");
-        let (mut tree, mut main) = (new_tree(dir.path()), 0);
-        group.criterion.throughput(Throughput::Elements(records));
-        group.bench(None, records, |b, payload| {
-            b.iter(|| {
-                payload.add(records * RECORD_BYTES);
-                fill(&mut tree, &mut main, records);
-                checkpoint(&mut tree);
-            });
-        });
-    }
+    let description = "B+tree: each batch ends with a checkpoint";
+    let group = WriteGroup::new(c, "btree/batch and checkpoint", Durability::Synced, description);
+    each_case(group, &[1, 10, 100, 1_000, 10_000], |tree, main, records| {
+        timed(1, || {
+            fill(tree, main, records);
+            checkpoint(tree);
+        })
+    });
 }
 
 /// A tree with 500,000 records, each of which was read once.
@@ -119,7 +113,7 @@ fn get_some(reader: &Reader, seed: u64, count: u64) {
 }
 
 fn gets(c: &mut Criterion) {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let dir = scratch();
     let tree = filled(dir.path());
     let reader = tree.reader();
     let mut group = c.benchmark_group("btree/get at random");
@@ -165,7 +159,7 @@ fn sweep(c: &mut Criterion) {
     group.bench_function("100000 to a tenth", |b| {
         b.iter_batched(
             || {
-                let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+                let dir = scratch();
                 let (mut tree, mut main) = (new_tree(dir.path()), 0);
                 fill(&mut tree, &mut main, 100_000);
                 checkpoint(&mut tree);
@@ -190,7 +184,7 @@ fn sweep(c: &mut Criterion) {
 }
 
 fn open(c: &mut Criterion) {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let dir = scratch();
     drop(filled(dir.path()));
     let path = dir.path().join("tree");
     c.bench_function("btree/open", |b| {

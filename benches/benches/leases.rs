@@ -5,13 +5,14 @@ use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
 
-use benches::process::own_memory;
 use criterion::Criterion;
 use revd_disk::Real;
+use revd_loadtest::servers::process::anonymous_memory;
 use revd_mvcc::{Lease, LeaseId, Options, Put, Store};
 use revd_replica::lease::lessor::{self, Lessor, Now};
 
 use crate::Bench;
+use crate::harness::scratch;
 
 /// The benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[memories, countdowns, records];
@@ -31,7 +32,7 @@ fn options() -> lessor::Options {
 
 /// Prints how much the process's memory grows per lease during `make`.
 fn memory<T>(of: &str, make: impl FnOnce() -> T) -> T {
-    let own = || own_memory(std::process::id()).expect("Linux has it") as f64;
+    let own = || anonymous_memory(std::process::id()).expect("Linux has it") as f64;
     let before = own();
     let made = make();
     println!("memory of {of}: {:.0} bytes per lease", (own() - before) / LEASES as f64);
@@ -45,7 +46,7 @@ fn scattered(n: i64) -> i64 {
 
 /// Both stay alive until the end, because reused memory would not be counted.
 fn memories(_: &mut Criterion) {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let dir = scratch();
     let lessor = memory("countdowns", a_million_countdowns);
     let records = || a_million_records(&dir.path().join("tree"));
     let store = memory("records, unwritten pages of the tree included", records);
@@ -106,8 +107,7 @@ fn countdowns(c: &mut Criterion) {
 }
 
 fn records(c: &mut Criterion) {
-    let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let dir = tempfile::tempdir_in(base).expect("a temporary directory");
+    let dir = scratch();
     let path = dir.path().join("tree");
     let mut store = a_million_records(&path);
     let frozen = store.checkpoint(b"note").expect("a frozen state").expect("something new");

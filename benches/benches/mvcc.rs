@@ -5,12 +5,12 @@ use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;
 
-use criterion::{Criterion, Throughput};
+use criterion::Criterion;
 use revd_disk::Real;
 use revd_mvcc::{Options, Put, Range, Store};
 
 use crate::Bench;
-use crate::write_group::WriteGroup;
+use crate::harness::{CHECKPOINT_RECORDS, Durability, Growing, WriteGroup, scratch, timed};
 
 /// The benchmarks of write throughput.
 pub(crate) const WRITES: &[Bench] = &[puts];
@@ -38,39 +38,33 @@ fn checkpoint(store: &mut Store) {
 }
 
 fn puts(c: &mut Criterion) {
-    let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let mut group = WriteGroup::new(c, "mvcc/put and publish");
-    for (keys, batch) in [(10_000_u64, 1_u64), (10_000, 100)] {
-        let dir = tempfile::tempdir_in(base).expect("a temporary directory");
-        let mut store = new_store(dir.path());
-        let requests: Vec<Put> = (0..keys).map(put_of).collect();
-        let put_bytes = (requests[0].key.len() + requests[0].value.len()) as u64;
-        let mut next = 0_usize;
-        group.criterion.throughput(Throughput::Elements(batch));
-        group.bench(Some(&format!("{keys} keys, batches of")), batch, |b, payload| {
-            b.iter_custom(|iterations| {
-                payload.add(iterations * batch * put_bytes);
-                let mut took = std::time::Duration::ZERO;
-                for _ in 0..iterations {
-                    let start = std::time::Instant::now();
-                    for _ in 0..batch {
-                        put(&mut store, &requests[next % requests.len()]);
-                        next += 1;
-                    }
+    let description = "MVCC store: batches of puts to 10,000 keys; later checkpoints are not timed";
+    let mut group = WriteGroup::new(c, "mvcc/put and publish", Durability::Deferred, description);
+    let requests: Vec<Put> = (0..10_000).map(put_of).collect();
+    let bytes = (requests[0].key.len() + requests[0].value.len()) as u64;
+    for puts in [1, 100] {
+        let create = || Growing::new(new_store);
+        group.bench(&format!("{puts} x {bytes} B"), puts, bytes, create, |growing, batches| {
+            let write = |_| {
+                let (store, count) = growing.get();
+                let batch = &requests[*count as usize % requests.len()..][..puts as usize];
+                let took = timed(1, || {
+                    batch.iter().for_each(|request| put(store, request));
                     store.publish();
-                    took += start.elapsed();
-                    if next as u64 % 20_000 < batch {
-                        checkpoint(&mut store);
-                    }
+                });
+                *count += puts;
+                if count.is_multiple_of(CHECKPOINT_RECORDS) {
+                    checkpoint(store);
                 }
                 took
-            });
+            };
+            (0..batches).map(write).sum()
         });
     }
 }
 
 fn gets(c: &mut Criterion) {
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let dir = scratch();
     let mut store = new_store(dir.path());
     for n in 0..10_000 {
         put(&mut store, &put_of(n));

@@ -4,13 +4,14 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
+use criterion::{BatchSize, Criterion};
 use revd_raft::{
     Body, Config, Configuration, Entry, EntryKind, HardState, Index, Input, Message, NodeId,
     Output, Position, Raft, Restart, Role, Term,
 };
 
 use crate::Bench;
+use crate::harness::{Durability, WriteGroup, timed};
 
 /// The benchmarks of write throughput.
 pub(crate) const WRITES: &[Bench] = &[proposals, appends];
@@ -19,7 +20,8 @@ pub(crate) const WRITES: &[Bench] = &[proposals, appends];
 pub(crate) const BENCHES: &[Bench] = &[election];
 
 const MEMBERS: usize = 3;
-const PAYLOAD: Bytes = Bytes::from_static(&[0x5a; 256]);
+const ENTRY_BYTES: u64 = 256;
+const PAYLOAD: Bytes = Bytes::from_static(&[0x5a; ENTRY_BYTES as usize]);
 /// How many entries a member keeps in memory.
 const KEPT: usize = 4096;
 
@@ -93,20 +95,19 @@ fn persist_and_apply(raft: &mut Raft, output: &Output) {
 }
 
 fn proposals(c: &mut Criterion) {
-    let mut group = c.benchmark_group("raft/proposals");
-    for outstanding in [1, 16, 256, 1024] {
-        let mut trio = Trio::led();
-        group.throughput(Throughput::Elements(outstanding));
-        group.bench_function(BenchmarkId::new("outstanding", outstanding), |b| {
-            b.iter(|| {
-                for _ in 0..outstanding {
+    let description = "Raft: three members commit batches, without disk or network";
+    let mut group = WriteGroup::new(c, "raft/proposals", Durability::Never, description);
+    for entries in [1, 16, 256, 1024] {
+        let case = format!("{entries} x {ENTRY_BYTES} B");
+        group.bench(&case, entries, ENTRY_BYTES, Trio::led, |trio, batches| {
+            timed(batches, || {
+                for _ in 0..entries {
                     trio.rafts[0].propose(black_box(PAYLOAD)).expect("room");
                 }
                 trio.settle();
-            });
+            })
         });
     }
-    group.finish();
 }
 
 fn election(c: &mut Criterion) {
@@ -134,28 +135,24 @@ fn append(last: Index, entries: u64) -> Message {
 
 /// The work of a follower for one append, including its response.
 fn appends(c: &mut Criterion) {
-    let mut group = c.benchmark_group("raft/append at a follower");
+    let description = "Raft: one follower receives batches, without disk or network";
+    let mut group = WriteGroup::new(c, "raft/append at a follower", Durability::Never, description);
     for entries in [1, 16, 256, 1024] {
-        let mut follower = member(NodeId(2));
-        let mut output = Output::default();
-        let mut last = Index(0);
-        group.throughput(Throughput::Elements(entries));
-        group.bench_function(BenchmarkId::new("entries", entries), |b| {
-            let next = || {
-                let message = append(last, entries);
+        let case = format!("{entries} x {ENTRY_BYTES} B");
+        let (mut output, mut last, create) = (Output::default(), Index(0), || member(NodeId(2)));
+        group.bench(&case, entries, ENTRY_BYTES, create, |follower, batches| {
+            let receive = |_| {
+                let mut message = append(last, entries);
                 last.0 += entries;
-                message
+                timed(1, || {
+                    follower.receive(&mut message).expect("consecutive entries");
+                    for _ in 0..2 {
+                        follower.take_into(&mut output);
+                        persist_and_apply(follower, &output);
+                    }
+                })
             };
-            let take = |mut message| {
-                follower.receive(&mut message).expect("consecutive entries");
-                for _ in 0..2 {
-                    follower.take_into(&mut output);
-                    persist_and_apply(&mut follower, &output);
-                }
-                message
-            };
-            b.iter_batched(next, take, BatchSize::PerIteration);
+            (0..batches).map(receive).sum()
         });
     }
-    group.finish();
 }

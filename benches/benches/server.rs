@@ -1,52 +1,46 @@
-//! Benchmarks gRPC puts to a real server on loopback, with 1 client and with 256.
-//!
-//! The server is the `revd` binary in the build directory; `cargo build --release` builds it.
+//! Benchmarks gRPC puts to real `revd` processes on loopback.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use benches::load::{self, Load, Order};
-use benches::process::{Server, is_in_memory};
-use criterion::{Criterion, Throughput};
+use criterion::Criterion;
+use revd_loadtest::interrupt;
+use revd_loadtest::servers::cluster::Cluster;
+use revd_loadtest::workloads::keys::{self, Load, Operation, Order};
 
 use crate::Bench;
-use crate::write_group::WriteGroup;
+use crate::harness::{Durability, SERVER, WriteGroup, data_dir};
 
 /// The benchmarks of write throughput.
 pub(crate) const WRITES: &[Bench] = &[puts];
 
+const PUT_BYTES: u64 = 8 + 256;
+
 fn puts(c: &mut Criterion) {
-    let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    assert!(!is_in_memory(base), "{} is in memory, where syncs are free", base.display());
-    let binary = base.with_file_name("release").join("revd");
-    if !binary.exists() {
-        println!("Skipped: {} does not exist. Run: cargo build --release", binary.display());
-        return;
-    }
-    let server = Server::start(&binary, base).expect("the server starts");
-    // The initial preallocation must not count as writes of the first benchmark.
-    std::thread::sleep(Duration::from_secs(2));
-    let mut group = WriteGroup::new(c, "server/put");
-    group.process = server.id();
-    group.criterion.sample_size(10).measurement_time(Duration::from_secs(10));
-    group.criterion.throughput(Throughput::Elements(1));
-    for (connections, clients) in [(1, 1), (8, 256)] {
-        group.bench(Some("clients"), clients, |b, payload| {
-            b.iter_custom(|iterations| {
-                let load = Load {
-                    connections,
-                    clients,
-                    value_bytes: 256,
-                    key_space: 100_000,
-                    order: Order::InTurn,
-                    duration: Duration::from_secs(60),
-                    // Each client needs a few calls, even if criterion requests fewer iterations.
-                    total: iterations.max(clients as u64 * 10),
-                };
-                let outcome = load::puts(&server.address, load).expect("the puts succeed");
-                payload.add(outcome.calls * (8 + load.value_bytes as u64));
-                outcome.took.mul_f64(iterations as f64 / outcome.calls as f64)
+    interrupt::handle_signals().expect("signal handlers");
+    let description = "Server: gRPC puts of 264 B; each client waits for its response";
+    let mut group = WriteGroup::new(c, "server/put", Durability::Synced, description);
+    for (size, members) in [("1 member", 1), ("3 members", 3)] {
+        for (name, connections, clients) in [("1 client", 1, 1), ("256 clients", 9, 256)] {
+            let (mut round, load) = (0, Load::new(connections, clients, Duration::MAX));
+            let start = || start(members).expect("a cluster");
+            group.bench(&format!("{size}, {name}"), 1, PUT_BYTES, start, |cluster, total| {
+                // A single client always uses the leader, so that runs are comparable.
+                let mut addresses = cluster.addresses();
+                addresses.rotate_left(cluster.leader().expect("a leader"));
+                round += 1;
+                let load = Load { total, order: Order::Scattered(round), ..load };
+                keys::run(&addresses, Operation::Put, load).expect("puts").took
             });
-        });
+        }
     }
+}
+
+/// Starts a cluster, and writes each key once.
+fn start(members: usize) -> Result<Cluster, String> {
+    let binary = PathBuf::from(std::env::var_os(SERVER).unwrap_or_default());
+    let cluster = Cluster::start(&binary, &data_dir(), members)?;
+    let load = Load::new(9, 256, Duration::from_secs(10));
+    keys::run(&cluster.addresses(), Operation::Put, Load { total: load.key_space, ..load })?;
+    Ok(cluster)
 }

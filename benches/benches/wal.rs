@@ -1,35 +1,28 @@
-//! Benchmarks revd-wal against a baseline, called `floor` in the output. For appends, the baseline
-//! overwrites existing space with the same bytes, using one write and one sync. For replay, the
-//! baseline reads each record and verifies a checksum.
+//! Benchmarks of revd-wal. The baseline for replay, called `floor` in the output, reads each record
+//! from a plain file and verifies a checksum.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::hint::black_box;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Barrier};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use benches::process::is_in_memory;
-use criterion::{BatchSize, Criterion, Throughput};
+use criterion::{Criterion, Throughput};
 use revd_disk::Real;
 use revd_wal::{Options, Wal};
+use tempfile::TempDir;
 
 use crate::Bench;
-use crate::write_group::WriteGroup;
+use crate::harness::{Durability, WriteGroup, scratch, timed};
 
 /// The benchmarks of write throughput.
 pub(crate) const WRITES: &[Bench] = &[append, push];
 
 /// The other benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[replay];
-
-fn base() -> &'static Path {
-    let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    assert!(!is_in_memory(base), "{} is in memory, where syncs are free", base.display());
-    base
-}
 
 fn open(dir: &Path) -> Wal {
     Wal::open(Arc::new(Real::new()), dir, Options::default()).expect("a log").0
@@ -41,116 +34,63 @@ fn keep_up(wal: &Wal) {
     wal.release_prefix(wal.bounds().1).expect("old segments are released");
 }
 
-/// A zero-filled file that is written circularly.
-struct Floor {
-    file: File,
-    end: u64,
+/// A WAL in its steady state, in which it reuses released segments instead of filling new ones.
+fn recycling() -> (Wal, TempDir) {
+    let dir = scratch();
+    let (wal, mebibyte) = (open(dir.path()), [vec![0x5a_u8; 1 << 20]]);
+    for _ in 0..WARM_UP_MIB {
+        wal.push(&mebibyte).expect("an append");
+        keep_up(&wal);
+    }
+    (wal, dir)
 }
 
-const FLOOR_BYTES: u64 = 64 << 20;
-
-impl Floor {
-    fn new(path: &Path) -> Floor {
-        let file = OpenOptions::new().read(true).write(true).create_new(true).open(path);
-        let file = file.expect("a new file");
-        for at in (0..FLOOR_BYTES).step_by(1 << 20) {
-            file.write_all_at(&[0; 1 << 20], at).expect("zeros");
-        }
-        file.sync_all().expect("zeros");
-        Floor { file, end: 0 }
-    }
-
-    fn append(&mut self, bytes: &[u8]) {
-        if self.end + bytes.len() as u64 > FLOOR_BYTES {
-            self.end = 0;
-        }
-        self.file.write_all_at(bytes, self.end).expect("a write");
-        self.file.sync_data().expect("a sync");
-        self.end += bytes.len() as u64;
-    }
-}
+const WARM_UP_MIB: usize = 160;
 
 /// Records per batch and bytes per record. `tools/rivals` has more sizes, and other WAL crates.
-const CASES: [(usize, usize); 5] = [(1, 128), (8, 128), (64, 128), (1, 16 << 10), (64, 1 << 10)];
+const CASES: [(u64, u64); 5] = [(1, 128), (8, 128), (64, 128), (1, 16 << 10), (64, 1 << 10)];
 
-fn append(c: &mut Criterion) {
-    let dir = tempfile::tempdir_in(base()).expect("a temporary directory");
-    let wal = open(&dir.path().join("log"));
-    // The initial preallocation must not count as writes of the first benchmark.
-    keep_up(&wal);
-    let mut floor = Floor::new(&dir.path().join("floor"));
-    let mut group = WriteGroup::new(c, "wal/append");
+fn each_case(mut group: WriteGroup<'_>, routine: fn(&Wal, &[Vec<u8>], u64) -> Duration) {
     for (records, bytes) in CASES {
-        let batch = vec![vec![0x5a_u8; bytes]; records];
-        let flat = batch.concat();
-        let case = format!("{records} x {bytes}");
-        group.criterion.throughput(Throughput::Bytes(flat.len() as u64));
-        group.bench(Some("floor"), &case, |b, payload| {
-            b.iter(|| {
-                payload.add(flat.len() as u64);
-                floor.append(black_box(&flat));
-            });
-        });
-        group.bench(Some("wal"), &case, |b, payload| {
-            let next = || {
-                payload.add(flat.len() as u64);
-                keep_up(&wal);
-                wal.bounds().1 + 1
-            };
-            let append = |next| wal.append(next, black_box(&batch)).expect("an append");
-            b.iter_batched(next, append, BatchSize::PerIteration);
-        });
+        let batch = vec![vec![0x5a_u8; bytes as usize]; records as usize];
+        let case = format!("{records} x {bytes} B");
+        group.bench(&case, records, bytes, recycling, |(wal, _), n| routine(wal, &batch, n));
     }
 }
 
-const APPENDERS: usize = 8;
-
-/// The time for this number of batches when all threads append concurrently.
-fn together(batches: u64, append: &(impl Fn() + Sync)) -> Duration {
-    let each = batches.div_ceil(APPENDERS as u64);
-    let barrier = Barrier::new(APPENDERS + 1);
-    thread::scope(|scope| {
-        let appender = || {
-            barrier.wait();
-            (0..each).for_each(|_| append());
+fn append(c: &mut Criterion) {
+    let description = "WAL: one thread appends batches (records x size)";
+    let group = WriteGroup::new(c, "wal/append", Durability::Synced, description);
+    each_case(group, |wal, batch, batches| {
+        let append = |_| {
+            keep_up(wal);
+            let next = wal.bounds().1 + 1;
+            timed(1, || wal.append(next, black_box(batch)).expect("an append"))
         };
-        let threads: Vec<_> = (0..APPENDERS).map(|_| scope.spawn(appender)).collect();
-        barrier.wait();
-        let start = Instant::now();
-        threads.into_iter().for_each(|thread| thread.join().expect("an appender"));
-        start.elapsed()
-    })
+        (0..batches).map(append).sum()
+    });
 }
 
 fn push(c: &mut Criterion) {
-    let dir = tempfile::tempdir_in(base()).expect("a temporary directory");
-    let wal = open(dir.path());
-    // The initial preallocation must not count as writes of the first benchmark.
-    keep_up(&wal);
-    let done = AtomicBool::new(false);
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            while !done.load(Ordering::Relaxed) {
-                keep_up(&wal);
+    let description = "WAL: 8 threads append batches, and share syncs";
+    let group = WriteGroup::new(c, "wal/push by 8", Durability::Synced, description);
+    each_case(group, |wal, batch, batches| {
+        let (start, started) = (Instant::now(), AtomicU64::new(0));
+        let appender = || {
+            while started.fetch_add(1, Ordering::Relaxed) < batches {
+                wal.push(batch).expect("an append");
+            }
+            start.elapsed()
+        };
+        thread::scope(|scope| {
+            let threads = [(); 8].map(|()| scope.spawn(appender));
+            while !threads.iter().all(|thread| thread.is_finished()) {
+                keep_up(wal);
                 thread::sleep(Duration::from_millis(2));
             }
-        });
-        let mut group = WriteGroup::new(c, "wal/push by 8");
-        for (records, bytes) in CASES {
-            let batch = vec![vec![0x5a_u8; bytes]; records];
-            group.criterion.throughput(Throughput::Bytes((records * bytes) as u64));
-            group.bench(None, format!("{records} x {bytes}"), |b, payload| {
-                let push = || {
-                    black_box(wal.push(&batch).expect("an append"));
-                };
-                b.iter_custom(|batches| {
-                    let appended = batches.next_multiple_of(APPENDERS as u64);
-                    payload.add(appended * (records * bytes) as u64);
-                    together(batches, &push)
-                });
-            });
-        }
-        done.store(true, Ordering::Relaxed);
+            let times = threads.into_iter().map(|thread| thread.join().expect("an appender"));
+            times.max().unwrap_or_default()
+        })
     });
 }
 
@@ -159,7 +99,7 @@ const REPLAYED: usize = 128 << 20;
 fn replay(c: &mut Criterion) {
     for bytes in [256, 4 << 10] {
         let mut group = c.benchmark_group(format!("wal/read {bytes}"));
-        let dir = tempfile::tempdir_in(base()).expect("a temporary directory");
+        let dir = scratch();
         let log = dir.path().join("log");
         let wal = open(&log);
         let batch = vec![vec![0x5a_u8; bytes]; (1 << 20) / bytes];

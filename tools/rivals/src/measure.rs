@@ -52,15 +52,6 @@ pub(crate) fn anonymous_bytes() -> u64 {
     field(&status, "RssAnon:") * 1024
 }
 
-/// Bytes that this process has caused to be written to disks so far.
-///
-/// # Errors
-///
-/// The kernel does not count them.
-pub(crate) fn written_bytes() -> Result<u64> {
-    Ok(field(&fs::read_to_string("/proc/self/io")?, "write_bytes:"))
-}
-
 /// Bytes that the files in and below a directory take on the disk.
 ///
 /// # Errors
@@ -85,15 +76,6 @@ fn field(listing: &str, name: &str) -> u64 {
     let line = listing.lines().find_map(|line| line.strip_prefix(name));
     let number = line.and_then(|rest| rest.split_whitespace().next());
     number.and_then(|number| number.parse().ok()).unwrap_or(0)
-}
-
-/// Whether a path is on a file system in memory, where a sync proves nothing.
-#[must_use]
-pub(crate) fn is_in_memory(path: &Path) -> bool {
-    const TMPFS_MAGIC: u64 = 0x0102_1994;
-    const RAMFS_MAGIC: u64 = 0x8584_58f6;
-    rustix::fs::statfs(path)
-        .is_ok_and(|fs| [TMPFS_MAGIC, RAMFS_MAGIC].contains(&(fs.f_type as u64 & 0xffff_ffff)))
 }
 
 #[cfg(test)]

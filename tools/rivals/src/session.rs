@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::measure::is_in_memory;
 use crate::task::{Figures, Task};
 use crate::{Arguments, Result};
 
@@ -34,7 +33,7 @@ impl Session {
         let program = std::env::current_exe()?;
         let beside = program.parent().ok_or("the binary has no parent directory")?;
         let dir = arguments.dir.as_deref().unwrap_or(beside);
-        if is_in_memory(dir) {
+        if revd_measure::volume::Volume::of(dir)?.is_in_memory() {
             return Err(format!("{} is in memory; use --dir on a real disk", dir.display()).into());
         }
         Ok(Session {

@@ -153,12 +153,17 @@ async fn rule_2_23_errors_are_checked_in_the_order_fields_leader_revision() {
     // Without a leader, any read times out, even one with an invalid token.
     let mut with_token = Request::new(future());
     with_token.metadata_mut().insert("token", "bad".parse().unwrap());
-    tokio::time::pause();
     let timed_out = member.kv().range(with_token).await;
-    tokio::time::resume();
     assert_rejected(timed_out, (Code::Unavailable, "etcdserver: request timed out"));
 
+    // By now, reads fail at once until the member has a leader.
     member.gate.open();
+    let election = async {
+        while member.handle.barrier().await.is_err() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(crate::support::cluster::WAIT_TIMEOUT, election).await.unwrap();
     assert_rejected(read(&member, future()).await, FUTURE);
 }
 

@@ -10,7 +10,7 @@ use super::{VALUE_BYTES, fill_up, stores};
 use crate::Result;
 use crate::content::{KEY_BYTES, Key, Pool};
 use crate::engines::{Purged, Store};
-use crate::measure::{Processor, allocated_bytes, run_on, written_bytes};
+use crate::measure::{Processor, allocated_bytes, run_on};
 use crate::session::Session;
 use crate::statistics::{Better, percentile};
 use crate::table::Row;
@@ -127,7 +127,8 @@ pub(super) fn load(task: &Task) -> Result<()> {
     fill_up(&mut *store, task.count, task.bytes)?;
     run_on(Processor::First)?;
     let pool = Pool::new(VALUE_BYTES);
-    let before = written_bytes()?;
+    let volume = revd_measure::volume::Volume::of(&task.dir)?;
+    let before = volume.written_bytes();
     let start = Instant::now();
     let mut load = Load { pool: &pool, start, base: task.count, done: 0, applied: Vec::new() };
     let is_control = task.step == Step::Control;
@@ -175,7 +176,7 @@ pub(super) fn load(task: &Task) -> Result<()> {
     println!("millis {}", took.as_millis());
     println!("deleted {deleted}");
     println!("seconds {}", purged_at.unwrap_or(took).saturating_sub(LEAD).as_secs_f64());
-    println!("written {}", written_bytes()? - before);
+    println!("written {}", volume.written_since(before));
     println!("longest_commit {}", longest.0.as_secs_f64() * 1e3);
     println!("longest_purge {}", longest.1.as_secs_f64() * 1e3);
     println!("p99 {}", load.p99(LEAD, until).ok_or("there were no puts")?);

@@ -4,7 +4,7 @@ use super::Finding;
 use super::workspace::{Crate, Workspace};
 
 /// Each crate, and the crates that it may use. Its tests and examples may use any.
-const ALLOWED: [(&str, &[&str]); 23] = [
+const ALLOWED: [(&str, &[&str]); 26] = [
     ("disk", &[]),
     ("raft", &[]),
     ("api", &[]),
@@ -45,6 +45,10 @@ const ALLOWED: [(&str, &[&str]); 23] = [
     // Other crates use these two only in tests.
     ("tools/requires", &[]),
     ("tools/sim", &[]),
+    // The load tests run the server only as a process.
+    ("tools/loadtest", &["api", "tools/measure"]),
+    ("tools/loadtest/compat", &[]),
+    ("tools/measure", &[]),
     // xtask writes the descriptor set of the API.
     ("tools/xtask", &["api"]),
 ];

@@ -1,0 +1,5 @@
+//! Forwards to `cargo bench`.
+
+fn main() {
+    benches::bench(&[]);
+}

@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest single`.
+
+fn main() {
+    benches::loadtest("single");
+}

@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest clusters`.
+
+fn main() {
+    benches::loadtest("clusters");
+}

@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest compaction`.
+
+fn main() {
+    benches::loadtest("compaction");
+}

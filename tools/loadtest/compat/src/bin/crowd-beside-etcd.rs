@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest crowd`.
+
+fn main() {
+    benches::loadtest("crowd");
+}

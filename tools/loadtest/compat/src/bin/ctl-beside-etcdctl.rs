@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest ctl`.
+
+fn main() {
+    benches::loadtest("ctl");
+}

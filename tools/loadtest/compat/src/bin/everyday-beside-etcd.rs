@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest everyday`.
+
+fn main() {
+    benches::loadtest("everyday");
+}

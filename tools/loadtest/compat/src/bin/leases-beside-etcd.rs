@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest leases`.
+
+fn main() {
+    benches::loadtest("leases");
+}

@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest migration`.
+
+fn main() {
+    benches::loadtest("migration");
+}

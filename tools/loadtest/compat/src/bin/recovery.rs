@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest recovery`.
+
+fn main() {
+    benches::loadtest("recovery");
+}

@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest restart`.
+
+fn main() {
+    benches::loadtest("restart");
+}

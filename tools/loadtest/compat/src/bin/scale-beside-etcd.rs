@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest scale`.
+
+fn main() {
+    benches::loadtest("scale");
+}

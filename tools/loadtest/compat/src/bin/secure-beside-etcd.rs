@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest secure`.
+
+fn main() {
+    benches::loadtest("secure");
+}

@@ -1,0 +1,5 @@
+//! Forwards to `cargo loadtest watches`.
+
+fn main() {
+    benches::loadtest("watches");
+}

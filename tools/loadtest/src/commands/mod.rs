@@ -1,0 +1,60 @@
+//! The subcommands. Each starts its own servers, runs workloads, and prints a table.
+
+mod clusters;
+mod compaction;
+mod crowd;
+mod ctl;
+mod everyday;
+mod leases;
+mod migration;
+mod recovery;
+mod restart;
+mod scale;
+mod secure;
+mod single;
+mod watches;
+
+mod figures;
+mod sides;
+mod timed;
+
+use clap::Parser;
+
+/// Load tests of revd and etcd. Each starts its own servers on loopback.
+#[derive(Parser)]
+#[command(bin_name = "cargo loadtest")]
+pub(crate) enum Command {
+    Single(single::Arguments),
+    Clusters(clusters::Arguments),
+    Everyday(everyday::Arguments),
+    Crowd(crowd::Arguments),
+    Secure(secure::Arguments),
+    Restart(restart::Arguments),
+    Scale(scale::Arguments),
+    Watches(watches::Arguments),
+    Leases(leases::Arguments),
+    Compaction(compaction::Arguments),
+    Migration(migration::Arguments),
+    Recovery(recovery::Arguments),
+    Ctl(ctl::Arguments),
+}
+
+impl Command {
+    pub(crate) fn run(&self) -> Result<(), String> {
+        match self {
+            Self::Single(arguments) => single::run(arguments),
+            Self::Clusters(arguments) => clusters::run(arguments),
+            Self::Everyday(arguments) => everyday::run(arguments),
+            Self::Crowd(arguments) => crowd::run(arguments),
+            Self::Secure(arguments) => secure::run(arguments),
+            Self::Restart(arguments) => restart::run(arguments),
+            Self::Scale(arguments) => scale::run(arguments),
+            Self::Watches(arguments) => watches::run(arguments),
+            Self::Leases(arguments) => leases::run(arguments),
+            Self::Compaction(arguments) => compaction::run(arguments),
+            Self::Migration(arguments) => migration::run(arguments),
+            Self::Recovery(arguments) => recovery::run(arguments),
+            Self::Ctl(arguments) => ctl::run(arguments),
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Runs a cluster of revd or etcd processes on loopback, whose members can be killed, frozen and
+//! added.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use prost::Message;
+use revd_api::etcdserverpb::{
+    MemberAddRequest, MemberAddResponse, PutRequest, StatusRequest, StatusResponse,
+};
+use rustix::process::Signal;
+
+use crate::client::Connection;
+use crate::interrupt::{self, block_on};
+use crate::servers::process::{MemberConfig, Server};
+
+/// The timeout for all members to agree on a leader.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The timeout for writes to resume after the leader is lost.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The interval between write attempts during a failover.
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A running cluster. Dropping it kills its members.
+pub struct Cluster {
+    binary: PathBuf,
+    configs: Vec<MemberConfig>,
+    members: Vec<Server>,
+    initial_cluster: String,
+    dir: tempfile::TempDir,
+}
+
+impl Cluster {
+    /// Starts a cluster with empty directories below `base`, and waits until it has a leader.
+    ///
+    /// # Errors
+    /// If a member does not start, or the members elect no leader.
+    pub fn start(binary: &Path, base: &Path, size: usize) -> Result<Self, String> {
+        Self::start_with(binary, base, size, &[])
+    }
+
+    /// As [`Cluster::start`], with further flags for the initial members.
+    ///
+    /// # Errors
+    /// As [`Cluster::start`].
+    pub fn start_with(
+        binary: &Path,
+        base: &Path,
+        size: usize,
+        flags: &[String],
+    ) -> Result<Self, String> {
+        let dir =
+            tempfile::tempdir_in(base).map_err(|e| format!("cannot create a directory: {e}"))?;
+        let mut configs: Vec<MemberConfig> = (0..size)
+            .map(|n| MemberConfig::new(&format!("m{n}"), dir.path()))
+            .collect::<Result<_, _>>()?;
+        configs.iter_mut().for_each(|config| config.flags = flags.to_vec());
+        let initial_cluster: Vec<String> =
+            configs.iter().map(MemberConfig::cluster_entry).collect();
+        let initial_cluster = initial_cluster.join(",");
+        let members = configs
+            .iter()
+            .map(|config| config.start(binary, &initial_cluster, "new"))
+            .collect::<Result<_, _>>()?;
+        let mut cluster =
+            Self { binary: binary.to_owned(), configs, members, initial_cluster, dir };
+        // A member that rejects a flag exits, which is noticed here without a timeout.
+        cluster.members.iter_mut().try_for_each(Server::wait_until_listening)?;
+        cluster.leader()?;
+        Ok(cluster)
+    }
+
+    /// The client addresses of the members, in order.
+    pub fn addresses(&self) -> Vec<&str> {
+        self.configs.iter().map(|config| config.address.as_str()).collect()
+    }
+
+    /// The leader. Waits until all members agree on it.
+    ///
+    /// # Errors
+    /// If they do not agree within 60 s.
+    pub fn leader(&self) -> Result<usize, String> {
+        let start = Instant::now();
+        while start.elapsed() < ELECTION_TIMEOUT {
+            interrupt::check()?;
+            let known: Option<Vec<StatusResponse>> =
+                self.configs.iter().map(|config| block_on(status(&config.address)).ok()).collect();
+            if let Some(known) = known
+                && known.iter().all(|one| one.leader == known[0].leader)
+                && let Some(leader) = known.iter().position(|one| member_id(one) == one.leader)
+            {
+                return Ok(leader);
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        Err(format!("the members of {} elected no leader in 60 s", self.binary.display()))
+    }
+
+    /// The highest Raft term of any member.
+    ///
+    /// # Errors
+    /// If a member does not respond.
+    pub fn term(&self) -> Result<u64, String> {
+        let mut statuses = self.configs.iter().map(|config| block_on(status(&config.address)));
+        statuses.try_fold(0, |term, status| Ok(status?.raft_term.max(term)))
+    }
+
+    /// The process ids of the members.
+    pub fn processes(&self) -> Vec<u32> {
+        self.members.iter().map(Server::id).collect()
+    }
+
+    /// The anonymous resident memory (`RssAnon`) of each member, in bytes.
+    ///
+    /// # Errors
+    /// If a member has exited.
+    pub fn anonymous_memory(&self) -> Result<Vec<u64>, String> {
+        self.members.iter().map(Server::anonymous_memory).collect()
+    }
+
+    /// Measures a failover: sends a signal to the leader, and returns the time until another member
+    /// acknowledges a put that started after the signal. Then restores the old leader.
+    ///
+    /// # Errors
+    /// If there is no leader, or if no put succeeds within 30 s.
+    pub fn lose_leader(&mut self, signal: Signal) -> Result<Duration, String> {
+        let leader = self.leader()?;
+        let others: Vec<&str> = self
+            .addresses()
+            .into_iter()
+            .enumerate()
+            .filter(|(n, _)| *n != leader)
+            .map(|(_, a)| a)
+            .collect();
+        let took = block_on(first_put_after(&others, || self.members[leader].signal(signal)))?;
+        if signal == Signal::STOP {
+            self.members[leader].signal(Signal::CONT)?;
+        } else {
+            self.members[leader].kill()?;
+            self.members[leader].restart()?;
+        }
+        Ok(took)
+    }
+
+    /// Adds a member and starts it.
+    ///
+    /// # Errors
+    /// If the cluster rejects the member, or the member does not start.
+    pub async fn join(&mut self) -> Result<&str, String> {
+        let config = MemberConfig::new(&format!("m{}", self.configs.len()), self.dir.path())?;
+        let request = MemberAddRequest {
+            peer_urls: vec![format!("http://{}", config.peer)],
+            ..MemberAddRequest::default()
+        };
+        let path = "/etcdserverpb.Cluster/MemberAdd";
+        let response: MemberAddResponse = call(&self.configs[0].address, path, &request).await?;
+        assert!(response.member.is_some(), "the new member is named");
+        self.initial_cluster = format!("{},{}", self.initial_cluster, config.cluster_entry());
+        self.members.push(config.start(&self.binary, &self.initial_cluster, "existing")?);
+        self.configs.push(config);
+        Ok(&self.configs[self.configs.len() - 1].address)
+    }
+}
+
+/// The status of a member.
+///
+/// # Errors
+/// If the member does not respond.
+pub async fn status(address: &str) -> Result<StatusResponse, String> {
+    call(address, "/etcdserverpb.Maintenance/Status", &StatusRequest {}).await
+}
+
+fn member_id(status: &StatusResponse) -> u64 {
+    status.header.as_ref().map_or(0, |header| header.member_id)
+}
+
+async fn call<A: Message + Default>(
+    address: &str,
+    path: &str,
+    request: &impl Message,
+) -> Result<A, String> {
+    let connection = Connection::open(address).await?;
+    let response = connection.method(path).call(request).await?;
+    A::decode(response).map_err(|e| format!("invalid response from {path}: {e}"))
+}
+
+async fn first_put_after(
+    addresses: &[&str],
+    signal: impl FnOnce() -> Result<(), String>,
+) -> Result<Duration, String> {
+    let connections = Connection::open_each(addresses).await?;
+    signal()?;
+    let start = Instant::now();
+    let (sender, mut first) = tokio::sync::mpsc::channel(1);
+    let mut calls = Vec::new();
+    for connection in connections.iter().cycle() {
+        let mut method = connection.method("/etcdserverpb.KV/Put");
+        let sender = sender.clone();
+        calls.push(tokio::task::spawn_local(async move {
+            let put = PutRequest { key: "failover".into(), ..PutRequest::default() };
+            if method.call(&put).await.is_ok() {
+                // Only the first result matters.
+                let _ = sender.try_send(start.elapsed());
+            }
+        }));
+        if let Ok(took) = tokio::time::timeout(RETRY_INTERVAL, first.recv()).await {
+            calls.iter().for_each(tokio::task::JoinHandle::abort);
+            return took.ok_or_else(|| "all put attempts failed".to_owned());
+        }
+        if start.elapsed() > FAILOVER_TIMEOUT {
+            break;
+        }
+    }
+    Err(format!("no put succeeded within {} s", FAILOVER_TIMEOUT.as_secs()))
+}

@@ -1,0 +1,8 @@
+//! Starts, disturbs and observes the servers under test.
+
+mod cgroup;
+pub mod cluster;
+pub mod degraded;
+pub mod metrics;
+pub mod process;
+pub mod usage;
