@@ -112,6 +112,7 @@ fn levels_above(leaves: u64, bucket: &str, key_len: usize) -> usize {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn files_are_valid_at_every_leaf_count_around_the_branch_boundaries_of_etcds_buckets() {
     for (bucket, key_len, fan_out) in [("key", 17, 123), ("lease", 8, 170)] {
         for leaves in 1..=2 * fan_out + 2 {
@@ -184,6 +185,7 @@ fn inline_buckets_are_read() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn corruption_is_detected_and_never_hangs_the_reader() {
     let content = small();
     let bytes = write(&content);

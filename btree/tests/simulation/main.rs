@@ -1,5 +1,5 @@
 //! Simulation tests, which repeat workloads with many random seeds or injected faults. To save
-//! time, the standard test run covers only a subset of the cases of the large simulations.
+//! time, the full tier covers only a subset of the cases of the large simulations.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -343,6 +343,7 @@ fn run(seed: u64, (tls, users): (bool, bool), faults: &[Fault], bug: Option<Bug>
 const SECURITY: [(bool, bool); 4] = [(false, false), (true, false), (false, true), (true, true)];
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn no_operation_hangs_and_no_lock_has_two_holders() {
     let all = runs::each(Seeds::wanted(8 / revd_sim::sample(8)), |seed| {
         let mut rng = Chance::new(seed);
@@ -362,6 +363,7 @@ fn no_operation_hangs_and_no_lock_has_two_holders() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn planted_bugs_are_found() {
     let bugs = [
         (Bug::NoHandshakeTimeout, Fault::Freeze, SECURITY[3], "no failover"),

@@ -45,6 +45,7 @@ fn bytes(keys: &[Vec<u8>], rounds: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn keys_and_their_records_take_no_more_memory_than_promised() {
     let drawn = keys();
     let mut sorted = drawn.clone();

@@ -1,17 +1,15 @@
 //! Tests of the commands for members, endpoints, alarms, maintenance, users and roles.
 
 use std::net::TcpListener;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use revd_requires::requires;
 
 use crate::compare;
-use crate::deployment::{Deployment, Kind, Plan, REVCTL, text, wait_until};
-use crate::support::etcds::Release;
+use crate::deployment::{Deployment, Kind, Plan, REVCTL, kinds, text, wait_until};
+use crate::support;
 use crate::support::free_port;
 use crate::terminal::{CTRL_C, CTRL_D, Terminal};
-
-const KINDS: [Kind; 2] = [Kind::Revd, Kind::Etcd];
 
 #[requires(newest_etcd)]
 #[test]
@@ -34,7 +32,7 @@ fn users_and_roles_match_etcdctl() {
 #[requires(newest_etcd)]
 #[test]
 fn alarms_match_etcdctl() {
-    for kind in KINDS {
+    for kind in kinds() {
         compare::with(&Plan::new(kind, 1), "alarms.txt");
     }
 }
@@ -42,7 +40,7 @@ fn alarms_match_etcdctl() {
 #[requires(newest_etcd)]
 #[test]
 fn authentication_matches_etcdctl() {
-    for kind in KINDS {
+    for kind in kinds() {
         compare::with(&Plan::new(kind, 1), "authentication.txt");
     }
 }
@@ -50,7 +48,7 @@ fn authentication_matches_etcdctl() {
 #[requires(newest_etcd)]
 #[test]
 fn three_members_match_etcdctl() {
-    for kind in KINDS {
+    for kind in kinds() {
         // The check rejects membership changes during the first seconds of a cluster.
         let server_flags = vec!["--strict-reconfig-check=false".to_owned()];
         compare::with(&Plan { server_flags, ..Plan::new(kind, 3) }, "three-members.txt");
@@ -61,7 +59,7 @@ fn three_members_match_etcdctl() {
 #[requires(newest_etcd)]
 #[test]
 fn the_status_of_an_idle_member_matches_etcdctl() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = Plan::new(kind, 1).start();
         for format in ["simple", "table", "json", "fields"] {
             let arguments = ["endpoint", "status", "--hex", "-w", format];
@@ -76,7 +74,6 @@ fn the_status_of_an_idle_member_matches_etcdctl() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_learner_starts_with_the_printed_variables_and_is_promoted() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -110,7 +107,7 @@ fn endpoints_are_queried_concurrently() {
     for command in ["health", "status", "hashkv"] {
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let endpoints = listeners.each_ref().map(|it| it.local_addr().unwrap().to_string());
-        let mut revctl = Command::new(REVCTL);
+        let mut revctl = support::command(REVCTL);
         revctl.args(["endpoint", command, "--dial-timeout=1h", "--command-timeout=1h"]);
         let mut revctl = revctl.env("ETCDCTL_ENDPOINTS", endpoints.join(",")).spawn().unwrap();
         let mut connections = Vec::new();
@@ -125,7 +122,6 @@ fn endpoints_are_queried_concurrently() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_dead_endpoint_does_not_hide_the_others() {
     let cluster = Plan { has_users: true, ..Plan::new(Kind::Revd, 1) }.start();
@@ -143,7 +139,6 @@ fn a_dead_endpoint_does_not_hide_the_others() {
     assert!(output.status.success(), "{output:?}");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn errors_name_the_remedy() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -160,29 +155,23 @@ fn errors_name_the_remedy() {
 
 /// Runs `revctl user COMMAND ana` on a terminal, and types an answer at each prompt.
 fn answer_prompts(cluster: &Deployment, command: &str, answers: &[&str]) -> (i32, String) {
-    let mut terminal = Terminal::revctl(cluster, &format!("user {command} ana $(tty > device)"));
+    let mut terminal = Terminal::revctl(cluster, &format!("user {command} ana"));
     let prompts = ["Password of ana: ", "Type password of ana again for confirmation: "];
     for (prompt, answer) in prompts.iter().zip(answers) {
         terminal.expect(prompt);
-        // The prompt appears just before the echo is turned off.
-        let device = std::fs::read_to_string(cluster.dir().join("device")).unwrap();
-        wait_until("the echo is off", || {
-            let settings = Command::new("stty").args(["-a", "-F", device.trim()]).output();
-            text(&settings.unwrap().stdout).split_whitespace().any(|word| word == "-echo")
-        });
+        terminal.expect_no_echo();
         terminal.type_in(answer);
     }
     (terminal.exit_code(), terminal.screen())
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn passwords_are_read_from_a_terminal_without_echo() {
     let cluster = Plan { has_users: true, ..Plan::new(Kind::Revd, 1) }.start();
     let can_log_in = |password: &str| {
-        let mut etcdctl = cluster.command(Release::Newest.program("etcdctl"));
-        etcdctl.args(["user", "get", "ana"]).env("ETCDCTL_USER", format!("ana:{password}"));
-        etcdctl.output().unwrap().status.success()
+        let mut client = cluster.client();
+        client.args(["user", "get", "ana"]).env("ETCDCTL_USER", format!("ana:{password}"));
+        client.output().unwrap().status.success()
     };
     let (code, screen) = answer_prompts(&cluster, "add", &["hunter 2\r", "hunter 3\x7f2\r"]);
     let expected = "Password of ana: \r\nType password of ana again for confirmation: \r\n\

@@ -1,4 +1,4 @@
-//! Runs a script with etcdctl and etcdutl, and again with revctl under their names. The standard
+//! Runs a script with etcdctl and etcdutl, and again with revctl under their names. The full
 //! output and the exit code of each line must be equal.
 //!
 //! Each run gets a new cluster on the same ports. A script in `scripts/` has one bash command on
@@ -28,7 +28,7 @@ until_true() { until "$@"; do sleep 0.02; done; }
 
 const EPILOGUE: &str = r#"for name in ${!LEASE@}; do echo "$name ${!name}"; done > leases"#;
 
-/// Compares the tools against one member of each kind, with and without TLS and users. The standard
+/// Compares the tools against one member of each kind, with and without TLS and users. The full
 /// tier runs only the first two of these combinations.
 pub fn everywhere(script: &str) {
     let [revd, etcd] = [Kind::Revd, Kind::Etcd].map(|kind| Plan::new(kind, 1));
@@ -61,7 +61,7 @@ pub fn with_tools(reference: fn(&str) -> PathBuf, plan: &Plan, script: &str) {
 }
 
 struct LineResult {
-    /// The standard output, with bytes outside ASCII escaped, and then the exit code.
+    /// The full output, with bytes outside ASCII escaped, and then the exit code.
     result: String,
     errors: String,
 }

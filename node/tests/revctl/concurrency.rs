@@ -112,7 +112,6 @@ fn revctl_and_etcdctl_exclude_each_other_and_fencing_tokens_increase() {
     waiter.expect("entered");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_lost_lock_stops_the_command_and_is_an_error() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -133,7 +132,6 @@ fn a_lost_lock_stops_the_command_and_is_an_error() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn sigterm_reaches_the_command_which_keeps_the_lock_until_it_ends() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -149,7 +147,6 @@ fn sigterm_reaches_the_command_which_keeps_the_lock_until_it_ends() {
     assert_is_empty(&cluster);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn ctrl_c_removes_the_key_and_the_lease_of_a_holder_and_of_a_waiter() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -167,7 +164,6 @@ fn ctrl_c_removes_the_key_and_the_lease_of_a_holder_and_of_a_waiter() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_observer_escapes_proposals_on_a_terminal_and_ends_with_ctrl_c() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -178,7 +174,6 @@ fn an_observer_escapes_proposals_on_a_terminal_and_ends_with_ctrl_c() {
     assert_eq!(observer.exit_code(), 0);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn keep_alive_fails_if_the_cluster_stays_unreachable() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -197,14 +192,13 @@ fn put_all(cluster: &Deployment, keys: impl Iterator<Item = String>) {
     let puts: String = keys.map(|key| format!("put {key} value-of-{key}\n")).collect();
     let input = cluster.dir().join("txn");
     fs::write(&input, format!("\n{puts}\n\n")).unwrap();
-    let mut txn = cluster.command(Release::Newest.program("etcdctl"));
+    let mut txn = cluster.client();
     assert!(txn.arg("txn").stdin(File::open(input).unwrap()).output().unwrap().status.success());
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_mirror_copies_pages_and_then_changes_to_a_secured_cluster() {
-    let source = Plan::new(Kind::Etcd, 1).start();
+    let source = Plan::new(Kind::Etcd.or_revd(), 1).start();
     let mut plan = Plan::new(Kind::Revd, 1).secure();
     plan.server_flags.push("--max-txn-ops=10".to_owned());
     let destination = plan.start();
@@ -227,7 +221,6 @@ fn a_mirror_copies_pages_and_then_changes_to_a_secured_cluster() {
     wait_until("the changes are copied", is_equal);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_mirror_starts_at_a_revision_unless_that_is_compacted() {
     let [source, destination] = [(); 2].map(|()| Plan::new(Kind::Revd, 1).start());
@@ -251,7 +244,6 @@ fn a_mirror_starts_at_a_revision_unless_that_is_compacted() {
     late.expect("compacted the changes before revision 4");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_mirror_rejects_its_own_source_but_not_a_cluster_with_the_same_id() {
     let source = Plan::new(Kind::Revd, 1).start();
@@ -293,7 +285,6 @@ fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter) {
     (reader, writer)
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn leases_are_renewed_while_the_output_is_stalled() {
     let cluster = Plan::new(Kind::Revd, 1).start();

@@ -8,10 +8,9 @@ use revd_client::{Client, Connection, Options};
 use revd_requires::requires;
 
 use crate::compare;
-use crate::deployment::{Deployment, Kind, Plan, REVCTL, text, wait_until};
+use crate::deployment::{Deployment, Kind, Plan, REVCTL, kinds, text, wait_until};
 use crate::support::certificates::Authority;
-use crate::support::etcds::Release;
-use crate::support::{free_port, scratch};
+use crate::support::{self, free_port, scratch};
 use crate::terminal::{CTRL_C, Terminal};
 
 /// Runs revctl, and returns the exit code, standard output and standard error. Leading words of the
@@ -40,7 +39,7 @@ fn fails(cluster: &Deployment, line: &str, code: i32, pattern: &str) {
 }
 
 fn output_of(arguments: &[&str]) -> String {
-    let output = Command::new(REVCTL).env_clear().args(arguments).output().unwrap();
+    let output = support::command(REVCTL).env_clear().args(arguments).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
     text(&output.stdout)
 }
@@ -60,12 +59,11 @@ fn abbreviations_select_the_same_commands_as_in_etcdctl() {
 #[requires(newest_etcd)]
 #[test]
 fn tls_and_credentials_work_as_in_etcdctl() {
-    for kind in [Kind::Revd, Kind::Etcd] {
+    for kind in kinds() {
         compare::with(&Plan::new(kind, 1).secure(), "credentials.txt");
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn tls_errors_name_the_cause_and_the_remedy() {
     let cluster = Plan::new(Kind::Revd, 1).secure().start();
@@ -100,10 +98,9 @@ fn tls_errors_name_the_cause_and_the_remedy() {
     fails(&cluster, &line, 1, "…does not respond to TLS; use http:// in --endpoints");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn authentication_errors_start_with_the_text_of_the_server() {
-    for kind in [Kind::Revd, Kind::Etcd] {
+    for kind in kinds() {
         let cluster = Plan { has_users: true, ..Plan::new(kind, 1) }.start();
         cluster.succeed(&["user", "add", "ada:a:b"]);
         fails(&cluster, "USER= get a", 1, "etcdserver: user name is empty; …set --user");
@@ -118,7 +115,7 @@ fn authentication_errors_start_with_the_text_of_the_server() {
         let line = format!("USER=root:wrong put a 1 --auth-jwt-token {token}");
         assert_eq!(run(&cluster, &line), (0, "OK\n".to_owned(), String::new()));
         // A new password invalidates the user's tokens.
-        let mut change = cluster.command(Release::Newest.program("etcdctl"));
+        let mut change = cluster.client();
         std::fs::write(cluster.dir().join("new"), "changed\n").unwrap();
         change.stdin(std::fs::File::open(cluster.dir().join("new")).unwrap());
         let changed = change.args(["user", "passwd", "root", "--interactive=false"]).output();
@@ -127,7 +124,6 @@ fn authentication_errors_start_with_the_text_of_the_server() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn errors_of_unavailable_members_name_the_cause_and_the_remedy() {
     let mut cluster = Plan::new(Kind::Revd, 2).start();
@@ -153,7 +149,6 @@ fn errors_of_unavailable_members_name_the_cause_and_the_remedy() {
     fails(&cluster, &line, 1, "etcdserver: no leader; start a quorum…in --endpoints");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_learner_refers_to_the_voting_members() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -172,7 +167,6 @@ fn a_learner_refers_to_the_voting_members() {
     fails(&cluster, &line, 1, "etcdserver: rpc not supported for learner; list a voting member…");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_command_waits_for_a_member_that_is_starting() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -188,7 +182,6 @@ fn a_command_waits_for_a_member_that_is_starting() {
     assert!(lines.any(|line| line.starts_with("connected to http://127.0.0.1:")));
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_password_comes_from_a_file_or_a_terminal() {
     let mut cluster = Plan { has_users: true, ..Plan::new(Kind::Revd, 1) }.start();
@@ -219,7 +212,6 @@ fn a_password_comes_from_a_file_or_a_terminal() {
     assert_eq!(terminal.exit_code(), 130);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn no_message_contains_a_password() {
     let mut cluster = Plan { has_users: true, ..Plan::new(Kind::Revd, 1) }.start();
@@ -253,7 +245,6 @@ fn no_message_contains_a_password() {
     assert!(run(&cluster, "get a --user root --pasword x").2.contains("'--pasword'"));
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn ignored_variables_cause_warnings() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -280,7 +271,7 @@ fn the_help_lists_global_flags_only_at_the_top() {
     let directory = scratch();
     let etcdctl = directory.path().join("etcdctl");
     std::os::unix::fs::symlink(REVCTL, &etcdctl).unwrap();
-    let help = Command::new(etcdctl).env_clear().args(["get", "--help"]).output().unwrap();
+    let help = support::command(etcdctl).env_clear().args(["get", "--help"]).output().unwrap();
     let help = text(&help.stdout);
     assert!(help.contains("Usage: etcdctl get") && !help.contains("revctl"), "{help}");
 }
@@ -293,6 +284,7 @@ fn the_version_of_revctl_follows_that_of_etcdctl() {
     assert_eq!(output_of(&["--version"]), expected);
 }
 
+#[requires(bash)]
 #[test]
 fn bash_completes_commands_and_flags() {
     let complete = |words: &str| {

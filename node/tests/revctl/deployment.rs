@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::certificates::Authority;
 use crate::support::etcds::Release;
-use crate::support::{free_port, scratch};
+use crate::support::{self, free_port, scratch};
 
 pub const REVCTL: &str = env!("CARGO_BIN_EXE_revctl");
 
@@ -20,6 +20,23 @@ pub enum Kind {
     Etcd,
     /// Debian's etcd 3.4, which has the v2 API. A test that uses it requires `etcd`.
     DebianEtcd,
+}
+
+impl Kind {
+    /// The standard tier needs no etcd. The other tiers repeat its tests against etcd.
+    pub fn is_tested(self) -> bool {
+        self == Self::Revd || revd_sim::is_full_tier()
+    }
+
+    /// This server if the tier has it, and otherwise revd.
+    pub fn or_revd(self) -> Self {
+        if self.is_tested() { self } else { Self::Revd }
+    }
+}
+
+/// revd, and the newest etcd if the tier has it.
+pub fn kinds() -> impl Iterator<Item = Kind> {
+    [Kind::Revd, Kind::Etcd].into_iter().filter(|kind| kind.is_tested())
 }
 
 /// What to start. Deployments of the same plan have the same ports, and therefore the same IDs.
@@ -118,7 +135,7 @@ impl Deployment {
             (0..self.members.len()).map(|n| format!("m{n}={}", peer(n))).collect();
         let (name, url) = (format!("m{member}"), &self.endpoints[member]);
         let log = self.dir().join(format!("{name}.log"));
-        let child = Command::new(program)
+        let child = support::command(program)
             .current_dir(self.dir())
             .args(["--name", &name, "--data-dir", &name, "--bcrypt-cost=4"])
             .args(["--listen-client-urls", url, "--advertise-client-urls", url])
@@ -133,7 +150,7 @@ impl Deployment {
 
     /// Waits until the member serves a linearizable read.
     pub fn wait_for_member(&self, member: usize) {
-        let mut read = self.command(Release::Newest.program("etcdctl"));
+        let mut read = self.client();
         read.args(["get", "ready"]).env("ETCDCTL_ENDPOINTS", &self.endpoints[member]);
         let address = ("127.0.0.1", self.plan.ports[member].0);
         wait_until("the member serves", || {
@@ -151,10 +168,7 @@ impl Deployment {
     /// A command that runs in the deployment's directory, with its variables and no other
     /// `ETCDCTL_*` variable.
     pub fn command(&self, program: impl AsRef<Path>) -> Command {
-        let mut command = Command::new(program.as_ref());
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ETCDCTL_")) {
-            command.env_remove(name);
-        }
+        let mut command = support::command(program.as_ref());
         command.current_dir(self.dir()).envs(self.variables.clone()).stdin(Stdio::null());
         command
     }
@@ -163,11 +177,19 @@ impl Deployment {
         self.command(REVCTL).args(arguments).output().unwrap()
     }
 
-    /// Runs etcdctl to set something up, and returns its standard output.
+    /// The client that sets a test up and checks its effects: etcdctl if the tier has it, because
+    /// it is independent of the code under test.
+    pub fn client(&self) -> Command {
+        match Kind::Etcd.is_tested() {
+            true => self.command(Release::Newest.program("etcdctl")),
+            false => self.command(REVCTL),
+        }
+    }
+
+    /// Runs [`Deployment::client`] to set something up, and returns its standard output.
     pub fn succeed(&self, arguments: &[&str]) -> String {
-        let mut etcdctl = self.command(Release::Newest.program("etcdctl"));
-        let output = etcdctl.args(arguments).output().unwrap();
-        assert!(output.status.success(), "etcdctl {arguments:?}: {}", text(&output.stderr));
+        let output = self.client().args(arguments).output().unwrap();
+        assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
         text(&output.stdout)
     }
 }

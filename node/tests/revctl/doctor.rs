@@ -8,7 +8,6 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -18,13 +17,11 @@ use revd_requires::requires;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::deployment::{Deployment, Kind, Plan, REVCTL, TIMEOUT, text, wait_until};
+use crate::deployment::{Deployment, Kind, Plan, REVCTL, TIMEOUT, kinds, text, wait_until};
 use crate::support::certificates::Authority;
 use crate::support::etcds::{LONG_TIMEOUTS, Release, last_release};
-use crate::support::{free_port, system};
+use crate::support::{self, free_port, system};
 use crate::terminal::Terminal;
-
-const KINDS: [Kind; 2] = [Kind::Revd, Kind::Etcd];
 
 /// For runs that have to wait until they time out.
 const SHORT_TIMEOUTS: [&str; 2] = ["--dial-timeout=1s", "--command-timeout=1s"];
@@ -123,7 +120,7 @@ fn start_programs(programs: &[&Path]) -> Deployment {
     let peers = peers.collect::<Vec<_>>().join(",");
     for (n, (program, (client, peer))) in programs.iter().zip(ports).enumerate() {
         let (name, client, peer) = (format!("m{n}"), url(client), url(peer));
-        let mut command = Command::new(program);
+        let mut command = support::command(program);
         command.current_dir(cluster.dir()).args(["--name", &name, "--data-dir", &name]);
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
@@ -181,10 +178,9 @@ fn edit_first_member(cluster: &mut Deployment, edit: fn(&str) -> String) {
     set(cluster, "ETCDCTL_ENDPOINTS", Some(&endpoints.join(",")));
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_single_member_on_loopback_is_healthy_and_is_not_written_to() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = Plan::new(kind, 1).start();
         let index = || with_client(&cluster, async |it| it.status().await.unwrap().raft_index);
         // A new member also commits the cluster's version, at a time of its own.
@@ -201,10 +197,9 @@ fn a_single_member_on_loopback_is_healthy_and_is_not_written_to() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_loaded_cluster_is_healthy_until_members_fail() {
-    for kind in KINDS {
+    for kind in kinds() {
         let mut cluster = Plan::new(kind, 3).start();
         let first = cluster.endpoints[0].clone();
         set(&mut cluster, "ETCDCTL_ENDPOINTS", Some(&first));
@@ -240,10 +235,9 @@ fn a_loaded_cluster_is_healthy_until_members_fail() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_secure_cluster_is_healthy_and_missing_access_skips_checks() {
-    for kind in KINDS {
+    for kind in kinds() {
         let mut cluster = Plan::new(kind, 3).secure().start();
         assert_healthy(&cluster);
         cluster.succeed(&["user", "add", "ada:lovelace"]);
@@ -289,7 +283,6 @@ fn mixed_versions_are_named() {
     assert_findings(&report, &["m2 runs revd fd2efc3 or earlier"]);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn unstarted_members_and_other_clusters_are_named() {
     let (mut cluster, other) = (Plan::new(Kind::Revd, 1).start(), Plan::new(Kind::Revd, 1).start());
@@ -300,7 +293,6 @@ fn unstarted_members_and_other_clusters_are_named() {
     assert_findings(&examine(&cluster), &["has never started", "belongs to another cluster"]);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn another_cluster_that_denies_its_status_is_not_taken_for_a_diverged_member() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -315,10 +307,9 @@ fn another_cluster_that_denies_its_status_is_not_taken_for_a_diverged_member() {
     assert!(report["skipped"].to_string().contains("not in the member list"), "{report:#}");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn growing_history_is_named_and_then_the_quota_and_the_alarms() {
-    for kind in KINDS {
+    for kind in kinds() {
         let mut plan = Plan::new(kind, 1);
         plan.server_flags.push("--quota-backend-bytes=8000000".to_owned());
         let cluster = plan.start();
@@ -377,10 +368,11 @@ fn a_diverged_member_is_named() {
     assert_findings(&examine(&cluster), &["critical hashes: the data of m2 has diverged"]);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_expiring_certificate_is_named() {
-    for (kind, days, severity) in [(Kind::Revd, 20, "warning"), (Kind::Etcd, 3, "critical")] {
+    for (kind, days, severity) in
+        [(Kind::Revd, 20, "warning"), (Kind::Etcd.or_revd(), 3, "critical")]
+    {
         let mut cluster = Plan { has_tls: true, ..Plan::new(kind, 1) }.start();
         // These replace the deployment's files.
         let authority = Authority::new(cluster.dir(), "ca");
@@ -395,10 +387,9 @@ fn an_expiring_certificate_is_named() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_slow_disk_clock_skew_and_lag_are_named_and_missing_metrics_skip_checks() {
-    for kind in KINDS {
+    for kind in kinds() {
         let mut cluster = Plan::new(kind, 3).start();
         edit_first_member(&mut cluster, str::to_owned);
         assert_healthy(&cluster);
@@ -443,7 +434,7 @@ fn has_own_network() -> bool {
         system::run("ip", &["link", "set", "lo", "up"]);
         return true;
     }
-    let mut command = Command::new("unshare");
+    let mut command = support::command("unshare");
     command.arg("--net").arg(std::env::current_exe().unwrap()).env(MARK, "yes");
     let output =
         command.args(["--exact", std::thread::current().name().unwrap()]).output().unwrap();
@@ -458,7 +449,7 @@ fn a_public_port_is_named_unless_it_needs_a_user_or_a_certificate() {
     if !has_own_network() {
         return;
     }
-    for kind in KINDS {
+    for kind in kinds() {
         let start = |scheme: &str| {
             let mut plan = Plan { has_tls: scheme == "https", ..Plan::new(kind, 1) };
             let port = plan.ports[0].0;
@@ -475,7 +466,6 @@ fn a_public_port_is_named_unless_it_needs_a_user_or_a_certificate() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn credentials_are_not_sent_to_a_member_url_without_tls() {
     let mut cluster = Plan::new(Kind::Revd, 3).secure().start();
@@ -494,10 +484,16 @@ fn credentials_are_not_sent_to_a_member_url_without_tls() {
     assert_eq!(report["checks"]["disk"], "passed");
 }
 
-#[requires(newest_etcd)]
+/// The name and content of each file in a `.tar.gz` file.
+fn unpack(path: &Path) -> Vec<(String, String)> {
+    let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(File::open(path).unwrap()));
+    let files = archive.entries().unwrap().map(Result::unwrap);
+    files.map(|file| (text(&file.path_bytes()), std::io::read_to_string(file).unwrap())).collect()
+}
+
 #[test]
 fn the_bundle_is_private_and_has_no_secrets() {
-    for kind in KINDS {
+    for kind in kinds() {
         let mut plan = Plan::new(kind, 1).secure();
         let flags = "--initial-cluster-token hush1 --discovery-password=hush2 --discovery-user=u \
                      --max-txn-ops=77";
@@ -511,14 +507,12 @@ fn the_bundle_is_private_and_has_no_secrets() {
         assert_eq!(cluster.revctl(&arguments).status.code(), Some(0));
         let path = cluster.dir().join("b.tar.gz");
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-        let tar = |mode| text(&Command::new("tar").arg(mode).arg(&path).output().unwrap().stdout);
+        let files = unpack(&path);
         let names = "about.json report.json members.json 1-m0/status.json 1-m0/metrics.txt \
                      1-m0/version.json 1-m0/settings.json";
-        assert_eq!(
-            tar("-tzf"),
-            names.split(' ').map(|it| format!("doctor/{it}\n")).collect::<String>()
-        );
-        let content = tar("-xzOf");
+        let names = Vec::from_iter(names.split(' ').map(|name| format!("doctor/{name}")));
+        let (found, content): (Vec<_>, String) = files.iter().cloned().unzip();
+        assert_eq!(found, names);
         for part in ["--max-txn-ops=77", "etcd_server_has_leader 1", "raftIndex", "peerURLs"] {
             assert!(content.contains(part), "{part}");
         }
@@ -530,7 +524,7 @@ fn the_bundle_is_private_and_has_no_secrets() {
         let again = cluster.revctl(&arguments);
         assert_eq!(again.status.code(), Some(1));
         assert!(text(&again.stderr).contains("cannot write the bundle b.tar.gz"));
-        assert_eq!(tar("-xzOf"), content);
+        assert_eq!(unpack(&path), files);
 
         let mut command = cluster.command(REVCTL);
         let url = cluster.endpoints[0].replace("://", "://ada:hush5@");
@@ -543,7 +537,6 @@ fn the_bundle_is_private_and_has_no_secrets() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn findings_have_colour_only_on_a_terminal() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -556,7 +549,6 @@ fn findings_have_colour_only_on_a_terminal() {
     terminal.expect("\x1b[31mCRITICAL\x1b[0m members");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_lagging_or_failing_archive_is_found() {
     fn with_archive<const LAG: u32, const FAILING: u32>(line: &str) -> String {
@@ -576,7 +568,6 @@ fn a_lagging_or_failing_archive_is_found() {
     assert_findings(&examine(&cluster), &["warning archive: archiving fails on m0"]);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn fast_failover_on_only_some_voters_is_found() {
     let mut cluster = Plan::new(Kind::Revd, 3).start();

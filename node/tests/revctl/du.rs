@@ -3,7 +3,7 @@
 use revd_requires::requires;
 use serde_json::{Value, json};
 
-use crate::deployment::{Deployment, Kind, Plan, text};
+use crate::deployment::{Deployment, Kind, Plan, kinds, text};
 use crate::terminal::Terminal;
 use crate::transfer::{add_reader, fails, import, lines, older_etcd, succeeds};
 
@@ -47,10 +47,9 @@ fn check_history(cluster: &Deployment) {
     assert_eq!(numbers(&du(cluster, &["--history=false"])), json!([3, 20, null, null]));
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn stored_revisions_include_deleted_keys_and_exclude_compacted_ones() {
-    for kind in [Kind::Revd, Kind::Etcd] {
+    for kind in kinds() {
         check_history(&Plan::new(kind, 1).start());
     }
 }
@@ -64,7 +63,6 @@ fn stored_revisions_are_counted_on_older_etcds() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn the_tree_shows_the_largest_entries_and_sums_up_the_others() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -101,10 +99,9 @@ At revision 10, with the history from revision 1
     fails(&cluster, &["du", "-w", "fields"], 4, "not supported");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_user_who_may_read_a_prefix_sees_its_history() {
-    for kind in [Kind::Revd, Kind::Etcd] {
+    for kind in kinds() {
         let mut cluster = Plan::new(kind, 1).secure().start();
         write_history(&cluster);
         cluster.succeed(&["compaction", "5"]);
@@ -118,7 +115,7 @@ fn a_user_who_may_read_a_prefix_sees_its_history() {
 #[test]
 #[ignore = "long tier: cargo xtask long revctl"]
 fn a_long_history_is_read_from_etcd_only_on_request() {
-    for kind in [Kind::Revd, Kind::Etcd] {
+    for kind in kinds() {
         let mut plan = Plan::new(kind, 1);
         // With this limit, every imported key makes a revision.
         plan.server_flags = vec!["--max-txn-ops=1".into(), "--unsafe-no-fsync".into()];

@@ -1,16 +1,14 @@
 //! Tests of commands with several endpoints, some of which are frozen or down.
 
-use revd_requires::requires;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::deployment::{Kind, Plan, text, wait_until};
 
-#[requires(newest_etcd)]
 #[test]
 fn a_frozen_first_endpoint_delays_neither_the_login_nor_the_request() {
     let frozen = Plan::new(Kind::Revd, 1).start();
     kill_process(Pid::from_child(frozen.members[0].as_ref().unwrap()), Signal::STOP).unwrap();
-    for plan in [Plan::new(Kind::Revd, 1), Plan::new(Kind::Etcd, 1).secure()] {
+    for plan in [Plan::new(Kind::Revd, 1), Plan::new(Kind::Etcd.or_revd(), 1).secure()] {
         let mut cluster = plan.start();
         let scheme = if plan.has_tls { "https" } else { "http" };
         let first = format!("{scheme}://127.0.0.1:{}", frozen.plan.ports[0].0);
@@ -21,7 +19,6 @@ fn a_frozen_first_endpoint_delays_neither_the_login_nor_the_request() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn refused_connections_do_not_hide_the_lost_quorum() {
     let mut cluster = Plan::new(Kind::Revd, 3).start();

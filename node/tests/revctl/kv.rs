@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 use revd_requires::requires;
 
 use crate::compare;
-use crate::deployment::{Deployment, Kind, Plan, REVCTL, text};
+use crate::deployment::{Deployment, Kind, Plan, REVCTL, kinds, text};
 use crate::terminal::{CTRL_C, CTRL_D, Terminal};
 
 #[requires(newest_etcd)]
@@ -55,10 +55,9 @@ fn fill(cluster: &Deployment) -> Vec<u8> {
     ["k1", "k2", "k3", "k4", "k5", "k6", "k7", "k8"].map(put).concat().into_bytes()
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_slow_reader_does_not_time_out_a_get() {
-    for kind in [Kind::Revd, Kind::Etcd] {
+    for kind in kinds() {
         let cluster = Plan::new(kind, 1).start();
         let expected = fill(&cluster);
         let mut get = cluster.command(REVCTL);
@@ -74,10 +73,9 @@ fn a_slow_reader_does_not_time_out_a_get() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_get_fails_if_the_server_dies_within_the_response() {
-    let mut cluster = Plan::new(Kind::Etcd, 1).start();
+    let mut cluster = Plan::new(Kind::Etcd.or_revd(), 1).start();
     fill(&cluster);
     let mut get = cluster.command(REVCTL);
     get.args(["get", "k", "--prefix"]).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -88,7 +86,6 @@ fn a_get_fails_if_the_server_dies_within_the_response() {
     assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_closed_pipe_ends_get_and_watch_quietly() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -101,7 +98,6 @@ fn a_closed_pipe_ends_get_and_watch_quietly() {
 }
 
 /// etcdctl crashes on this comparison.
-#[requires(newest_etcd)]
 #[test]
 fn a_key_has_a_lease_that_a_transaction_can_compare() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -118,7 +114,6 @@ fn a_key_has_a_lease_that_a_transaction_can_compare() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn escape_sequences_are_neutralised_on_a_terminal_and_exact_in_a_pipe() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -138,7 +133,6 @@ fn escape_sequences_are_neutralised_on_a_terminal_and_exact_in_a_pipe() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_interactive_transaction_prompts_for_each_list() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -156,7 +150,6 @@ fn an_interactive_transaction_prompts_for_each_list() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_interactive_watch_prints_changes_until_ctrl_c() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -172,7 +165,6 @@ fn an_interactive_watch_prints_changes_until_ctrl_c() {
     assert_eq!(terminal.exit_code(), 130);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_watch_survives_a_restart_of_the_server() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();

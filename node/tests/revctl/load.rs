@@ -23,7 +23,6 @@ fn revision(cluster: &Deployment) -> i64 {
     response["header"]["revision"].as_i64().unwrap()
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn each_workload_sends_its_requests_and_removes_only_its_own_keys() {
     // The number of revisions includes the deletion of the keys.
@@ -36,7 +35,7 @@ fn each_workload_sends_its_requests_and_removes_only_its_own_keys() {
         ("watch --watchers 3", 41),
         ("lease", 80),
     ];
-    for plan in [Plan::new(Kind::Revd, 1).secure(), Plan::new(Kind::Etcd, 1)] {
+    for plan in [Plan::new(Kind::Revd, 1).secure(), Plan::new(Kind::Etcd.or_revd(), 1)] {
         let cluster = plan.start();
         cluster.succeed(&["put", "/revctl-bench/other", "value"]);
         for (workload, revisions) in workloads {
@@ -56,7 +55,6 @@ fn each_workload_sends_its_requests_and_removes_only_its_own_keys() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn the_rate_and_the_duration_limit_the_requests() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -66,7 +64,6 @@ fn the_rate_and_the_duration_limit_the_requests() {
     assert!(report["succeeded"] == 5 && report["per_second"].as_f64().unwrap() <= 20.0, "{report}");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn failed_requests_are_counted_by_cause_and_leave_nothing_behind() {
     let mut plan = Plan::new(Kind::Revd, 1);
@@ -80,7 +77,6 @@ fn failed_requests_are_counted_by_cause_and_leave_nothing_behind() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn bad_flags_are_rejected_before_anything_is_written() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -102,7 +98,6 @@ fn bad_flags_are_rejected_before_anything_is_written() {
     assert_eq!(revision(&cluster), 1);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn ctrl_c_ends_the_progress_bar_reports_the_partial_run_and_cleans_up() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -121,7 +116,6 @@ fn ctrl_c_ends_the_progress_bar_reports_the_partial_run_and_cleans_up() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_interrupted_check_cleans_up_and_has_no_verdict() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -160,7 +154,6 @@ fn check_perf_gives_a_verdict_that_agrees_with_its_lines() {
     assert_is_empty(&cluster);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn more_keys_than_one_deletion_takes_are_removed() {
     let cluster = Plan::new(Kind::Revd, 1).start();

@@ -71,7 +71,6 @@ fn a_live_migration_from_etcd_needs_only_revctl() {
     assert!(log.contains("received signal; shutting down"), "{log}");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn commands_have_the_output_and_the_exit_code_of_revds() {
     let cluster = Plan::new(Kind::Revd, 1).start();

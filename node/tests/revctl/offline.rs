@@ -4,15 +4,15 @@ use std::fs;
 use std::io::{Read, copy};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileExt, symlink};
-use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 
 use revd_requires::requires;
+use rustix::fs::{CWD, FileType, Mode, mknodat};
 use serde_json::Value;
 
 use crate::compare;
-use crate::deployment::{Deployment, Kind, Plan, REVCTL, text, wait_until};
+use crate::deployment::{Deployment, Kind, Plan, REVCTL, kinds, text, wait_until};
 use crate::support::etcds::{Release, last_release};
 use crate::terminal::{CTRL_C, Terminal};
 
@@ -136,10 +136,9 @@ fn status_and_hashkv_of_etcds_files_match_etcdutl() {
     assert!(!cluster.dir().join("own.db").exists() && !cluster.dir().join("own.db.part").exists());
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn stopped_directories_are_read_with_their_wal_and_left_unchanged() {
-    for kind in [Kind::Revd, Kind::Etcd] {
+    for kind in kinds() {
         let mut plan = Plan::new(kind, 1);
         // The last writes stay in etcd's WAL.
         plan.server_flags.push("--backend-batch-interval=1h".to_owned());
@@ -203,7 +202,6 @@ fn directories_of_the_last_release_are_read() {
     assert_eq!(json(&cluster, "inspect old")["checksums"], "verified");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_restored_member_serves_the_data() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -227,7 +225,6 @@ fn a_restored_member_serves_the_data() {
     assert!(found.contains("\"Revision\" : 107") && found.contains("needle"), "{found}");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn truncated_and_corrupt_files_are_rejected() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();
@@ -262,10 +259,12 @@ fn truncated_and_corrupt_files_are_rejected() {
     assert!(!cluster.dir().join("b.db").exists() && !cluster.dir().join("b.db.part").exists());
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn mistaken_paths_leave_a_data_directory_unchanged() {
     for (kind, database) in [(Kind::Revd, "revd/tree"), (Kind::Etcd, "snap/db")] {
+        if !kind.is_tested() {
+            continue;
+        }
         let mut cluster = Plan::new(kind, 1).start();
         symlink("m0/member", cluster.dir().join("link")).unwrap();
         succeed(&cluster, "snapshot save a.db");
@@ -274,7 +273,8 @@ fn mistaken_paths_leave_a_data_directory_unchanged() {
         }
         fail(&cluster, &format!("snapshot save link/{database}"), 5, "would replace a file");
         fail(&cluster, &format!("export -o link/{database}"), 1, "would replace a file");
-        let _socket = UnixListener::bind(cluster.dir().join("socket")).unwrap();
+        // `bind` would limit the length of the path.
+        mknodat(CWD, cluster.dir().join("socket"), FileType::Socket, Mode::RWXU, 0).unwrap();
         fail(&cluster, "snapshot save socket", 5, "not a regular file");
         cluster.kill_member(0);
         let before = modification_times(&cluster.dir().join("m0"));
@@ -290,7 +290,6 @@ fn mistaken_paths_leave_a_data_directory_unchanged() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_failed_restore_removes_only_what_it_created() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -304,7 +303,6 @@ fn a_failed_restore_removes_only_what_it_created() {
     fail(&cluster, line, 1, "Error: --bump-revision is so large");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn commands_that_need_revd_find_it_on_the_path_or_say_that_it_is_missing() {
     let cluster = Plan::new(Kind::Revd, 1).start();
@@ -349,7 +347,6 @@ fn etcd_runs_on_a_defragmented_database() {
     cluster.succeed(&words("put later 1"));
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn ctrl_c_during_a_download_leaves_no_file() {
     let mut cluster = Plan::new(Kind::Revd, 1).start();

@@ -1,36 +1,51 @@
-//! Runs a command on a pseudo-terminal, through `script` of util-linux.
+//! Runs a command on a pseudo-terminal.
 
-use std::io::Write;
-use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::io::{Read, Write};
+use std::os::unix::process::ExitStatusExt;
+use std::process::Child;
+use std::sync::{Arc, Once};
+use std::thread::JoinHandle;
 
-use crate::deployment::{Deployment, REVCTL, TIMEOUT, text};
+use parking_lot::Mutex;
+use pty_process::blocking::{Command, Pty};
+use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::termios::{LocalModes, tcgetattr};
+
+use crate::deployment::{Deployment, REVCTL, TIMEOUT, text, wait_until};
 
 pub const CTRL_C: &str = "\x03";
 pub const CTRL_D: &str = "\x04";
 
 pub struct Terminal {
-    script: Child,
-    screen: PathBuf,
+    child: Child,
+    pty: Arc<Pty>,
+    screen: Arc<Mutex<Vec<u8>>>,
+    reader: JoinHandle<()>,
 }
 
 impl Terminal {
     /// Runs `revctl` with `arguments`, which a shell splits.
     pub fn revctl(cluster: &Deployment, arguments: &str) -> Self {
-        let (file, screen) =
-            tempfile::NamedTempFile::new_in(cluster.dir()).unwrap().keep().unwrap();
-        let setup = format!("stty cols 100 rows 40; tty > '{}.tty'", screen.display());
-        // Tests that run as a background job inherit an ignored SIGINT.
-        let line = format!("{setup}; exec env --default-signal=INT '{REVCTL}' {arguments}");
-        let mut script = cluster.command("script");
-        script.args(["--quiet", "--flush", "--return", "--command", &line, "/dev/null"]);
-        script.env("SHELL", "/bin/sh").env("TERM", "xterm").env_remove("NO_COLOR");
-        Self { script: script.stdin(Stdio::piped()).stdout(file).spawn().unwrap(), screen }
+        stop_ignoring_sigint();
+        let (pty, device) = pty_process::blocking::open().unwrap();
+        pty.resize(pty_process::Size::new(40, 100)).unwrap();
+        let mut shell = cluster.command("sh");
+        shell.args(["-c", &format!("exec \"$0\" {arguments}"), REVCTL]).env("TERM", "xterm");
+        let child = Command::from(shell).spawn(device).unwrap();
+        let (pty, screen) = (Arc::new(pty), Arc::new(Mutex::new(Vec::new())));
+        let (from, to) = (Arc::clone(&pty), Arc::clone(&screen));
+        let reader = std::thread::spawn(move || {
+            let mut buffer = [0; 4096];
+            while let Ok(length @ 1..) = (&*from).read(&mut buffer) {
+                to.lock().extend(&buffer[..length]);
+            }
+        });
+        Self { child, pty, screen, reader }
     }
 
     /// Everything that was written to the terminal so far, including escape sequences.
     pub fn screen(&self) -> String {
-        text(&std::fs::read(&self.screen).unwrap())
+        text(&self.screen.lock())
     }
 
     #[track_caller]
@@ -45,30 +60,38 @@ impl Terminal {
     /// Waits until typed keys are not echoed, which begins shortly after a password prompt.
     #[track_caller]
     pub fn expect_no_echo(&self) {
-        let device = std::fs::read_to_string(format!("{}.tty", self.screen.display())).unwrap();
-        let mut stty = std::process::Command::new("stty");
-        stty.args(["-a", "-F", device.trim()]);
-        crate::deployment::wait_until("echo is off", || {
-            text(&stty.output().unwrap().stdout).split_whitespace().any(|mode| mode == "-echo")
-        });
+        let modes = || tcgetattr(&self.pty).unwrap().local_modes;
+        wait_until("echo is off", || !modes().contains(LocalModes::ECHO));
     }
 
     pub fn type_in(&mut self, keys: &str) {
-        self.script.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
+        (&*self.pty).write_all(keys.as_bytes()).unwrap();
     }
 
     /// Waits for the exit code, which is 128 plus the signal if a signal ended the command.
     #[track_caller]
     pub fn exit_code(&mut self) -> i32 {
-        crate::deployment::wait_until("revctl exits", || self.script.try_wait().unwrap().is_some());
-        self.script.wait().unwrap().code().unwrap()
+        wait_until("revctl exits", || self.reader.is_finished());
+        let status = self.child.wait().unwrap();
+        status.code().unwrap_or_else(|| 128 + status.signal().unwrap())
     }
 }
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // Closing the terminal sends SIGHUP to the command.
-        let _ = self.script.kill();
-        let _ = self.script.wait();
+        if let Ok(None) = self.child.try_wait() {
+            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+            let _ = self.child.wait();
+        }
     }
+}
+
+/// Tests that run as a background job ignore SIGINT. A child process inherits that, but not a
+/// handler, so this installs one with the default action.
+fn stop_ignoring_sigint() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let always = Arc::new(true.into());
+        signal_hook::flag::register_conditional_default(Signal::INT.as_raw(), always).unwrap();
+    });
 }

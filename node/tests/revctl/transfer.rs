@@ -2,16 +2,15 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use revd_requires::requires;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::deployment::{Deployment, Kind, Plan, REVCTL, text, wait_until};
+use crate::deployment::{Deployment, Kind, Plan, REVCTL, kinds, text, wait_until};
+use crate::support;
 use crate::support::etcds::Minor;
 use crate::terminal::{CTRL_C, Terminal};
-
-const KINDS: [Kind; 2] = [Kind::Revd, Kind::Etcd];
 
 #[track_caller]
 pub fn succeeds(cluster: &Deployment, arguments: &[&str]) -> String {
@@ -61,7 +60,7 @@ pub fn older_etcd(minor: u64) -> Deployment {
     cluster.kill_member(0);
     let (url, peer) =
         (&cluster.endpoints[0], format!("http://127.0.0.1:{}", cluster.plan.ports[0].1));
-    let mut etcd = Command::new(Minor(minor).etcd());
+    let mut etcd = support::command(Minor(minor).etcd());
     etcd.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
     etcd.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
     etcd.args(["--initial-cluster", &format!("default={peer}")]);
@@ -92,10 +91,9 @@ pub fn spawn(cluster: &Deployment, arguments: &[&str]) -> Child {
     command.spawn().unwrap()
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn text_binary_and_leased_keys_survive_a_round_trip() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = start_with(kind, &[]);
         cluster.succeed(&["put", "a/text", "é \"q\"\n"]);
         cluster.succeed(&["put", "b", "outside"]);
@@ -126,7 +124,6 @@ fn text_binary_and_leased_keys_survive_a_round_trip() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn files_are_read_as_people_save_them_or_rejected_as_a_whole() {
     let cluster = start_with(Kind::Revd, &[]);
@@ -155,7 +152,9 @@ fn files_are_read_as_people_save_them_or_rejected_as_a_whole() {
     fails(&cluster, &["import", "in"], 3, "is also on line 1;");
     save(&cluster, lines(300, 1));
     fails(&cluster, &["import", "in", "--from-line", "301"], 3, "the input ends before");
-    let gzip = cluster.command("gzip").args(["-c", "in"]).output().unwrap().stdout;
+    let mut gzip = flate2::GzBuilder::new().filename("in").write(Vec::new(), Default::default());
+    gzip.write_all(lines(300, 1).as_bytes()).unwrap();
+    let gzip = gzip.finish().unwrap();
     save(&cluster, &gzip[..gzip.len() - 4]);
     fails(&cluster, &["import", "in"], 3, "nothing was imported");
     fails(&cluster, &["import", "absent"], 1, "cannot read absent");
@@ -173,10 +172,9 @@ fn files_are_read_as_people_save_them_or_rejected_as_a_whole() {
     assert_eq!(count(&cluster), 300);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn transactions_shrink_to_the_limits_of_the_server() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = start_with(kind, &["--max-txn-ops=5", "--max-request-bytes=10000"]);
         for content in [lines(200, 1), lines(200, 6000)] {
             import(&cluster, &content);
@@ -210,10 +208,9 @@ fn check_compaction_during_an_export(cluster: &Deployment) {
     assert_eq!(text(&child.wait_with_output().unwrap().stderr), "");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_streamed_export_fails_if_its_revision_is_compacted() {
-    KINDS.iter().for_each(|kind| check_compaction_during_an_export(&start_with(*kind, &[])));
+    kinds().for_each(|kind| check_compaction_during_an_export(&start_with(kind, &[])));
 }
 
 #[requires(etcd, newest_etcd)]
@@ -233,10 +230,9 @@ fn older_etcds_are_read_in_pages() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn permissions_limit_exports_and_stop_imports() {
-    for kind in KINDS {
+    for kind in kinds() {
         let mut cluster = Plan::new(kind, 1).secure().start();
         import(&cluster, &lines(200, 1));
         add_reader(&mut cluster, "k/");
@@ -248,10 +244,9 @@ fn permissions_limit_exports_and_stop_imports() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_import_that_exceeds_the_quota_says_how_far_it_got() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster =
             start_with(kind, &["--quota-backend-bytes=3000000", "--backend-batch-limit=1"]);
         save(&cluster, lines(2000, 5000));
@@ -262,7 +257,6 @@ fn an_import_that_exceeds_the_quota_says_how_far_it_got() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_import_continues_after_ctrl_c_and_after_the_loss_of_quorum() {
     // Single puts make the import slow enough to be stopped.
@@ -292,7 +286,6 @@ fn an_import_continues_after_ctrl_c_and_after_the_loss_of_quorum() {
     assert!(succeeds(&cluster, &["export"]) == content);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn ctrl_c_leaves_the_previous_export_and_no_temporary_file() {
     let cluster = start_with(Kind::Revd, &[]);
@@ -311,10 +304,9 @@ fn ctrl_c_leaves_the_previous_export_and_no_temporary_file() {
     assert_eq!((files(), fs::read(directory.join("out")).unwrap()), (1, b"previous".to_vec()));
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn large_values_after_many_small_ones_are_read_within_the_response_limit() {
-    let cluster = Plan::new(Kind::Etcd, 1).start();
+    let cluster = Plan::new(Kind::Etcd.or_revd(), 1).start();
     let large = (0..20).map(|n| format!("{{\"key\":\"l/{n:02}\",\"value\":\"{:0>50000}\"}}\n", n));
     let content = lines(1100, 1) + &large.collect::<String>();
     import(&cluster, &content);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use revd_requires::requires;
 
 use crate::compare::with_tools;
-use crate::deployment::{Deployment, Kind, Plan, REVCTL, text};
+use crate::deployment::{Deployment, Kind, Plan, REVCTL, kinds, text};
 
 fn debian_tool(_name: &str) -> PathBuf {
     let path = std::env::var_os("PATH").unwrap();
@@ -45,7 +45,7 @@ fn member_commands_match_etcdctl() {
 #[test]
 fn a_server_without_the_v2_api_is_named_as_the_cause() {
     with_tools(debian_tool, &Plan::new(Kind::Revd, 1), "v2-disabled.txt");
-    for kind in [Kind::Revd, Kind::Etcd] {
+    for kind in kinds() {
         let cluster = Plan::new(kind, 1).start();
         for line in ["get k", "set k v", "member list"] {
             let (_, error) = v2(&cluster, line);
@@ -54,7 +54,6 @@ fn a_server_without_the_v2_api_is_named_as_the_cause() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_user_authenticates() {
     let cluster = Plan { has_users: true, ..plan(Kind::Revd, 1) }.start();
@@ -65,7 +64,6 @@ fn a_user_authenticates() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_stopped_member_is_skipped_and_reported() {
     let mut cluster = plan(Kind::Revd, 3).start();

@@ -1,7 +1,6 @@
 //! Tests catching up by snapshot. One of three members is down or frozen until the others have
 //! discarded the Raft log entries that it lacks.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use prost::Message;
@@ -80,7 +79,7 @@ impl Cluster {
             "debug",
         ];
         more.extend(flags);
-        let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+        let command = support::revd();
         member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &more));
     }
 
@@ -260,6 +259,7 @@ async fn a_frozen_member_gets_a_snapshot_and_keeps_its_watchers() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_member_killed_while_it_receives_a_snapshot_gets_another() {
     let mut cluster = Cluster::start();
     let victim = cluster.follower().await;

@@ -19,7 +19,7 @@ use revd_requires::requires;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::support::cluster::{get, put};
-use crate::support::{free_port, scratch};
+use crate::support::{self, free_port, scratch};
 
 /// The timeout for any wait in a test.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -84,7 +84,7 @@ impl Machine {
 
     /// A command that runs on this machine. `options` are passed to `unshare`.
     fn command(&self, options: &[&str], words: &[&str]) -> Command {
-        let mut command = Command::new("unshare");
+        let mut command = support::command("unshare");
         command.arg("--mount").args(options).args(["sh", "-c", ARRANGE]);
         command.arg(self.dir.path()).arg(env!("CARGO_BIN_EXE_revd")).args(words);
         command.stdin(Stdio::null());

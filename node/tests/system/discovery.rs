@@ -1,7 +1,7 @@
 //! Tests cluster discovery through the v3 and v2 APIs, with revd and Debian's etcd as the discovery
 //! service.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 
 use crate::support::users::{PASSWORD, add_users};
 use crate::support::v2::{send, wait_for_v2};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, revd, scratch};
 
 /// The timeout for any wait in a test.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,10 +37,6 @@ fn flags<'a>(name: &'a str, endpoints: &'a str, token: &'a str) -> Vec<&'a str> 
     let mut flags = vec!["--name", name, "--initial-cluster="];
     flags.extend(["--discovery-endpoints", endpoints, "--discovery-token", token]);
     flags
-}
-
-fn revd() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_revd"))
 }
 
 /// Starts a member that must fail, and returns the reason in its last line.
@@ -111,7 +107,7 @@ async fn members_find_each_other_in_revd() {
 #[tokio::test]
 async fn members_find_each_other_in_etcd() {
     let dir = scratch();
-    find_each_other(Server::start_with(Command::new("etcd"), dir.path(), &[])).await;
+    find_each_other(Server::start_with(support::command("etcd"), dir.path(), &[])).await;
 }
 
 #[tokio::test]
@@ -147,7 +143,8 @@ async fn discover(url: &str, name: &str) -> Result<revd_server::Config, Discover
 async fn members_find_each_other_in_the_v2_api() {
     for program in ["etcd", env!("CARGO_BIN_EXE_revd")] {
         let dir = scratch();
-        let server = Server::start_with(Command::new(program), dir.path(), &["--enable-v2=true"]);
+        let server =
+            Server::start_with(support::command(program), dir.path(), &["--enable-v2=true"]);
         find_each_other_by_v2(server).await;
     }
 }
@@ -158,7 +155,7 @@ async fn find_each_other_by_v2(mut server: Server) {
     let url = &format!("{}/v2/keys/clusters/one", server.client_url);
     let missing = discover(url, "m1").await.unwrap_err();
     assert_eq!(missing, DiscoveryError::NoSize(format!("{url}/_config/size")));
-    let set = Command::new("etcdctl")
+    let set = support::command("etcdctl")
         .env("ETCDCTL_API", "2")
         .args(["--no-sync", "--endpoints", &server.client_url])
         .args(["set", "/clusters/one/_config/size", "2"])
@@ -198,7 +195,7 @@ async fn revd_creates_discovery_urls_for_revd_and_etcd_clusters() {
         let start = |n: usize| {
             let name = format!("m{n}");
             let flags = ["--name", &name, "--initial-cluster=", "--discovery", &url];
-            Server::start_with(Command::new(program), dirs[n].path(), &flags)
+            Server::start_with(support::command(program), dirs[n].path(), &flags)
         };
         let mut members = [start(0), start(1)];
         for member in &mut members {

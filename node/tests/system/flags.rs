@@ -4,19 +4,14 @@
 mod effects;
 
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::{free_port, scratch};
+use crate::support::{self, free_port, scratch};
 
 /// Runs the binary to completion in `dir`.
 fn run(dir: &Path, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("ETCD_") {
-            command.env_remove(name);
-        }
-    }
+    let mut command = support::revd();
     let child = command
         .current_dir(dir)
         .args(arguments)

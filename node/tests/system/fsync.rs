@@ -6,10 +6,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
-use std::process::Command;
 
 use revd_requires::requires;
 
+use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, put_with_retry};
 
@@ -95,7 +95,7 @@ async fn put_traced(size: usize, expressions: &[&str]) -> String {
     // Only a quorum runs, so each running member must sync each put.
     let quorum = size / 2 + 1;
     for member in &mut cluster.members[..quorum] {
-        let mut command = Command::new("strace");
+        let mut command = support::command("strace");
         // With -D, the traced server is the test's direct child, so the test can signal it.
         command.args(["-D", "-f", "-qq", "-s", "8"]);
         command.args(expressions.iter().flat_map(|expression| ["-e", expression]));

@@ -19,10 +19,10 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::client_port::frames;
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 fn binary() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_revd"))
+    support::revd()
 }
 
 /// The complete lines of the log so far. The server may be writing another one.
@@ -205,7 +205,7 @@ fn bootstrap_flags_are_ignored_after_the_first_start() {
 
 #[test]
 fn the_init_system_is_told_that_the_server_is_ready() {
-    let dir = scratch();
+    let dir = support::socket_dir();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();

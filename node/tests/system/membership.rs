@@ -1,7 +1,6 @@
 //! Tests membership changes: members are added, removed, replaced and promoted, and no acknowledged
 //! write is lost.
 
-use std::process::Command;
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
@@ -52,6 +51,7 @@ async fn a_cluster_grows_from_one_to_five_under_load() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn each_member_is_replaced_in_turn_under_load() {
     let mut cluster = Cluster::start(3);
     let load = Load::start(cluster.client_urls());
@@ -227,7 +227,7 @@ async fn rule_9_17_a_removed_member_that_restarts_learns_it_and_exits() {
 
 /// Starts a server that must fail, and returns the last line of its log output.
 async fn rejection(dir: &std::path::Path, ports: (u16, u16), flags: &[&str]) -> String {
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_on(ports, command, dir, flags);
     let (status, log) = server.ended().await;
     assert_eq!(status.code(), Some(1), "{log}");

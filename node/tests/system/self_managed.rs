@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use revd_api::etcdserverpb::Member;
 use revd_requires::requires;
 
+use crate::support;
 use crate::support::certificates::Authority;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry};
 use crate::support::http::{Client, Request};
@@ -119,14 +120,14 @@ impl Pods {
     }
 
     fn force(&self, n: usize) -> Output {
-        let mut command = Command::new(REVD);
+        let mut command = support::revd();
         // As in a pod: the variable is invalid without the member's flags.
         command.env("ETCD_CLUSTER_RESTORE_FROM", "/snapshots");
         command.args(["force-new-cluster", "--data-dir"]).arg(self.data(n)).output().unwrap()
     }
 
     fn revctl(&self, n: usize, line: &str) -> Result<String, String> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_revctl"));
+        let mut command = support::command(env!("CARGO_BIN_EXE_revctl"));
         command.arg(format!("--endpoints=127.0.0.1:{}", self.cluster.members[n].ports.0));
         command.args(["--dial-timeout=60s", "--command-timeout=60s"]);
         let Output { status, stdout, stderr } = command.args(line.split(' ')).output().unwrap();
@@ -384,7 +385,7 @@ fn one_dns_name_leads_to_all_members() {
         done
         until "$2" put k v; do [ $((tries += 1)) -lt 12 ]; done
         "$2" member list"#;
-    let (dir, mut command) = (scratch(), Command::new("unshare"));
+    let (dir, mut command) = (scratch(), support::command("unshare"));
     command.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "bash", "-ec", script]);
     command.args(["bash", REVD, env!("CARGO_BIN_EXE_revctl")]).current_dir(dir.path());
     let output = command.output().unwrap();

@@ -5,7 +5,6 @@
 //! only every 100 ms, so it accepts more puts on a faster machine.
 
 use std::path::Path;
-use std::process::Command;
 
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::kv_client::KvClient;
@@ -14,7 +13,7 @@ use revd_requires::requires;
 use tonic::transport::Channel;
 
 use crate::support::etcds::Release;
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 const QUOTA: &str = "--quota-backend-bytes=53248";
 
@@ -38,7 +37,7 @@ async fn fill(kv: &mut KvClient<Channel>, len: usize) -> u64 {
 /// Fills the store, frees it as operators do, and fills it again. Returns both numbers of puts.
 async fn fill_twice(program: &Path, len: usize) -> [u64; 2] {
     let dir = scratch();
-    let mut server = Server::start_with(Command::new(program), dir.path(), &[QUOTA]);
+    let mut server = Server::start_with(support::command(program), dir.path(), &[QUOTA]);
     let channel = server.connect().await;
     let mut kv = KvClient::new(channel.clone());
     let mut maintenance = MaintenanceClient::new(channel);

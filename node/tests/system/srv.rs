@@ -17,7 +17,7 @@ use revd_requires::requires;
 use crate::addresses::dns::{Hosts, WAITING};
 use crate::support::cluster::{get, put_with_retry};
 use crate::support::proxies::Proxy;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// The timeout for any wait in a test.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -71,7 +71,7 @@ impl Names {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+        let mut command = support::revd();
         command.env("REVD_NAME_SERVER", self.address.to_string());
         command
     }
@@ -137,7 +137,7 @@ async fn a_short_domain_is_looked_up_below_those_of_the_search_list() {
     let list = dir.path().join("resolv.conf");
     std::fs::write(&list, "search ns.svc.example svc.example\nnameserver 127.0.0.1\n").unwrap();
     let list = list.to_str().unwrap();
-    let mut command = Command::new("unshare");
+    let mut command = support::command("unshare");
     command.env("REVD_NAME_SERVER", names.address.to_string());
     command.args(["--mount", "sh", "-c"]);
     command.arg("mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"");

@@ -31,7 +31,7 @@ pub use chance::{Chance, Replay};
 pub use choices::{Choice, Choices};
 pub use network::{Conditions, Cut, Network};
 pub use queue::{Life, Queue, Time};
-pub use sample::sample;
+pub use sample::{is_full_tier, sample};
 pub use totals::{Counts, check_minima};
 pub use trace::Trace;
 pub use violation::{Checked, Violation};

@@ -1,17 +1,40 @@
-//! `cargo xtask check`: runs every check that must pass before a change is merged.
+//! `cargo xtask check` and `cargo xtask lint`: the checks that need only Rust and a C compiler.
 
-use std::env;
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use crate::{Outcome, failures, release};
+use crate::{Outcome, release};
 
 /// The steps: name, and arguments for cargo.
-const STEPS: [(&str, &[&str]); 9] = [
+const STEPS: [(&str, &[&str]); 10] = [
     ("format", &["fmt", "--all", "--check"]),
     // All targets include the tests, the examples and the benches.
-    ("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]),
+    (
+        "lints",
+        &[
+            "clippy",
+            "--workspace",
+            "--all-targets",
+            "--features=revd-benches/server",
+            "--",
+            "-D",
+            "warnings",
+        ],
+    ),
+    // They leave out those that run only when they are named.
+    (
+        "lints of named targets",
+        &[
+            "clippy",
+            "--workspace",
+            "--test=simulation",
+            "--bench=mvcc_scale",
+            "--",
+            "-D",
+            "warnings",
+        ],
+    ),
     // In the workspace as a whole, the feature `grpc` is on. The crates below the server are built
     // without it.
     ("revd-api without gRPC", &["check", "--package", "revd-api"]),
@@ -27,23 +50,17 @@ const STEPS: [(&str, &[&str]); 9] = [
     ("tests", &["test", "--workspace", "--no-fail-fast"]),
 ];
 
-/// In CI, also show the output of passing tests: seeds, counts, comparisons.
-const SHOWN: [&str; 2] = ["--", "--show-output"];
-
 /// Runs all steps in order, the quick ones first. Stops at the first step that fails.
-pub(crate) fn run(root: &Path) -> Outcome {
-    let in_ci = env::var("CI").is_ok_and(|value| value == "true");
+pub(crate) fn run(root: &Path, with_tests: bool) -> Outcome {
     let has_history = release::resolve(root, release::LAST).is_ok();
-    for (name, arguments) in STEPS.into_iter().filter(|(name, _)| has_history || *name != "API") {
-        let shown: &[&str] = if in_ci && name == "tests" { &SHOWN } else { &[] };
-        let arguments = [arguments, shown].concat();
+    let is_wanted = |name| (has_history || name != "API") && (with_tests || name != "tests");
+    for (name, arguments) in STEPS.into_iter().filter(|(name, _)| is_wanted(*name)) {
         let command = format!("cargo {}", arguments.join(" "));
         eprintln!("check: {name}: {command}");
         let begun = Instant::now();
         let mut cargo = Command::new("cargo");
-        cargo.args(&arguments).current_dir(root).env("RUSTDOCFLAGS", "-D warnings");
-        let status = if shown.is_empty() { cargo.status() } else { failures::run(&mut cargo) };
-        let status = status.map_err(|error| format!("cannot run {command}: {error}"))?;
+        cargo.args(arguments).current_dir(root).env("RUSTDOCFLAGS", "-D warnings");
+        let status = cargo.status().map_err(|error| format!("cannot run {command}: {error}"))?;
         if !status.success() {
             eprintln!("check: {name} failed: {command}");
             return Ok(false);

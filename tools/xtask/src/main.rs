@@ -4,14 +4,13 @@ mod api;
 mod check;
 mod cluster;
 mod dist;
-mod failures;
 mod fuzz;
-mod long;
 mod package;
 mod release;
 mod rules;
 mod soak;
 mod tidy;
+mod tiers;
 
 use std::error::Error;
 use std::path::Path;
@@ -19,11 +18,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 use std::{env, fs};
 
+use tiers::{full, long};
+
 const USAGE: &str = "\
 usage: cargo xtask <command>
 
   cluster           run a local three-member cluster until Ctrl-C
-  check             run every check that must pass before a change is merged
+  check             run `lint` and the standard test tier
+  lint              check the format, lints, documentation, API and project rules
+  full [<args>]     run the full test tier; takes the arguments of `cargo test`
   long [<part>...]  run the long test tier, or only these parts of it
   tidy              check the project conventions that rustfmt and clippy do not cover
   package           package all crates, and build and run samples against the packages
@@ -49,7 +52,9 @@ fn main() -> ExitCode {
     }
     let outcome = match arguments[..] {
         ["cluster"] => cluster::run(root()),
-        ["check"] => check::run(root()),
+        ["check"] => check::run(root(), true),
+        ["lint"] => check::run(root(), false),
+        ["full", ref arguments @ ..] => full::run(root(), arguments),
         ["long", ref parts @ ..] => long::run(root(), parts),
         ["tidy"] => tidy::run(root()),
         ["package"] => package::run(root()),

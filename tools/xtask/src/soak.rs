@@ -118,6 +118,7 @@ pub(crate) fn run(root: &Path, length: Duration) -> Outcome {
 fn build(root: &Path) -> Result<Vec<PathBuf>, Box<dyn std::error::Error>> {
     let mut cargo = Command::new("cargo")
         .args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"])
+        .args(["--lib", "--test=scenarios", "--test=simulation"])
         .current_dir(root)
         .stdout(Stdio::piped())
         .spawn()?;
@@ -156,7 +157,7 @@ fn run_once(
     let Simulation { crate_dir, target, test, .. } = simulation;
     let begun = Instant::now();
     let output = Command::new(binary)
-        .args([test, "--exact", "--nocapture"])
+        .args([test, "--include-ignored", "--exact", "--nocapture"])
         .env("REVD_SOAK_SECONDS", seconds.to_string())
         .env_remove("SEED")
         .output()?;
@@ -174,7 +175,8 @@ fn run_once(
     report.findings += 1;
     println!("{crate_dir}, {target}: FAILED after {time:.0?}\n{stdout}");
     println!("{}", String::from_utf8_lossy(&output.stderr));
-    println!("to reproduce: SEED=… cargo test -p revd-{crate_dir} {test}");
+    let arguments = format!("--lib --test '*' -- --include-ignored {test}");
+    println!("to reproduce: SEED=… cargo test -p revd-{crate_dir} {arguments}");
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Runs `cargo xtask dist`, and the scripts in `deploy/tests` on its output. The standard tier
+//! Runs `cargo xtask dist`, and the scripts in `deploy/tests` on its output. The full tier
 //! packages the binaries that the tests were built with; the long tier builds the release.
 
 use std::path::{Path, PathBuf};

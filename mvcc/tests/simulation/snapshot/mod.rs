@@ -1,6 +1,7 @@
 //! Tests of snapshot export and import.
 //!
-//! `SEED=n cargo test -p revd-mvcc snapshot::` runs one seed, and `SEEDS=n` runs the first n.
+//! `SEED=n cargo test -p revd-mvcc --test simulation snapshot::` runs one seed, and `SEEDS=n`
+//! runs the first n.
 
 mod corruption;
 mod interruption;

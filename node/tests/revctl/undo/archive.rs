@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use revd_requires::requires;
 use serde_json::Value;
 
 use super::*;
@@ -23,7 +22,6 @@ fn remove_files(directory: &Path, revision: &str) {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_intact_archive_fails_the_check_once_it_exceeds_the_maximum_age() {
     let (archive, mut cluster) = start_archiving();
@@ -42,7 +40,6 @@ fn an_intact_archive_fails_the_check_once_it_exceeds_the_maximum_age() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_gap_is_reported_and_the_states_around_it_can_be_used() {
     let (archive, mut cluster) = start_archiving();
@@ -75,7 +72,6 @@ fn a_gap_is_reported_and_the_states_around_it_can_be_used() {
     assert_eq!(dump(cluster, ""), "a 2");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_encrypted_archive_is_listed_without_its_key_but_read_only_with_it() {
     let (archive, keys) = (scratch(), scratch());
@@ -107,7 +103,6 @@ fn an_encrypted_archive_is_listed_without_its_key_but_read_only_with_it() {
     expect(cluster, &printed(&last, RESUME), 0, "Nothing to write");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn writes_lost_by_a_forced_recovery_return_and_later_ones_stay() {
     let (archive, mut plan) = (scratch(), crate::deployment::Plan::new(Kind::Revd, 3));

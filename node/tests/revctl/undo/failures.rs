@@ -6,17 +6,15 @@ use std::sync::{Arc, OnceLock};
 
 use revd_client::Keys;
 use revd_client::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
-use revd_requires::requires;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
 use crate::deployment::{Plan, TIMEOUT};
 use crate::transfer::{add_reader, import, lines, spawn};
 
-#[requires(newest_etcd)]
 #[test]
 fn transactions_shrink_to_the_limits_and_a_key_above_them_is_reported() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = &start_with(kind, &["--max-txn-ops=5", "--max-request-bytes=10000"]);
         let content = lines(20, 3000) + &lines(1, 9000).replace("k/", "large/");
         import(cluster, &content);
@@ -28,7 +26,6 @@ fn transactions_shrink_to_the_limits_and_a_key_above_them_is_reported() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn permissions_for_the_prefix_are_necessary_and_sufficient() {
     let grant = |cluster: &mut Deployment, permission: &str| {
@@ -36,7 +33,7 @@ fn permissions_for_the_prefix_are_necessary_and_sufficient() {
         run(cluster, &format!("role grant-permission reader {permission}"));
         cluster.variables.push(reader);
     };
-    for kind in KINDS {
+    for kind in kinds() {
         let mut cluster = Plan::new(kind, 1).secure().start();
         make_mistake(&cluster);
         add_reader(&mut cluster, "a/");
@@ -56,10 +53,9 @@ fn permissions_for_the_prefix_are_necessary_and_sufficient() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_full_cluster_keeps_the_object_that_was_to_be_replaced() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = &start_with(kind, &[]);
         run(cluster, "put /registry/a old; del /registry/a; put /registry/a new");
         with_client(cluster, async |client| {
@@ -74,7 +70,6 @@ fn a_full_cluster_keeps_the_object_that_was_to_be_replaced() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn the_advice_for_an_undo_that_exceeds_the_quota_keeps_its_source() {
     let cluster = &start_with(Kind::Revd, &["--quota-backend-bytes=15000000"]);
@@ -91,7 +86,6 @@ fn the_advice_for_an_undo_that_exceeds_the_quota_keeps_its_source() {
     assert!(run(cluster, "export") == content);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_second_run_finishes_an_interrupted_or_killed_one() {
     let cluster = &start_with(Kind::Revd, &[]);
@@ -161,10 +155,9 @@ fn muting_proxy(
     address
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_write_whose_response_is_lost_is_identified_by_reading() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = &start_with(kind, &[]);
         run(cluster, "put a original; put b original; del a c");
         let muted = Arc::new(OnceLock::new());

@@ -11,10 +11,9 @@ use super::*;
 use crate::support::certificates::Authority;
 use crate::support::free_port;
 
-#[requires(newest_etcd)]
 #[test]
 fn objects_return_in_order_and_one_in_each_revision() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = &start_with(kind, &[]);
         let put = |key: &str, metadata: Value| {
             run(cluster, &format!("put /registry/{key} '{}'", json!({ "metadata": metadata })));

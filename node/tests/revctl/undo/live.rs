@@ -10,10 +10,9 @@ use crate::deployment::Plan;
 use crate::terminal::{CTRL_C, Terminal};
 use crate::transfer::{import, lines};
 
-#[requires(etcd, newest_etcd)]
 #[test]
 fn a_mistake_is_found_and_undone_and_so_is_the_undo() {
-    for kind in [Kind::Revd, Kind::Etcd, Kind::DebianEtcd] {
+    for kind in [Kind::Revd, Kind::Etcd, Kind::DebianEtcd].into_iter().filter(|it| it.is_tested()) {
         let cluster = &start_with(kind, &[]);
         make_mistake(cluster);
         assert_eq!(run(cluster, "put b other; history --prefix a/ --from 5"), MISTAKE_HISTORY);
@@ -41,10 +40,9 @@ fn a_mistake_is_found_and_undone_and_so_is_the_undo() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn only_the_named_revisions_are_taken_back() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = &start_with(kind, &[]);
         run(cluster, "put a 1; put b 1; put c 1; put d 1; put e 1");
         run(cluster, "del a e; put b between; put e 2; put c later; put d later; del d");
@@ -56,7 +54,6 @@ fn only_the_named_revisions_are_taken_back() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn a_change_between_two_named_changes_of_a_key_is_a_conflict() {
     let cluster = &start_with(Kind::Revd, &[]);
@@ -69,7 +66,6 @@ fn a_change_between_two_named_changes_of_a_key_is_a_conflict() {
     assert_eq!(dump(cluster, ""), "a 8 b 9 c 4");
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn the_prefix_flag_is_accepted_and_a_selection_without_keys_gets_a_hint() {
     let cluster = &start_with(Kind::Revd, &[]);
@@ -91,10 +87,9 @@ fn the_prefix_flag_is_accepted_and_a_selection_without_keys_gets_a_hint() {
     assert_eq!(dump(cluster, ""), BEFORE_MISTAKE);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn changes_after_the_plan_survive_the_undo_and_the_printed_commands() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = &start_with(kind, &[]);
         make_mistake(cluster);
         let ask = || {
@@ -156,11 +151,10 @@ fn check_undo_under_load(kind: Kind, members: usize, prefix: &str, keys: usize) 
     assert!(run(cluster, "export") == load);
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_undo_under_write_load_is_exact_and_reversible() {
     check_undo_under_load(Kind::Revd, 1, "/app/", 5000);
-    check_undo_under_load(Kind::Etcd, 1, "/registry/pods/", 600);
+    check_undo_under_load(Kind::Etcd.or_revd(), 1, "/registry/pods/", 600);
 }
 
 #[requires(newest_etcd)]

@@ -11,18 +11,17 @@ use std::process::Output;
 
 use tempfile::TempDir;
 
-use crate::deployment::{Deployment, Kind, REVCTL, text, wait_until};
+use crate::deployment::{Deployment, Kind, REVCTL, kinds, text, wait_until};
 use crate::doctor::with_client;
 use crate::support::scratch;
 use crate::transfer::{start_with, succeeds};
 
-const KINDS: [Kind; 2] = [Kind::Revd, Kind::Etcd];
 const REVERSE: &str = "To undo this run: revctl ";
 const RESUME: &str = "continue with: revctl ";
 
 /// Runs revctl with arguments that a shell splits, so that printed commands run as if pasted.
 fn output(cluster: &Deployment, line: &str) -> Output {
-    cluster.command("bash").args(["-c", &format!("exec \"$0\" {line}"), REVCTL]).output().unwrap()
+    cluster.command("sh").args(["-c", &format!("exec \"$0\" {line}"), REVCTL]).output().unwrap()
 }
 
 /// Checks the exit code and a part of the output. Returns standard output and error.

@@ -2,15 +2,13 @@
 
 use std::fs;
 
-use revd_requires::requires;
 use serde_json::Value;
 
 use super::*;
 
-#[requires(newest_etcd)]
 #[test]
 fn a_snapshot_replaces_the_compacted_history_of_its_own_cluster() {
-    for (kind, form) in [(Kind::Revd, ""), (Kind::Revd, "--own-form"), (Kind::Etcd, "")] {
+    for (kind, form) in kinds().map(|kind| (kind, "")).chain([(Kind::Revd, "--own-form")]) {
         let mut cluster = start_with(kind, &[]);
         make_mistake(&cluster);
         run(&cluster, &format!("snapshot save s.db {form}; compaction 7"));
@@ -31,10 +29,9 @@ fn a_snapshot_replaces_the_compacted_history_of_its_own_cluster() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn leased_keys_return_only_on_request_and_never_without_a_lease() {
-    for kind in KINDS {
+    for kind in kinds() {
         let cluster = &start_with(kind, &[]);
         with_client(cluster, async |client| {
             client.lease_grant(600, 1).await.unwrap();
@@ -56,7 +53,6 @@ fn leased_keys_return_only_on_request_and_never_without_a_lease() {
     }
 }
 
-#[requires(newest_etcd)]
 #[test]
 fn an_archive_serves_its_cluster_and_a_restored_one_and_shows_corruption() {
     let (archive, mut cluster) = start_archiving();

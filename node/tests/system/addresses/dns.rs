@@ -14,7 +14,7 @@ use revd_requires::requires;
 use crate::support::certificates::{Authority, openssl, presenting};
 use crate::support::cluster::put_with_retry;
 use crate::support::proxies::Proxy;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 pub const WAITING: &str = "waiting for DNS records";
 
@@ -41,7 +41,7 @@ impl Hosts {
     pub fn command(&self) -> Command {
         let script = "for file in hosts host.conf nsswitch.conf resolv.conf; do \
                       mount --bind \"$0/$file\" /etc/$file || exit; done; exec \"$@\"";
-        let mut command = Command::new("unshare");
+        let mut command = support::command("unshare");
         command.args(["--mount", "sh", "-c", script]).arg(self.0.path());
         command.arg(env!("CARGO_BIN_EXE_revd"));
         command

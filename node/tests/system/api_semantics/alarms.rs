@@ -17,7 +17,7 @@ use crate::api_semantics::member::Member;
 use crate::api_semantics::requests::{
     NO_SPACE, all, assert_rejected, compact, delete, op, put, put_op, range, range_op, success,
 };
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 const CORRUPT: (Code, &str) = (Code::DataLoss, "etcdserver: corrupt cluster");
 
@@ -132,7 +132,7 @@ const QUOTA: i64 = 12 << 20;
 
 /// Starts a server with a small quota.
 fn start_with_quota(dir: &std::path::Path) -> Server {
-    let revd = std::process::Command::new(env!("CARGO_BIN_EXE_revd"));
+    let revd = support::revd();
     Server::start_with(revd, dir, &[&format!("--quota-backend-bytes={QUOTA}")])
 }
 

@@ -1,6 +1,5 @@
 //! Tests periodic auto compaction.
 
-use std::process::Command;
 use std::time::Duration;
 
 use revd_api::etcdserverpb as pb;
@@ -8,11 +7,11 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use tonic::transport::Channel;
 
 use crate::api_semantics::requests::{COMPACTED, assert_rejected, compact, put, range};
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 /// Starts a server that retains 1 s of history.
 async fn start(dir: &std::path::Path) -> (Server, KvClient<Channel>) {
-    let revd = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let revd = support::revd();
     let mut server = Server::start_with(revd, dir, &["--auto-compaction-retention=1s"]);
     let kv = KvClient::new(server.connect().await);
     (server, kv)

@@ -1,7 +1,5 @@
 //! Tests the size limits of requests and responses, and when the quota is checked.
 
-use std::process::Command;
-
 use prost::Message;
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::kv_client::KvClient;
@@ -12,7 +10,7 @@ use tonic::Code;
 use crate::api_semantics::requests::{
     EMPTY_KEY, NO_SPACE, all, assert_rejected, delete, op, put, put_op, range, range_op, success,
 };
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 /// The default of `--max-request-bytes`, and how many bytes a message may have beyond it.
 const MAX_REQUEST_BYTES: usize = 1_572_864;
@@ -59,7 +57,7 @@ async fn rule_3_16_3_17_2_25_sizes_of_messages() {
 #[tokio::test]
 async fn rule_3_16_a_request_above_the_entry_limit_is_too_large() {
     let dir = scratch();
-    let binary = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let binary = support::revd();
     let mut server = Server::start_with(binary, dir.path(), &["--max-request-bytes=100000000"]);
     let mut kv = KvClient::new(server.connect().await);
     let too_large = (Code::InvalidArgument, "etcdserver: request is too large");
@@ -77,7 +75,7 @@ fn op_of(put: pb::PutRequest) -> pb::RequestOp {
 #[tokio::test]
 async fn rule_3_18_the_quota_is_checked_before_the_fields() {
     let dir = scratch();
-    let binary = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let binary = support::revd();
     let mut server = Server::start_with(binary, dir.path(), &["--quota-backend-bytes=1"]);
     let channel = server.connect().await;
     let mut kv = KvClient::new(channel.clone());

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put_with_retry};
 use crate::support::etcds::LONG_TIMEOUTS;
 use crate::support::http::{Client, Request};
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 const LAST_REVISION: &str = "revd_archive_restorable_last_revision";
 
@@ -71,7 +71,7 @@ impl Store {
 
 /// Without the user's credentials and proxies.
 fn revd() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut command = support::revd();
     command.env_clear();
     command
 }
@@ -83,7 +83,7 @@ fn run(command: &mut Command) -> Result<String, String> {
 }
 
 fn revctl(cluster: &Cluster, line: &str) -> Result<String, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_revctl"));
+    let mut command = support::command(env!("CARGO_BIN_EXE_revctl"));
     command.args(["--endpoints", &cluster.client_urls().join(",")]).args(LONG_TIMEOUTS);
     run(command.args(line.split(' ')))
 }

@@ -8,6 +8,7 @@ use revd_archive::Time;
 use revd_requires::requires;
 
 use super::*;
+use crate::support;
 use crate::support::etcds::Minor;
 use crate::support::users::{PASSWORD, add_users};
 
@@ -144,12 +145,12 @@ async fn etcd_restores_a_snapshot_of_an_archived_state() {
     assert_eq!(store.path("a.db").metadata().unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(store.0.path().read_dir().unwrap().count(), 2);
     for minor in [Minor(4), Minor(7)] {
-        let (mut restore, member) = (Command::new(minor.etcdutl()), &cluster.members[0]);
+        let (mut restore, member) = (support::command(minor.etcdutl()), &cluster.members[0]);
         restore.args(["snapshot", "restore"]).arg(store.path("a.db")).args(&member.flags);
         restore.args(["--initial-advertise-peer-urls", &member.peer_url()]);
         run(restore.arg("--data-dir").arg(data(&cluster, 0))).unwrap();
         let etcd =
-            Server::start_on(member.ports, Command::new(minor.etcd()), member.dir.path(), &[]);
+            Server::start_on(member.ports, support::command(minor.etcd()), member.dir.path(), &[]);
         cluster.members[0].server = Some(etcd);
         assert_eq!(value(&mut cluster, 0).await, "wanted");
         assert_eq!(set(&mut cluster, "next").await, RESTORED_REVISION + 1);

@@ -12,7 +12,7 @@ use revd_requires::requires;
 
 use crate::support::certificates::Authority;
 use crate::support::cluster::{WAIT_TIMEOUT, get, put_with_retry};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// Signatures cover the encoded path, so this has characters that need encoding.
 const PREFIX: &str = "clusters/a b+c";
@@ -54,7 +54,7 @@ impl S3 {
     fn start(&mut self) {
         let rclone = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("rclone/bin/rclone");
         let (address, log) = (format!("127.0.0.1:{}", self.port), self.dir.path().join("log"));
-        let mut command = Command::new(rclone);
+        let mut command = support::command(rclone);
         command.env_clear().env("HOME", self.dir.path()).current_dir(&self.dir);
         command.args(["serve", "s3", "buckets", "--addr", &address]).args(&self.tls_flags);
         command.args(["--auth-key", "operator,correct/secret"]);
@@ -79,7 +79,7 @@ impl S3 {
     }
 
     fn revd(&self) -> Command {
-        let mut revd = Command::new(env!("CARGO_BIN_EXE_revd"));
+        let mut revd = support::revd();
         revd.env_clear().envs(self.variables.clone());
         revd
     }

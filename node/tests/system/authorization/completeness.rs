@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use revd::proxies::Start;
 use revd_server::grpc::Traffic;
@@ -14,6 +13,7 @@ use revd_server::http::verdicts::{Check, Kind};
 use super::messages;
 use super::modes::{Mode, Port};
 use super::operations::{GATEWAY_PREFIXES, OPERATIONS};
+use crate::support;
 
 #[test]
 fn every_grpc_method_is_in_the_matrix() {
@@ -167,7 +167,7 @@ const OTHER_FLAGS: &str = "
 fn every_flag_that_selects_a_mode_is_in_the_matrix() {
     let mut missing = BTreeSet::new();
     for command in [&["--help"][..], &["grpc-proxy", "start", "--help"]] {
-        let help = Command::new(env!("CARGO_BIN_EXE_revd")).args(command).output().unwrap().stdout;
+        let help = support::revd().args(command).output().unwrap().stdout;
         let help = String::from_utf8(help).unwrap();
         let lines = help.lines().filter_map(|line| line.strip_prefix("      --"));
         let flags: Vec<_> = lines.map(|line| line.split(['=', '[', ' ']).next().unwrap()).collect();

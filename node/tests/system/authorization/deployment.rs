@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use rcgen::DistinguishedName;
 use revd_server::member::tls::Dialler;
@@ -18,7 +17,7 @@ use super::transport::{Client, Request};
 use crate::support::certificates::{Authority, Pair};
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::proxies::Proxy;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// The URLs of a port, without and with TLS.
 pub type Urls = [String; 2];
@@ -108,7 +107,7 @@ impl Member {
     fn start(&mut self, more: &[&str]) {
         self.server = None;
         let flags: Vec<&str> = self.flags.iter().map(|flag| &**flag).chain(more.to_vec()).collect();
-        let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+        let command = support::revd();
         self.server = Some(Server::start_on((0, 0), command, &self.dir, &flags));
     }
 

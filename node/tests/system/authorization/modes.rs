@@ -6,19 +6,30 @@ use super::callers::{Caller, DELETED, Identity, Permission};
 use super::operations::{GATEWAY, Needs, Operation};
 use super::transport::Protocol;
 
-/// Defines the modes together with their tests, so that no mode is left untested.
+/// Defines the modes together with their tests, so that no mode is left untested. Each takes about
+/// 20 s, so the standard tier runs only the first.
 macro_rules! modes {
-    ($($(#[$doc:meta])* $mode:ident => $test:ident,)+) => {
+    (
+        #[$first_doc:meta] $first:ident => $first_test:ident,
+        $($(#[$doc:meta])* $mode:ident => $test:ident,)+
+    ) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mode {
+            #[$first_doc] $first,
             $($(#[$doc])* $mode,)+
         }
 
         impl Mode {
-            pub const ALL: &[Self] = &[$(Self::$mode),+];
+            pub const ALL: &[Self] = &[Self::$first, $(Self::$mode),+];
+        }
+
+        #[tokio::test]
+        async fn $first_test() {
+            super::matrix::run(Mode::$first).await;
         }
 
         $(#[tokio::test]
+        #[ignore = "full tier: cargo xtask full"]
         async fn $test() {
             super::matrix::run(Mode::$mode).await;
         })+
@@ -26,10 +37,10 @@ macro_rules! modes {
 }
 
 modes! {
-    /// The only voter of its cluster.
-    Leader => a_leader,
     /// Forwards writes, lease renewals and membership changes to the leader.
     Follower => a_follower,
+    /// The only voter of its cluster.
+    Leader => a_leader,
     Learner => a_learner,
     /// One of two voters, while the other one is down.
     NoQuorum => a_member_without_a_quorum,

@@ -144,6 +144,7 @@ fn has_panicked(server: &Server) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn no_flood_starves_other_clients() {
     let dir = scratch();
     let mut server = start(dir.path(), &[]);

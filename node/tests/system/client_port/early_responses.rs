@@ -14,7 +14,7 @@ use crate::support::certificates::Authority;
 use crate::support::cluster::put_with_retry;
 use crate::support::proxies::Proxy;
 use crate::support::reverse_proxy::ReverseProxy;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// A server and a gRPC proxy in front of it, with both their addresses.
 pub async fn server_and_proxy(dir: &Path) -> (Server, Proxy, [String; 2]) {
@@ -57,7 +57,7 @@ async fn curl_gets_early_responses_over_http2() {
     let secure = format!("https://127.0.0.1:{}", free_port());
     let ports = (free_port(), free_port());
     let listen = format!("--listen-client-urls={secure},http://127.0.0.1:{}", ports.0);
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_on(ports, command, dir.path(), &[&tls[..], &[&listen]].concat());
     put_with_retry(&mut KvClient::new(server.connect().await), "k", "v").await;
     let flags = [&tls[..], &["--endpoints", &server.client_url]].concat();

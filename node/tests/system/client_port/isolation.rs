@@ -12,6 +12,7 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 
 use crate::client_port::frames::{GO_AWAY, INITIAL_WINDOW_SIZE, connect_to, read, setting};
+use crate::support;
 use crate::support::Server;
 
 pub const MIB: u64 = 1 << 20;
@@ -29,7 +30,7 @@ const RESPONSES_MIN: usize = 50;
 pub fn start(dir: &std::path::Path, more: &[&str]) -> Server {
     let budget = format!("--experimental-max-client-bytes={BUDGET}");
     let flags = [&[budget.as_str()], more].concat();
-    let binary = std::process::Command::new(env!("CARGO_BIN_EXE_revd"));
+    let binary = support::revd();
     Server::start_with(binary, dir, &flags)
 }
 

@@ -13,7 +13,7 @@ use crate::client_port::frames::{
     Calls, DATA, MAX_CONCURRENT_STREAMS, RST_STREAM, SETTINGS, WINDOW_UPDATE, connect, frame, read,
 };
 use crate::client_port::isolation::{MIB, read_all, run_with_memory_bound, start};
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 #[tokio::test]
 async fn unfinished_streams_stay_within_the_budget() {
@@ -94,7 +94,7 @@ async fn unfinished_messages_stay_within_the_budget() {
 async fn ten_thousand_watches_on_one_connection_fit_the_budget() {
     const WATCHES: usize = 10_000;
     let dir = scratch();
-    let binary = std::process::Command::new(env!("CARGO_BIN_EXE_revd"));
+    let binary = support::revd();
     let budget = format!("--experimental-max-client-bytes={}", 512 * MIB);
     let mut server = Server::start_with(binary, dir.path(), &[&budget]);
     drop(server.connect().await);

@@ -39,7 +39,7 @@ use tonic::transport::Channel;
 
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 const EXPECTED: &str = include_str!("expected.txt");
 const EXPECTED_IN_JSON: &str = include_str!("expected-json.txt");
@@ -93,7 +93,7 @@ impl Ready {
     }
 
     async fn start_in(dir: TempDir, ports: (u16, u16), program: &Path) -> Self {
-        let mut server = Server::start_on(ports, Command::new(program), dir.path(), &[]);
+        let mut server = Server::start_on(ports, support::command(program), dir.path(), &[]);
         wait_until_ready(&mut server).await;
         Self { server, ports, dir }
     }

@@ -22,7 +22,7 @@ use crate::clients::{Running, wait_until_ready};
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
 use crate::support::http::{Client, Request};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// The seconds after which an unresponsive primary loses its leader key.
 const TTL: u32 = 16;
@@ -81,7 +81,7 @@ impl Members {
         for (n, (ports, dir)) in self.ports.iter().zip(&self.dirs).enumerate() {
             let flags = [format!("--name=m{n}"), format!("--initial-cluster={all}")];
             let flags = flags.each_ref().map(String::as_str);
-            let server = Server::start_on(*ports, Command::new(program), dir.path(), &flags);
+            let server = Server::start_on(*ports, support::command(program), dir.path(), &flags);
             self.servers.push(server);
         }
         for server in &mut self.servers {

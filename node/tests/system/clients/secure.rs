@@ -4,7 +4,7 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use revd_client::{Client, Connection, Error, Keys, Options, Tls};
@@ -17,7 +17,7 @@ use crate::support::certificates::Authority;
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
 use crate::support::users::{PASSWORD, add_users};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 const EXPECTED: &str = include_str!("expected-secure.txt");
 
@@ -49,7 +49,7 @@ impl Site {
         let key = format!("--key-file={dir}/server.key");
         // The clients are idle for 4 s, so that their token expires.
         let flags: [&str; 5] = [&listen, &cert, &key, "--auth-token-ttl=2", "--bcrypt-cost=4"];
-        Server::start_on(self.plain, Command::new(&self.program), self.dir.path(), &flags)
+        Server::start_on(self.plain, support::command(&self.program), self.dir.path(), &flags)
     }
 }
 

@@ -25,6 +25,7 @@ fn metric(url: &str, name: &str) -> f64 {
 
 /// The election timeout is long, so that a busy machine cannot blur the difference.
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_frozen_leader_is_replaced_early_and_no_call_at_a_follower_fails() {
     let mut cluster = Cluster::start_with(3, &["--election-timeout=10000", "--fast-failover"]);
     cluster.leader().await;

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 use crate::support::cluster::put_with_retry;
 use crate::support::http::{Connection, Request};
 use crate::support::users::{PASSWORD, add_users};
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 /// More than the queue holds.
 const FLOOD: usize = 1_500;
@@ -25,7 +25,7 @@ async fn http_status(server: &Server, request: &Request) -> u16 {
 #[tokio::test]
 async fn grpc_json_and_v2_logins_pass_a_full_queue_of_another_connection() {
     let dir = scratch();
-    let revd = std::process::Command::new(env!("CARGO_BIN_EXE_revd"));
+    let revd = support::revd();
     let mut server = Server::start_with(revd, dir.path(), &["--enable-v2"]);
     let flooding = server.connect().await;
     put_with_retry(&mut pb::kv_client::KvClient::new(flooding.clone()), "ready", "").await;

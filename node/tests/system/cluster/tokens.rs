@@ -13,9 +13,8 @@ use tonic::Request;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
 use crate::support::etcds::last_release;
 use crate::support::users::{PASSWORD, add_users};
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
-const REVD: &str = env!("CARGO_BIN_EXE_revd");
 const CHEAP: &str = "--bcrypt-cost=4";
 
 /// The prefix of a token that is signed with the key of a member.
@@ -72,7 +71,7 @@ async fn accepts(server: &mut Server, token: &str) -> bool {
 
 fn run_as_root(server: &Server, arguments: &[&str]) -> Output {
     let flags = [format!("--endpoints={}", server.client_url), format!("--user=root:{PASSWORD}")];
-    Command::new(REVD).args(arguments).args(flags).output().expect("revd runs")
+    support::revd().args(arguments).args(flags).output().expect("revd runs")
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -82,7 +81,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn the_original_rejects_the_tokens_of_a_copy_and_of_a_restored_snapshot() {
-    let start = |dir: &Path, flags: &[&str]| Server::start_with(Command::new(REVD), dir, flags);
+    let start = |dir: &Path, flags: &[&str]| Server::start_with(support::revd(), dir, flags);
     let [dir, plain, forced, restored] = [(); 4].map(|()| scratch());
     let mut original = start(dir.path(), &[CHEAP]);
     enable(&mut original).await;
@@ -92,7 +91,7 @@ async fn the_original_rejects_the_tokens_of_a_copy_and_of_a_restored_snapshot() 
     original.terminate();
     copy(dir.path(), plain.path());
     copy(dir.path(), forced.path());
-    let mut restore = Command::new(REVD);
+    let mut restore = support::revd();
     restore
         .args(["restore", &snapshot, "--name=m0", "--data-dir"])
         .arg(restored.path().join("data"));
@@ -159,7 +158,8 @@ async fn an_unused_token_expires_at_a_member_that_has_never_seen_it() {
 fn start_release(cluster: &mut Cluster, n: usize, binary: &Path) {
     let member = &mut cluster.members[n];
     let flags: Vec<&str> = member.flags.iter().map(String::as_str).chain([CHEAP]).collect();
-    let server = Server::start_on(member.ports, Command::new(binary), member.dir.path(), &flags);
+    let server =
+        Server::start_on(member.ports, support::command(binary), member.dir.path(), &flags);
     member.server = Some(server);
 }
 
@@ -226,7 +226,7 @@ async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollbac
 /// Runs `revctl downgrade` until it succeeds, because a leader change can interrupt it.
 fn downgrade(server: &Server, arguments: &[&str]) {
     let flags = [format!("--endpoints={}", server.client_url), format!("--user=root:{PASSWORD}")];
-    let mut revctl = Command::new(env!("CARGO_BIN_EXE_revctl"));
+    let mut revctl = support::command(env!("CARGO_BIN_EXE_revctl"));
     revctl.args(["--dial-timeout=30s", "--command-timeout=30s"]);
     revctl.arg("downgrade").args(arguments).args(flags);
     let start = Instant::now();

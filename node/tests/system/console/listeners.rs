@@ -1,10 +1,9 @@
 //! Flags, TLS, startup and shutdown.
 
-use std::process::Command;
-
 use revd_requires::requires;
 
 use super::*;
+use crate::support;
 use crate::support::certificates::Authority;
 use crate::support::scratch;
 
@@ -15,7 +14,7 @@ fn unsafe_or_incomplete_settings_are_rejected_with_a_remedy() {
         ("ETCD_LISTEN_CONSOLE_URLS", "http://0.0.0.0:1", "use an https URL"),
         ("ETCD_LISTEN_CONSOLE_URLS", "https://127.0.0.1:1", "or --auto-tls"),
     ] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+        let mut command = support::revd();
         let output = command.arg("--check-config").env(name, value).output().unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && error.contains(remedy), "{value}: {error}");
@@ -103,7 +102,7 @@ fn a_console_on_all_addresses_starts_only_with_authentication() {
         "${start[@]}" --root-password-file=password &
         curl --insecure --fail-with-body --retry 60 --retry-delay 1 --retry-connrefused \
           --noproxy '*' --json '{}' https://127.0.0.1:2390/api/session"#;
-    let (dir, mut command) = (scratch(), Command::new("unshare"));
+    let (dir, mut command) = (scratch(), support::command("unshare"));
     command.args(["--net", "--pid", "--fork", "--kill-child", "bash", "-ec", script, "bash"]);
     let output = command.arg(env!("CARGO_BIN_EXE_revd")).current_dir(dir.path()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
@@ -114,9 +113,9 @@ fn a_console_on_all_addresses_starts_only_with_authentication() {
 
 #[tokio::test]
 async fn connections_beyond_the_limit_wait_and_clients_are_still_served() {
-    let (dir, console, mut limited) = (scratch(), Console::new("http"), Command::new("prlimit"));
+    let (dir, console, mut limited) = (scratch(), Console::new("http"), support::command("sh"));
     // That leaves 16 connections, and a quarter of them for the console.
-    limited.args(["--nofile=166", env!("CARGO_BIN_EXE_revd")]);
+    limited.args(["-c", r#"ulimit -n 166 && exec "$0" "$@""#, env!("CARGO_BIN_EXE_revd")]);
     let mut server = Server::start_with(limited, dir.path(), &[&console.flag()]);
     console.wait_for("session", "hasLeader").await;
     let mut open = Vec::new();

@@ -5,7 +5,6 @@
 //! a single member has no peers.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -55,7 +54,7 @@ impl Server {
 
     async fn start_in(dir: TempDir, name: &'static str, binary: &Path, more: &[&str]) -> Self {
         let flags = [SAME_IDENTITY, more].concat();
-        let process = support::Server::start_with(Command::new(binary), dir.path(), &flags);
+        let process = support::Server::start_with(support::command(binary), dir.path(), &flags);
         let client = Client::new(&process.client_url);
         let mut server = Self { name, client, process, dir };
         let started = Instant::now();

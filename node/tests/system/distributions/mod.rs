@@ -26,7 +26,7 @@ use tonic::transport::Channel;
 
 use crate::support::certificates::{Authority, channel};
 use crate::support::etcds::Release;
-use crate::support::{free_port, scratch};
+use crate::support::{self, free_port, scratch};
 
 const REVD: &str = env!("CARGO_BIN_EXE_revd");
 
@@ -158,7 +158,8 @@ impl Distribution {
             let name = argument.trim_start_matches('-').split('=').next().unwrap();
             !again || !self.once.iter().any(|once| once == name)
         };
-        let mut command = Command::new(if again { REVD.as_ref() } else { self.first.as_path() });
+        let mut command =
+            support::command(if again { REVD.as_ref() } else { self.first.as_path() });
         command
             .env_clear()
             .envs(&process.environment)
@@ -307,6 +308,7 @@ async fn get(dialler: &Dialler, url: &str, path: &str) -> std::io::Result<String
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn each_distribution_starts_revd_and_passes_its_checks() {
     start_all(|distribution| {
         distribution.first = REVD.into();

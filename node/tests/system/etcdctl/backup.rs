@@ -7,7 +7,7 @@ use revd_requires::requires;
 use serde_json::Value;
 
 use crate::support::etcds::{LONG_TIMEOUTS, Release};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// Runs a command, and returns what it prints.
 pub fn run(command: &mut Command) -> String {
@@ -20,7 +20,10 @@ pub fn run(command: &mut Command) -> String {
 
 pub fn etcdctl(release: Release, url: &str, line: &str) -> String {
     let program = release.program("etcdctl");
-    run(Command::new(program).args(LONG_TIMEOUTS).args(["--endpoints", url]).args(line.split(' ')))
+    run(support::command(program)
+        .args(LONG_TIMEOUTS)
+        .args(["--endpoints", url])
+        .args(line.split(' ')))
 }
 
 /// Runs a command, and returns its JSON response without the header, which identifies the server.
@@ -96,7 +99,7 @@ async fn etcd_restores_a_backup(release: Release) {
 
     let ports = (free_port(), free_port());
     restore(&release.program(restorer), &file, &there.path().join("data"), ports.1);
-    let program = Command::new(release.program("etcd"));
+    let program = support::command(release.program("etcd"));
     let mut etcd = Server::start_on(ports, program, there.path(), &[]);
     etcd.connect().await;
     let [ours, theirs] =
@@ -108,7 +111,7 @@ async fn etcd_restores_a_backup(release: Release) {
 
 fn restore(program: &Path, file: &Path, data: &Path, peer_port: u16) {
     let peer_url = format!("http://127.0.0.1:{peer_port}");
-    run(Command::new(program)
+    run(support::command(program)
         .args(["snapshot", "restore"])
         .arg(file)
         .arg(format!("--data-dir={}", data.display()))

@@ -13,13 +13,13 @@ use tempfile::TempDir;
 
 use super::backup::{assert_same, etcdctl, fill, run, state};
 use crate::support::etcds::Release;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// For `etcdctl`, once authentication is on.
 const ROOT: &str = " --user=root:pw";
 
 pub fn revd() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_revd"))
+    support::revd()
 }
 
 /// The revision in the header of a JSON response.
@@ -31,7 +31,7 @@ fn revision(response: &str) -> i64 {
 async fn revd_starts_on_a_killed_etcd(release: Release) {
     let (dir, ports) = (scratch(), (free_port(), free_port()));
     let start = |program: Command| Server::start_on(ports, program, dir.path(), &[]);
-    let mut etcd = start(Command::new(release.program("etcd")));
+    let mut etcd = start(support::command(release.program("etcd")));
     etcd.connect().await;
     let url = etcd.client_url.clone();
     let ctl = |line: &str| etcdctl(release, &url, line);
@@ -60,7 +60,7 @@ async fn revd_starts_on_a_killed_etcd(release: Release) {
 
     // After a revert, the files of etcd are as it left them. revd then imports them again.
     run(revd().args(["revert-to-etcd", "--data-dir"]).arg(dir.path().join("data")));
-    let mut etcd = start(Command::new(release.program("etcd")));
+    let mut etcd = start(support::command(release.program("etcd")));
     etcd.connect().await;
     assert_same(&state(release, &url, &lease, ROOT), &expected);
     ctl(&format!("put k5 etcds{ROOT}"));
@@ -104,7 +104,7 @@ impl ThreeMembers {
         let all = format!("--initial-cluster={}", self.initial_cluster());
         let name = format!("--name=m{n}");
         let flags = [&[&*name, &all], more].concat();
-        Server::start_on(self.ports[n], Command::new(program), self.dirs[n].path(), &flags)
+        Server::start_on(self.ports[n], support::command(program), self.dirs[n].path(), &flags)
     }
 
     pub async fn start(&self, program: &Path, more: &[&str]) -> Vec<Server> {
@@ -165,7 +165,7 @@ async fn a_cluster_is_restored_from_etcd_and_revd_snapshots() {
     let release = Release::Newest;
     let (here, ports) = (scratch(), (free_port(), free_port()));
     let mut source =
-        Server::start_on(ports, Command::new(release.program("etcd")), here.path(), &[]);
+        Server::start_on(ports, support::command(release.program("etcd")), here.path(), &[]);
     source.connect().await;
     let lease = fill(release, &source.client_url);
     let expected = state(release, &source.client_url, &lease, "");

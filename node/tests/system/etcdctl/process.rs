@@ -5,11 +5,12 @@ use std::fmt::Write as _;
 use std::io::{Read, Write as _};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crate::support;
 use crate::support::etcds::{LONG_TIMEOUTS, Release};
 
 /// The timeout for a command.
@@ -42,12 +43,7 @@ impl Process {
     /// Starts a command with the `etcdctl` of a release. Its standard input stays open until
     /// [`Process::end`] or [`Process::join`].
     pub fn start(release: Release, endpoint: &str, words: &[Vec<u8>], input: &[u8]) -> Self {
-        let mut command = Command::new(release.program("etcdctl"));
-        for (name, _) in std::env::vars_os() {
-            if name.as_bytes().starts_with(b"ETCDCTL_") {
-                command.env_remove(name);
-            }
-        }
+        let mut command = support::command(release.program("etcdctl"));
         let words = words.iter().map(|word| OsStr::from_bytes(word));
         if release == Release::Debian {
             // 3.4 still has the older API, too. Later releases warn about this variable.

@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use revd::bootstrap::member_id;
@@ -28,7 +27,7 @@ use crate::etcdctl::process::{Outcome, Process};
 use crate::etcdctl::script::Call;
 use crate::support::certificates::Authority;
 use crate::support::etcds::Release;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// How long a server may take from its start to its first response.
 const START_LIMIT: Duration = Duration::from_secs(20);
@@ -75,7 +74,8 @@ impl Slot {
 
     fn spawn(&mut self, binary: &Path, flags: &[String]) {
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-        let server = Server::start_on(self.ports, Command::new(binary), self.dir.path(), &flags);
+        let server =
+            Server::start_on(self.ports, support::command(binary), self.dir.path(), &flags);
         self.server = Some(server);
     }
 

@@ -12,7 +12,7 @@ use revd_requires::requires;
 use super::offline_migration::ThreeMembers;
 use crate::support::cluster::Cluster;
 use crate::support::v2::{Response, WAIT_TIMEOUT, send, wait_for_v2};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 const REQUESTS: &str = include_str!("v2/requests.txt");
 
@@ -64,7 +64,7 @@ struct Pair {
 async fn pair() -> Pair {
     let dirs = [scratch(), scratch()];
     let start = |program, dir: &tempfile::TempDir| {
-        Server::start_with(Command::new(program), dir.path(), &["--enable-v2=true"])
+        Server::start_with(support::command(program), dir.path(), &["--enable-v2=true"])
     };
     let mut etcd = start("etcd", &dirs[0]);
     let mut revd = start(env!("CARGO_BIN_EXE_revd"), &dirs[1]);
@@ -147,7 +147,7 @@ const COMMANDS: [&str; 32] = [
 ];
 
 fn etcdctl(server: &Server) -> Command {
-    let mut command = Command::new("etcdctl");
+    let mut command = support::command("etcdctl");
     command.env("ETCDCTL_API", "2").env_remove("ETCDCTL_ENDPOINTS");
     command.args(["--endpoints", &server.client_url]);
     command
@@ -292,7 +292,7 @@ fn listed() -> Vec<&'static str> {
 async fn keys_stay_when_revd_takes_over(flag: &str, is_killed: bool) {
     let (dir, ports) = (scratch(), (free_port(), free_port()));
     let start = |program: &str| {
-        let program = Command::new(program);
+        let program = support::command(program);
         Server::start_on(ports, program, dir.path(), &["--enable-v2=true", flag])
     };
     let run_etcd = async |lines: &[&str]| {

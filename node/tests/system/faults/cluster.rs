@@ -1,7 +1,6 @@
 //! Process fault injection: a cluster whose members can be killed, frozen, stopped and restarted.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb::cluster_client::ClusterClient;
@@ -104,8 +103,8 @@ impl Cluster {
         let program = env!("CARGO_BIN_EXE_revd");
         let command = match (&self.network, &self.members[n].program) {
             (Some(network), _) => network.command(n, program),
-            (None, Some(other)) => Command::new(other),
-            (None, None) => Command::new(program),
+            (None, Some(other)) => support::command(other),
+            (None, None) => support::command(program),
         };
         let member = &mut self.members[n];
         let (client, peer) = (member.client_url(), member.peer_url());

@@ -81,11 +81,13 @@ async fn three_members_lose_nothing_when_killed_and_frozen() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full tier: cargo xtask full"]
 async fn five_members_lose_nothing_when_killed_and_frozen() {
     kill_and_freeze(5, "5 members, killed and frozen").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full tier: cargo xtask full"]
 async fn nothing_is_lost_when_all_members_are_killed_at_once() {
     let mut cluster = Cluster::start(3, None);
     cluster.leader().await;
@@ -101,6 +103,7 @@ async fn nothing_is_lost_when_all_members_are_killed_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_cluster_works_while_its_members_restart_in_turn() {
     let mut cluster = Cluster::start(3, None);
     cluster.leader().await;
@@ -116,6 +119,7 @@ async fn a_cluster_works_while_its_members_restart_in_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_lock_stays_exclusive_and_live_while_members_and_holders_die() {
     const TURNS: usize = 25;
     let mut cluster = Cluster::start(3, None);

@@ -10,7 +10,7 @@ use crate::client_port::frames::{GO_AWAY, PING, connect_to, frame, read};
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry};
 use crate::support::http::{Client, Request};
 use crate::support::proxies::Proxy;
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 /// Starts a server with `--memory-mlock`, and returns its locked kilobytes after a write.
 async fn locked_kilobytes(command: Command, log_line: &str) -> u64 {
@@ -27,8 +27,8 @@ async fn locked_kilobytes(command: Command, log_line: &str) -> u64 {
 #[tokio::test]
 async fn memory_is_locked_or_the_log_says_what_is_missing() {
     let revd = env!("CARGO_BIN_EXE_revd");
-    assert!(locked_kilobytes(Command::new(revd), "locked the process in memory").await > 0);
-    let mut limited = Command::new("prlimit");
+    assert!(locked_kilobytes(support::command(revd), "locked the process in memory").await > 0);
+    let mut limited = support::command("prlimit");
     limited.args(["--memlock=65536", "setpriv", "--bounding-set=-ipc_lock", revd]);
     assert_eq!(locked_kilobytes(limited, "grant CAP_IPC_LOCK").await, 0);
 }
@@ -84,7 +84,7 @@ async fn the_proxy_logs_calls_serves_profiles_and_limits_pings_only_on_request()
 async fn a_member_that_starts_empty_by_mistake_says_so() {
     let dir = scratch();
     std::fs::create_dir_all(dir.path().join("m0.etcd/member")).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut command = support::revd();
     command.current_dir(dir.path());
     let flags = ["--data-dir=", "--force-new-cluster"];
     let mut server = Server::start_with(command, dir.path(), &flags);

@@ -1,7 +1,7 @@
 //! Tests the rollback to the last release: `Maintenance.Downgrade` and `revd downgrade`.
 //! `cluster::tokens` tests it with authentication.
 
-use std::process::{Command, Output};
+use std::process::Output;
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
@@ -11,6 +11,7 @@ use revd_requires::requires;
 use tonic::{Code, Status};
 
 use super::member::{Member, REVD, read, write};
+use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, get, put_with_retry, wait_or_fail};
 use crate::support::etcds::{Release, last_release};
@@ -18,6 +19,7 @@ use crate::support::etcds::{Release, last_release};
 /// The version below this one in the changelog.
 fn previous_version() -> &'static str {
     let changelog = include_str!("../../../../CHANGELOG.md").lines();
+    let changelog = changelog.filter(|line| *line != "## Unreleased");
     let mut versions = changelog.filter_map(|line| line.strip_prefix("## "));
     assert_eq!(versions.next(), Some(env!("CARGO_PKG_VERSION")));
     versions.next().unwrap()
@@ -78,7 +80,7 @@ async fn a_downgrade_is_validated_and_stays_enabled_until_it_is_cancelled() {
     let mut server = member.start(REVD);
     assert_eq!(target(&mut server).await.as_deref(), Some(previous));
     server.logs("a downgrade is enabled").await;
-    let mut doctor = Command::new(env!("CARGO_BIN_EXE_revctl"));
+    let mut doctor = support::command(env!("CARGO_BIN_EXE_revctl"));
     doctor.args(["--dial-timeout=30s", "--command-timeout=30s"]);
     let report =
         doctor.args(["doctor", "--endpoints", &server.client_url]).output().unwrap().stdout;
@@ -103,7 +105,7 @@ async fn a_cluster_is_rolled_back_member_by_member_and_keeps_every_write() {
         put_with_retry(&mut cluster.kv((n + 1) % 3).await, &format!("without {n}"), "v").await;
         let member = &mut cluster.members[n];
         let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-        let program = Command::new(last_release());
+        let program = support::command(last_release());
         member.server = Some(Server::start_on(member.ports, program, member.dir.path(), &flags));
         put_with_retry(&mut cluster.kv(n).await, &format!("through {n}"), "v").await;
     }
@@ -127,7 +129,7 @@ async fn a_killed_member_is_downgraded_offline_and_etcd_does_not_start_on_it() {
             member.run(&etcd, None, "etcd").await;
         }
         member.run(REVD, is_imported.then_some("etcd"), "new").await;
-        let mut inner = Command::new(REVD);
+        let mut inner = support::revd();
         inner.args(["downgrade", "--data-dir"]).arg(member.path("data/member/revd"));
         assert_fails(&inner.output().unwrap(), "is not the data directory");
         for _repeated in 0..2 {
@@ -148,7 +150,7 @@ async fn a_live_migration_prevents_a_downgrade() {
     let mut etcd = source.start(Release::Newest.program("etcd"));
     write(&mut etcd, "v").await;
     let follow = format!("--follow={}", etcd.client_url);
-    let mut server = Server::start_with(Command::new(REVD), &member.path(""), &[&follow]);
+    let mut server = Server::start_with(support::revd(), &member.path(""), &[&follow]);
     server.logs("began a live migration").await;
     let status = downgrade(&mut server, Enable, previous_version()).await.unwrap_err();
     assert!(status.message().contains("cannot continue a live migration"), "{status}");

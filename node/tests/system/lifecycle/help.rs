@@ -1,9 +1,8 @@
 //! Tests that every subcommand has a `--help`, and that `--help` only prints the help and does not
 //! run the command.
 
-use std::process::Command;
-
-use super::member::{REVD, succeeds};
+use super::member::succeeds;
+use crate::support;
 use crate::support::scratch;
 
 const COMMANDS: [&str; 13] = [
@@ -25,7 +24,7 @@ const COMMANDS: [&str; 13] = [
 /// Runs `revd` in an empty directory, which must stay empty.
 fn help(line: &str) -> String {
     let dir = scratch();
-    let mut command = Command::new(REVD);
+    let mut command = support::revd();
     // With this invalid setting, a server that starts by mistake fails before it binds a port.
     command.env("ETCD_HEARTBEAT_INTERVAL", "0").current_dir(dir.path());
     let text = succeeds(command.args(line.split(' ')));

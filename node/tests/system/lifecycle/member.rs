@@ -9,7 +9,7 @@ use revd_api::etcdserverpb::kv_client::KvClient;
 
 use crate::support::cluster::{WAIT_TIMEOUT, get, put_with_retry};
 use crate::support::etcds::Release;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 pub const REVD: &str = env!("CARGO_BIN_EXE_revd");
 
@@ -29,8 +29,8 @@ pub enum Restorer {
 impl Restorer {
     pub fn run(self, snapshot: &Path, data: &Path, flags: &[String]) {
         let mut command = match self {
-            Self::Revd => Command::new(REVD),
-            Self::Etcdutl => Command::new(Release::Newest.program("etcdutl")),
+            Self::Revd => support::revd(),
+            Self::Etcdutl => support::command(Release::Newest.program("etcdutl")),
         };
         command.args(matches!(self, Self::Etcdutl).then_some("snapshot"));
         succeeds(command.arg("restore").arg(snapshot).arg("--data-dir").arg(data).args(flags));
@@ -55,9 +55,7 @@ pub async fn read(server: &mut Server) -> Option<String> {
 /// Writes a value, and saves a snapshot with it.
 pub async fn save(server: &mut Server, value: &str, file: &Path) {
     write(server, value).await;
-    succeeds(
-        Command::new(REVD).arg("snapshot").arg(file).args(["--endpoints", &server.client_url]),
-    );
+    succeeds(support::revd().arg("snapshot").arg(file).args(["--endpoints", &server.client_url]));
 }
 
 impl Member {
@@ -78,7 +76,7 @@ impl Member {
         // etcd waits for an election timeout even when it is the only member.
         let mut flags = vec!["--heartbeat-interval=10", "--election-timeout=100"];
         flags.extend(self.wal_flag.as_deref());
-        Server::start_on(self.ports, Command::new(program.as_ref()), self.dir.path(), &flags)
+        Server::start_on(self.ports, support::command(program.as_ref()), self.dir.path(), &flags)
     }
 
     /// Starts a binary, checks the key's value, writes another one, and kills the process.
@@ -131,7 +129,7 @@ impl Member {
 
     /// Runs a subcommand of revd on the data directory.
     pub fn offline(&self, subcommand: &str) -> Output {
-        let mut command = Command::new(REVD);
+        let mut command = support::revd();
         command.args([subcommand, "--data-dir"]).arg(self.path("data"));
         command.args(&self.wal_flag).output().unwrap()
     }

@@ -2,11 +2,11 @@
 //! different initial data.
 
 use std::path::PathBuf;
-use std::process::Command;
 
 use revd_requires::requires;
 
 use super::member::{Member, REVD, Restorer, read, save, write};
+use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, get};
 use crate::support::etcds::{Release, last_release};
@@ -33,7 +33,8 @@ fn restore(cluster: &Cluster, n: usize, restorer: Restorer, snapshot: &std::path
 fn start_program(cluster: &mut Cluster, n: usize, program: PathBuf) {
     let member = &mut cluster.members[n];
     let flags: Vec<&str> = member.flags.iter().map(String::as_str).chain(TIMEOUTS).collect();
-    let server = Server::start_on(member.ports, Command::new(program), member.dir.path(), &flags);
+    let server =
+        Server::start_on(member.ports, support::command(program), member.dir.path(), &flags);
     member.server = Some(server);
 }
 

@@ -11,6 +11,7 @@ use revd_replica::{Lost, refill};
 use revd_requires::requires;
 
 use super::member::{Member, REVD, Restorer, read, save, succeeds};
+use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, get, put_with_retry};
 use crate::support::etcds::{Release, last_release};
@@ -139,7 +140,8 @@ async fn members_of_the_last_release_open_with_any_wal_dir() {
 async fn a_member_of_the_first_release_opens() {
     let member = Member::new(None);
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/86caa33-member.tar.gz");
-    succeeds(Command::new("tar").args(["xzf", archive]).current_dir(member.path("")));
+    let archive = flate2::read::GzDecoder::new(std::fs::File::open(archive).unwrap());
+    tar::Archive::new(archive).unpack(member.path("")).unwrap();
     member.run(REVD, Some("first-release"), "new").await;
     assert!(member.path("data/member/revd/tree").exists());
 }
@@ -151,7 +153,7 @@ async fn a_recovery_from_peers_that_the_last_release_started_completes() {
     let start_last = |cluster: &mut Cluster| {
         let member = &mut cluster.members[0];
         let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-        let command = Command::new(last_release());
+        let command = support::command(last_release());
         member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
     };
     start_last(&mut cluster);

@@ -1,6 +1,7 @@
 //! Tests that a failed `revd snapshot` leaves no partial file.
 
 use super::*;
+use crate::support;
 use crate::support::cluster::put;
 
 #[tokio::test]
@@ -15,7 +16,7 @@ async fn a_failed_backup_leaves_no_partial_file() {
     assert_eq!(names().collect::<Vec<_>>(), ["backup.db"]);
 
     // A file size limit makes the write fail, as a full disk would.
-    let mut limited = Command::new("sh");
+    let mut limited = support::command("sh");
     limited.args([
         "-c",
         r#"trap '' XFSZ; ulimit -f 100; exec "$@""#,

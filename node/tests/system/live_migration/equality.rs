@@ -4,6 +4,7 @@
 use revd_requires::requires;
 
 use super::*;
+use crate::support;
 use crate::support::cluster::{get, put};
 
 impl Etcd {
@@ -16,7 +17,7 @@ impl Etcd {
         self.server = None;
         std::fs::remove_dir_all(self.dir.path().join("data")).unwrap();
         let tool = if self.release == Release::Debian { "etcdctl" } else { "etcdutl" };
-        let (mut command, peer) = (Command::new(self.release.program(tool)), self.ports.1);
+        let (mut command, peer) = (support::command(self.release.program(tool)), self.ports.1);
         let line = format!(
             "snapshot restore backup.db --name=m0 --data-dir=data {flags} \
              --initial-cluster=m0=http://127.0.0.1:{peer} \

@@ -5,6 +5,7 @@
 use revd_requires::requires;
 
 use super::*;
+use crate::support;
 use crate::support::cluster::{get, put};
 use crate::support::etcds::last_release;
 use crate::support::users::add_users;
@@ -74,7 +75,7 @@ async fn follow_is_an_error_on_a_cluster_with_data_of_its_own() {
 async fn follow_on_the_directory_of_etcd_leaves_it_to_etcd() {
     let mut etcd = Etcd::start(Release::Debian, &[]).await;
     etcd.server = None;
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut mistake = Server::start_on(etcd.ports, command, etcd.dir.path(), &[&etcd.follow()]);
     assert!(mistake.ended().await.1.contains("of its own"));
     etcd.restart(&[]);
@@ -137,7 +138,7 @@ async fn a_migration_of_the_last_release_continues_through_a_rolling_upgrade() {
     for member in &mut cluster.members {
         let flags: Vec<&str> =
             member.flags.iter().chain(&cluster.more).map(String::as_str).collect();
-        let old = Command::new(last_release());
+        let old = support::command(last_release());
         member.server = Some(Server::start_on(member.ports, old, member.dir.path(), &flags));
     }
     let leader = cluster.leader().await;

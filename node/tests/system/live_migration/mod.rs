@@ -18,7 +18,7 @@ use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry};
 use crate::support::etcds::{LONG_TIMEOUTS, Release};
 use crate::support::http::{Client, Request};
 use crate::support::users::PASSWORD;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// A source cluster of one etcd member.
 struct Etcd {
@@ -41,7 +41,7 @@ impl Etcd {
     fn restart(&mut self, flags: &[&str]) {
         self.server = None;
         let quick = ["--bcrypt-cost=4", "--heartbeat-interval=20", "--election-timeout=200"];
-        let command = Command::new(self.release.program("etcd"));
+        let command = support::command(self.release.program("etcd"));
         let flags = [&quick, flags].concat();
         self.server = Some(Server::start_on(self.ports, command, self.dir.path(), &flags));
     }
@@ -84,14 +84,14 @@ async fn run(mut command: Command) -> Result<String, String> {
 }
 
 async fn etcdctl(release: Release, url: &str, line: &str) -> Result<String, String> {
-    let mut command = Command::new(release.program("etcdctl"));
+    let mut command = support::command(release.program("etcdctl"));
     command.args(LONG_TIMEOUTS).args(["--endpoints", url]).args(line.split(' '));
     run(command).await
 }
 
 /// Runs a command of `revd` against all running members.
 async fn revd(cluster: &Cluster, line: &str) -> Result<String, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut command = support::revd();
     command.args(line.split(' ')).args(["--endpoints", &cluster.client_urls().join(",")]);
     run(command).await
 }

@@ -159,11 +159,13 @@ fn snapshots() {
     run_with_etcd("operations/snapshots.md");
 }
 
+#[requires(bash)]
 #[test]
 fn backup() {
     run("operations/backup.md");
 }
 
+#[requires(bash)]
 #[test]
 fn undo() {
     run("guides/undo.md");
@@ -193,6 +195,7 @@ fn api_guarantees() {
     run("reference/api-guarantees.md");
 }
 
+#[requires(bash)]
 #[test]
 fn configuration() {
     run("reference/configuration.md");

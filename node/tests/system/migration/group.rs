@@ -18,7 +18,7 @@ use tonic::Status;
 
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::http::{Client, Request};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// The password of `root`.
 pub const PASSWORD: &str = "secret";
@@ -258,7 +258,7 @@ impl Group {
         let identity = self.identity_flags(n);
         let own = identity.iter().chain(&self.flags).map(String::as_str);
         let flags: Vec<&str> = FAST.into_iter().chain(own).chain(more.iter().copied()).collect();
-        let (member, command) = (&mut self.members[n], Command::new(&self.program));
+        let (member, command) = (&mut self.members[n], support::command(&self.program));
         assert!(member.server.is_none(), "{} runs already", member.name);
         member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
     }
@@ -332,7 +332,7 @@ impl Group {
 
     /// The command that restores a member with `program`: revd, etcdutl or etcdctl.
     pub fn restore_command(&self, n: usize, program: &Path, snapshot: &Path) -> Command {
-        let mut command = Command::new(program);
+        let mut command = support::command(program);
         command.env("ETCDCTL_API", "3").args((program != revd()).then_some("snapshot"));
         command.arg("restore").arg(snapshot).args(self.identity_flags(n));
         command.arg("--data-dir").arg(self.members[n].data_dir());

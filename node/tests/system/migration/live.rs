@@ -1,7 +1,6 @@
 //! The live migration scenario: `--follow`, then cutover with `revd take-over`.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use revd_sim::Chance;
@@ -13,6 +12,7 @@ use super::group::{
 use super::history::{Event, Source};
 use super::restore::write_other_data;
 use super::workload::put;
+use crate::support;
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::scratch;
 
@@ -169,7 +169,7 @@ async fn write_through_each_member(group: &Group) -> Vec<String> {
 }
 
 async fn take_over(group: &Group, limit: Duration) -> Result<String, String> {
-    let mut command = Command::new(revd());
+    let mut command = support::command(revd());
     command.args(["take-over", "--endpoints", &group.client_urls()]);
     run_for(limit, command.arg(format!("--user=root:{PASSWORD}"))).await
 }

@@ -1,7 +1,6 @@
 //! Tests the audit log of a running member.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use revd_api::etcdserverpb as pb;
@@ -13,12 +12,12 @@ use tonic::transport::Channel;
 use crate::support::cluster::Cluster;
 use crate::support::http::{Connection, Request};
 use crate::support::users::add_users;
-use crate::support::{Server, free_port, scratch, v2};
+use crate::support::{self, Server, free_port, scratch, v2};
 
 /// Starts a member at a log level that hides all other lines.
 async fn start(dir: &Path) -> (Server, Channel) {
     let flags = ["--log-level=fatal", "--bcrypt-cost=4", "--enable-v2"];
-    let mut server = Server::start_with(Command::new(env!("CARGO_BIN_EXE_revd")), dir, &flags);
+    let mut server = Server::start_with(support::revd(), dir, &flags);
     let channel = server.connect().await;
     v2::wait_for_v2(&server.client_url);
     (server, channel)

@@ -1,6 +1,5 @@
 //! Tests what the log output tells an operator, and when it warns.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb::kv_client::KvClient;
@@ -11,7 +10,7 @@ use serde_json::{Value, json};
 use super::get;
 use crate::support::cluster::{self, Cluster, WAIT_TIMEOUT, put, put_with_retry};
 use crate::support::disk::{Kind, SmallDisk};
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 const READY: &str = "ready to serve client requests";
 
@@ -90,6 +89,7 @@ async fn a_staggered_start_and_a_rolling_restart_log_no_warnings() {
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn a_member_that_starts_with_a_snapshot_logs_the_usual_lines_and_no_warnings() {
     let flags = ["--snapshot-catchup-entries=1", "--log-level=debug"];
     let mut cluster = Cluster::start_with(1, &flags);
@@ -108,6 +108,7 @@ async fn a_member_that_starts_with_a_snapshot_logs_the_usual_lines_and_no_warnin
 }
 
 #[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
 async fn quorum_loss_is_logged_with_the_missing_members_until_it_ends() {
     let mut cluster = Cluster::start(3);
     for n in 0..3 {
@@ -147,14 +148,14 @@ async fn fill(server: &mut Server) -> Value {
 
 #[tokio::test]
 async fn a_full_quota_is_logged_as_such() {
-    let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
+    let (dir, command) = (scratch(), support::revd());
     let mut server = Server::start_with(command, dir.path(), &["--quota-backend-bytes=3000000"]);
     assert_eq!(fill(&mut server).await["msg"], "message exceeded backend quota; raising alarm");
     let port = server.client_url.rsplit(':').next().unwrap().parse().unwrap();
     let is_raised = || get(port, "/health").1.contains("NOSPACE");
     wait_for(1, || Vec::from_iter(is_raised().then_some(Value::Null))).await;
     server.terminate();
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_with(command, dir.path(), &["--quota-backend-bytes=3000000"]);
     server.logs("the alarm NOSPACE is active").await;
 }
@@ -163,7 +164,7 @@ async fn a_full_quota_is_logged_as_such() {
 #[tokio::test]
 async fn a_full_disk_is_logged_with_its_path() {
     for flag in ["--data-dir", "--wal-dir"] {
-        let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
+        let (dir, command) = (scratch(), support::revd());
         let disk = SmallDisk::of(Kind::Tmpfs, dir.path(), 300);
         // Only the directory of this flag is on the small disk.
         let small = format!("{flag}={}", disk.data().display());
@@ -191,7 +192,7 @@ async fn a_full_disk_is_logged_with_its_path() {
 
 #[tokio::test]
 async fn exhausted_address_space_is_logged_and_does_not_stop_the_member() {
-    let (dir, mut command) = (scratch(), Command::new("sh"));
+    let (dir, mut command) = (scratch(), support::command("sh"));
     command.args(["-c", r#"ulimit -v 16000000 && exec "$0" "$@""#, env!("CARGO_BIN_EXE_revd")]);
     let mut server = Server::start_with(command, dir.path(), &["--unsafe-no-fsync"]);
     put_with_retry(&mut KvClient::new(server.connect().await), "k", "v").await;
@@ -208,7 +209,7 @@ async fn exhausted_address_space_is_logged_and_does_not_stop_the_member() {
 
 #[tokio::test]
 async fn startup_errors_name_flags() {
-    let (dir, command) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
+    let (dir, command) = (scratch(), support::revd());
     let occupied = format!("--wal-dir={}", dir.path().display());
     let (_, log) = Server::start_with(command, dir.path(), &[&occupied]).ended().await;
     assert!(log.contains(r#""error":"--wal-dir "#) && !log.contains("Config::"), "{log}");

@@ -1,6 +1,5 @@
 //! Tests the metrics for member versions and learner promotions.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb::MemberPromoteRequest;
@@ -8,6 +7,7 @@ use revd_api::etcdserverpb::cluster_client::ClusterClient;
 use revd_requires::requires;
 
 use super::get;
+use crate::support;
 use crate::support::Server;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put_with_retry, wait_or_fail};
 use crate::support::etcds::{Release, last_release};
@@ -18,7 +18,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 fn start_other(cluster: &mut Cluster, n: usize, program: impl AsRef<std::ffi::OsStr>) {
     let member = &mut cluster.members[n];
     let flags: Vec<&str> = member.flags.iter().map(String::as_str).collect();
-    let command = Command::new(program);
+    let command = support::command(program);
     member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
 }
 

@@ -1,7 +1,6 @@
 //! Tests `/metrics`: its names and types compared with etcd's, and its values under load.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
@@ -15,7 +14,7 @@ use tonic::transport::Channel;
 
 use super::{WAIT_TIMEOUT, get};
 use crate::support::etcds::Release;
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 
 /// Prefixes of the etcd metrics that do not apply to revd, with the reasons.
 const NOT_APPLICABLE: &[(&str, &str)] = &[
@@ -78,7 +77,7 @@ struct Scraped {
 
 async fn start(program: impl AsRef<std::ffi::OsStr>, dir: &std::path::Path) -> Scraped {
     let flags = ["--metrics", "extensive"];
-    let mut server = Server::start_with(Command::new(program), dir, &flags);
+    let mut server = Server::start_with(support::command(program), dir, &flags);
     let channel = server.connect().await;
     let port = server.client_url.rsplit(':').next().unwrap().parse().unwrap();
     Scraped { port, channel, _server: server }

@@ -11,13 +11,12 @@ mod secrets;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::{PutRequest, RangeRequest};
 
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// The timeout for any wait in a test.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,7 +56,7 @@ impl Ports {
 /// Starts a server whose flags all contradict its configuration file.
 fn start(ports: &Ports, dir: &Path, more: &str) -> Server {
     let file = ports.file(dir, more);
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_with(command, dir, &["--config-file", &file]);
     server.client_url = format!("http://127.0.0.1:{}", ports.client);
     server
@@ -109,7 +108,7 @@ fn a_member_that_waits_for_the_others_can_be_monitored() {
     let all = format!("m0=http://127.0.0.1:{peer},m1={},m2={}", others[0], others[1]);
     let watched = format!("http://127.0.0.1:{metrics}");
     let flags = ["--initial-cluster", &all, "--listen-metrics-urls", &watched];
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_on((client, peer), command, dir.path(), &flags);
     let start = Instant::now();
     while TcpStream::connect(("127.0.0.1", metrics)).is_err() {

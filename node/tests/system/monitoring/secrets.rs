@@ -9,13 +9,13 @@ use std::process::Command;
 use revd::config::Config;
 
 use crate::support::http::{Client, Request};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 const PASSWORD: &str = "s3cret";
 
 /// `revd` with umask 0.
 fn revd() -> Command {
-    let mut command = Command::new("sh");
+    let mut command = support::command("sh");
     command.args(["-c", r#"umask 0; exec "$0" "$@""#, env!("CARGO_BIN_EXE_revd")]);
     command
 }

@@ -1,6 +1,5 @@
 //! A cluster of server processes, with client calls for keys and membership changes.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use revd_api::etcdserverpb as pb;
@@ -88,7 +87,7 @@ impl Cluster {
         let member = &mut self.members[n];
         let flags = member.flags.iter().chain(&self.more).map(String::as_str);
         let flags: Vec<&str> = flags.chain(more.iter().copied()).collect();
-        let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+        let command = super::revd();
         member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
     }
 

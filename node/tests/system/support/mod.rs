@@ -1,5 +1,5 @@
 //! Shared test support. [`Server`] runs a server process on the loopback address, with its own
-//! directory on a real disk, and stops it by process id.
+//! directory, and stops it by process id.
 
 pub mod certificates;
 pub mod cluster;
@@ -14,6 +14,7 @@ pub mod users;
 pub mod v2;
 pub mod writers;
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -26,22 +27,30 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 
 /// A directory for one test, on the disk of the build directory. Dropping it removes it.
 pub fn scratch() -> tempfile::TempDir {
-    let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let dir = tempfile::tempdir_in(base).expect("a scratch directory in the build directory");
-    assert!(
-        !is_in_memory(dir.path()),
-        "{} is in memory: a sync there shows nothing",
-        base.display()
-    );
-    dir
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory in the build directory")
 }
 
-/// Whether a path is on an in-memory file system.
-pub fn is_in_memory(path: &Path) -> bool {
-    const TMPFS_MAGIC: u64 = 0x0102_1994;
-    const RAMFS_MAGIC: u64 = 0x8584_58f6;
-    let kind = rustix::fs::statfs(path).expect("the path exists").f_type as u64;
-    [TMPFS_MAGIC, RAMFS_MAGIC].contains(&(kind & 0xffff_ffff))
+/// A directory for Unix sockets, whose paths are too limited in length for the build directory.
+pub fn socket_dir() -> tempfile::TempDir {
+    tempfile::tempdir().expect("a temporary directory")
+}
+
+/// A command that inherits none of the user's settings for etcd, S3, proxies or colours.
+pub fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        let upper = name.to_string_lossy().to_uppercase();
+        let parts = ["ETCD", "AWS_", "_PROXY", "COLOR", "COLUMNS", "NOTIFY_SOCKET"];
+        if parts.iter().any(|part| upper.contains(part)) {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// The `revd` of this build.
+pub fn revd() -> Command {
+    command(env!("CARGO_BIN_EXE_revd"))
 }
 
 /// Returns an unused port. It is below the ephemeral port range, and no other test in this process
@@ -81,7 +90,7 @@ pub struct Server {
 impl Server {
     /// Starts the `revd` of this build on a data directory.
     pub fn start(dir: &Path) -> Self {
-        Self::start_with(Command::new(env!("CARGO_BIN_EXE_revd")), dir, &[])
+        Self::start_with(revd(), dir, &[])
     }
 
     /// Starts a binary that accepts etcd's flags, or a wrapper command that runs one.

@@ -17,7 +17,7 @@ pub struct Proxy {
 impl Proxy {
     /// Starts `revd KIND start` with these flags, and waits until it accepts connections.
     pub fn start(kind: &str, dir: &Path, flags: &[&str]) -> Self {
-        Self::start_with(Command::new(env!("CARGO_BIN_EXE_revd")), kind, dir, flags)
+        Self::start_with(super::revd(), kind, dir, flags)
     }
 
     /// Like [`Proxy::start`], with a custom command for the binary.

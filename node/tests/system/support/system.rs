@@ -1,10 +1,8 @@
 //! Runs system commands, and isolates a test in its own mount namespace.
 
-use std::process::Command;
-
 /// Runs a command, and asserts that it succeeds.
 pub fn run(program: &str, words: &[&str]) {
-    let output = Command::new(program).args(words).output();
+    let output = super::command(program).args(words).output();
     let output = output.unwrap_or_else(|error| panic!("{program}: {error}"));
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{program} {}: {}", words.join(" "), stderr.trim());
@@ -19,7 +17,7 @@ pub fn has_own_mounts() -> bool {
     }
     let thread = std::thread::current();
     let name = thread.name().expect("the harness names a thread after its test");
-    let output = Command::new("unshare")
+    let output = super::command("unshare")
         .args(["--mount", "--propagation", "private"])
         .arg(std::env::current_exe().expect("the path of this test"))
         .args(["--exact", name, "--include-ignored", "--nocapture", "--test-threads=2"])

@@ -1,6 +1,6 @@
 //! Tests TLS on the client port: negotiation, mutual TLS, revocation and certificate reload.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use revd_requires::requires;
@@ -8,7 +8,7 @@ use revd_server::member::connection::Connection;
 
 use crate::support::certificates::{Authority, Pair, expired, openssl, presenting};
 use crate::support::cluster::WAIT_TIMEOUT;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// A server with TLS on its client port, and the CA of its certificate.
 pub struct Secure {
@@ -30,7 +30,7 @@ pub async fn start(more: &[&str]) -> Secure {
     let flags = flags.iter().chain(more).map(|flag| flag.replace("DIR", &path));
     let flags: Vec<String> = flags.map(|flag| flag.replace("PORT", &port.to_string())).collect();
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_with(command, dir.path(), &flags);
     server.logs("serving client traffic").await;
     Secure { server, port, dir, authority }
@@ -243,7 +243,7 @@ async fn etcdctl_works_with_a_certificate() {
     let secure = start(&["--client-cert-auth", "--trusted-ca-file=DIR/ca.pem"]).await;
     let client = secure.authority.issue("client");
     let etcdctl = |input: Stdio, more: &[&str]| {
-        let output = Command::new("etcdctl")
+        let output = support::command("etcdctl")
             .env("ETCDCTL_API", "3")
             .args(["--endpoints", &format!("https://127.0.0.1:{}", secure.port)])
             .args(["--cacert", &secure.authority.file])

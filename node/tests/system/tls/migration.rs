@@ -21,11 +21,7 @@ use crate::support::certificates::{Authority, channel};
 use crate::support::cluster::wait_or_fail;
 use crate::support::etcds::Release;
 use crate::support::users::{PASSWORD, add_users};
-use crate::support::{Server, free_port, scratch};
-
-fn revd() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_revd"))
-}
+use crate::support::{self, Server, free_port, revd, scratch};
 
 /// A server whose only client URL requires certificates, and uses their common names as users.
 struct Secure {
@@ -179,7 +175,8 @@ async fn callers_keep_their_identity(command: Command) {
 async fn authentication_enabled_during_a_migration_stays_on_after_cutover() {
     let dir = scratch();
     let authority = Authority::new(dir.path(), "ca");
-    let mut source = Secure::start(Command::new(Release::Newest.program("etcd")), &authority, &[]);
+    let mut source =
+        Secure::start(support::command(Release::Newest.program("etcd")), &authority, &[]);
     let admin = source.connect(&authority, "root").await;
     add_users(admin.clone(), "ada", "a").await.unwrap();
     let mut auth = AuthClient::new(admin);
@@ -204,7 +201,7 @@ async fn callers_keep_their_identity_while_migrating_from_revd() {
 #[tokio::test]
 async fn callers_keep_their_identity_while_migrating_from_etcd() {
     for release in [Release::Debian, Release::Newest] {
-        callers_keep_their_identity(Command::new(release.program("etcd"))).await;
+        callers_keep_their_identity(support::command(release.program("etcd"))).await;
     }
 }
 
@@ -213,7 +210,7 @@ async fn callers_keep_their_identity_while_migrating_from_etcd() {
 #[tokio::test]
 async fn a_client_logs_in_again_when_old_etcd_rejects_its_token_for_a_snapshot() {
     let dir = scratch();
-    let command = Command::new(Release::Debian.program("etcd"));
+    let command = support::command(Release::Debian.program("etcd"));
     let mut source = Server::start_with(command, dir.path(), &["--bcrypt-cost=4"]);
     add_users(source.connect().await, "ada", "a").await.unwrap();
     let mut options = revd_client::Options::new([source.client_url.clone()]);

@@ -17,7 +17,7 @@ use super::clients::{Secure, start};
 use crate::support::certificates::{Authority, channel, openssl, presenting};
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 /// curl's output for a URL, followed by the HTTP version.
 fn curl(url: &str, ca: &str, more: &[&str]) -> String {
@@ -122,11 +122,12 @@ async fn a_unix_socket_has_tls_and_a_certificate_near_expiry_is_logged() {
         let soon = std::time::SystemTime::now() + Duration::from_secs(9 * 24 * 60 * 60 + 60);
         about.not_after = soon.into();
     });
-    let url = format!("unixs://{}/socket", dir.path().display());
+    let sockets = support::socket_dir();
+    let url = format!("unixs://{}/socket", sockets.path().display());
     let listen = format!("--listen-client-urls=http://127.0.0.1:{port},{url}");
     let files = [format!("--cert-file={}", pair.cert), format!("--key-file={}", pair.key)];
     let flags = [&*listen, &*files[0], &*files[1]];
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_with(command, dir.path(), &flags);
     server.logs("serving client traffic securely").await;
     let line = server.logs("a certificate expires soon").await;
@@ -141,7 +142,7 @@ async fn a_unix_socket_has_tls_and_a_certificate_near_expiry_is_logged() {
 async fn self_signed(dir: &Path) -> (Server, u16) {
     let port = free_port();
     let listen = format!("--listen-client-urls=https://127.0.0.1:{port}");
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_with(command, dir, &["--auto-tls", &listen]);
     server.logs("serving client traffic securely").await;
     (server, port)
@@ -164,7 +165,7 @@ async fn rule_19_16_a_server_continues_with_the_certificate_that_etcd_made() {
     let dir = scratch();
     let fixtures = dir.path().join("data/fixtures/client");
     let [client, peer] = [(); 2].map(|()| format!("https://127.0.0.1:{}", free_port()));
-    let mut etcd = Command::new(Release::Debian.program("etcd"))
+    let mut etcd = support::command(Release::Debian.program("etcd"))
         .args(["--auto-tls", "--peer-auto-tls", "--data-dir"])
         .arg(dir.path().join("data"))
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
@@ -272,7 +273,7 @@ async fn discovery_works_over_mutual_tls() {
         format!("--discovery-cert={}", client.cert),
         format!("--discovery-key={}", client.key),
     ];
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut member = Server::start_with(command, dir.path(), &flags.each_ref().map(String::as_str));
     member.logs("discovered the members of the cluster").await;
     member.connect().await;
@@ -290,7 +291,7 @@ async fn settings_that_protect_nothing_are_warned_about() {
         format!("--client-crl-file={}", authority.revoke("list", &[], false)),
         format!("--peer-trusted-ca-file={}", authority.file),
     ];
-    let command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let command = support::revd();
     let mut server = Server::start_with(command, dir.path(), &flags.each_ref().map(String::as_str));
     for text in [
         "a certificate has expired",

@@ -9,7 +9,7 @@ use revd_requires::requires;
 use crate::support::certificates::{Authority, Pair};
 use crate::support::etcds::{LONG_TIMEOUTS, Release};
 use crate::support::proxies::Proxy;
-use crate::support::{Server, scratch};
+use crate::support::{self, Server, scratch};
 use rcgen::DistinguishedName;
 
 /// Runs etcdctl against one endpoint, with the flags that the endpoint needs.
@@ -24,7 +24,7 @@ impl Etcdctl {
     }
 
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(Release::Newest.program("etcdctl"));
+        let mut command = support::command(Release::Newest.program("etcdctl"));
         command.args(&self.flags).args(LONG_TIMEOUTS).args(line.split(' '));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
@@ -85,7 +85,7 @@ impl Etcdctl {
 
 /// The servers behind the proxies: revd and the newest etcd.
 fn commands() -> [Command; 2] {
-    [Command::new(env!("CARGO_BIN_EXE_revd")), Command::new(Release::Newest.program("etcd"))]
+    [support::revd(), support::command(Release::Newest.program("etcd"))]
 }
 
 #[requires(newest_etcd)]
@@ -117,7 +117,7 @@ fn nameless(authority: &Authority) -> Pair {
 }
 
 fn rejected(dir: &Path, flags: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+    let mut command = support::revd();
     command.current_dir(dir).args(["grpc-proxy", "start", "--listen-addr=127.0.0.1:0"]).args(flags);
     let output = command.output().expect("the binary runs");
     assert_eq!(output.status.code(), Some(1));

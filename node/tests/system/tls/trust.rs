@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::certificates::{Authority, Pair, expired};
 use crate::support::etcds::Release;
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 type Change = fn(&mut CertificateParams);
 
@@ -229,13 +229,13 @@ async fn check_ports(program: Command, ready: &str) {
 
 #[tokio::test]
 async fn every_port_applies_the_constraints_of_the_ca_file() {
-    check_ports(Command::new(env!("CARGO_BIN_EXE_revd")), "serving client traffic").await;
+    check_ports(support::revd(), "serving client traffic").await;
 }
 
 #[requires(newest_etcd)]
 #[tokio::test]
 async fn etcd_accepts_the_same_client_certificates() {
-    check_ports(Command::new(Release::Newest.program("etcd")), "serving client traffic").await;
+    check_ports(support::command(Release::Newest.program("etcd")), "serving client traffic").await;
 }
 
 /// Whether a handshake succeeds when `client` dials a port that presents `pair`.
@@ -275,7 +275,7 @@ async fn check_command(program: &Path, command: &[&str]) {
     for Chain { name, roots, pair, accepted } in chains(dir.path()) {
         let ca_file = write(dir.path(), "trusted.pem", &roots);
         let client = async |url: String| {
-            let mut process = Command::new(program);
+            let mut process = support::command(program);
             process.args(command).args(["--cacert", &ca_file, "--endpoints", &url]);
             let process = process.current_dir(dir.path()).stderr(std::process::Stdio::null());
             let _running = Running(process.spawn().unwrap());
@@ -295,7 +295,7 @@ async fn dialling_applies_the_constraints_of_the_ca_file() {
 async fn a_snapshot_is_saved_over_mutual_tls() {
     let secure = super::clients::start(&["--trusted-ca-file=DIR/ca.pem"]).await;
     let Pair { cert, key, .. } = secure.authority.issue("operator");
-    let output = Command::new(env!("CARGO_BIN_EXE_revd"))
+    let output = support::revd()
         .args(["snapshot", "saved.db", "--endpoints", &format!("127.0.0.1:{}", secure.port)])
         .args(["--cacert", &secure.authority.file, "--cert", &cert, "--key", &key])
         .current_dir(secure.dir.path())
@@ -328,7 +328,7 @@ async fn one_ca_for_clients_and_peers_is_warned_about_unless_peer_names_are_rest
             &format!("--peer-cert-allowed-cn={names}"),
             &*format!("--trusted-ca-file={}", clients.file),
         ];
-        let (data, program) = (scratch(), Command::new(env!("CARGO_BIN_EXE_revd")));
+        let (data, program) = (scratch(), support::revd());
         let mut server = Server::start_with(program, data.path(), &flags);
         server.logs("starting an etcd server").await;
         let log = std::fs::read_to_string(&server.log).unwrap();
@@ -354,7 +354,7 @@ async fn a_command_names_the_tls_mistake() {
         (&url.replace("https", "http"), &ca.file, Some(&good), "use https://"),
         (&plain_url.replace("http", "https"), &ca.file, Some(&good), "http://"),
     ] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_revd"));
+        let mut command = support::revd();
         command.args(["snapshot", "unused.db", "--endpoints", endpoint, "--cacert", ca_file]);
         command.args(pair.into_iter().flat_map(|pair| ["--cert", &pair.cert, "--key", &pair.key]));
         let output = command.current_dir(secure.dir.path()).output().unwrap();

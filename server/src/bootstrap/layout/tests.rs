@@ -305,6 +305,7 @@ fn an_upgrade_moves_every_file_to_its_new_path() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn an_upgrade_survives_a_power_cut_at_every_step() {
     for case in flat_cases() {
         let check = |files: &Files| {
@@ -316,6 +317,7 @@ fn an_upgrade_survives_a_power_cut_at_every_step() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_downgrade_undoes_the_upgrade_and_survives_a_power_cut_at_every_step() {
     for flat in flat_cases() {
         let case = flat.started();

@@ -87,11 +87,13 @@ fn edit(source: &str, edits: &[(&str, &str)]) -> String {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn moved_renamed_hidden_and_added_items_are_compatible() {
     assert_eq!(breaks(MOVED, OLD_NAMES, &format!("{FEATURES}\nnew = []")), [""; 0]);
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn each_breaking_change_is_reported_once() {
     let edits = [
         ("pub fn remove(name: &str) {}", ""),
@@ -130,6 +132,7 @@ fn each_breaking_change_is_reported_once() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_type_that_cannot_be_imported_may_be_renamed_but_not_changed() {
     let old = "mod a { pub struct Old { pub size: u8 } } pub fn take(_: a::Old) {}";
     let (released, new) = (surface("", old, ""), old.replace("Old", "New"));
@@ -140,6 +143,7 @@ fn a_type_that_cannot_be_imported_may_be_renamed_but_not_changed() {
 }
 
 #[test]
+#[ignore = "full tier: cargo xtask full"]
 fn a_move_does_not_hide_a_breaking_change() {
     let base = [("Read,", "Read, Append,"), ("pub keys: u64,", ""), ("Bytes = u32", "Bytes = u8")];
     let top = [

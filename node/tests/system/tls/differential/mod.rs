@@ -12,7 +12,6 @@ mod hellos;
 mod probe;
 
 use std::path::Path;
-use std::process::Command;
 
 use revd_requires::requires;
 
@@ -21,7 +20,7 @@ use self::generate::{Chain, Issued};
 use self::probe::{accepts_client, accepts_server};
 use crate::support::certificates::Authority;
 use crate::support::etcds::{LONG_TIMEOUTS, Release};
-use crate::support::{Server, free_port, scratch};
+use crate::support::{self, Server, free_port, scratch};
 
 const REVD: &str = env!("CARGO_BIN_EXE_revd");
 
@@ -64,7 +63,7 @@ impl Target {
         }
         let flags: Vec<&str> =
             flags.iter().map(String::as_str).chain(more.iter().copied()).collect();
-        let server = Server::start_with(Command::new(program), dir.path(), &flags);
+        let server = Server::start_with(support::command(program), dir.path(), &flags);
         Self { server, client_port, peer_port, _dir: dir }
     }
 }

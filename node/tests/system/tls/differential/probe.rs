@@ -1,7 +1,7 @@
 //! A TLS client and a TLS server that present any chain with any key, and verify nothing.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::generate::{Issued, Key};
+use crate::support;
 use crate::support::cluster::WAIT_TIMEOUT;
 
 #[derive(Clone, Debug)]
@@ -164,7 +165,7 @@ pub(super) async fn accepts_server(program: &Path, command: &[&str], issued: &Is
     std::fs::write(dir.path().join("ca.pem"), issued.roots_pem()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("--endpoints=https://{}", listener.local_addr().unwrap());
-    let mut process = Command::new(program);
+    let mut process = support::command(program);
     process.args(command).args(["--cacert=ca.pem", &endpoint]);
     let process = process.current_dir(dir.path()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut process = Running(process.spawn().unwrap());

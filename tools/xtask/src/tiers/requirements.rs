@@ -1,18 +1,27 @@
 //! The tools and permissions that tests can require, with how to detect and how to install each.
 
+use std::env;
+use std::path::Path;
+use std::process::Command;
+
+use cargo_metadata::MetadataCommand;
+
+use super::catalog::Test;
+use crate::release::Result;
+
 /// A tool or a permission.
 pub(crate) struct Requirement {
     /// The name in `#[requires(…)]`.
     pub(crate) name: &'static str,
     /// The requirement is met if all of these succeed.
-    pub(crate) probes: &'static [Probe],
+    probes: &'static [Probe],
     pub(crate) remedy: &'static str,
-    /// CI installs tools, so a missing one is a failure there. It cannot install a permission.
-    pub(crate) is_mandatory_in_ci: bool,
+    /// Whether `.ci/install` always provides it. It cannot provide a permission.
+    pub(crate) is_installable: bool,
 }
 
 /// A check without side effects.
-pub(crate) enum Probe {
+enum Probe {
     /// An executable is on the `PATH`.
     Program(&'static str),
     /// A file exists.
@@ -27,8 +36,30 @@ pub(crate) enum Probe {
 
 use Probe::{Built, File, Program, Shell, Source};
 
+/// The requirements of these tests that this machine does not meet.
+pub(crate) fn missing(root: &Path, tests: &[&Test]) -> Result<Vec<&'static Requirement>> {
+    let target = MetadataCommand::new().current_dir(root).no_deps().exec()?.target_directory;
+    let path = env::var_os("PATH").unwrap_or_default();
+    let succeeds = |probe: &Probe| match probe {
+        Program(name) => env::split_paths(&path).any(|directory| directory.join(name).is_file()),
+        File(file) => Path::new(file).is_file(),
+        Built(file) => target.join(file).is_file(),
+        Source(file) => root.join(file).is_file(),
+        Shell(line) => {
+            Command::new("sh").args(["-c", line]).output().is_ok_and(|it| it.status.success())
+        }
+    };
+    let needed = REQUIREMENTS.iter().filter(|one| tests.iter().any(|test| test.needs(one)));
+    Ok(needed.filter(|one| !one.probes.iter().all(succeeds)).collect())
+}
+
+/// One line for each requirement, with its remedy.
+pub(crate) fn list(requirements: &[&Requirement]) -> String {
+    requirements.iter().map(|one| format!("\n  {}: {}", one.name, one.remedy)).collect()
+}
+
 const fn tool(name: &'static str, probes: &'static [Probe], remedy: &'static str) -> Requirement {
-    Requirement { name, probes, remedy, is_mandatory_in_ci: true }
+    Requirement { name, probes, remedy, is_installable: true }
 }
 
 const fn optional(
@@ -36,7 +67,7 @@ const fn optional(
     probes: &'static [Probe],
     remedy: &'static str,
 ) -> Requirement {
-    Requirement { name, probes, remedy, is_mandatory_in_ci: false }
+    Requirement { name, probes, remedy, is_installable: false }
 }
 
 pub(crate) const REQUIREMENTS: &[Requirement] = &[
@@ -63,6 +94,8 @@ pub(crate) const REQUIREMENTS: &[Requirement] = &[
     ),
     // A copy of the sources without their git history cannot build it.
     optional("last_release", &[Built("last-release/revd")], "run cargo xtask last-release"),
+    tool("bash", &[Program("bash")], "apt-get install bash"),
+    tool("time", &[Program("time")], "apt-get install time"),
     tool("curl", &[Program("curl")], "apt-get install curl"),
     tool("openssl", &[Program("openssl")], "apt-get install openssl"),
     tool("strace", &[Program("strace")], "apt-get install strace"),

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
+use super::{catalog, requirements};
 use crate::Outcome;
+use crate::tidy::workspace::Workspace;
 
 struct Part {
     name: &'static str,
@@ -14,17 +16,16 @@ struct Part {
     command: &'static str,
 }
 
-const PARTS: [Part; 13] = [
+const PARTS: [Part; 14] = [
     Part {
         name: "simulations",
-        what: "every seed and fault; the standard tier runs only a sample",
-        command: "cargo test --workspace --no-fail-fast --lib --test simulation --test scenarios \
-                  --test files",
+        what: "every seed and fault; the other tiers run only a sample",
+        command: "cargo xtask full --lib --test simulation --test scenarios --test files",
     },
     Part {
         name: "system",
-        what: "the system tests of the standard tier, with all their rounds",
-        command: "cargo test --workspace --test system -- --skip migration::differential:: \
+        what: "the system tests of the full tier, with all their rounds",
+        command: "cargo xtask full --test system -- --skip migration::differential:: \
                   --skip migration::backups::",
     },
     Part {
@@ -80,6 +81,11 @@ const PARTS: [Part; 13] = [
                   chart::",
     },
     Part {
+        name: "readme",
+        what: "the README's commands in a fresh copy, as a new user, with their times",
+        command: "bash .ci/readme",
+    },
+    Part {
         name: "soak",
         what: "all simulations with new seeds, for ten minutes",
         command: "cargo xtask soak --minutes 10",
@@ -89,7 +95,11 @@ const PARTS: [Part; 13] = [
 /// Runs the named parts, or all of them. A failure does not stop the remaining parts.
 pub(crate) fn run(root: &Path, names: &[&str]) -> Outcome {
     let mut results = Vec::new();
-    for part in select(names)? {
+    let (parts, workspace) = (select(names)?, Workspace::load(root)?);
+    let tests = catalog::tests(workspace.sources());
+    for part in parts {
+        let own = Vec::from_iter(tests.iter().filter(|test| test.long_part() == Some(part.name)));
+        let missing = requirements::list(&requirements::missing(root, &own)?);
         eprintln!("long: {}: REVD_LONG=1 {}", part.name, part.command);
         let begun = Instant::now();
         let (program, arguments) = part.command.split_once(' ').expect("a command has arguments");
@@ -99,14 +109,17 @@ pub(crate) fn run(root: &Path, names: &[&str]) -> Outcome {
             .current_dir(root)
             .status()
             .map_err(|error| format!("cannot run {}: {error}", part.command))?;
-        results.push((part.name, status.success(), begun.elapsed()));
+        results.push((part.name, status.success(), begun.elapsed(), missing));
     }
     eprintln!();
-    for (name, has_passed, time) in &results {
+    for (name, has_passed, time, missing) in &results {
         let result = if *has_passed { "passed" } else { "FAILED" };
         eprintln!("long: {name}: {result} in {time:.0?}");
+        if !has_passed && !missing.is_empty() {
+            eprintln!("long: its tests lack:{missing}");
+        }
     }
-    let all_passed = results.iter().all(|(_, has_passed, _)| *has_passed);
+    let all_passed = results.iter().all(|(_, has_passed, ..)| *has_passed);
     if !all_passed {
         eprintln!("long: a test that lacks a tool fails here; `.ci/install long` installs them");
     }
@@ -122,6 +135,10 @@ fn select(names: &[&str]) -> Result<Vec<&'static Part>, String> {
         part.ok_or_else(|| format!("the long tier has no part `{name}`. Its parts:\n{}", list()))
     };
     names.iter().map(find).collect()
+}
+
+pub(super) fn has_part(name: &str) -> bool {
+    PARTS.iter().any(|part| part.name == name)
 }
 
 /// The parts, one per line.
