@@ -436,8 +436,10 @@ fn has_own_network() -> bool {
     }
     let mut command = support::command("unshare");
     command.arg("--net").arg(std::env::current_exe().unwrap()).env(MARK, "yes");
-    let output =
-        command.args(["--exact", std::thread::current().name().unwrap()]).output().unwrap();
+    let output = command
+        .args(["--include-ignored", "--exact", std::thread::current().name().unwrap()])
+        .output()
+        .unwrap();
     let printed = text(&output.stdout) + &text(&output.stderr);
     assert!(printed.contains(" 1 passed;"), "{printed}");
     false
