@@ -1,4 +1,4 @@
-//! WAL simulation tests that use many seeds or injected faults. An ordinary `cargo test` runs only
+//! WAL simulation tests that use many seeds or injected faults. The full tier runs only
 //! a fraction of the cases of the large tests.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
