@@ -176,7 +176,7 @@ impl Cluster {
     /// With TLS, the servers require a client certificate.
     pub(crate) async fn start(size: usize, has_tls: bool) -> Self {
         let (dir, (outage, outages)) =
-            (tempfile::tempdir().unwrap(), watch::channel(Outage::default()));
+            (tempfile::tempdir_in("/tmp").unwrap(), watch::channel(Outage::default()));
         let tls =
             if has_tls { certificates(dir.path(), "cluster") } else { TlsSettings::default() };
         let (scheme, socket_scheme) = if has_tls { ("https", "unixs") } else { ("http", "unix") };

@@ -168,7 +168,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_error_for_a_missing_unix_socket_names_its_path() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
         let path = dir.path().join("absent").display().to_string();
         let url = Url::parse(&format!("unix://{path}")).unwrap();
         let error = Socket::dial(&url, None).await.unwrap_err();

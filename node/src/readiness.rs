@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn pathname_and_abstract_sockets_are_notified() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
         let path = dir.path().join("notify");
         let abstract_name = format!("revd-test-{}", std::process::id());
         use std::os::linux::net::SocketAddrExt as _;

@@ -43,7 +43,7 @@ fn get() -> pb::RangeRequest {
 
 #[tokio::test]
 async fn a_call_that_was_not_sent_goes_to_the_next_server() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
     let [first, second] = ["first", "second"].map(|name| dir.path().join(name));
     let options = Options::new([url(&first), url(&second)]);
     let mut kv = KvClient::new(Connection::open(options).await.unwrap());
@@ -116,7 +116,7 @@ async fn a_read_is_retried_and_a_write_is_not() {
 
 #[tokio::test]
 async fn rule_27_1_a_user_whose_token_is_rejected_logs_in_again() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
     let socket = dir.path().join("socket");
     let server = serve(&socket).await;
     let mut auth = AuthClient::new(server.channel());

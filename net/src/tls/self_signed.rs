@@ -113,7 +113,8 @@ mod tests {
         assert!(generated.has_certificate() && !generated.asks_for_certificate());
         let mode =
             |name: &str| cert_dir.join(name).metadata().unwrap().permissions().mode() & 0o777;
-        assert_eq!((mode("cert.pem"), mode("key.pem")), (0o644, 0o600));
+        // The umask may remove the permissions of other users.
+        assert_eq!((mode("cert.pem") | 0o044, mode("key.pem")), (0o644, 0o600));
         let pem = std::fs::read(cert_dir.join("cert.pem")).unwrap();
         assert_eq!(generate(&["other"]), generated);
         assert_eq!(std::fs::read(cert_dir.join("cert.pem")).unwrap(), pem);

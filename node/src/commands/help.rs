@@ -108,7 +108,9 @@ mod tests {
         assert_eq!(help_of("").as_ref(), Ok(&overview));
         for command in tree().get_subcommands().filter(|command| !command.is_hide_set()) {
             let (name, about) = (command.get_name(), command.get_about().unwrap().to_string());
-            assert!(overview.contains(&format!("\n  {name} ")), "{name} is not listed");
+            // On a narrow terminal, the description starts on the next line.
+            let is_listed = |end| overview.contains(&format!("\n  {name}{end}"));
+            assert!(is_listed(' ') || is_listed('\n'), "{name} is not listed");
             assert!(about.len() <= 58, "the description of {name} wraps at 80 columns");
             let text = help_of(name).unwrap();
             assert!(text.contains(&format!("Usage: revd {name}")), "{text}");

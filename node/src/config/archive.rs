@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(config.unwrap().archive.as_ref(), Some(&expected));
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, flags.replace("--", "\n").replace('=', ": ")).unwrap();
-        let config = read(&format!("--config-file={}", file.path().display()), &[secret]);
+        let config = read("", &[secret, ("ETCD_CONFIG_FILE", file.path().to_str().unwrap())]);
         assert_eq!(config.unwrap().archive, Some(expected));
     }
 

@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn an_entry_has_the_line_and_its_priority() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
         let path = dir.path().join("socket");
         assert!(Journal::connect(&path).is_err(), "the socket does not exist yet");
         let listener = UnixDatagram::bind(&path).unwrap();

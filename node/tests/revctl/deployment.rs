@@ -188,7 +188,9 @@ impl Deployment {
 
     /// Runs [`Deployment::client`] to set something up, and returns its standard output.
     pub fn succeed(&self, arguments: &[&str]) -> String {
-        let output = self.client().args(arguments).output().unwrap();
+        // On a busy machine, an unoptimized TLS handshake can exceed the default timeout.
+        let timeouts = [("ETCDCTL_DIAL_TIMEOUT", "30s"), ("ETCDCTL_COMMAND_TIMEOUT", "30s")];
+        let output = self.client().envs(timeouts).args(arguments).output().unwrap();
         assert!(output.status.success(), "{arguments:?}: {}", text(&output.stderr));
         text(&output.stdout)
     }

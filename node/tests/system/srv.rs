@@ -173,6 +173,7 @@ fn rejected(mut command: Command, domain: &str) -> String {
         .current_dir(dir.path())
         .args(["--name=me", "--experimental-dns-wait=0s", "--discovery-srv", domain])
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+        .args(["--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://a:1"])
         .stdin(Stdio::null())
         .output()
         .unwrap();

@@ -300,7 +300,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stale_socket_file_is_replaced_but_a_live_one_is_not() {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
         let path = dir.path().join("127.0.0.1:8002");
         let url = format!("unix://{}", path.display());
         // A stale socket file, as a killed server leaves it.

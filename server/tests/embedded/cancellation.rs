@@ -88,11 +88,11 @@ async fn cancel_and_start(config: &Config, stall_at: usize) -> bool {
 async fn a_cancelled_start_leaves_nothing_behind() {
     let step = revd_sim::sample(3) as usize;
     for is_first_start in [true, false] {
-        let (mut dir, mut call) = (tempfile::tempdir().unwrap(), 0);
+        let (mut dir, mut call) = (tempfile::tempdir_in("/tmp").unwrap(), 0);
         while cancel_and_start(&config(dir.path()), call).await {
             call += step;
             if is_first_start {
-                dir = tempfile::tempdir().unwrap();
+                dir = tempfile::tempdir_in("/tmp").unwrap();
             }
         }
         assert!(call > 20, "a start has only {call} calls");
@@ -101,7 +101,7 @@ async fn a_cancelled_start_leaves_nothing_behind() {
 
 #[tokio::test]
 async fn a_start_that_waits_for_its_peers_can_be_cancelled() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
     let url = |name: &str| format!("unix://{}/{name}", dir.path().display());
     let mut config = config(dir.path());
     config.initial_cluster = format!("n1={},n2={}", url("n1"), url("n2"));

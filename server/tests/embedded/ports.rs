@@ -117,7 +117,7 @@ fn put() -> PutRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_a_quorum_serves_requests_that_need_no_leader() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir_in("/tmp").expect("a directory");
     let configs = [0, 1, 2].map(|n| member(dir.path(), n, 3));
     let first = start(configs[0].clone());
     for urls in [&configs[0].listen_metrics_urls, &configs[0].listen_client_urls] {
@@ -156,7 +156,7 @@ async fn a_member_without_a_quorum_serves_requests_that_need_no_leader() {
 
 #[tokio::test]
 async fn health_checks_report_that_discovery_is_in_progress() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir_in("/tmp").expect("a directory");
     let mut config = member(dir.path(), 0, 1);
     // A discovery service that never responds.
     let registry = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -182,7 +182,7 @@ async fn health_checks_report_that_discovery_is_in_progress() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http_and_grpc_may_have_ports_of_their_own() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir_in("/tmp").expect("a directory");
     let mut config = member(dir.path(), 0, 1);
     let http = Urls::parse(&format!("unix://{}/http", dir.path().display())).expect("a URL");
     config.listen_client_http_urls = http.clone();
@@ -208,7 +208,7 @@ async fn http_and_grpc_may_have_ports_of_their_own() {
 
 #[tokio::test]
 async fn a_cancelled_proposal_keeps_its_reservation_while_it_is_in_the_log() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir_in("/tmp").expect("a directory");
     let disks = [1, 2].map(|seed| Arc::new(Sim::new(seed)));
     let start = async |n: usize| {
         let (disk, mut config) = (Arc::clone(&disks[n]), member(dir.path(), n, 2));

@@ -49,7 +49,7 @@ fn config(dir: &Path, name: &str, members: &[&str]) -> Config {
 
 impl Cluster {
     pub fn start() -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let (healthy, without_quorum) = runtime.block_on(async {
             let start =

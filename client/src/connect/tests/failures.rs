@@ -178,7 +178,7 @@ async fn tls_misconfigurations_are_distinguished_with_both_connectors() {
 #[test]
 fn a_connection_works_in_other_runtimes_whether_the_first_is_idle_or_gone() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let dir = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
     let (socket, first) = (dir.path().join("socket"), runtime());
     let server = first.block_on(serve(&socket));
     let client =

@@ -14,10 +14,11 @@ use revd_requires::requires;
 use revd_sim::Chance;
 
 use super::live_migration::{Seen, client, urls, watch};
-use super::offline_migration::{ThreeMembers, revd};
+use super::offline_migration::ThreeMembers;
 use crate::support::Server;
 use crate::support::cluster::WAIT_TIMEOUT;
 use crate::support::etcds::Release;
+use crate::support::revd;
 use crate::support::writers::{Work, Writers};
 
 const WRITERS: usize = 6;

@@ -16,9 +16,10 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
 use super::backup::run;
-use super::offline_migration::{ThreeMembers, revd};
+use super::offline_migration::ThreeMembers;
 use crate::support::Server;
 use crate::support::etcds::Release;
+use crate::support::revd;
 use crate::support::writers::{Work, Writers};
 
 const WRITERS: usize = 10;

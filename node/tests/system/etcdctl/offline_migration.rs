@@ -13,14 +13,10 @@ use tempfile::TempDir;
 
 use super::backup::{assert_same, etcdctl, fill, run, state};
 use crate::support::etcds::Release;
-use crate::support::{self, Server, free_port, scratch};
+use crate::support::{self, Server, free_port, revd, scratch};
 
 /// For `etcdctl`, once authentication is on.
 const ROOT: &str = " --user=root:pw";
-
-pub fn revd() -> Command {
-    support::revd()
-}
 
 /// The revision in the header of a JSON response.
 fn revision(response: &str) -> i64 {

@@ -30,9 +30,9 @@ pub fn scratch() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory in the build directory")
 }
 
-/// A directory for Unix sockets, whose paths are too limited in length for the build directory.
+/// A directory for Unix sockets, whose paths are too limited in length for `target` or `TMPDIR`.
 pub fn socket_dir() -> tempfile::TempDir {
-    tempfile::tempdir().expect("a temporary directory")
+    tempfile::tempdir_in("/tmp").expect("a temporary directory")
 }
 
 /// A command that inherits none of the user's settings for etcd, S3, proxies or colours.
