@@ -9,7 +9,23 @@ use super::{failures, requirements};
 use crate::Outcome;
 use crate::tidy::workspace::Workspace;
 
-/// `arguments` are those of `cargo test`.
+/// Leaves out the tests that the standard tier runs in the same way.
+const WITHOUT_STANDARD: &str = "--without-standard";
+
+/// Each run of `cargo test`: its targets, and the arguments that select among their tests.
+fn selections(arguments: &[&str]) -> &'static [(&'static [&'static str], &'static [&'static str])] {
+    const ALL: &[&str] = &["--lib", "--bin=xtask", "--test=*"];
+    if arguments.iter().any(|word| matches!(word.split('=').next(), Some("--test" | "--lib"))) {
+        &[(&[], &["--include-ignored"])]
+    } else if arguments.contains(&WITHOUT_STANDARD) {
+        // In this tier, the tests of `revctl` also run against etcd.
+        &[(&["--test=simulation", "--test=revctl"], &[]), (ALL, &["--ignored"])]
+    } else {
+        &[(ALL, &["--include-ignored"])]
+    }
+}
+
+/// `arguments` are those of `cargo test`, and [`WITHOUT_STANDARD`].
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let workspace = Workspace::load(root)?;
     let tests = catalog::tests(workspace.sources());
@@ -25,23 +41,28 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let is_skipped = |test: &&Test| unavailable.iter().any(|one| test.needs(one));
     let skipped = Vec::from_iter(full.into_iter().filter(is_skipped));
 
-    let mut cargo = Command::new("cargo");
-    cargo.args(["test", "--workspace", "--no-fail-fast"]).current_dir(root).env("REVD_FULL", "1");
-    if !arguments.iter().any(|word| matches!(word.split('=').next(), Some("--test" | "--lib"))) {
+    let cargo_test = || {
+        let mut cargo = Command::new("cargo");
+        cargo.args(["test", "--workspace"]).current_dir(root).env("REVD_FULL", "1");
+        cargo
+    };
+    let mut has_passed = true;
+    for (targets, selection) in selections(arguments) {
         // A test runs an example, which Cargo builds only if no target is selected.
-        let mut build = Command::new("cargo");
-        if !build.args(["test", "--workspace", "--no-run"]).current_dir(root).status()?.success() {
+        if !targets.is_empty() && !cargo_test().arg("--no-run").status()?.success() {
             return Ok(false);
         }
-        cargo.args(["--lib", "--bin=xtask", "--test=*"]);
+        let mut cargo = cargo_test();
+        cargo.arg("--no-fail-fast").args(*targets);
+        cargo.args(arguments.iter().filter(|word| **word != WITHOUT_STANDARD));
+        cargo.args((!arguments.contains(&"--")).then_some("--")).args(*selection);
+        cargo.args(long.iter().chain(&skipped).flat_map(|test| ["--skip", &test.name]));
+        let status = failures::run(&mut cargo);
+        has_passed &= status.map_err(|error| format!("cannot run cargo: {error}"))?.success();
     }
-    cargo.args(arguments);
-    cargo.args((!arguments.contains(&"--")).then_some("--")).arg("--include-ignored");
-    cargo.args(long.iter().chain(&skipped).flat_map(|test| ["--skip", &test.name]));
-    let status = failures::run(&mut cargo).map_err(|error| format!("cannot run cargo: {error}"))?;
     if !skipped.is_empty() {
         let list = requirements::list(&unavailable);
         eprintln!("full: SKIPPED {} tests, for lack of:{list}", skipped.len());
     }
-    Ok(status.success())
+    Ok(has_passed)
 }
