@@ -32,13 +32,13 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
     /// The number of members in each cluster.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_parser = super::positive::<usize>())]
     members: usize,
     /// How many clusters of each kind are measured for puts and gets.
     #[arg(long, default_value_t = 5)]
     rounds: u32,
     /// Seconds for each row in each round.
-    #[arg(long, default_value_t = 4)]
+    #[arg(long, default_value_t = 4, value_parser = super::positive::<u64>())]
     seconds: u64,
     /// Measure only rows of puts and gets whose name contains this text.
     #[arg(long, default_value = "")]

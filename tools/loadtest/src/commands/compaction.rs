@@ -21,19 +21,19 @@ use super::sides::{BUILD, find, volume};
 #[derive(Parser)]
 pub(crate) struct Arguments {
     /// The servers to measure, one after the other.
-    #[arg(long, default_value = "target/dist/revd")]
+    #[arg(long, visible_alias = "revd", default_value = "target/dist/revd")]
     server: Vec<PathBuf>,
     /// The directory for the servers' data; must be on a real disk.
     #[arg(long, default_value = "target")]
     dir: PathBuf,
     /// How many records are loaded, in transactions of 100 puts.
-    #[arg(long, default_value_t = 5_000_000)]
+    #[arg(long, default_value_t = 5_000_000, value_parser = super::positive::<u64>())]
     records: u64,
     /// How many different keys the records have.
-    #[arg(long, default_value_t = 500_000)]
+    #[arg(long, default_value_t = 500_000, value_parser = super::positive::<u64>())]
     keys: u64,
     /// Puts per second.
-    #[arg(long, default_value_t = 2_000)]
+    #[arg(long, default_value_t = 2_000, value_parser = super::positive::<u32>())]
     rate: u32,
     /// Seconds of puts before the compaction.
     #[arg(long, default_value_t = 15)]

@@ -17,6 +17,7 @@ use revd_loadtest::client::{CallError, Connection};
 use revd_loadtest::interrupt::block_on;
 use revd_loadtest::servers::process::Server;
 use revd_measure::comparison::Figure;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
 
 use super::figures::milliseconds;
@@ -40,7 +41,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
     /// The number of clients. The process and each server need a file descriptor for each.
-    #[arg(long, default_value_t = 9_900)]
+    #[arg(long, default_value_t = 9_900, value_parser = super::positive::<usize>())]
     clients: usize,
     /// Number of times that each server is killed and restarted.
     #[arg(long, default_value_t = 3)]
@@ -57,6 +58,13 @@ struct Crowd {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
+    // A client may reconnect before its old socket is closed. The servers inherit the limit.
+    let (needed, limit) = (arguments.clients as u64 * 2 + 200, getrlimit(Resource::Nofile));
+    if limit.current.is_some_and(|current| current < needed) {
+        setrlimit(Resource::Nofile, Rlimit { current: Some(needed), ..limit }).map_err(
+            |error| format!("cannot allow {needed} open files: {error}; use fewer --clients"),
+        )?;
+    }
     arguments.sides.compare(1, |program| block_on(measure(program, arguments)))
 }
 

@@ -50,10 +50,10 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 10)]
     idle: u64,
     /// The number of connections, which the clients share.
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 10, value_parser = super::positive::<usize>())]
     connections: usize,
     /// The number of clients. Each has one call in flight.
-    #[arg(long, default_value_t = 500)]
+    #[arg(long, default_value_t = 500, value_parser = super::positive::<usize>())]
     clients: usize,
 }
 

@@ -39,6 +39,11 @@ pub(crate) enum Command {
     Ctl(ctl::Arguments),
 }
 
+/// Parses a number for which 0 makes no sense.
+fn positive<T: TryFrom<u64>>() -> clap::builder::RangedU64ValueParser<T> {
+    clap::builder::RangedU64ValueParser::new().range(1..)
+}
+
 impl Command {
     pub(crate) fn run(&self) -> Result<(), String> {
         match self {

@@ -27,10 +27,10 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
     /// The number of keys. They have 8 bytes, with values of 256 bytes.
-    #[arg(long, default_value_t = 1_000_000)]
+    #[arg(long, default_value_t = 1_000_000, value_parser = super::positive::<u64>())]
     keys: u64,
     /// Number of times that each server is killed and restarted.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = super::positive::<u32>())]
     starts: u32,
 }
 

@@ -26,15 +26,16 @@ pub(crate) struct Arguments {
     /// The number of keys in each server that is started. They have 8 bytes, with values of 256
     /// bytes.
     #[arg(long, value_delimiter = ',', default_values_t = [10_000, 1_000_000])]
+    #[arg(value_parser = super::positive::<u64>())]
     keys: Vec<u64>,
     /// Number of runs of each server.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = super::positive::<u32>())]
     rounds: u32,
     /// Seconds of each run.
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 2, value_parser = super::positive::<u64>())]
     seconds: u64,
     /// The number of clients. Ten clients share one connection.
-    #[arg(long, default_value_t = 500)]
+    #[arg(long, default_value_t = 500, value_parser = super::positive::<usize>())]
     clients: usize,
 }
 

@@ -30,10 +30,10 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
     /// Number of runs of each server per row.
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 5, value_parser = super::positive::<u32>())]
     rounds: u32,
     /// Seconds for each run.
-    #[arg(long, default_value_t = 4)]
+    #[arg(long, default_value_t = 4, value_parser = super::positive::<u64>())]
     seconds: u64,
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 5)]
     rounds: u32,
     /// Seconds for each run.
-    #[arg(long, default_value_t = 6)]
+    #[arg(long, default_value_t = 6, value_parser = super::positive::<u64>())]
     seconds: u64,
     /// Measure only these rows, by their number of clients (1, 500 or 1000).
     #[arg(long)]
@@ -49,6 +49,9 @@ const ROWS: [(&str, Puts, usize, usize); 4] = [
 
 pub(crate) fn run(arguments: &Arguments) -> Result<(), String> {
     let sides = &arguments.sides;
+    if let Some(count) = arguments.clients.iter().find(|it| ROWS.iter().all(|row| row.3 != **it)) {
+        return Err(format!("no row has {count} clients; --clients takes 1, 500 or 1000"));
+    }
     for (name, puts, connections, clients) in ROWS {
         if !arguments.clients.is_empty() && !arguments.clients.contains(&clients) {
             continue;

@@ -19,10 +19,10 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     sides: Sides,
     /// Number of runs of each server per row.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 3, value_parser = super::positive::<u32>())]
     rounds: u32,
     /// Seconds for each run.
-    #[arg(long, default_value_t = 4)]
+    #[arg(long, default_value_t = 4, value_parser = super::positive::<u64>())]
     seconds: u64,
     /// Measure only these scenarios.
     #[arg(long)]

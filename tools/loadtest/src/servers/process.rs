@@ -231,6 +231,11 @@ fn spawn(command: &mut Command) -> Result<(Child, Option<JoinHandle<String>>), S
     let mut child = child.map_err(|e| format!("cannot start {:?}: {e}", command.get_program()))?;
     let last_line = child.stderr.take().map(|log| {
         let lines = BufReader::new(log).split(b'\n').map_while(Result::ok);
+        // A rejected flag is followed by the usage.
+        let is_usage = |line: &[u8]| {
+            [" ", "Usage", "For more"].iter().any(|it| line.starts_with(it.as_bytes()))
+        };
+        let lines = lines.filter(move |line| !line.is_empty() && !is_usage(line));
         std::thread::spawn(|| String::from_utf8_lossy(&lines.last().unwrap_or_default()).into())
     });
     Ok((child, last_line))
