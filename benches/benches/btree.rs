@@ -116,7 +116,7 @@ fn gets(c: &mut Criterion) {
     let dir = scratch();
     let tree = filled(dir.path());
     let reader = tree.reader();
-    let mut group = c.benchmark_group("btree/get at random");
+    let mut group = c.benchmark_group("btree/random gets");
     for threads in [1, 2] {
         group.throughput(Throughput::Elements(threads * 1_000));
         group.bench_function(BenchmarkId::new("threads", threads), |b| {
@@ -133,7 +133,7 @@ fn gets(c: &mut Criterion) {
         });
     }
     group.finish();
-    let mut group = c.benchmark_group("btree/scan");
+    let mut group = c.benchmark_group("btree/scan of records");
     for records in [100, 10_000] {
         let mut state = 1;
         group.throughput(Throughput::Elements(records));
@@ -156,7 +156,7 @@ fn sweep(c: &mut Criterion) {
     let mut group = c.benchmark_group("btree/sweep");
     group.sample_size(10);
     group.throughput(Throughput::Elements(100_000));
-    group.bench_function("100000 to a tenth", |b| {
+    group.bench_function("remove 90% of 100,000 records", |b| {
         b.iter_batched(
             || {
                 let dir = scratch();

@@ -295,7 +295,7 @@ fn calls(c: &mut Criterion) {
         // A short run may measure as zero.
         (spent() - start).max(Duration::from_nanos(calls))
     };
-    let mut group = c.benchmark_group("http2/small call");
+    let mut group = c.benchmark_group("http2/one call, by server and calls in flight");
     for at_a_time in [1, 50] {
         let servers: [(&str, &dyn Fn(Client)); 3] = [
             ("revd-http2", &revd_http2),

@@ -76,7 +76,7 @@ fn a_million_records(path: &Path) -> Store {
 
 fn countdowns(c: &mut Criterion) {
     let mut lessor = a_million_countdowns();
-    let mut group = c.benchmark_group("leases/countdown");
+    let mut group = c.benchmark_group("leases/in memory");
     let mut n = 0;
     group.bench_function("renew one of a million", |b| {
         b.iter(|| {
@@ -92,11 +92,11 @@ fn countdowns(c: &mut Criterion) {
             lessor.granted(id, TTL, Now(SECOND + n as u64));
         });
     });
-    group.bench_function("nothing due among a million", |b| {
+    group.bench_function("check a million for expiry", |b| {
         b.iter(|| black_box(lessor.due(Now(SECOND))));
     });
     group.sample_size(10);
-    group.bench_function("take over a million", |b| {
+    group.bench_function("become leader with a million", |b| {
         b.iter_batched_ref(
             || Lessor::new(options(), (1..=LEASES).map(|id| (id, Lease::new(TTL)))),
             |lessor| lessor.lead(2, Now(0)),
@@ -112,7 +112,7 @@ fn records(c: &mut Criterion) {
     let mut store = a_million_records(&path);
     let frozen = store.checkpoint(b"note").expect("a frozen state").expect("something new");
     store.checkpointed(frozen.write().expect("a written checkpoint"));
-    let mut group = c.benchmark_group("leases/record");
+    let mut group = c.benchmark_group("leases/in the store");
     let mut n = 0;
     for keys in [0, 1, 10] {
         group.bench_function(format!("revoke with {keys} keys and grant, of a million"), |b| {

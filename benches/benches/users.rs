@@ -34,7 +34,7 @@ fn with_roles(count: usize) -> Auth {
 }
 
 fn authorize(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("users/judge a put, by roles");
+    let mut group = criterion.benchmark_group("users/authorize a put/roles");
     for roles in [1, 100, 10_000] {
         let auth = with_roles(roles);
         let caller = Caller::User { name: "ada".to_owned(), auth_revision: auth.revision() };

@@ -98,7 +98,7 @@ const REPLAYED: usize = 128 << 20;
 
 fn replay(c: &mut Criterion) {
     for bytes in [256, 4 << 10] {
-        let mut group = c.benchmark_group(format!("wal/read {bytes}"));
+        let mut group = c.benchmark_group(format!("wal/read a log of {bytes} B entries"));
         let dir = scratch();
         let log = dir.path().join("log");
         let wal = open(&log);
@@ -109,7 +109,7 @@ fn replay(c: &mut Criterion) {
         let path = dir.path().join("floor");
         std::fs::write(&path, vec![0x5a; REPLAYED]).expect("a file");
         group.throughput(Throughput::Bytes(REPLAYED as u64)).sample_size(10);
-        group.bench_function("floor", |b| {
+        group.bench_function("plain file", |b| {
             let file = File::open(&path).expect("a file");
             let mut buffer = vec![0; 256 << 10];
             b.iter(|| {
@@ -121,7 +121,7 @@ fn replay(c: &mut Criterion) {
                 }
             });
         });
-        group.bench_function("replay, lent", |b| {
+        group.bench_function("without copying", |b| {
             b.iter(|| {
                 let mut replay = wal.replay(1).expect("all entries");
                 while let Some(entry) = replay.next_entry().expect("an entry") {
@@ -129,7 +129,7 @@ fn replay(c: &mut Criterion) {
                 }
             });
         });
-        group.bench_function("replay, owned", |b| {
+        group.bench_function("with copying", |b| {
             b.iter(|| wal.replay(1).expect("all entries").for_each(|entry| drop(black_box(entry))));
         });
         drop(wal);

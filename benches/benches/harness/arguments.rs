@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::env;
 use std::path::PathBuf;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches, Parser};
 
 use super::Part;
 
@@ -20,7 +20,7 @@ pub(super) struct Arguments {
     /// An existing directory on the disk to measure [default: Cargo's target directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Options for criterion, such as `--measurement-time 10` or `--list`
+    /// Options for criterion, such as `--measurement-time 10` or `--list`, after the names
     #[arg(last = true)]
     pub(super) criterion: Vec<String>,
     /// Under `cargo test`, each benchmark runs only once.
@@ -29,10 +29,38 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    pub(super) fn read() -> Self {
-        // Cargo appends this flag, even after a `--`.
-        let (flag, rest): (Vec<_>, Vec<_>) = env::args_os().partition(|word| word == "--bench");
-        Self { is_test: flag.is_empty(), ..Self::parse_from(rest) }
+    pub(super) fn read(parts: &[Part]) -> Self {
+        let (mut own, mut criterion, mut is_test) = (Vec::new(), Vec::new(), true);
+        let mut words = env::args_os();
+        while let Some(word) = words.next() {
+            match &*word.to_string_lossy() {
+                "--" => {}
+                // Cargo appends this flag.
+                "--bench" => is_test = false,
+                "--dir" => {
+                    own.extend([word].into_iter().chain(words.next().filter(|it| it != "--bench")))
+                }
+                text if text.starts_with("--dir=") || ["-h", "--help"].contains(&text) => {
+                    own.push(word)
+                }
+                text if text.starts_with('-') || !criterion.is_empty() => criterion.push(word),
+                _ => own.push(word),
+            }
+        }
+        let command = Self::command().after_help(format!("Parts: {}", names_of(parts)));
+        let matches = command.get_matches_from([own, vec!["--".into()], criterion].concat());
+        Self { is_test, ..Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()) }
+    }
+
+    /// Whether any of these options of criterion is given.
+    pub(super) fn has_any(&self, options: &[&str]) -> bool {
+        self.criterion.iter().any(|word| options.iter().any(|option| word.starts_with(option)))
+    }
+
+    pub(super) fn saves_results(&self) -> bool {
+        let others =
+            ["--list", "--test", "--profile-time", "--discard-baseline", "--load-baseline"];
+        !self.is_test && !self.has_any(&others)
     }
 
     pub(super) fn dir(&self) -> PathBuf {
@@ -50,8 +78,7 @@ impl Arguments {
     pub(super) fn select<'a>(&self, parts: &'a [Part]) -> Result<Vec<(&'a Part, String)>, String> {
         let is_in = |name: &str, part: &Part| name.split('/').next() == Some(part.name);
         if let Some(name) = self.prefixes().find(|name| !parts.iter().any(|it| is_in(name, it))) {
-            let parts: BTreeSet<&str> = parts.iter().map(|part| part.name).collect();
-            let parts = Vec::from_iter(parts).join(", ");
+            let parts = names_of(parts);
             return Err(format!("there is no part for {name:?}; use {WRITES}, or any of {parts}"));
         }
         let has_writes = self.names.iter().any(|name| name == WRITES);
@@ -65,4 +92,8 @@ impl Arguments {
         });
         Ok(selected.collect())
     }
+}
+
+fn names_of(parts: &[Part]) -> String {
+    Vec::from_iter(BTreeSet::from_iter(parts.iter().map(|part| part.name))).join(", ")
 }

@@ -20,8 +20,12 @@ disk bytes  Bytes that the device wrote per payload byte, including padding, pre
             checkpoints, all members, and the writes of any other program to that device.
 ";
 
+const OTHER_LEGEND: &str = "\
+time        The duration of one iteration, which covers many items if there is a figure for items/s.
+items/s     Gets, puts or records per second.
+";
 const LEGEND: &str = "\
-change      Speed relative to the previous run. Repeat a run before you trust a change.
+change      Speed relative to the previous run, in words from 10% on. Repeat a run to confirm it.
 Figures are medians. A dash means that a figure is unknown or does not apply.
 ";
 
@@ -47,7 +51,9 @@ impl<'a> Summary<'a> {
     /// Explains the columns.
     pub fn legend(&self) -> String {
         let has_writes = self.runs.iter().any(|run| run.writes.is_some());
-        format!("{}{LEGEND}", if has_writes { WRITE_LEGEND } else { "" })
+        let has_others = self.runs.iter().any(|run| run.writes.is_none());
+        let others = if has_others { OTHER_LEGEND } else { "" };
+        format!("{}{others}{LEGEND}", if has_writes { WRITE_LEGEND } else { "" })
     }
 
     fn write_cells(&self, run: &Run, writes: &Writes) -> [String; 5] {

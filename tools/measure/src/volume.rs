@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use rustix::fs::{major, minor, syncfs};
+use rustix::fs::{fstatvfs, major, minor, syncfs};
 
 /// The unit of the kernel's block counts, whatever the device's sector size is.
 pub const SECTOR_BYTES: u64 = 512;
@@ -40,6 +40,11 @@ impl Volume {
         let device = numbers.into_iter().flatten().map(in_sys).find(|path| path.exists());
         let (source, file_system) = (source.to_owned(), file_system.to_owned());
         Ok(Self { dir: File::open(path)?, file_system, source, device })
+    }
+
+    /// The space that an unprivileged user can still fill.
+    pub fn free_bytes(&self) -> Option<u64> {
+        fstatvfs(&self.dir).ok().map(|stats| stats.f_bavail * stats.f_frsize)
     }
 
     /// Whether the files are in memory, where a sync costs nothing and makes nothing durable.
