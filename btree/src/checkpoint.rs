@@ -188,6 +188,7 @@ struct Work {
 pub struct Written {
     sequence: u64,
     bytes: u64,
+    swept_bytes: u64,
     dropped: Arc<Mutex<Option<Dropped>>>,
 }
 
@@ -212,6 +213,12 @@ impl Written {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The part of [`Written::bytes`] for leaves that sweeps have rewritten.
+    #[must_use]
+    pub fn swept_bytes(&self) -> u64 {
+        self.swept_bytes
     }
 }
 
@@ -263,7 +270,7 @@ impl Tree {
         let found = dropped.lock().take();
         let written = match found {
             None => return Err(Error::CheckpointPending),
-            Some(Dropped::Written) => Written { sequence, bytes: 0, dropped },
+            Some(Dropped::Written) => Written { sequence, bytes: 0, swept_bytes: 0, dropped },
             Some(Dropped::Unwritten(work)) => Checkpoint { work: Some(work), dropped }.write()?,
         };
         self.checkpointed(written);
@@ -541,7 +548,9 @@ impl Checkpoint {
         }
         let (sequence, bytes) = written?;
         unfinished.0 = None;
-        Ok(Written { sequence, bytes, dropped: Arc::clone(&self.dropped) })
+        let swept = work.pieces.iter().filter(|it| matches!(it, Piece::Leaf(leaf) if leaf.is_copy));
+        let swept_bytes = swept.map(|leaf| u64::from(leaf.blocks()) * BLOCK_BYTES as u64).sum();
+        Ok(Written { sequence, bytes, swept_bytes, dropped: Arc::clone(&self.dropped) })
     }
 }
 

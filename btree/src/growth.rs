@@ -75,6 +75,21 @@ impl Tree {
     ///
     /// [`Error::Full`]; [`Error::Poisoned`]; [`Error::Disk`].
     pub fn admit(&mut self, growth: Growth, reserve: Reserve) -> Result<(), Error> {
+        self.admit_with_longest(growth, u64::MAX, reserve)
+    }
+
+    /// As [`Tree::admit`], for values of at most `longest` bytes each. Where the free space is
+    /// fragmented, this admits more.
+    ///
+    /// # Errors
+    ///
+    /// As [`Tree::admit`].
+    pub fn admit_with_longest(
+        &mut self,
+        growth: Growth,
+        longest: u64,
+        reserve: Reserve,
+    ) -> Result<(), Error> {
         self.check_usable()?;
         let dirty = self.dirty_blocks() + growth.blocks();
         let kept = match reserve {
@@ -83,8 +98,8 @@ impl Tree {
             Reserve::None => 0,
         };
         self.space.admit_keeping(dirty, kept)?;
-        // The longest value is unknown, but it is no longer than all values together.
-        if growth.long > 0 { self.space.back_long(dirty, growth.blocks()) } else { Ok(()) }
+        let longest = longest.div_ceil(BLOCK_BYTES as u64).min(growth.blocks());
+        if growth.long > 0 { self.space.back_long(dirty, longest) } else { Ok(()) }
     }
 
     /// Makes the next change request the usual amount of space from the file system, even if the
@@ -120,7 +135,8 @@ impl Tree {
         // Until a checkpoint is durable, the file holds both the blocks that it writes and those
         // that it replaces.
         let replaced = self.outstanding.as_ref().map_or(0, Outstanding::given_up);
-        let written = self.space.data_blocks().saturating_sub(own + replaced);
+        let written =
+            self.space.data_blocks().saturating_sub(own + replaced + self.dirty.swept_blocks);
         let dirty = if self.changed { self.dirty_blocks() - OVERHEAD_BLOCKS } else { 0 };
         (written + dirty) * BLOCK_BYTES as u64
     }

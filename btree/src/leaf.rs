@@ -279,17 +279,19 @@ pub(crate) struct MemLeaf {
     /// The first key. Deltas are relative to its `main`.
     pub(crate) first: Key,
     pub(crate) segments: Shelf<Segment, 9>,
+    /// Whether a sweep made this leaf from others.
+    pub(crate) is_copy: bool,
 }
 
 impl MemLeaf {
     pub(crate) fn new(first: Key) -> MemLeaf {
-        MemLeaf { home: Home::default(), first, segments: Shelf::new() }
+        MemLeaf { home: Home::default(), first, segments: Shelf::new(), is_copy: false }
     }
 
-    /// A leaf that gets no further segments.
+    /// A leaf of a sweep, which gets no further segments.
     pub(crate) fn closed(first: Key, mut segment: Segment) -> Arc<MemLeaf> {
         segment.cells.shrink_to_fit();
-        let leaf = MemLeaf::new(first);
+        let leaf = MemLeaf { is_copy: true, ..MemLeaf::new(first) };
         leaf.segments.push(segment);
         Arc::new(leaf)
     }

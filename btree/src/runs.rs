@@ -49,6 +49,11 @@ impl RunSet {
         self.runs.iter().map(|(&block, &blocks)| Run { block, blocks })
     }
 
+    /// The runs that start below `end`, lowest first.
+    pub(crate) fn below(&self, end: u32) -> impl DoubleEndedIterator<Item = Run> {
+        self.runs.range(..end).map(|(&block, &blocks)| Run { block, blocks })
+    }
+
     /// True if the set has all blocks of the run.
     pub(crate) fn has(&self, run: Run) -> bool {
         let around = self.runs.range(..=run.block).next_back();

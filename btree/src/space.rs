@@ -32,14 +32,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::Error;
-use crate::format::{BLOCK_BYTES, Encode, FIRST_FREE_BLOCK, MAP_PAGE_BLOCKS, Run};
+use crate::format::{
+    BLOCK_BYTES, Encode, FIRST_FREE_BLOCK, LEAF_BYTES, MAP_PAGE_BLOCKS, Run, blocks_of,
+};
 use crate::link::Home;
 use crate::pages::{Epoch, Pages};
 use crate::placing::Placing;
 use crate::planted::{Bug, planted};
 use crate::runs::RunSet;
 
-/// Only free runs of at least this many blocks (64 KiB) are returned to the file system. A
+/// Usually only free runs of at least this many blocks (64 KiB) are returned to the file system. A
 /// checkpoint that needs several runs uses shorter ones only if there are no others.
 const RUN_BLOCKS: u32 = 16;
 /// The file grows in steps of a 32nd of what is used, within these bounds (1 MiB and 8 MiB).
@@ -109,6 +111,8 @@ pub(crate) struct Space {
     /// no long value.
     longest: u64,
     holes: RunSet,
+    /// Holes below this block may still have disk space from before the file was opened.
+    unpunched_below: u32,
     batches: VecDeque<Batch>,
     retired: u64,
     /// True if the file system had no space at the last request.
@@ -155,6 +159,7 @@ impl Space {
             map_pages_guess: 1,
             longest: 0,
             holes: RunSet::default(),
+            unpunched_below: pages.blocks(),
             batches: VecDeque::new(),
             retired: 0,
             is_full: false,
@@ -605,15 +610,38 @@ impl Space {
             set.remove(run);
             taken.push(run);
         }
+        let holes = Vec::from_iter(self.unpunched_holes().take(PUNCHED_RUNS_MAX - taken.len()));
+        for run in holes {
+            self.holes.remove(run);
+            self.unpunched_below = run.block;
+            taken.push(run);
+        }
         taken
+    }
+
+    /// The holes that may have disk space, highest first, if the file takes much more than it
+    /// should. The reserve must be backed first, because a full disk has no other space for it.
+    fn unpunched_holes(&self) -> impl Iterator<Item = Run> {
+        let known = u64::from(self.pages.blocks()) - self.holes.blocks();
+        let most = (known + self.step()) * BLOCK_BYTES as u64;
+        let is_due = self.holes.blocks() > self.step()
+            && self.usable() >= self.reserve()
+            && self.pages.file.allocated().is_ok_and(|bytes| bytes > most);
+        self.holes.below(if is_due { self.unpunched_below } else { 0 }).rev()
     }
 
     fn surplus(&self, keep: u64) -> Option<Run> {
         let excess = self.backed_blocks().saturating_sub(keep);
-        let last = |set: &RunSet| set.iter().rev().find(|run| run.blocks >= RUN_BLOCKS);
+        // Scattered removals may leave much of the file free, but only in short runs.
+        let least = if excess > self.used_blocks() / 2 { 1 } else { RUN_BLOCKS };
+        // The reserve consists of runs that are long enough for a leaf.
+        let is_spare = |run: &Run| self.usable() > keep || run.blocks < blocks_of(LEAF_BYTES);
+        let last = |set: &RunSet| {
+            set.iter().rev().find(|run| run.blocks >= RUN_BLOCKS || (least == 1 && is_spare(run)))
+        };
         let run = last(&self.primed).into_iter().chain(last(&self.raw)).max_by_key(|r| r.block)?;
         let blocks = u64::from(run.blocks).min(excess) as u32;
-        (blocks >= RUN_BLOCKS).then_some(Run { block: run.end() - blocks, blocks })
+        (blocks >= least).then_some(Run { block: run.end() - blocks, blocks })
     }
 
     /// True if another checkpoint, even without any change, would return a considerable amount of
@@ -632,7 +660,9 @@ impl Space {
         }
         let keep = self.reserve() + 2 * self.step() + STEP_BLOCKS.0;
         let is_worth_it = freed >= STEP_BLOCKS.0 && self.backed_blocks() + freed > keep;
-        self.surplus(keep).is_some() || (is_worth_it && !self.is_marked_before(durable))
+        self.surplus(keep).is_some()
+            || self.unpunched_holes().next().is_some()
+            || (is_worth_it && !self.is_marked_before(durable))
     }
 
     /// The number of backed blocks that the checkpoint after `durable` frees, if no other process

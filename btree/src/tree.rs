@@ -110,6 +110,8 @@ pub(crate) struct Dirty {
     /// Bytes of cells and of extents.
     pub(crate) bytes: u64,
     pub(crate) records: u64,
+    /// Blocks on disk that sweeps have removed from the tree.
+    pub(crate) swept_blocks: u64,
 }
 
 impl Tree {

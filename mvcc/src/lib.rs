@@ -51,6 +51,7 @@
 //! for example because the disk is full.
 
 // Requests and responses.
+mod compaction;
 mod compat;
 mod error;
 mod interval;

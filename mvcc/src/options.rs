@@ -15,8 +15,8 @@ pub struct Options {
     /// The maximum bytes that one sweep job reads, which bounds its duration. Default: 1 MiB, a few
     /// milliseconds of disk time.
     pub sweep_bytes: usize,
-    /// The maximum number of revisions per sweep job, though a job always covers at least two
-    /// leaves of the tree. Default: unlimited, so only `sweep_bytes` applies.
+    /// The maximum number of revisions per sweep job, though a job may exceed it by up to 32 KiB
+    /// of records. Default: unlimited, so only `sweep_bytes` applies.
     pub sweep_revisions: u64,
     /// The maximum number of index entries that the writer visits per sweep job. Writes wait
     /// meanwhile. Default: 1000, which takes well under 1 ms.

@@ -27,6 +27,8 @@ pub enum Bug {
     FloorBeforeWrite,
     /// A revoke removes its lease's row before it has reserved the space for the tombstones.
     RevokeBeforeReserve,
+    /// A sweep skips its oldest garbage, and so may remove a tombstone before the earlier put.
+    TombstoneBeforePut,
 }
 
 #[cfg(any(test, feature = "planted-bugs"))]

@@ -10,7 +10,7 @@ use std::collections::binary_heap::PeekMut;
 use super::column::{AtMut, Column};
 use super::entry::{Entries, Entry, KeyEntry, Trimmed};
 use super::keys::{Keys, common_len};
-use super::load::{NewRecord, word};
+use super::load::{NewRecord, Omitted, word};
 use super::map::{LEAF_BYTES_MAX, Leaf, Map};
 
 /// Keys in ascending order, with their index entries.
@@ -30,9 +30,12 @@ impl Leaves {
 
     /// Adds a record. Its key must not sort before the last key, and the record must be newer than
     /// the key's other records. Also drops records that are compacted at `floor`.
-    pub(super) fn add(&mut self, key: &[u8], written: NewRecord, floor: i64) {
+    pub(super) fn add(&mut self, key: &[u8], written: NewRecord, floor: i64, omitted: Omitted<'_>) {
         let NewRecord { pos, create, version, lease } = written;
         if self.last_key() == Some(key) {
+            if pos.main as i64 <= floor {
+                omitted(self.last_entry().as_ref().pos());
+            }
             self.last_entry().add(pos, create, version, lease, floor);
             return;
         }
@@ -93,7 +96,7 @@ impl Leaves {
 
 /// Merges `lists`, which are ordered oldest first, and omits records that are compacted at `floor`.
 /// The inputs are freed leaf by leaf, so that memory use does not double.
-pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64) -> Leaves {
+pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64, omitted: Omitted<'_>) -> Leaves {
     if lists.len() == 1 && floor < 0 {
         return lists.remove(0);
     }
@@ -110,7 +113,7 @@ pub(super) fn merge(mut lists: Vec<Leaves>, floor: i64) -> Leaves {
         {
             merged.trim(floor);
         }
-        entry.records().for_each(|written| merged.add(key, written, floor));
+        entry.records().for_each(|written| merged.add(key, written, floor, omitted));
         if !head.advance(depth) {
             PeekMut::pop(head);
         }

@@ -28,6 +28,9 @@ pub(crate) struct NewRecord {
     pub(crate) lease: u32,
 }
 
+/// Receives each compacted record that is left out of the index.
+pub(super) type Omitted<'a> = &'a mut dyn FnMut(RecordPos);
+
 /// An index that is being built.
 #[derive(Debug)]
 pub(crate) struct IndexBuilder {
@@ -44,23 +47,26 @@ impl IndexBuilder {
     }
 
     /// Adds a record, which must be newer than all previous ones.
-    pub(crate) fn add(&mut self, key: &[u8], written: NewRecord) {
+    pub(crate) fn add(&mut self, key: &[u8], written: NewRecord, omitted: Omitted<'_>) {
+        if written.pos.is_tombstone() && (written.pos.main as i64) < self.floor {
+            omitted(written.pos);
+        }
         self.batch.push(key, written);
         if self.batch.records.len() >= BATCH_RECORDS_MAX
             || self.batch.key_bytes.len() >= BATCH_BYTES_MAX
         {
-            self.flush_batch();
+            self.flush_batch(omitted);
         }
     }
 
     /// The index with all added records.
-    pub(crate) fn finish(mut self) -> Map<Entries> {
-        self.flush_batch();
+    pub(crate) fn finish(mut self, omitted: Omitted<'_>) -> Map<Entries> {
+        self.flush_batch(omitted);
         drop(self.batch);
-        merge(self.lists, self.floor).into_map()
+        merge(self.lists, self.floor, omitted).into_map()
     }
 
-    fn flush_batch(&mut self) {
+    fn flush_batch(&mut self, omitted: Omitted<'_>) {
         let sorted = self.batch.sorted();
         let Some(first) = sorted.first() else { return };
         let first = self.batch.key(first.at as usize);
@@ -79,7 +85,7 @@ impl IndexBuilder {
                 row.push(self.batch.key(at), self.batch.records[at].written);
             }
             for (at, record) in row.records.iter().enumerate() {
-                list.add(row.key(at), record.written, self.floor);
+                list.add(row.key(at), record.written, self.floor, omitted);
             }
         }
         self.batch.clear();
@@ -273,9 +279,9 @@ mod tests {
                 Some((create, version)) => (*create, version + 1),
             };
             generations.insert(key, (create, version));
-            builder.add(key, NewRecord { pos, create, version, lease: 0 });
+            builder.add(key, NewRecord { pos, create, version, lease: 0 }, &mut drop);
         }
-        let built = builder.finish();
+        let built = builder.finish(&mut drop);
         built.assert_invariants();
         let entries = |map: &Map<Entries>| {
             let of = |(key, entry): (&[u8], Entry<'_>)| {

@@ -35,10 +35,9 @@ pub(crate) struct Floors {
 }
 
 impl Floors {
-    /// True if there is an export with a lower floor than `floor`, which needs records that a sweep
-    /// would remove.
-    pub(crate) fn is_any_below(&self, floor: i64) -> bool {
-        self.all.lock().held.values().any(|held| held.floor < floor)
+    /// The highest floor whose compacted records no export needs.
+    pub(crate) fn lowest(&self) -> i64 {
+        self.all.lock().held.values().map(|held| held.floor).min().unwrap_or(i64::MAX)
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -2,39 +2,34 @@
 //!
 //! [`Store::compact`] only raises the compact revision, called the *floor*. Once `Store::publish`
 //! has made that change visible to readers, reads below the floor are rejected. *Sweep jobs* then
-//! remove the compacted records. A job rewrites a bounded number of adjacent leaves of the on-disk
-//! B-tree, leaving out the compacted records. Any thread may run a job, because the job works from
-//! an immutable copy of the index. When the job has finished, the store's writer only links the new
-//! leaves into the B-tree, and removes compacted versions from a bounded number of index entries.
+//! remove the compacted records, as [`crate::compaction`] describes. The writer plans each job and
+//! applies its result, and any thread may run it in between.
 //!
-//! A job may remove a record only if no reader can need it. Jobs are therefore planned only after
-//! the new floor is visible to readers. A read that started earlier can still use the old leaves,
-//! because their pages are not reused until it ends.
+//! A job may remove a record only if no reader can need it. A pass therefore starts only after its
+//! floor is visible to readers. A read that started earlier can still use the old leaves, because
+//! their pages are not reused until it ends.
 //!
-//! Before the first sweep of a compaction, hash jobs compute the `HashKV` that etcd records for
-//! each compaction. That hash covers the compacted records, so they must not be removed earlier.
-//!
-//! The B-tree has one metadata row for the floor, and one for the last floor whose sweep has
-//! finished. If the two differ when the store is opened, the sweep restarts. It rereads the leaves
-//! that were already swept, but does not rewrite them. Such a compaction has no hash, because some
-//! of its records may be gone.
+//! The B-tree has one metadata row for the floor, and one for the last floor whose pass has
+//! finished. If the two differ when the store is opened, or it has compacted records, a new pass
+//! starts. That pass has no hash, because some of its records may be gone.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use revd_btree::{Key, Sweep, Swept};
+use revd_btree::{Growth, Key, Reserve};
 
 use super::tables::{FINISHED_ROW, META, SCHEDULED_ROW};
 use super::{Outcome, Store};
+use crate::compaction::{Done, Floor, Garbage, Phase, Scan, Spans, Step, SweepDone, SweepJob};
 use crate::error::{Fatal, Rejected};
-use crate::index::{Entries, Map, Trimmed};
+use crate::index::Trimmed;
 use crate::key_value::Revision;
-use crate::options::Options;
 use crate::planted::{Bug, planted};
-use crate::record::{self, Name};
-use crate::view::{HashBound, HashState, Hashed, Snapshot, View, remember};
+use crate::view::{COMPACTION_HASHES_MAX, HashState, remember};
 
-const FIRST: Key = Key { main: 0, sub: 0, kind: 0 };
+/// The most that a sweep of one leaf adds to a checkpoint: three leaves, and the nodes above them.
+const SWEEP_BYTES_MIN: u64 = 128 << 10;
 
 /// The progress of compaction.
 #[derive(Debug)]
@@ -43,194 +38,63 @@ pub(super) struct Compaction {
     pub(super) scheduled: i64,
     /// The published floor.
     pub(super) published: i64,
-    /// The last floor whose sweep is finished.
+    /// The last floor whose pass is finished. The index keeps the records that are compacted only
+    /// at later floors, because a pass finds them there.
     pub(super) finished: i64,
-    /// The state of the hash that must be completed before the first sweep. `None` once it is
-    /// complete, or if this compaction has no hash.
-    hashing: Option<HashState>,
-    /// A job has started on the hash, but the hash is not complete.
-    is_hash_begun: bool,
-    /// The completed hash, which is recorded when the compaction finishes.
-    hashed: Option<Hashed>,
-    /// The first record that the sweep has not reached; `None` when it has finished.
-    tree_at: Option<Key>,
-    /// The sweep removes no record above this revision. It is below the floor if records were
-    /// retained ([`Store::retain_after`]). It never rises during a sweep, which would remove a
-    /// tombstone and leave the earlier put.
-    pub(super) limit: i64,
-    /// The first key whose entry is not trimmed yet; `None` when all are trimmed.
-    index_at: Option<Bytes>,
+    pub(super) spans: Spans,
+    garbage: Garbage,
+    pass: Option<(Floor, Phase)>,
+    /// The floors whose pass has not started, oldest first.
+    waiting: VecDeque<Floor>,
     /// Alive while a job or its result exists. If the job is dropped, another can be planned.
     in_flight: Weak<()>,
 }
 
 impl Compaction {
     pub(super) fn none() -> Self {
-        Self::resume(-1, -1)
+        Self::resume(-1, -1, Spans::default(), false)
     }
 
-    /// The state after opening. The rebuilt index has nothing below the floor.
-    pub(super) fn resume(scheduled: i64, finished: i64) -> Self {
-        let tree_at = (scheduled > finished).then_some(FIRST);
+    /// The state after opening. The rebuilt index has no compacted records, but the spans of those
+    /// in the file are stale.
+    pub(super) fn resume(
+        scheduled: i64,
+        finished: i64,
+        mut spans: Spans,
+        has_garbage: bool,
+    ) -> Self {
+        spans.close();
+        let floor = Floor { revision: scheduled, previous: None };
         Self {
             scheduled,
             published: scheduled,
             finished,
-            hashing: None,
-            is_hash_begun: false,
-            hashed: None,
-            tree_at,
-            limit: scheduled,
-            index_at: None,
+            spans,
+            garbage: Garbage::default(),
+            pass: (scheduled > finished || has_garbage).then_some((floor, Phase::Scan(None))),
+            waiting: VecDeque::new(),
             in_flight: Weak::new(),
         }
     }
 
-    /// Raises the floor. `keys` is the index of the store.
-    fn begin(&mut self, keys: &Map<Entries>, revision: i64) {
-        // A compaction to revision 0 has no hash, because 0 means the newest revision in a `HashKV`
-        // request. Nor does one that supersedes an unfinished hash. So when compactions come in
-        // quick succession, at least every second one reaches its sweep.
-        let is_hashed = revision > 0 && !self.is_hash_begun;
-        self.is_hash_begun = false;
-        self.hashing = is_hashed.then(|| HashState::new(keys.clone(), self.scheduled, revision));
-        self.hashed = None;
+    fn raise_floor(&mut self, revision: i64) {
+        // The next pass also removes the oldest one's records, and its hash would not be kept.
+        if self.waiting.len() == COMPACTION_HASHES_MAX {
+            self.waiting.pop_front();
+        }
+        // Revision 0 has no hash, because it means the newest revision in a `HashKV` request.
+        let previous = (revision > 0).then_some(self.scheduled);
+        self.waiting.push_back(Floor { revision, previous });
         self.scheduled = revision;
-        self.index_at = Some(Bytes::new());
-        self.restart_sweep();
+        self.spans.close();
     }
 
-    pub(super) fn restart_sweep(&mut self) {
-        (self.tree_at, self.limit) = (Some(FIRST), self.scheduled);
+    /// Starts the next pass, if there is one to a floor of at most `limit`.
+    fn start_pass(&mut self, limit: i64) {
+        let skipped = (limit > self.finished).then_some(Floor { revision: limit, previous: None });
+        let floor = self.waiting.pop_front_if(|floor| floor.revision <= limit).or(skipped);
+        self.pass = floor.map(|floor| (floor, Phase::Find((Bytes::new(), None))));
     }
-
-    /// Stores a job's hash state, or drops it if another compaction has started since.
-    fn take_hash(&mut self, hashing: HashState, is_complete: bool, is_current: bool) {
-        match (is_current, is_complete) {
-            (false, _) => {}
-            (true, false) => self.hashing = Some(hashing),
-            (true, true) => {
-                self.hashing = None;
-                self.hashed = Some(hashing.hashed());
-                self.is_hash_begun = false;
-            }
-        }
-    }
-
-    fn is_done(&self) -> bool {
-        self.tree_at.is_none() && self.index_at.is_none()
-    }
-}
-
-/// A bounded step of compaction, which any thread may run.
-#[derive(Debug)]
-#[must_use = "compaction is paused until the job is run and passed to `swept`, or dropped"]
-pub struct SweepJob {
-    in_flight: Arc<()>,
-    step: Step,
-    /// For the hash, and for the few records whose key is too long for a head.
-    view: View,
-    floor: i64,
-}
-
-#[derive(Debug)]
-enum Step {
-    Hash(Box<HashState>, HashBound),
-    /// The number is [`Compaction::limit`].
-    Sweep(Box<Sweep>, Arc<Snapshot>, i64),
-    /// Only trim the index.
-    Trim,
-}
-
-/// The result of a [`SweepJob`], for [`Store::swept`].
-#[derive(Debug)]
-pub struct SweepDone {
-    in_flight: Arc<()>,
-    done: Done,
-    floor: i64,
-}
-
-#[derive(Debug)]
-enum Done {
-    /// The second value is true if the hash is complete.
-    Hash(Box<HashState>, bool),
-    Sweep(Swept),
-    Trim,
-}
-
-impl SweepDone {
-    /// The number of records that this step removes.
-    #[must_use]
-    pub fn removed(&self) -> u64 {
-        match &self.done {
-            Done::Sweep(swept) => swept.removed(),
-            Done::Hash(..) | Done::Trim => 0,
-        }
-    }
-}
-
-impl SweepJob {
-    /// Reads a run of leaves, and either hashes them or rewrites them without the compacted
-    /// records.
-    ///
-    /// # Errors
-    /// [`Fatal`] if the tree cannot be read. The store must no longer be used.
-    pub fn run(self) -> Result<SweepDone, Fatal> {
-        let Self { in_flight, step, view, floor } = self;
-        let done = match step {
-            Step::Trim => Done::Trim,
-            Step::Hash(mut hashing, bound) => {
-                let is_complete = hashing.step(&view.pin(), bound)?;
-                Done::Hash(hashing, is_complete)
-            }
-            Step::Sweep(sweep, snapshot, limit) => {
-                Done::Sweep(rewrite(*sweep, &snapshot, &view, (floor, limit))?)
-            }
-        };
-        Ok(SweepDone { in_flight, done, floor })
-    }
-}
-
-fn rewrite(
-    sweep: Sweep,
-    snapshot: &Snapshot,
-    view: &View,
-    bounds: (i64, i64),
-) -> Result<Swept, Fatal> {
-    let mut failed = None;
-    let swept = sweep.run(&mut |key, head| match keeps(snapshot, view, bounds, key, head) {
-        Ok(keep) => keep,
-        Err(fatal) => {
-            failed.get_or_insert(fatal);
-            true
-        }
-    })?;
-    failed.map_or(Ok(swept), Err)
-}
-
-/// Whether compaction keeps a record: it keeps all records above the limit, and the newest record
-/// of each key at or below the floor.
-fn keeps(
-    snapshot: &Snapshot,
-    view: &View,
-    (floor, limit): (i64, i64),
-    key: Key,
-    head: &[u8],
-) -> Result<bool, Fatal> {
-    if key.main as i64 > limit {
-        return Ok(true);
-    }
-    let pos = record::pos(key)?;
-    let survivor =
-        |name: &[u8]| snapshot.keys.get(name).and_then(|entry| entry.survivor(floor as u64));
-    let survivor = match record::decode_head(pos, head)?.name {
-        Name::InHead(name) => survivor(name),
-        Name::InValue(_) => match view.pin().get(key)? {
-            Some(record) => survivor(record::user_key(&record)?),
-            None => None,
-        },
-    };
-    Ok(survivor == Some(pos))
 }
 
 impl Store {
@@ -257,7 +121,7 @@ impl Store {
             let row = revision.to_le_bytes();
             let put = store.tree.put_from_reserve(META, SCHEDULED_ROW, &row);
             put.map_err(Fatal::before_change)?;
-            store.compaction.begin(&store.keys, revision);
+            store.compaction.raise_floor(revision);
             store.is_changed = true;
             Ok(Ok(Revision(store.revision)))
         })
@@ -266,7 +130,18 @@ impl Store {
     /// Whether compacted records are still waiting to be removed.
     #[must_use]
     pub fn is_compacting(&self) -> bool {
-        self.compaction.scheduled > self.compaction.finished || self.compaction.tree_at.is_some()
+        self.unfinished_compactions() > 0 || self.has_garbage()
+    }
+
+    /// The number of compactions that are running or waiting, at most 11. More than one means that
+    /// the jobs run too slowly.
+    #[must_use]
+    pub fn unfinished_compactions(&self) -> usize {
+        self.compaction.waiting.len() + usize::from(self.compaction.pass.is_some())
+    }
+
+    fn has_garbage(&self) -> bool {
+        self.compaction.garbage.has_any_before(self.first_retained())
     }
 
     /// The revision of the last finished compaction; -1 if there was none.
@@ -276,32 +151,20 @@ impl Store {
     }
 
     /// Returns the next compaction job, if any. There is none while another job is in flight,
-    /// before the floor is published, or while an export with a lower floor exists.
+    /// before the floor is published, or while an export with a lower floor exists. On a full disk,
+    /// there may be none until the next checkpoint.
     ///
     /// Pass the job's result to [`Store::swept`]. Later checkpoints free the space. If the job or
     /// its result is dropped, nothing changes, and the next call returns the same job.
     pub fn sweep(&mut self) -> Option<SweepJob> {
-        let floor = self.compaction.scheduled;
-        let is_due = self.is_compacting() && self.compaction.published == floor;
-        let is_held = self.floors.is_any_below(floor);
-        if self.is_poisoned || self.is_sweeping() || !is_due || is_held {
+        if self.is_poisoned || self.is_sweeping() {
             return None;
         }
-        let step = if let Some(hashing) = &self.compaction.hashing {
-            self.compaction.is_hash_begun = true;
-            let Options { sweep_bytes: bytes, sweep_revisions: revisions, .. } = self.options;
-            Step::Hash(Box::new(hashing.clone()), HashBound { bytes, revisions })
-        } else if let Some(sweep) = self.plan() {
-            Step::Sweep(Box::new(sweep), self.view.snapshot(), self.compaction.limit)
-        } else {
-            // Any remaining records up to the floor are in the leaf that is still being filled. The
-            // next compaction will sweep it.
-            self.compaction.tree_at = None;
-            Step::Trim
-        };
+        let step = if self.has_garbage() { self.plan_sweeps() } else { Ok(self.plan_pass()) };
+        let step = Box::new(step.transpose()?);
         let in_flight = Arc::new(());
         self.compaction.in_flight = Arc::downgrade(&in_flight);
-        Some(SweepJob { in_flight, step, view: self.view.clone(), floor })
+        Some(SweepJob { in_flight, step, view: self.view.clone() })
     }
 
     /// Whether a job from [`Store::sweep`] is in flight: neither passed to [`Store::swept`] nor
@@ -311,57 +174,95 @@ impl Store {
         self.compaction.in_flight.strong_count() > 0
     }
 
-    fn plan(&mut self) -> Option<Sweep> {
-        let from = self.compaction.tree_at?;
-        self.compaction.limit = self.compaction.limit.min(self.retained_after);
-        if from.main as i64 > self.compaction.limit {
-            return None;
+    fn plan_pass(&mut self) -> Option<Step> {
+        if self.compaction.pass.is_none() {
+            self.compaction.start_pass(self.compaction.published.min(self.floors.lowest()));
         }
-        let end = Key { main: from.main.saturating_add(self.options.sweep_revisions), ..FIRST };
-        Some(self.tree.plan_sweep(from, self.options.sweep_bytes)?.before(end))
+        let (floor, phase) = self.compaction.pass.as_ref()?;
+        Some(match phase {
+            Phase::Find(from) => Step::Find(*floor, from.clone()),
+            Phase::Scan(hash) => {
+                Step::Scan(Scan::new(&self.compaction.spans, floor.revision, *hash, &self.options))
+            }
+            Phase::Trim(..) => Step::Trim,
+        })
     }
 
-    /// Applies a job's result: adopts the rewritten leaves, and trims a bounded part of the index.
+    fn plan_sweeps(&mut self) -> Result<Option<Step>, Fatal> {
+        let Some(budget) = self.sweep_budget()? else { return Ok(None) };
+        let (ranges, end) = self.compaction.garbage.lowest(self.first_retained());
+        let sweeps = self.tree.plan_sweeps(&ranges, budget)?;
+        // The last sweep ends before the first range only if no record is left in the ranges.
+        let covered = sweeps.last().map(|last| last.range().1).filter(|at| *at > ranges[0].start);
+        Ok(Some(Step::Sweep { sweeps, ranges, end: end.min(covered.unwrap_or(Key::MAX)) }))
+    }
+
+    /// How many bytes the next job may rewrite. The old leaves become free only after the new ones
+    /// are written, so a checkpoint that outgrew a full disk could never be written.
+    fn sweep_budget(&mut self) -> Result<Option<usize>, Fatal> {
+        let usual = (self.options.sweep_bytes as u64).min(self.tree.bytes_in_use());
+        for budget in [usual, 0] {
+            let growth = Growth { bytes: 2 * budget + SWEEP_BYTES_MIN, ..Growth::default() };
+            match self.admit(growth, Reserve::None) {
+                Err(Fatal::Full { .. }) => {}
+                admitted => return admitted.map(|()| Some(budget as usize)),
+            }
+        }
+        // With nothing to write, waiting for a checkpoint would free nothing.
+        Ok((self.tree.dirty_bytes() == 0 && !self.is_checkpointing()).then_some(0))
+    }
+
+    /// Applies a job's result: for example, adopts rewritten leaves, or trims part of the index.
     ///
     /// # Errors
     /// After a [`Fatal`] the store must no longer be used.
     pub fn swept(&mut self, done: SweepDone) -> Result<(), Fatal> {
+        let is_own = self.compaction.in_flight.ptr_eq(&Arc::downgrade(&done.in_flight));
         drop(done.in_flight);
         self.guarded(|store| {
-            let is_current = done.floor == store.compaction.scheduled;
-            match done.done {
-                Done::Hash(hashing, is_complete) => {
-                    store.compaction.take_hash(*hashing, is_complete, is_current);
-                    return Ok(());
+            if !is_own {
+                // The job belongs to a store that this one has replaced.
+                return Ok(());
+            }
+            let Compaction { pass, spans, garbage, .. } = &mut store.compaction;
+            match (done.done, pass) {
+                (Done::Sweep { swept, end }, _) => {
+                    swept.into_iter().try_for_each(|swept| store.tree.adopt(swept))?;
+                    garbage.clear_before(end);
+                    store.is_changed = true;
                 }
-                Done::Sweep(swept) => {
-                    let next = swept.next();
-                    match store.tree.adopt(swept) {
-                        Ok(()) if is_current => store.compaction.tree_at = next,
-                        // The leaves have changed since the job was planned. The next job plans
-                        // them again.
-                        Ok(()) | Err(revd_btree::Error::StaleSweep { .. }) => {}
-                        Err(error) => return Err(error.into()),
+                (Done::Find(found, next), Some((_, phase))) => {
+                    spans.mark_stale(&found);
+                    *phase = next;
+                }
+                (Done::Scan(scanned), Some((_, phase))) => {
+                    let hash = scanned.hash;
+                    *phase = match scanned.apply(spans, garbage) {
+                        true => Phase::Trim(hash, Bytes::new()),
+                        false => Phase::Scan(hash),
+                    };
+                }
+                (Done::Trim, Some((floor, Phase::Trim(hash, from)))) => {
+                    let (floor, hash, from) = (*floor, *hash, from.clone());
+                    match store.trim(floor.revision as u64, &from) {
+                        Some(next) => {
+                            store.compaction.pass = Some((floor, Phase::Trim(hash, next)))
+                        }
+                        None => store.finish_pass(floor.revision, hash)?,
                     }
                 }
-                Done::Trim => {}
-            }
-            if is_current {
-                store.trim();
-                store.finish_compaction()?;
+                _ => unreachable!("a pass changes only through the results of its own jobs"),
             }
             Ok(())
         })
     }
 
-    /// Trims index entries from `index_at` on, up to the limit for one step.
-    fn trim(&mut self) {
-        let Some(from) = self.compaction.index_at.take() else { return };
-        let floor = self.compaction.scheduled as u64;
+    /// Trims index entries from `from` on, up to the limit for one step. Returns the next key.
+    fn trim(&mut self, floor: u64, from: &[u8]) -> Option<Bytes> {
         let mut left = self.options.sweep_keys.max(1);
         let mut droppable = Vec::new();
         let mut next = None;
-        self.keys.visit_historical(&from, &mut |key, entry| {
+        self.keys.visit_historical(from, &mut |key, entry| {
             if left == 0 {
                 next = Some(Bytes::copy_from_slice(key));
                 return false;
@@ -381,25 +282,19 @@ impl Store {
             }
         }
         self.is_changed |= !droppable.is_empty();
-        self.compaction.index_at = next;
+        next
     }
 
-    fn finish_compaction(&mut self) -> Result<(), Fatal> {
-        if self.compaction.is_done() {
-            let finished = self.compaction.scheduled;
-            let row = finished.to_le_bytes();
-            match self.tree.put_from_reserve(META, FINISHED_ROW, &row) {
-                Ok(()) => {
-                    self.compaction.finished = finished;
-                    if let Some(hashed) = self.compaction.hashed.take() {
-                        remember(&mut self.hashes, hashed);
-                        self.is_changed = true;
-                    }
-                }
-                // The next job has no other work, and retries this write.
-                Err(revd_btree::Error::Full { .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
+    fn finish_pass(&mut self, floor: i64, hash: Option<HashState>) -> Result<(), Fatal> {
+        match self.tree.put_from_reserve(META, FINISHED_ROW, &floor.to_le_bytes()) {
+            // Without the row, the next open starts a pass that finds nothing to remove.
+            Ok(()) | Err(revd_btree::Error::Full { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        (self.compaction.finished, self.compaction.pass) = (floor, None);
+        if let Some(hash) = hash {
+            remember(&mut self.hashes, hash.hashed());
+            self.is_changed = true;
         }
         Ok(())
     }

@@ -43,6 +43,7 @@ impl Store {
         let usual = std::mem::replace(&mut self.options.sweep_bytes, budget);
         let job = self.sweep();
         self.options.sweep_bytes = usual;
+        let has_job = job.is_some();
         if let Some(job) = job {
             let done = job.run()?;
             self.swept(done)?;
@@ -64,6 +65,8 @@ impl Store {
                 Err(fatal) => return Err(fatal),
             };
         }
-        Ok(if self.is_compacting() { Some(now) } else { next })
+        // Without a job, compaction waits for a checkpoint or for an export to end.
+        let sweep_at = if has_job { now } else { self.checkpoint_at };
+        Ok(if self.is_compacting() { Some(sweep_at) } else { next })
     }
 }

@@ -32,7 +32,7 @@ mod tables;
 mod txn;
 mod write;
 
-pub use compact::{SweepDone, SweepJob};
+pub use crate::compaction::{SweepDone, SweepJob};
 pub(crate) use lease::is_lease_row;
 pub use open::Opened;
 pub use repeat::{LeaseRepeated, Repeat};

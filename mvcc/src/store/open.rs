@@ -11,9 +11,11 @@ use revd_btree::{Key, Tree};
 use revd_disk::{Disk, Real};
 
 use super::compact::Compaction;
+use super::space::LONG_BYTES;
 use super::tables::{FINISHED_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_ROW};
 use super::{Store, lease};
 use crate::Options;
+use crate::compaction::Spans;
 use crate::error::{Fatal, OpenError};
 use crate::index::{Entries, IndexBuilder, Map, NewRecord, RecentChanges};
 use crate::key_value::LeaseId;
@@ -101,7 +103,7 @@ impl Store {
         let finished = read_revision(&tree, FINISHED_ROW)?;
         let mut numbers = LeaseNumbers::default();
         let mut leases = read_leases(&tree, &mut numbers)?;
-        let (keys, records) = read_keys(&tree, &leases, scheduled)?;
+        let (keys, spans, records) = read_keys(&tree, &leases, scheduled)?;
         if leases.count() > 0 {
             for (_, entry) in keys.range(b"", None).filter(|(_, entry)| entry.lease() > 0) {
                 leases.attach(entry.lease(), entry.pos());
@@ -110,10 +112,11 @@ impl Store {
         // Compaction may have removed the newest records, but the revision must never decrease.
         let last = tree.last_key().map_or(0, |key| key.main as i64);
         let revision = last.max(1).max(scheduled).max(finished);
+        let has_garbage = records > keys.weight().live + keys.weight().spare;
         let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
         let snapshot = Snapshot { keys, recent, leases, revision, compacted: scheduled, hashes };
-        let compaction = Compaction::resume(scheduled, finished);
+        let compaction = Compaction::resume(scheduled, finished, spans, has_garbage);
         let store = Self::assemble(tree, snapshot, numbers, compaction, options);
         Ok((store, Opened { fell_back: opened.fell_back, records }))
     }
@@ -197,10 +200,14 @@ fn read_leases(tree: &Tree, numbers: &mut LeaseNumbers) -> Result<LeaseTable, Fa
     }
 }
 
-/// Rebuilds the index, and counts the records.
-fn read_keys(tree: &Tree, leases: &LeaseTable, floor: i64) -> Result<(Map<Entries>, u64), Fatal> {
+/// Rebuilds the index and the spans, and counts the records.
+fn read_keys(
+    tree: &Tree,
+    leases: &LeaseTable,
+    floor: i64,
+) -> Result<(Map<Entries>, Spans, u64), Fatal> {
     let mut builder = IndexBuilder::new(floor);
-    let mut records = 0;
+    let (mut spans, mut records) = (Spans::default(), 0);
     let reader = tree.reader();
     let pin = reader.pin();
     for stored in pin.history(Key { main: 0, sub: 0, kind: 0 }) {
@@ -212,8 +219,15 @@ fn read_keys(tree: &Tree, leases: &LeaseTable, floor: i64) -> Result<(Map<Entrie
             Name::InValue(_) => record::key_and_value(&stored, name)?.0,
         };
         let lease = if lease == 0 { 0 } else { leases.number(LeaseId(lease)) };
-        builder.add(key, NewRecord { pos, create, version, lease });
+        if stored.value_len() > LONG_BYTES {
+            spans.push_unread(pos, stored.head.len() + stored.value_len());
+        } else {
+            spans.push(pos, record::key_value(&stored)?);
+        }
+        let written = NewRecord { pos, create, version, lease };
+        builder.add(key, written, &mut |pos| spans.mark_stale(&[pos]));
         records += 1;
     }
-    Ok((builder.finish(), records))
+    let keys = builder.finish(&mut |pos| spans.mark_stale(&[pos]));
+    Ok((keys, spans, records))
 }

@@ -22,17 +22,13 @@ const BATCH_BYTES: usize = 256 << 10;
 impl Store {
     /// Keeps all records above `revision` on disk, even if they are compacted. `i64::MAX`, the
     /// default, retains nothing. The setting is not stored: repeat it after opening the store,
-    /// before the first sweep. Also repeat it regularly, because this call is what schedules the
-    /// removal of records that are no longer retained.
+    /// before the first sweep.
     pub fn retain_after(&mut self, revision: i64) {
-        if std::mem::replace(&mut self.retained_after, revision) == i64::MAX {
-            // Sweeps may have skipped records before the store was opened.
-            self.compaction.limit = self.compaction.limit.min(revision);
-        }
-        let is_idle = !self.is_compacting() && !self.is_sweeping();
-        if is_idle && self.compaction.limit < revision.min(self.compaction.scheduled) {
-            self.compaction.restart_sweep();
-        }
+        self.retained_after = revision;
+    }
+
+    pub(super) fn first_retained(&self) -> Key {
+        Key::new(self.retained_after.max(0) as u64 + 1, 0, 0)
     }
 
     /// Returns a reader of the published state, and of the retained history up to it.

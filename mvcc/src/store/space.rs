@@ -29,7 +29,7 @@ use crate::view::Branch;
 /// The maximum size of a record head, excluding the key.
 const HEAD_BYTES: usize = 40;
 /// The tree stores larger values in separate blocks.
-const LONG_BYTES: usize = 4096;
+pub(super) const LONG_BYTES: usize = 4096;
 
 /// The size of a table page. Changing a row copies its page once per checkpoint.
 pub(super) const PAGE_BYTES: u64 = revd_disk::BLOCK as u64;
@@ -208,6 +208,8 @@ impl Store {
     pub(super) fn admit_tombstones(&mut self, keys: &[Bytes]) -> Result<(), Fatal> {
         let mut sum = Growth::default();
         keys.iter().for_each(|key| sum.add(record(key.len(), 0)));
-        if sum.records == 0 { Ok(()) } else { self.admit(sum, Reserve::None) }
+        // A tombstone's value is empty, or its key.
+        let Some(longest) = keys.iter().map(|key| key.len() as u64).max() else { return Ok(()) };
+        self.tree.admit_with_longest(sum, longest, Reserve::None).map_err(Fatal::before_change)
     }
 }

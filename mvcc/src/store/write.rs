@@ -205,7 +205,7 @@ impl Store {
     /// Writes the next version of a key. If `kv` already has a create revision and version, they
     /// are kept.
     pub(super) fn record_put(&mut self, pos: RecordPos, mut kv: KeyValue) -> Result<(), Fatal> {
-        let floor = self.compaction.scheduled;
+        let floor = self.compaction.finished;
         let number = if kv.lease == 0 { 0 } else { self.leases.number(LeaseId(kv.lease)) };
         let given = (kv.version > 0).then_some((kv.create_revision as u64, kv.version as u64));
         let live = self.keys.weight().live;
@@ -245,7 +245,7 @@ impl Store {
     }
 
     pub(super) fn record_tombstone(&mut self, pos: RecordPos, key: &Bytes) -> Result<(), Fatal> {
-        let floor = self.compaction.scheduled;
+        let floor = self.compaction.finished;
         let live = self.keys.weight().live;
         let before = self.keys.modify(key, |entry| match entry {
             Some(mut entry) => {
@@ -279,6 +279,7 @@ impl Store {
         let stored = record::encode(is_put, kv.as_ref(), &mut self.head);
         // The space for the whole request was reserved before its first change.
         self.tree.append_from_reserve(record::tree_key(pos), &self.head, &stored)?;
+        self.compaction.spans.push(pos, kv.as_ref());
         self.pending.push(Change { is_put, sub: pos.sub(), kv });
         Ok(())
     }

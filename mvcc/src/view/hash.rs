@@ -1,18 +1,19 @@
 //! etcd-compatible `HashKV`: a checksum over the records, encoded as etcd would store them.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use revd_btree::{Key, Pin};
 
 use super::View;
-use crate::encode::crc_of_key_value;
+use crate::encode::{crc_of_key_value, key_value_len};
 use crate::error::{Fatal, ReadError, Rejected};
 use crate::index::{Entries, Entry, Map, RecordPos};
 use crate::key_value::KeyValueRef;
 use crate::record;
 
 /// The number of most recent compaction hashes that are kept.
-const COMPACTION_HASHES_MAX: usize = 10;
+pub(crate) const COMPACTION_HASHES_MAX: usize = 10;
 
 /// The result of [`View::hash_kv`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,9 +57,8 @@ impl View {
         } else {
             snapshot.keys.range(b"", None).any(|(_, entry)| counts_live(entry))
         };
-        let mut hashing = HashState::new(snapshot.keys.clone(), snapshot.compacted, revision);
-        hashing.is_filtered = Some(is_filtered);
-        hashing.step(&pin, HashBound { bytes: usize::MAX, revisions: u64::MAX })?;
+        let mut hashing = HashState::new(snapshot.compacted, revision, is_filtered);
+        hashing.read(&snapshot.keys, &pin, 0..u64::MAX)?;
         Ok(hashing.hashed())
     }
 
@@ -77,79 +77,48 @@ impl View {
         if revision > snapshot.revision {
             return Err(Rejected::FutureRevision.into());
         }
-        let mut hashing = HashState::new(snapshot.keys.clone(), snapshot.compacted, revision);
         // etcd treats the empty record as a live key.
-        hashing.is_filtered = Some(true);
-        let is_done = hashing.step(&pin, HashBound { bytes: usize::MAX, revisions: bumped })?;
+        let mut hashing = HashState::new(snapshot.compacted, revision, true);
+        hashing.read(&snapshot.keys, &pin, 0..bumped)?;
         let stored_key = [&bumped.to_be_bytes()[..], b"_", &[0; 8]].concat();
         hashing.crc = crc32c::crc32c_append(hashing.crc, &stored_key);
-        if !is_done {
-            hashing.step(&pin, HashBound { bytes: usize::MAX, revisions: u64::MAX })?;
-        }
+        hashing.read(&snapshot.keys, &pin, bumped..u64::MAX)?;
         Ok(hashing.hashed())
     }
 }
 
-/// How much one step of a hash covers.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HashBound {
-    /// About this many bytes.
-    pub(crate) bytes: usize,
-    /// At most this many revisions.
-    pub(crate) revisions: u64,
-}
-
 /// An unfinished hash of the history up to a revision.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct HashState {
-    /// The index before the compaction has removed anything.
-    keys: Map<Entries>,
     /// The compaction floor.
     compacted: i64,
     revision: i64,
-    /// Whether compaction to `revision` would keep any record. If so, only those records are hashed
-    /// at or below the floor. `None` until the first step computes it.
-    is_filtered: Option<bool>,
-    /// The next record to hash, or one before it.
-    next: Key,
-    crc: u32,
+    /// At or below the floor, etcd hashes only the puts that are visible at this revision.
+    visible: u64,
+    pub(crate) crc: u32,
 }
 
 impl HashState {
-    /// Starts the hash for a store with this index and floor. `revision` must not be below the
-    /// floor.
-    pub(crate) fn new(keys: Map<Entries>, compacted: i64, revision: i64) -> Self {
-        let (next, crc) = (Key::MIN, crc32c::crc32c(b"key"));
-        Self { keys, compacted, revision, is_filtered: None, next, crc }
+    /// Starts a hash. `is_filtered` says whether compaction to `revision` would keep any record.
+    pub(crate) fn new(compacted: i64, revision: i64, is_filtered: bool) -> Self {
+        let visible = if is_filtered { revision } else { compacted }.max(0) as u64;
+        Self { compacted, revision, visible, crc: crc32c::crc32c(b"key") }
     }
 
-    /// Hashes records up to the bound. True when all records are hashed.
-    pub(crate) fn step(&mut self, pin: &Pin<'_>, bound: HashBound) -> Result<bool, Fatal> {
-        let revision = u64::try_from(self.revision).unwrap_or(0);
-        let is_left = |(_, entry): (&[u8], Entry<'_>)| entry.survivor(revision).is_some();
-        let is_filtered =
-            *self.is_filtered.get_or_insert_with(|| self.keys.range(b"", None).any(is_left));
-        // If compaction to `revision` would keep nothing, hash the records visible at the floor.
-        let visible = if is_filtered { revision } else { self.compacted.max(0) as u64 };
-        let end = self.next.main.saturating_add(bound.revisions);
-        let (mut bytes, mut scratch) = (0, Vec::new());
-        for stored in pin.history(self.next) {
+    /// Hashes the records of these revisions.
+    fn read(&mut self, keys: &Map<Entries>, pin: &Pin<'_>, mains: Range<u64>) -> Result<(), Fatal> {
+        let mut scratch = Vec::new();
+        for stored in pin.history(Key::new(mains.start, 0, 0)) {
             let stored = stored?;
-            if stored.key.main as i64 > self.revision {
+            if stored.key.main as i64 > self.revision || stored.key.main >= mains.end {
                 break;
             }
-            if bytes >= bound.bytes || stored.key.main >= end {
-                self.next = stored.key;
-                return Ok(false);
-            }
-            bytes += stored.head.len() + stored.value_len();
-            let pos = record::pos(stored.key)?;
-            if self.counts(pos, visible, || record::user_key(&stored))? {
-                let kv = record::key_value(&stored)?;
-                self.crc = append(self.crc, pos, kv, &mut scratch);
+            let (pos, key) = (record::pos(stored.key)?, record::user_key(&stored)?);
+            if self.covers(pos, || keys.get(key)) {
+                self.crc = hash_record(self.crc, pos, record::key_value(&stored)?, &mut scratch);
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     /// The result.
@@ -158,22 +127,12 @@ impl HashState {
         Hashed { hash: self.crc, compact_revision, hash_revision }
     }
 
-    /// Whether etcd hashes a record: everything above the floor, and at or below it only puts that
-    /// are visible at revision `visible`.
-    fn counts<'k>(
-        &self,
-        pos: RecordPos,
-        visible: u64,
-        key: impl FnOnce() -> Result<&'k [u8], Fatal>,
-    ) -> Result<bool, Fatal> {
+    /// Whether etcd hashes a record, given the index entry of its key.
+    pub(crate) fn covers<'k>(&self, pos: RecordPos, entry: impl Fn() -> Option<Entry<'k>>) -> bool {
         if pos.main as i64 > self.compacted {
-            return Ok(true);
+            return pos.main as i64 <= self.revision;
         }
-        if pos.is_tombstone() {
-            return Ok(false);
-        }
-        let Some(entry) = self.keys.get(key()?) else { return Ok(false) };
-        Ok(entry.visible_at(visible).is_some_and(|version| version.pos == pos))
+        entry().and_then(|entry| entry.visible_at(self.visible)).is_some_and(|it| it.pos == pos)
     }
 }
 
@@ -184,16 +143,31 @@ pub(crate) fn remember(hashes: &mut Arc<[Hashed]>, hashed: Hashed) {
 }
 
 /// Extends the hash with the key and value under which etcd stores a record.
-fn append(crc: u32, pos: RecordPos, kv: KeyValueRef<'_>, scratch: &mut Vec<u8>) -> u32 {
+pub(crate) fn hash_record(
+    crc: u32,
+    pos: RecordPos,
+    kv: KeyValueRef<'_>,
+    scratch: &mut Vec<u8>,
+) -> u32 {
     let mut stored_key = [0u8; 18];
     stored_key[..8].copy_from_slice(&pos.main.to_be_bytes());
     stored_key[8] = b'_';
     stored_key[9..17].copy_from_slice(&pos.sub().to_be_bytes());
     stored_key[17] = b't';
-    let len = if pos.is_tombstone() { 18 } else { 17 };
-    let crc = crc32c::crc32c_append(crc, &stored_key[..len]);
-    // etcd stores only the key in a tombstone's record.
-    let kv =
-        if pos.is_tombstone() { KeyValueRef { key: kv.key, ..KeyValueRef::default() } } else { kv };
-    crc_of_key_value(crc, kv, scratch)
+    let (len, kv) = as_in_etcd(pos, kv);
+    crc_of_key_value(crc32c::crc32c_append(crc, &stored_key[..len]), kv, scratch)
+}
+
+/// The number of bytes that [`hash_record`] hashes.
+pub(crate) fn hashed_len(pos: RecordPos, kv: KeyValueRef<'_>) -> u32 {
+    let (len, kv) = as_in_etcd(pos, kv);
+    (len + key_value_len(kv)) as u32
+}
+
+/// The length of the key under which etcd stores a record, and the fields that it stores.
+fn as_in_etcd(pos: RecordPos, kv: KeyValueRef<'_>) -> (usize, KeyValueRef<'_>) {
+    match pos.is_tombstone() {
+        true => (18, KeyValueRef { key: kv.key, ..KeyValueRef::default() }),
+        false => (17, kv),
+    }
 }

@@ -29,7 +29,7 @@ pub(crate) use cursor::Scope;
 pub use deferred::DeferredReads;
 pub(crate) use deferred::{PinSlot, Read, Source, complete};
 pub use hash::Hashed;
-pub(crate) use hash::{HashBound, HashState, remember};
+pub(crate) use hash::{COMPACTION_HASHES_MAX, HashState, hash_record, hashed_len, remember};
 pub use long::RemainingRecords;
 pub(crate) use range::ReadContext;
 pub(crate) use txn::{Branch, branch, check_ranges, revision_of};

@@ -358,34 +358,54 @@ fn rule_7_19_an_interrupted_compaction_leaves_no_hash() {
 }
 
 #[test]
-fn a_compaction_that_overtakes_a_hash_has_no_hash_and_gets_to_its_sweep() {
-    let written = || {
-        let mut space = KeySpace::new();
-        for number in 0..2_000 {
-            space.put(&format!("k{}", number % 20), &"v".repeat(500));
+fn compactions_that_outpace_their_jobs_make_progress_and_keep_their_hashes() {
+    let (mut space, mut hashes) = (KeySpace::new(), Vec::new());
+    for number in 0..1_000 {
+        space.put(&format!("cold{number}"), &"v".repeat(500));
+    }
+    for round in 0..100 {
+        for number in 0..20 {
+            space.put(&format!("k{}", number * round % 30), &"v".repeat(500));
         }
-        space
-    };
-    let (mut space, mut calm) = (written(), written());
-    space.compact(1_000).unwrap();
-    let job = space.store.sweep().unwrap();
-    space.store.swept(job.run().unwrap()).unwrap();
-    space.compact(1_500).unwrap();
-    let job = space.store.sweep().unwrap();
-    space.compact(1_600).unwrap();
-    space.store.swept(job.run().unwrap()).unwrap();
+        hashes.push(space.view.hash_kv(space.revision() - 3).unwrap());
+        space.compact(space.revision() - 3).unwrap();
+        let job = space.store.sweep().unwrap();
+        space.store.swept(job.run().unwrap()).unwrap();
+        assert!(space.store.unfinished_compactions() <= 11);
+    }
+    assert!(space.store.finished() > 1_500, "{}", space.store.finished());
     space.sweep_all();
-    for revision in [1_500, 1_600] {
-        calm.compact(revision).unwrap();
-        calm.sweep_all();
+    for hashed in &hashes[90..] {
+        assert_eq!(space.view.hash_kv(hashed.hash_revision).unwrap(), *hashed);
     }
-    for forgotten in [1_000, 1_500] {
-        assert_eq!(rejected(space.view.hash_kv(forgotten)), Rejected::Compacted);
-    }
-    let hashed = space.view.hash_kv(1_600).unwrap();
-    assert_eq!(hashed.compact_revision, 1_500);
-    assert_eq!(hashed, calm.view.hash_kv(1_600).unwrap());
     space.store.verify().unwrap();
+}
+
+#[test]
+fn exports_that_always_overlap_do_not_stop_compaction() {
+    let mut space = KeySpace::new();
+    for _ in 0..3 {
+        let export = space.store.export(b"").unwrap();
+        for _ in 0..15 {
+            space.put("a", "");
+            space.compact(space.revision()).unwrap();
+        }
+        while let Some(job) = space.store.sweep() {
+            space.store.swept(job.run().unwrap()).unwrap();
+        }
+        assert_eq!(space.store.finished(), export.compacted());
+    }
+}
+
+#[test]
+fn all_versions_of_a_key_with_a_long_history_are_removed() {
+    let mut space = KeySpace::new();
+    for number in 0..10_000 {
+        space.put(["a", "b"][number / 9_000], "");
+    }
+    space.compact(space.revision()).unwrap();
+    space.sweep_all();
+    assert_eq!(space.store.stats().tree.records, 2);
 }
 
 #[test]

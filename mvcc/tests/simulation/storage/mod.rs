@@ -2,6 +2,7 @@
 //! similar tests for the B-tree itself; the tests here cover the index, history, leases and table
 //! rows.
 
+mod compaction;
 mod corruption;
 mod crash;
 mod full_disk;

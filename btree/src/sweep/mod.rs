@@ -5,6 +5,11 @@
 //! A sweep reads only *closed* leaves, which take no more appends and never change. So a [`Sweep`]
 //! can do all the copying on any thread while the writer continues. The writer only selects the
 //! leaves beforehand and installs the new leaves afterwards, which just updates pointers.
+//!
+//! A leaf that loses no record is rewritten only if all of it fits into its neighbour. Filling the
+//! neighbour with a part of it would leave a remainder, and so on to the end of the history.
+
+mod plan;
 
 use std::sync::Arc;
 
@@ -16,8 +21,8 @@ use crate::link::Link;
 use crate::pages::{Epoch, Pages};
 use crate::{Error, Key, Tree};
 
-/// A leaf with fewer bytes than this is joined with its neighbour.
-const WELL_FILLED_BYTES: usize = LEAF_BYTES / 4 * 3;
+/// A leaf of at most this many bytes is joined with its neighbour, if both fit into one leaf.
+const SMALL_LEAF_BYTES: usize = LEAF_BYTES / 4 * 3;
 
 /// A bounded run of leaves to sweep; see [`Tree::plan_sweep`].
 #[derive(Debug)]
@@ -60,37 +65,6 @@ enum Dropped {
 }
 
 impl Tree {
-    /// Plans the sweep of some closed leaves, from the one that holds `from` on. Takes leaves of
-    /// `max_bytes` in total, but at least two if there are two. The open leaf is never swept.
-    /// `None` if there is no closed leaf from `from` on.
-    ///
-    /// Several sweeps may be planned and run at once if their ranges do not overlap.
-    ///
-    /// Reads only the inner nodes above the leaves. These are usually in memory: each checkpoint
-    /// leaves the inner nodes that it wrote in the page cache, and [`Sweep::run`] reads those for
-    /// the next sweep. Only the first plan after open, or after the system has dropped these pages,
-    /// waits for the disk, once for each level.
-    pub fn plan_sweep(&mut self, from: Key, max_bytes: usize) -> Option<Sweep> {
-        let mut planned = self.leaves_from(from, max_bytes);
-        // When a sweep reaches leaves that no inner node lists yet, they are put below the inner
-        // nodes.
-        if self.recent.len() > 0 && matches!(planned, Ok((_, None))) {
-            planned = self.fold_recent().and_then(|()| self.leaves_from(from, max_bytes));
-        }
-        let open = self.open.as_ref().map(|open| open.leaf.first);
-        let last = self.last_key.and_then(Key::next);
-        let ((leaves, next), failed) = match planned {
-            Ok(planned) => (planned, None),
-            Err(error) => ((vec![(from, Link::Empty)], None), Some(error)),
-        };
-        if leaves.is_empty() || open.is_some_and(|open| open <= from) {
-            return None;
-        }
-        let end = next.or(open).or(last).unwrap_or(Key::MAX);
-        let (pages, base, epoch) = (self.pages.clone(), self.base.clone(), self.epoch.clone());
-        Some(Sweep { pages, leaves, next, end, failed, base, epoch })
-    }
-
     /// Replaces the swept leaves by the new ones. The next checkpoint makes the change durable, and
     /// a later one frees the old blocks. May use the reserve of a full disk. Changes only pointers,
     /// and copies each inner node above the leaves at most once per checkpoint. So the cost depends
@@ -131,11 +105,14 @@ impl Tree {
             _ => 0,
         });
         edit.changes.dirty_blocks += blocks.sum::<u64>();
+        let retired = edit.changes.retired.len();
         replaced.iter().for_each(|link| edit.changes.retire(link));
         edit.changes.retired.extend(swept.dropped.iter().filter_map(|dropped| match dropped {
             Dropped::Memory(extent) => extent.home.run(),
             Dropped::Disk(run) => Some(*run),
         }));
+        self.dirty.swept_blocks +=
+            edit.changes.retired[retired..].iter().map(|run| u64::from(run.blocks)).sum::<u64>();
         let done = edit.replace(&mut self.base, low, high, swept.new);
         if done.is_err() {
             // A part of the range may now be in the tree twice, or missing.
@@ -147,25 +124,6 @@ impl Tree {
         self.leaves.replace(swept.before, swept.after);
         self.touch();
         Ok(())
-    }
-
-    /// The leaves below the inner nodes, from the one that holds `from` on.
-    fn leaves_from(
-        &mut self,
-        from: Key,
-        max_bytes: usize,
-    ) -> Result<(Replacement, Option<Key>), Error> {
-        let edit =
-            HistoryEdit { pages: &self.pages, epoch: &self.epoch, changes: &mut self.changes };
-        let (mut leaves, mut bytes) = (0, 0);
-        edit.leaves(&self.base, from, |link| {
-            bytes += match link {
-                Link::Leaf(leaf) => leaf.encoded_len(leaf.segments.len()),
-                link => link.run().map_or(0, |run| run.bytes() as usize),
-            };
-            leaves += 1;
-            leaves <= 2 || bytes <= max_bytes
-        })
     }
 }
 
@@ -242,6 +200,12 @@ impl Swept {
         self.next
     }
 
+    /// The size of the leaves that were read.
+    #[must_use]
+    pub fn bytes_read(&self) -> u64 {
+        self.before.bytes
+    }
+
     /// The number of records that were kept.
     #[must_use]
     pub fn kept(&self) -> u64 {
@@ -262,7 +226,7 @@ struct Leaves {
     filling: Option<(Fill, Segment)>,
     /// The old leaf, as long as the leaf being filled is equal to it.
     unchanged: Option<(Key, Link)>,
-    /// The first key of the last leaf, if that leaf is new and not well filled.
+    /// The first key of the last leaf, if that leaf is small.
     last_partial: Option<Key>,
     /// The key of the last record read.
     last: Option<Key>,
@@ -314,14 +278,18 @@ impl Leaves {
         self.kept += kept.len() as u64;
         self.before.add(view.encoded_len());
         let is_whole = kept.len() == view.count();
-        let filled = self.filling.as_ref().map_or(0, |(fill, _)| fill.bytes);
-        let is_apart = filled == 0 || filled >= LEAF_BYTES / 2;
-        if is_whole && is_apart && view.encoded_len() >= WELL_FILLED_BYTES {
+        if is_whole && view.encoded_len() > SMALL_LEAF_BYTES {
             self.finish();
             self.after.add(view.encoded_len());
             self.done.push((low, link.clone()));
             self.last_partial = None;
             return Ok(());
+        }
+        let Some(last) = kept.last() else { return Ok(()) };
+        let bytes = kept.iter().map(RawRecord::encoded_len).sum();
+        let fits = self.filling.as_ref().is_some_and(|(fill, _)| fill.has_space(last.key, bytes));
+        if !fits && (is_whole || self.unchanged.is_some()) {
+            self.finish();
         }
         let begins = self.filling.is_none();
         for record in &kept {
@@ -347,7 +315,7 @@ impl Leaves {
     fn finish(&mut self) {
         let Some((fill, segment)) = self.filling.take() else { return };
         self.after.add(fill.bytes);
-        self.last_partial = (fill.bytes < WELL_FILLED_BYTES).then_some(fill.first);
+        self.last_partial = (fill.bytes <= SMALL_LEAF_BYTES).then_some(fill.first);
         let new = self.unchanged.take();
         self.done.push(
             new.unwrap_or_else(|| (fill.first, Link::Leaf(MemLeaf::closed(fill.first, segment)))),

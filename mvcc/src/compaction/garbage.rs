@@ -1,0 +1,59 @@
+//! The compacted records that a scan has found, and that are still in the B+tree.
+//!
+//! A put whose tombstone is gone would bring its key back when the store is next opened. Scans find
+//! a put no later than its tombstone, and sweeps take the lowest keys first, so no checkpoint has
+//! such a put.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use revd_btree::{Key, Sweep, Swept};
+
+use crate::error::Fatal;
+use crate::planted::{Bug, planted};
+
+/// The most ranges in one job.
+const JOB_RANGES_MAX: usize = 1024;
+
+/// Ranges of keys that hold only compacted records: each start with its end. They may overlap. They
+/// cover at most one step of a scan, plus the records that the store's owner retains.
+#[derive(Debug, Default)]
+pub(crate) struct Garbage(BTreeMap<Key, Key>);
+
+impl Garbage {
+    pub(super) fn insert(&mut self, range: Range<Key>) {
+        let end = self.0.entry(range.start).or_default();
+        *end = range.end.max(*end);
+    }
+
+    pub(crate) fn has_any_before(&self, limit: Key) -> bool {
+        self.0.first_key_value().is_some_and(|(start, _)| *start < limit)
+    }
+
+    /// Returns the ranges for the next job, and the key up to which they include all garbage.
+    pub(crate) fn lowest(&self, limit: Key) -> (Vec<Range<Key>>, Key) {
+        let limit = self.0.range(..limit).nth(JOB_RANGES_MAX).map_or(limit, |(start, _)| *start);
+        (self.0.range(..limit).map(|(start, end)| *start..limit.min(*end)).collect(), limit)
+    }
+
+    /// Records that all garbage before `limit` was removed.
+    pub(crate) fn clear_before(&mut self, limit: Key) {
+        while let Some(range) = self.0.first_entry().filter(|range| *range.key() < limit) {
+            let end = range.remove();
+            if end > limit {
+                self.insert(limit..end);
+            }
+        }
+    }
+}
+
+/// Runs sweeps that remove the records in `ranges`. Both are in ascending order.
+pub(crate) fn sweep(sweeps: Vec<Sweep>, ranges: &[Range<Key>]) -> Result<Vec<Swept>, Fatal> {
+    let skipped = usize::from(planted(Bug::TombstoneBeforePut) && ranges.len() > 1);
+    let mut ranges = ranges.iter().skip(skipped).peekable();
+    let mut keep = |key: Key, _: &[u8]| {
+        while ranges.next_if(|range| range.end <= key).is_some() {}
+        ranges.peek().is_none_or(|range| key < range.start)
+    };
+    sweeps.into_iter().map(|sweep| Ok(sweep.run(&mut keep)?)).collect()
+}

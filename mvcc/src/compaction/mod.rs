@@ -1,0 +1,61 @@
+//! The data structures and the background work of compaction. `store::compact` schedules them.
+//!
+//! Each compaction is one *pass*, which ends before the next one starts. A pass has four phases:
+//!
+//! 1. [`find_compacted`] lists the compacted records from the index, without reading the file. The
+//!    [`Spans`] that hold them become stale.
+//! 2. A [`Scan`] computes the `HashKV` that etcd records for each compaction. That hash covers the
+//!    whole history, but the scan reads only the stale spans, and combines the checksums of the
+//!    others. It adds the compacted records to the [`Garbage`].
+//! 3. Sweeps rewrite the leaves that hold garbage. They alternate with the steps of the scan, which
+//!    has just brought those leaves into the page cache.
+//! 4. The writer removes the compacted versions from the index.
+//!
+//! None of this state is stored. Opening a store rebuilds the spans together with the index.
+
+mod checksum;
+mod garbage;
+mod job;
+mod scan;
+mod spans;
+
+use bytes::Bytes;
+
+pub(crate) use garbage::Garbage;
+pub(crate) use job::{Done, Phase, Step};
+pub use job::{SweepDone, SweepJob};
+pub(crate) use scan::{Floor, Scan, Scanned};
+pub(crate) use spans::Spans;
+
+use crate::index::{Entries, Map, RecordPos};
+
+/// The most keys and records that one step of the search visits.
+const VISITS_MAX: usize = 4096;
+
+/// Where the search continues: a key, and the last record of it that was visited.
+pub(crate) type IndexCursor = (Bytes, Option<RecordPos>);
+
+/// Returns some of the records that compaction at `floor` removes, sorted, and where to continue.
+pub(crate) fn find_compacted(
+    keys: &Map<Entries>,
+    floor: u64,
+    (from, after): &IndexCursor,
+) -> (Vec<RecordPos>, Option<IndexCursor>) {
+    let (mut found, mut next, mut visited) = (Vec::new(), None, 0);
+    keys.visit_historical(from, &mut |key, entry| {
+        visited += 1;
+        let (after, survivor) = (after.filter(|_| key == from), entry.survivor(floor));
+        let before = found.len();
+        let compacted = entry
+            .since(after.map_or(0, |pos| pos.main))
+            .skip_while(|pos| Some(*pos) <= after)
+            .take_while(|pos| pos.main <= floor && Some(*pos) != survivor);
+        found.extend(compacted.take(VISITS_MAX - visited - before));
+        if visited + found.len() == VISITS_MAX {
+            next = Some((Bytes::copy_from_slice(key), found[before..].last().copied()));
+        }
+        next.is_none()
+    });
+    found.sort_unstable();
+    (found, next)
+}

@@ -1,0 +1,153 @@
+//! Computes a compaction's hash from the spans, and finds the garbage in the stale ones.
+
+use std::ops::Range;
+
+use revd_btree::{Key, Pin};
+
+use super::Garbage;
+use super::checksum::Checksum;
+use super::spans::{Span, Spans};
+use crate::error::Fatal;
+use crate::index::{Entries, Map};
+use crate::options::Options;
+use crate::record::{self, tree_key};
+use crate::view::{HashState, hash_record, hashed_len};
+
+/// The target of a pass.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Floor {
+    pub(crate) revision: i64,
+    /// The floor before this one, on which the hash depends. `None` if the pass records no hash.
+    pub(crate) previous: Option<i64>,
+}
+
+impl Floor {
+    pub(crate) fn start_hash(self, keys: &Map<Entries>) -> Option<HashState> {
+        let floor = self.revision as u64;
+        let keeps_any = || keys.range(b"", None).any(|(_, entry)| entry.survivor(floor).is_some());
+        Some(HashState::new(self.previous?, self.revision, keeps_any()))
+    }
+}
+
+/// One step of a scan.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    floor: i64,
+    spans: Vec<Span>,
+    hash: Option<HashState>,
+    bytes_max: u64,
+    records_max: u64,
+}
+
+/// The result of a [`Scan`].
+#[derive(Debug, Default)]
+pub(crate) struct Scanned {
+    floor: i64,
+    /// How many spans were scanned, and what is left of them.
+    count: usize,
+    spans: Vec<Span>,
+    garbage: Vec<Range<Key>>,
+    /// No record has been kept since the last range of garbage.
+    is_in_garbage: bool,
+    pub(crate) hash: Option<HashState>,
+    pub(crate) bytes_read: u64,
+    records_read: u64,
+}
+
+impl Scan {
+    pub(crate) fn new(
+        spans: &Spans,
+        floor: i64,
+        hash: Option<HashState>,
+        limits: &Options,
+    ) -> Self {
+        let (bytes_max, records_max) = (limits.sweep_bytes as u64, limits.sweep_revisions);
+        Self { floor, spans: spans.unscanned(floor).to_vec(), hash, bytes_max, records_max }
+    }
+
+    pub(crate) fn run(self, keys: &Map<Entries>, pin: &Pin<'_>) -> Result<Scanned, Fatal> {
+        let mut done = Scanned { floor: self.floor, hash: self.hash, ..Scanned::default() };
+        for span in self.spans {
+            let rest = if span.is_stale || span.last.main as i64 > self.floor {
+                done.read(span, keys, pin)?
+            } else {
+                done.add_to_hash(span.checksum);
+                done.is_in_garbage = false;
+                Some(span)
+            };
+            match (done.spans.last_mut(), rest) {
+                (Some(last), Some(rest)) if last.has_space(rest.checksum.len) => last.join(rest),
+                _ => done.spans.extend(rest),
+            }
+            done.count += 1;
+            if done.bytes_read >= self.bytes_max || done.records_read >= self.records_max {
+                break;
+            }
+        }
+        Ok(done)
+    }
+}
+
+impl Scanned {
+    /// Stores the results. Returns true if the scan is complete.
+    pub(crate) fn apply(self, spans: &mut Spans, garbage: &mut Garbage) -> bool {
+        self.garbage.into_iter().for_each(|range| garbage.insert(range));
+        spans.replace(self.count, &self.spans, self.floor)
+    }
+
+    /// Reads a span, and returns what compaction leaves of it.
+    fn read(
+        &mut self,
+        span: Span,
+        keys: &Map<Entries>,
+        pin: &Pin<'_>,
+    ) -> Result<Option<Span>, Fatal> {
+        let (floor, mut rest, mut scratch) = (self.floor as u64, None::<Span>, Vec::new());
+        for stored in pin.history(tree_key(span.first)) {
+            let stored = stored?;
+            let pos = record::pos(stored.key)?;
+            self.bytes_read += (stored.head.len() + stored.value_len()) as u64;
+            self.records_read += 1;
+
+            let entry = keys.get(record::user_key(&stored)?);
+            let is_kept = pos.main > floor || entry.and_then(|it| it.survivor(floor)) == Some(pos);
+            let is_hashed = self.hash.is_some_and(|hash| hash.covers(pos, || entry));
+            if is_kept || is_hashed {
+                let kv = record::key_value(&stored)?;
+                let crc = hash_record(0, pos, kv, &mut scratch);
+                let checksum = Checksum { crc, len: hashed_len(pos, kv) };
+                if is_hashed {
+                    self.add_to_hash(checksum);
+                }
+                match &mut rest {
+                    _ if !is_kept => {}
+                    Some(rest) => rest.join(Span::of(pos, checksum)),
+                    None => rest = Some(Span::of(pos, checksum)),
+                }
+            }
+            if !is_kept {
+                self.add_garbage(stored.key);
+            }
+            self.is_in_garbage = !is_kept;
+            // Checked here, because the next record may be in another leaf.
+            if pos >= span.last {
+                break;
+            }
+        }
+        Ok(rest)
+    }
+
+    fn add_to_hash(&mut self, checksum: Checksum) {
+        if let Some(hash) = &mut self.hash {
+            hash.crc = checksum.append_to(hash.crc);
+        }
+    }
+
+    fn add_garbage(&mut self, key: Key) {
+        let end = key.next().expect("no record has the largest key");
+        match self.garbage.last_mut().filter(|_| self.is_in_garbage) {
+            Some(range) => range.end = end,
+            None => self.garbage.push(key..end),
+        }
+    }
+}
