@@ -1,6 +1,7 @@
 //! The criterion benchmarks, grouped into parts. `benches/README.md` shows how to run them.
 
 mod btree;
+mod compaction;
 mod harness;
 #[cfg(feature = "server")]
 mod http2;
@@ -38,6 +39,7 @@ const PARTS: &[Part] = &[
     Part::other("wal", "WAL replay and open", 35, wal::BENCHES),
     Part::other("btree", "B+tree gets, scans, removal, open", 35, btree::BENCHES),
     Part::other("mvcc", "gets from the key-value store", 10, mvcc::BENCHES),
+    Part::other("compaction", "compactions, and an aged store", 50, compaction::BENCHES),
     Part::other("raft", "an election among three members", 5, raft::BENCHES),
     Part::other("leases", "a million leases", 30, if_compiled!(leases::BENCHES)),
     Part::other("users", "permission checks", 10, if_compiled!(users::BENCHES)),

@@ -18,20 +18,20 @@ pub(crate) const WRITES: &[Bench] = &[puts];
 /// The other benchmarks of this module.
 pub(crate) const BENCHES: &[Bench] = &[gets];
 
-fn new_store(dir: &Path) -> Store {
+pub(crate) fn new_store(dir: &Path) -> Store {
     Store::create(Arc::new(Real::new()), &dir.join("tree"), Options::new([1; 16]), b"note")
         .expect("a store")
 }
 
-fn put_of(n: u64) -> Put {
+pub(crate) fn put_of(n: u64) -> Put {
     Put { key: n.to_be_bytes().to_vec().into(), value: vec![0x5a; 256].into(), ..Put::default() }
 }
 
-fn put(store: &mut Store, put: &Put) {
+pub(crate) fn put(store: &mut Store, put: &Put) {
     store.put(black_box(put)).expect("storage").expect("a put without a lease");
 }
 
-fn checkpoint(store: &mut Store) {
+pub(crate) fn checkpoint(store: &mut Store) {
     if let Some(frozen) = store.checkpoint(b"note").expect("a frozen state") {
         store.checkpointed(frozen.write().expect("a written checkpoint"));
     }
