@@ -107,14 +107,14 @@ impl Raft {
         restart.check()?;
         let nonces = Nonces::new(seed, &restart);
         let sealed = is_sealed(config.id, restart.applied.index, &restart.configuration);
-        let Restart { hard_state, applied, configuration, log, recovering, .. } = restart;
+        let Restart { hard_state, applied, commit, configuration, log, recovering, .. } = restart;
         let mut raft = Raft {
             rng: Rng::new(seed),
             nonces,
             configuration,
             hard_state,
             persistence: Persistence::new(hard_state),
-            commit: proven_commit(&log, applied.index),
+            commit: proven_commit(&log, commit),
             apply_queue: ApplyQueue::new(applied.index, config.max_committed_bytes),
             log,
             reads: Reads::default(),
@@ -457,7 +457,7 @@ impl Raft {
 }
 
 /// Returns the commit index that the log itself proves, or `known` if that is higher. (The commit
-/// index is not stored.) A leader proposes a configuration change only after it has applied all
+/// index may be lost.) A leader proposes a configuration change only after it has applied all
 /// earlier changes in its log. So if a log holds several changes, all but the last are committed.
 ///
 /// Election safety depends on this. A member that still used the configuration before the first of

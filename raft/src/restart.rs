@@ -30,6 +30,7 @@ use crate::recovery::Recovery;
 pub struct Restart {
     pub(crate) hard_state: HardState,
     pub(crate) applied: Position,
+    pub(crate) commit: Index,
     pub(crate) configuration: Configuration,
     pub(crate) log: Log,
     pub(crate) recovering: Option<Recovery>,
@@ -58,6 +59,7 @@ impl Restart {
         Restart {
             hard_state,
             applied,
+            commit: applied.index,
             configuration,
             log: Log::after(applied),
             recovering: None,
@@ -83,6 +85,18 @@ impl Restart {
     /// then catch up followers from that index without a snapshot.
     pub fn log_begins_at(&mut self, first: Index) {
         self.log.begins_at(first);
+    }
+
+    /// Declares that the entry at `position` was committed, so that the member applies its log up
+    /// to there without waiting for a leader. This is optional. Call it after the last push.
+    ///
+    /// The log may end before `position`. It is then committed if it ends in the same term, because
+    /// that term's leader wrote both entries. A position that the log does not confirm is ignored.
+    pub fn committed(&mut self, position: Position) {
+        let index = position.index.min(self.log.last().index);
+        if self.log.term(index) == Some(position.term) {
+            self.commit = self.commit.max(index);
+        }
     }
 
     /// Declares that the log was corrupted, and may lack entries that this member has acknowledged.
@@ -122,5 +136,30 @@ impl Restart {
             return Err(StartError::AheadOfTerm { found: self.applied, term });
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_commit_index_counts_only_if_the_log_confirms_it() {
+        use crate::{EntryKind, NodeId, Raft, Term};
+
+        let config = Config::new(NodeId(1));
+        let voters = Configuration::new([1, 2, 3].map(NodeId), []).unwrap();
+        let state = HardState { term: Term(4), vote: None };
+        let mut restart = Restart::new(&config, state, Position::new(Index(2), Term(1)), voters);
+        for (index, term) in [(3, 1), (4, 2), (5, 2)] {
+            let (index, term, kind) = (Index(index), Term(term), EntryKind::Normal);
+            restart.push(Entry { term, index, kind, data: "x".into() }).unwrap();
+        }
+        for (index, term, expected) in [(1, 1, 2), (4, 2, 4), (9, 2, 5), (4, 3, 2), (9, 3, 2)] {
+            let mut restart = restart.clone();
+            restart.committed(Position::new(Index(index), Term(term)));
+            let raft = Raft::new(config.clone(), restart, 1).unwrap();
+            assert_eq!(raft.status().commit, Index(expected), "{index} in term {term}");
+        }
     }
 }

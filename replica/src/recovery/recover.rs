@@ -48,6 +48,7 @@ use crate::consensus::{Committed, Consensus, Retention};
 use crate::error::OpenError;
 use crate::job::{JobDone, TreeDone};
 use crate::planted::{Bug, planted};
+use crate::raft_log::commit::CommitFile;
 use crate::raft_log::store::{self, LogStore, Record};
 use crate::raft_log::vote::{self, Identity, VoteFile};
 use crate::recovery::from_peers::{self, Lost, PeerRecovery};
@@ -172,8 +173,10 @@ fn open_once(
         Some((wal, recovery)) => Ok((LogStore::new(wal, vote), recovery)),
         None => LogStore::open(Arc::clone(disk), dir, vote, settings.log.clone()),
     };
-    let started =
-        log.and_then(|log| start_consensus(log, &settings, &meta, &mut machine, peer_recovery));
+    let commit = CommitFile::new(Arc::clone(disk), dir, identity).read();
+    let started = log.and_then(|log| {
+        start_consensus(log, &settings, &meta, &mut machine, commit, peer_recovery)
+    });
     let (consensus, log) = started.map_err(|error| require_peer_quorum(error, &settings, &meta))?;
     let report = Report {
         is_new,
@@ -221,6 +224,7 @@ fn start_consensus(
     settings: &Settings,
     meta: &CheckpointMeta,
     machine: &mut Machine,
+    commit: Option<Position>,
     peer_recovery: Option<PeerRecovery>,
 ) -> Result<(Consensus, revd_wal::Recovery), OpenError> {
     match join(&log, meta) {
@@ -250,6 +254,9 @@ fn start_consensus(
         let (index, record) = record?;
         let entry = store::decode(index, record).ok_or(OpenError::NoEntry { index })?;
         restart.push(entry)?;
+    }
+    if let Some(commit) = commit {
+        restart.committed(commit);
     }
     if peer_recovery.is_some() && !planted(Bug::ForgetRefill) {
         restart.recovering_until_told();
