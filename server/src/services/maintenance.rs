@@ -1,6 +1,7 @@
 //! The `etcdserverpb.Maintenance` service: alarms, status, defragmentation, hashes, snapshots,
 //! leadership transfer and downgrade.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
@@ -131,19 +132,34 @@ impl MaintenanceService {
         Ok(pb::DefragmentResponse::default())
     }
 
-    /// Returns the state hash, which covers all replicated state and which members also use for
-    /// corruption checks. It is equal on members that have applied the same entries. As in etcd, it
-    /// is comparable only between members of the same implementation and version.
+    /// Returns a hash of the keys, leases, members, alarms and the revision of users and roles. It
+    /// covers no log position, so elections and restarts leave it unchanged. As in etcd, it is
+    /// comparable only between members of the same implementation and version.
     pub(crate) async fn hash(
         &self,
         call: Call<pb::HashRequest>,
     ) -> Result<pb::HashResponse, Status> {
         self.context.admit(&call)?;
         let (member, started) = (&self.context.member, Instant::now());
-        let hashes = member.hashes().await.map_err(errors::call_failed)?;
+        let (mut hasher, rights) = (DefaultHasher::new(), member.rights());
+        (rights.is_enabled(), rights.auth().revision()).hash(&mut hasher);
+        for it in member.members().iter() {
+            (it.id, &it.name, &it.peer_urls, &it.client_urls, it.is_learner).hash(&mut hasher);
+        }
+        for it in member.alarms().iter() {
+            (it.member, it.alarm.number()).hash(&mut hasher);
+        }
+        let failed = errors::of_read(member);
+        let read = move |view: View| {
+            let keys = view.hash_kv(0).map_err(failed)?;
+            (keys.hash, keys.compact_revision, keys.hash_revision).hash(&mut hasher);
+            for id in view.lease_ids() {
+                (id.0, view.lease(id).map(|lease| lease.ttl)).hash(&mut hasher);
+            }
+            Ok(hasher.finish() as u32)
+        };
+        let hash = run_blocking_read(&call.account, member.view(), read).await?;
         member.meters().hash.record(started.elapsed());
-        // The field has 32 bits, so fold the 64-bit hash.
-        let hash = hashes.last().map_or(0, |newest| (newest.hash ^ newest.hash >> 32) as u32);
         Ok(pb::HashResponse { header: self.context.header.now(member), hash })
     }
 
