@@ -363,3 +363,16 @@ tests:
           - {labels: '{alertname="RevdArchiveGap"}', value: 1}
       - expr: *firing
         eval_time: 170m
+
+  - name: a long compaction and its backlog end, and later the backlog keeps growing
+    interval: 1m
+    input_series:
+      - series: revd_compaction_backlog_revisions{job="kv",instance="a"}
+        values: 0x10 9000+100x25 0x22 1000+1000x60
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[90m])
+        eval_time: 90m
+      - expr: *firing
+        eval_time: 110m
+        exp_samples:
+          - {labels: '{alertname="RevdCompactionBacklogGrowing"}', value: 1}

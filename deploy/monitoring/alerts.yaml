@@ -180,6 +180,19 @@ groups:
             {{ $labels.job }} to member {{ $labels.To }} is {{ $value | humanizeDuration }}.
           runbook: docs/operations/troubleshooting.md#requests-are-slow
 
+      - alert: RevdCompactionBacklogGrowing
+        expr: |
+          min_over_time(revd_compaction_backlog_revisions[15m])
+          > (min_over_time(revd_compaction_backlog_revisions[15m] offset 15m) > 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A revd member removes compacted records more slowly than they accumulate.
+          description: >-
+            {{ $labels.instance }} of {{ $labels.job }} has not caught up with compaction for 40
+            minutes, and is {{ $value | humanize }} revisions behind.
+          runbook: docs/operations/troubleshooting.md#the-database-is-full
+
       - alert: RevdQuotaNearlyFull
         expr: |
           etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8

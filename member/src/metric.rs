@@ -7,6 +7,7 @@ mod counters;
 mod durations;
 mod histogram;
 mod promotions;
+pub(crate) mod storage;
 
 #[doc(hidden)]
 pub use counters::{BOUNDS, Counter, Held, Meters};

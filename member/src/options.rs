@@ -63,7 +63,7 @@ pub struct Options {
     /// selects the default.
     pub compaction_batch: u32,
     /// The delay between two compaction steps, capped at 24 hours. With zero, the delay adapts to
-    /// the duration of each step.
+    /// the duration of each step. A backlog or a lack of space shortens either.
     pub compaction_pause: Duration,
     /// Set this if the disk skips syncs. It disables WAL preallocation, which only speeds up syncs.
     pub without_sync: bool,

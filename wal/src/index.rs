@@ -74,6 +74,7 @@ impl Points {
 /// Counters of what was appended.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Appended {
+    pub(crate) zeroed_bytes: u64,
     pub(crate) batches: u64,
     pub(crate) entries: u64,
     pub(crate) writes: u64,

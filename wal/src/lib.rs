@@ -62,6 +62,7 @@ mod group;
 mod index;
 mod pool;
 mod segment;
+mod stats;
 mod wal;
 
 mod planted;
@@ -85,7 +86,8 @@ pub use recover::{End, Recovery};
 pub use replay::Replay;
 /// The disks that a log can be on, and their errors.
 pub use revd_disk as disk;
-pub use wal::{Stats, Verified, Wal};
+pub use stats::{BytesWritten, Stats};
+pub use wal::{Verified, Wal};
 
 /// Compiles the examples of the README.
 #[cfg(doctest)]

@@ -36,6 +36,8 @@ pub(crate) struct Pool {
     /// A number above that of every spare file.
     next_spare: u64,
     zeros: Buffer,
+    /// The bytes that were zero-filled since the log was opened.
+    pub(crate) zeroed_bytes: u64,
     pub(crate) planted: Planted,
 }
 
@@ -78,7 +80,7 @@ impl Pool {
         next_spare: u64,
     ) -> Pool {
         let (retired, zeros, planted) = (VecDeque::new(), Buffer::new(), Planted::default());
-        Pool { directory, options, spares, retired, next_spare, zeros, planted }
+        Pool { directory, options, spares, retired, next_spare, zeros, zeroed_bytes: 0, planted }
     }
 
     pub(crate) fn spares(&self) -> usize {
@@ -353,6 +355,7 @@ impl Pool {
         // The sync makes the file's metadata say that these blocks are written. Without it, the
         // first append to the blocks would have to wait for the file system's journal.
         file.sync_data()?;
+        self.zeroed_bytes += len as u64;
         Ok(from + len as u64)
     }
 }

@@ -17,6 +17,7 @@ use crate::planted::{Bug, Planted};
 use crate::pool::{Before, BeginError, Pool, leaves_file_usable};
 use crate::recover::{Recovered, Recovery, recover, walk_sealed};
 use crate::replay::{ReadOptions, Replay};
+use crate::stats::{BytesWritten, Stats};
 use crate::walk::{Found, Joint, Walk};
 
 /// A write-ahead log in a directory of its own.
@@ -326,7 +327,9 @@ impl Wal {
         if pool.dispose_one()? {
             return Ok(true);
         }
-        match pool.fill_one(&active) {
+        let filled = pool.fill_one(&active);
+        self.index.lock().appended.zeroed_bytes = pool.zeroed_bytes;
+        match filled {
             // The file that the log appends to is poisoned. The caller must not see "disk full",
             // after which a log can still be used.
             Err(error)
@@ -372,6 +375,14 @@ impl Wal {
             }
         }
         Ok(verified)
+    }
+
+    /// The bytes written since the log was opened. Unlike [`Wal::stats`], this does not wait for a
+    /// step of upkeep.
+    #[must_use]
+    pub fn bytes_written(&self) -> BytesWritten {
+        let appended = self.index.lock().appended;
+        BytesWritten { batches: appended.bytes, zeros: appended.zeroed_bytes }
     }
 
     /// Counters for monitoring.
@@ -561,32 +572,4 @@ pub struct Verified {
     pub entries: u64,
     /// The bytes that the batches take.
     pub bytes: u64,
-}
-
-/// Counters of a log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Stats {
-    /// The number of segments in the log.
-    pub segments: usize,
-    /// The number of spare files, which wait to become segments.
-    pub spares: usize,
-    /// The disk space of the segments, in bytes.
-    pub capacity_bytes: u64,
-    /// The part of this space that is written. A segment that was sealed before the log was opened
-    /// counts with its full length until it is read.
-    pub used_bytes: u64,
-    /// The bytes past the end of the log, in its newest segment, that upkeep has filled with zeros.
-    pub filled_ahead_bytes: u64,
-    /// The number of batches appended since the log was opened, truncations included.
-    pub appended_batches: u64,
-    /// The number of entries appended since the log was opened.
-    pub appended_entries: u64,
-    /// The bytes that these batches take, in whole blocks of 4096.
-    pub appended_bytes: u64,
-    /// The number of write operations for these batches.
-    pub writes: u64,
-    /// The allocated bytes that appends can still use on a full disk: the rest of the newest
-    /// segment, and the spares. A batch cannot span two files.
-    pub available_bytes: u64,
 }

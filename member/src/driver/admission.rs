@@ -98,6 +98,20 @@ impl Core {
         Ok(false)
     }
 
+    /// Raises the alarm if puts of `put_bytes` were applied although they did not fit beside the
+    /// `used` bytes. The member that admitted them may have a higher quota than this one.
+    pub(super) fn check_applied_puts(&mut self, used: u64, put_bytes: u64) {
+        if put_bytes == 0 || self.shared.options.quota().is_none_or(|max| used + put_bytes < max) {
+            return;
+        }
+        // A running compaction, or later entries of a replay, may free the space again.
+        let (raft, applied) = (self.consensus.status(), self.machine.applied());
+        let is_current = raft.leader.is_some() && applied.index >= raft.commit;
+        if is_current && !self.consensus.is_lone() && !self.machine.is_compacting() {
+            self.record_shortage(Some(Shortage::Quota));
+        }
+    }
+
     fn tree_shortage(&self) -> Shortage {
         match self.machine.store().stats().tree.is_at_size_limit {
             true => Shortage::AddressSpace,
@@ -156,7 +170,7 @@ impl Core {
         let PersistResult { job, outcome, took } = written;
         match outcome {
             Ok(done) => {
-                self.shared.meters.wal_bytes.add(job.bytes() as u64);
+                self.count_wal_write(job.bytes() as u64);
                 self.shared.meters.wal_sync.record(took);
                 logging::synced(took);
                 self.consensus.done(done)?;
@@ -170,6 +184,15 @@ impl Core {
             }
             Err(fatal) => Err(fatal),
         }
+    }
+
+    fn count_wal_write(&self, entry_bytes: u64) {
+        let (meters, wal) =
+            (&self.shared.storage_meters, self.consensus.log().wal().bytes_written());
+        self.shared.meters.wal_bytes.add(entry_bytes);
+        meters.wal_entries.add(entry_bytes);
+        meters.wal_padding.set(wal.batches.saturating_sub(meters.wal_entries.get()));
+        meters.wal_zeros.set(wal.zeros);
     }
 
     /// Schedules a retry for work that found the disk full and can no longer be rejected.

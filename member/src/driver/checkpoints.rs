@@ -20,10 +20,12 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const SATURATED_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The longest time for which an applied entry is only in the WAL.
-const AGE_MAX: Duration = Duration::from_secs(5);
+const AGE_MAX: Duration = Duration::from_secs(300);
 
-/// The time without an entry after which a checkpoint is due.
-const IDLE_DELAY: Duration = Duration::from_secs(1);
+/// A prompt checkpoint is due after the first of these times without an entry, and at the latest
+/// after the second.
+const PROMPT_IDLE: Duration = Duration::from_secs(1);
+const PROMPT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The delay of a checkpoint that frees space, unless entries arrive meanwhile.
 const RECLAIM_DELAY: Duration = Duration::from_millis(100);
@@ -35,12 +37,13 @@ pub(super) struct CheckpointSchedule {
     /// Entries postpone the checkpoint no further than this.
     latest: Option<Instant>,
     bytes: usize,
+    is_prompt: bool,
 }
 
 impl CheckpointSchedule {
     /// Starts after a checkpoint at `previous`, with none due.
     pub(super) fn new(previous: Instant) -> Self {
-        Self { previous, due: None, latest: None, bytes: 0 }
+        Self { previous, due: None, latest: None, bytes: 0, is_prompt: false }
     }
 
     pub(super) fn is_saturated(&self, now: Instant) -> bool {
@@ -54,10 +57,17 @@ impl CheckpointSchedule {
     pub(super) fn applied(&mut self, bytes: usize, now: Instant) {
         // A WAL write takes at least one block.
         self.bytes += bytes.max(revd_disk::BLOCK);
-        self.due = Some((now + IDLE_DELAY).min(*self.latest.get_or_insert(now + AGE_MAX)));
+        let latest = *self.latest.get_or_insert(now + AGE_MAX);
+        self.due = Some(if self.is_prompt { latest.min(now + PROMPT_IDLE) } else { latest });
         if self.bytes >= REPLAY_BYTES_MAX {
             self.no_later_than(self.previous + INTERVAL_MIN);
         }
+    }
+
+    /// Makes the next checkpoint start within seconds, however little is written.
+    pub(super) fn make_prompt(&mut self, now: Instant) {
+        self.is_prompt = true;
+        self.no_later_than(now + PROMPT_AGE_MAX);
     }
 
     pub(super) fn set_dirty_bytes(&mut self, bytes: u64) {
@@ -90,10 +100,13 @@ mod tests {
         schedule.reclaim(start);
         assert_eq!(schedule.due(), Some(start + RECLAIM_DELAY));
         schedule.applied(1, start);
-        assert_eq!(schedule.due(), Some(start + IDLE_DELAY));
-        let later = start + AGE_MAX - RECLAIM_DELAY;
-        schedule.applied(1, later);
         assert_eq!(schedule.due(), Some(start + AGE_MAX));
+        schedule.make_prompt(start);
+        schedule.applied(1, start);
+        assert_eq!(schedule.due(), Some(start + PROMPT_IDLE));
+        let later = start + PROMPT_AGE_MAX - RECLAIM_DELAY;
+        schedule.applied(1, later);
+        assert_eq!(schedule.due(), Some(start + PROMPT_AGE_MAX));
         schedule.applied(REPLAY_BYTES_MAX, later);
         assert_eq!(schedule.due(), Some(start + INTERVAL_MIN));
         let mut schedule = CheckpointSchedule::new(later);

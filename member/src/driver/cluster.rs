@@ -205,7 +205,7 @@ impl Core {
         }
         self.release_demand(cancelled);
         self.reads.forget(Responder::is_closed);
-        self.pending.compactions.retain(|(responder, _)| !responder.is_closed());
+        self.sweeps.drop_cancelled_calls();
     }
 
     /// Retries read index requests that have timed out.

@@ -26,6 +26,8 @@ use revd_replica::{
 use super::admission::{Admission, Shortage};
 use super::checkpoints::CheckpointSchedule;
 use super::cluster::UnsealedChange;
+use super::commit_writer::CommitWriter;
+use super::compaction::Sweeps;
 use super::event_loop::NextWrite;
 use super::jobs::Jobs;
 use super::logging;
@@ -63,6 +65,7 @@ pub(super) struct Core {
     pub(super) single_member: SingleMemberReads,
     pub(super) jobs: Jobs,
     pub(super) peers: Peers,
+    pub(super) commit_writer: CommitWriter,
     pub(super) clock: Clock,
     pub(super) pending: PendingRequests,
     pub(super) role: RoleChange,
@@ -75,6 +78,7 @@ pub(super) struct Core {
     pub(super) checkpoints: CheckpointSchedule,
     pub(super) admission: Admission,
     pub(super) maintenance: Maintenance,
+    pub(super) sweeps: Sweeps,
     /// A change of voters that is applied but not yet sealed.
     pub(super) unsealed: Option<UnsealedChange>,
     /// When to check for learners that have caught up. `None` if automatic promotion is disabled.
@@ -116,9 +120,6 @@ pub(super) struct PendingRequests {
     /// Proposals that are waiting for a leader to accept them, or for an earlier membership change
     /// to complete. Limited to the capacity of the inbox.
     pub(super) queued: VecDeque<Proposal>,
-    /// Calls that are waiting for physical compaction, each with the number of checkpoints that
-    /// have started since the compaction finished.
-    pub(super) compactions: Vec<(Responder<()>, u32)>,
     /// Calls that are waiting for a leadership transfer, each with its target.
     pub(super) transfers: Vec<(NodeId, Responder<()>)>,
 }
@@ -147,6 +148,10 @@ impl Core {
         self.sample_commit_latency(now);
         self.check_space(now)?;
         self.start_due_jobs(now)?;
+        // The only member of a cluster commits its whole log when it starts.
+        if !self.consensus.is_lone() {
+            self.commit_writer.update(self.machine.applied(), self.consensus.status().persisted);
+        }
         self.publish_failover();
         self.ticks.plan(self.ticks_until_due());
         if stop || self.removal_deadline().is_some_and(|at| at <= now) {
@@ -281,9 +286,7 @@ impl Core {
             // This member cannot recover from its peers, so it keeps running. The error was already
             // returned to the reader and logged.
             Request::Corrupted(_) => {}
-            Request::PhysicallyCompacted(responder) => {
-                self.pending.compactions.push((responder, 0))
-            }
+            Request::PhysicallyCompacted(responder) => self.await_compaction(responder),
             Request::Persisted(written) => self.persisted(written)?,
             Request::JobDone(done) => self.on_job_done(done?, now)?,
             Request::Timer => {}
@@ -378,12 +381,15 @@ impl Core {
         if committed.len() > SHORT_APPLY_ENTRIES_MAX || bytes > SHORT_APPLY_BYTES_MAX {
             self.delegate_write();
         }
-        self.schedule_after_apply(bytes, now);
+        let (used, put) =
+            (self.shared.bytes_in_use.load(Relaxed), self.machine.counted().put_bytes);
         let (begun, before) = (Instant::now(), self.machine.applied().index.0);
         self.machine.set_journal_time(super::unix_milliseconds);
         let proposals = &self.pending.proposals;
         let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.responder.is_closed());
         let (mut application, reads) = self.machine.apply_deferred(committed, &is_awaited)?;
+        self.schedule_after_apply(&application, bytes, now);
+        self.check_applied_puts(used, self.machine.counted().put_bytes - put);
         let stalled_by = application.stalled_by.take();
         let applied = self.machine.applied().index;
         let (took, limit) = (begun.elapsed(), self.shared.options.warning_apply);
@@ -601,9 +607,11 @@ impl Core {
         // Exclude the full-disk reserve and the punched holes. They hold no data, so including them
         // would mislead operators.
         let free = stats.tree.reserve_bytes + stats.tree.hole_bytes;
-        let size = stats.tree.file_bytes.saturating_sub(free).max(stats.tree.used_bytes);
+        // The next checkpoint may be minutes away, so include its records.
+        let used = stats.tree.used_bytes.max(self.machine.store().bytes_in_use());
+        let size = stats.tree.file_bytes.saturating_sub(free).max(used);
         self.shared.db_size.store(size as i64, Relaxed);
-        self.shared.db_in_use.store(stats.tree.used_bytes as i64, Relaxed);
+        self.shared.db_in_use.store(used as i64, Relaxed);
         self.shared.bytes_in_use.store(self.machine.store().bytes_in_use(), Relaxed);
     }
 }

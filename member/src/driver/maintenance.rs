@@ -1,39 +1,21 @@
 //! Schedules background maintenance: checkpoints, compaction, automatic compaction, and the
 //! *scrub* (a scan of the database file for checksum errors).
-//!
-//! Compacted records are removed in steps called *sweeps*. A background thread (`revd-jobs`) reads
-//! and rewrites the data, and the core thread (the member's event loop) only plans each step and
-//! integrates its result. The core thread measures the time that it spends on a step, and delays
-//! the next step so that compaction takes only a small share of the core thread's time. Compaction
-//! therefore progresses under any load, with little effect on request latency.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use revd_raft::{Index, Role};
 use revd_replica::{
-    Applied, Author, AutoCompaction, Caller, Command, Decoded, Fatal, Job, Rejected, RequestId,
-    SlowDisk, TreeDone, entry, slow_disk,
+    Application, Applied, Author, AutoCompaction, Caller, Command, CommandKind, Decoded, Fatal,
+    Job, Rejected, RequestId, SlowDisk, TreeDone, entry, slow_disk,
 };
 
 use super::checkpoints::CheckpointSchedule;
-use super::core::{Core, respond};
+use super::core::Core;
 use super::logging;
 
 /// How long after a change the reported database size is updated.
 const SIZES_DELAY: Duration = Duration::from_millis(100);
-
-/// How many more checkpoints it takes until compacted space is reusable, or returned to the file
-/// system.
-const CHECKPOINTS_UNTIL_FREE: u32 = 2;
-
-/// The delay after a sweep is this multiple of the time for which it blocked the core thread, which
-/// limits compaction to about 0.5% of that thread's time.
-const SWEEP_DELAY_FACTOR: u32 = 200;
-/// The maximum adaptive delay between two sweeps.
-const SWEEP_DELAY_MAX: Duration = Duration::from_millis(100);
-/// The maximum delay between two sweeps that an operator can configure.
-const CONFIGURED_DELAY_MAX: Duration = Duration::from_secs(86_400);
 
 /// The scrub reads this many bytes per step. With the delay, that is at most 8 MiB/s.
 const SCRUB_STEP_BYTES: u64 = 2 << 20;
@@ -49,12 +31,6 @@ const JOURNAL_INTERVAL: Duration = Duration::from_secs(1);
 /// The core thread's maintenance schedule.
 #[derive(Debug)]
 pub(super) struct Maintenance {
-    /// When the current compaction started.
-    compacting_since: Option<Instant>,
-    /// The earliest time for the next sweep.
-    sweep_at: Option<Instant>,
-    /// How long the current sweep has blocked the core thread so far.
-    core_time: Duration,
     /// When the next scrub step is due. `None` while one is running.
     scrub_at: Option<Instant>,
     /// When to update the reported database size.
@@ -70,9 +46,6 @@ pub(super) struct Maintenance {
 impl Maintenance {
     pub(super) fn new(auto: Option<AutoCompaction>, now: Instant) -> Self {
         Self {
-            compacting_since: None,
-            sweep_at: None,
-            core_time: Duration::ZERO,
             scrub_at: Some(now + SCRUB_INITIAL_DELAY),
             sizes_at: None,
             journal_at: None,
@@ -86,15 +59,29 @@ impl Maintenance {
 impl Core {
     /// Returns when the next maintenance step is due.
     pub(super) fn maintenance_deadline(&self) -> Option<Instant> {
-        let is_waiting = self.machine.is_compacting() && !self.machine.is_sweeping();
-        let sweep = self.maintenance.sweep_at.filter(|_| is_waiting);
+        let sweep = self.sweep_deadline();
         let auto = self.maintenance.auto.as_ref().map(|auto| self.clock.instant(auto.deadline()));
         let Maintenance { scrub_at, sizes_at, journal_at, .. } = self.maintenance;
         [sweep, auto, scrub_at, sizes_at, journal_at].into_iter().flatten().min()
     }
 
     /// Schedules the maintenance that follows from applying entries of this many bytes.
-    pub(super) fn schedule_after_apply(&mut self, bytes: usize, now: Instant) {
+    pub(super) fn schedule_after_apply(
+        &mut self,
+        applied: &Application,
+        bytes: usize,
+        now: Instant,
+    ) {
+        // Startup reads members, users and the like before it replays the WAL, and a replay cannot
+        // recover the times that the journal records.
+        let is_applied = |kind: CommandKind| applied.commands[kind as usize][1] > 0;
+        if applied.facts_changed
+            || applied.reconfigured.is_some()
+            || [CommandKind::Auth, CommandKind::Follow].into_iter().any(is_applied)
+            || self.shared.journal.get().is_some()
+        {
+            self.checkpoints.make_prompt(now);
+        }
         self.checkpoints.applied(bytes, now);
         self.maintenance.journal_at = self.maintenance.journal_at.map(|_| now);
         self.maintenance.sizes_at.get_or_insert(now + SIZES_DELAY);
@@ -118,7 +105,7 @@ impl Core {
         let ahead = self.machine.applied().index.0 - self.machine.checkpointed().0;
         let is_due = self.checkpoints.due().is_some_and(|at| at <= now)
             || ahead >= u64::from(self.shared.options.checkpoint_entries.max(1))
-            || (!self.pending.compactions.is_empty() && !self.machine.is_compacting());
+            || self.is_checkpoint_awaited();
         self.deferral.set_checkpoint_due(is_due, &self.consensus.status(), self.clock.at(now));
         // A checkpoint that cannot start yet stays due.
         if is_due && self.can_checkpoint() {
@@ -131,11 +118,11 @@ impl Core {
                         job.keep_cached();
                     }
                     self.jobs.start(checkpoint);
-                    self.compactions_done(CHECKPOINTS_UNTIL_FREE);
+                    self.count_checkpoint(true, now);
                     self.on_space_available();
                 }
                 Ok(None) => {
-                    self.compactions_done(0);
+                    self.count_checkpoint(false, now);
                     self.on_space_available();
                 }
                 Err(fatal) if fatal.is_full() => self.on_disk_full(now, &fatal),
@@ -180,29 +167,6 @@ impl Core {
         }
     }
 
-    fn start_sweep(&mut self, now: Instant) -> Result<(), Fatal> {
-        if !self.machine.is_compacting() {
-            self.maintenance.sweep_at = None;
-            if let Some(since) = self.maintenance.compacting_since.take() {
-                self.finished_compaction(since);
-            }
-            return Ok(());
-        }
-        if self.machine.is_sweeping() || self.maintenance.sweep_at.is_some_and(|at| now < at) {
-            return Ok(());
-        }
-        let start = Instant::now();
-        if let Some(sweep) = self.machine.sweep()? {
-            self.maintenance.core_time = start.elapsed();
-            self.maintenance.compacting_since.get_or_insert(now);
-            self.jobs.start(sweep);
-        } else {
-            // A snapshot blocks the sweep. Retry later.
-            self.maintenance.sweep_at = Some(now + SWEEP_DELAY_MAX);
-        }
-        Ok(())
-    }
-
     fn start_scrub(&mut self, now: Instant) {
         if self.maintenance.scrub_at.is_none_or(|at| now < at) {
             return;
@@ -228,15 +192,6 @@ impl Core {
         self.maintenance.scrub_at = Some(now + delay);
     }
 
-    fn finished_compaction(&mut self, since: Instant) {
-        self.publish_sizes();
-        let size = self.shared.db_size.load(Relaxed);
-        let in_use = self.shared.db_in_use.load(Relaxed);
-        self.shared.meters.compaction.record(since.elapsed());
-        self.shared.meters.compacted();
-        logging::compacted(self.machine.store().compacted(), since.elapsed(), size, in_use);
-    }
-
     /// Handles the result of a tree job. See [`revd_replica::Machine::done`].
     ///
     /// # Errors
@@ -246,7 +201,10 @@ impl Core {
         done: TreeDone,
         now: Instant,
     ) -> Result<Option<Index>, Fatal> {
-        if matches!(done, TreeDone::Checkpointed { .. }) {
+        if let TreeDone::Checkpointed { written, .. } = &done {
+            self.shared.storage_meters.compaction.add(written.swept_bytes());
+            self.shared.storage_meters.checkpoint.add(written.bytes() - written.swept_bytes());
+            self.maintenance.sizes_at = Some(now);
             // Blocks that this checkpoint no longer uses are freed only by later checkpoints. So
             // keep scheduling one more until a checkpoint has nothing to write.
             self.checkpoints.reclaim(now);
@@ -260,34 +218,9 @@ impl Core {
             self.scrubbed(bytes, now);
             return Ok(released);
         }
-        let TreeDone::Swept(swept) = &done else { return self.machine.done(done) };
-        self.shared.meters.compacted_records.add(swept.removed());
-        let start = Instant::now();
-        let released = self.machine.done(done)?;
-        let core_time = self.maintenance.core_time + start.elapsed();
-        self.shared.meters.sweep_pause.record(core_time);
-        self.maintenance.sweep_at =
-            Some(now + sweep_delay(self.shared.options.compaction_pause, core_time));
-        // A checkpoint makes the rewritten data durable and frees its old space, even if no client
-        // writes.
-        self.checkpoints.reclaim(now);
-        Ok(released)
-    }
-
-    /// Called when a checkpoint starts, or has nothing to write. Once compaction has finished,
-    /// responds to the calls that have waited through `checkpoints` earlier checkpoints. They
-    /// cannot wait for checkpoints to cease, because that never happens while clients write.
-    fn compactions_done(&mut self, checkpoints: u32) {
-        if self.machine.is_compacting() {
-            return;
-        }
-        for (_, begun) in &mut self.pending.compactions {
-            *begun += 1;
-        }
-        for (responder, _) in
-            self.pending.compactions.extract_if(.., |(_, begun)| *begun > checkpoints)
-        {
-            respond(responder, Ok(()));
+        match done {
+            TreeDone::Swept(swept) => self.on_swept(swept, now).map(|()| None),
+            done => self.machine.done(done),
         }
     }
 
@@ -338,30 +271,5 @@ impl Core {
         if let Some(auto) = &mut self.maintenance.auto {
             auto.done(at, is_compacted);
         }
-    }
-}
-
-/// Returns the delay after a sweep that blocked the core thread for `core_time`. A non-zero
-/// `configured` delay takes precedence.
-fn sweep_delay(configured: Duration, core_time: Duration) -> Duration {
-    match configured {
-        Duration::ZERO => core_time.saturating_mul(SWEEP_DELAY_FACTOR).min(SWEEP_DELAY_MAX),
-        configured => configured.min(CONFIGURED_DELAY_MAX),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_sweep_delay_scales_with_the_step_unless_configured() {
-        let ms = Duration::from_millis;
-        let core_time = Duration::from_micros(100);
-        assert_eq!(sweep_delay(Duration::ZERO, core_time), ms(20));
-        assert_eq!(sweep_delay(Duration::ZERO, ms(10)), SWEEP_DELAY_MAX);
-        assert_eq!(sweep_delay(ms(1), ms(10)), ms(1));
-        assert_eq!(sweep_delay(ms(5_000), core_time), ms(5_000));
-        assert_eq!(sweep_delay(Duration::MAX, core_time), CONFIGURED_DELAY_MAX);
     }
 }

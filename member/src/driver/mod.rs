@@ -14,6 +14,8 @@
 mod admission;
 mod checkpoints;
 mod cluster;
+mod commit_writer;
+mod compaction;
 mod core;
 mod event_loop;
 mod failover;
@@ -40,6 +42,7 @@ use revd_net::fields::causes;
 use revd_raft::{Input, NodeId, RoleChange};
 use revd_replica::consensus::deferral::Deferral;
 use revd_replica::consensus::failover::Detector;
+use revd_replica::raft_log::commit::CommitFile;
 use revd_replica::v2::Expiry;
 use revd_replica::{
     AutoCompaction, Fatal, Identity, Leases, Member, Now, OpenError, Reads, Report, Retention,
@@ -56,6 +59,7 @@ pub use crate::metric::{BOUNDS, Counter, Held, Histogram, Meters};
 use self::admission::Admission;
 use self::checkpoints::CheckpointSchedule;
 use self::cluster::UnsealedChange;
+use self::commit_writer::CommitWriter;
 use self::core::{Core, PendingRequests};
 use self::maintenance::Maintenance;
 use self::ticks::{TICK, Ticks};
@@ -161,7 +165,8 @@ pub fn start_with(
     let origin = Origin::load(&*disk, dir).map_err(OpenError::from)?;
     let incarnations = Incarnations::open(&disk, dir, origin).map_err(OpenError::from)?;
     let admission = Admission::new(&*disk, dir);
-    let opened = recover::open(disk, dir, settings)?;
+    let root = disk.absolute(dir).map_err(OpenError::from)?;
+    let opened = recover::open(Arc::clone(&disk), dir, settings)?;
     let (report, machine) = (opened.report, opened.machine);
     logging::opened(&options, &dir.join(recover::TREE_FILE), &report, opening.elapsed());
     if is_forced {
@@ -185,6 +190,7 @@ pub fn start_with(
         reads: Reads::default(),
         single_member: SingleMemberReads::default(),
         jobs: jobs::Jobs::new(&shared)?,
+        commit_writer: CommitWriter::start(CommitFile::new(disk, &root, report.identity), &shared)?,
         peers: peers(report.identity, (met, generation), Handle { shared: Arc::clone(&shared) }),
         clock: shared.clock,
         pending: PendingRequests::default(),
@@ -197,6 +203,7 @@ pub fn start_with(
         checkpoints: CheckpointSchedule::new(now),
         admission,
         maintenance: Maintenance::new(auto, now),
+        sweeps: compaction::Sweeps::default(),
         unsealed,
         promote_at: shared.options.promote_learners.then_some(now),
         own_urls_at: Some(now + own_urls::CHECK_INTERVAL),

@@ -10,6 +10,7 @@ use revd_replica::{Alarm, Leases, Machine, Member, PublishedPermissions, Request
 use tokio::runtime::Handle as Runtime;
 
 use super::{Clock, Inbox, Request, Responder, Statistics, Status, WAITING_BOUND};
+use crate::metric::storage::StorageMeters;
 use crate::metric::{Counter, Durations, Meters, PromotionFailures};
 use crate::options::Options;
 use crate::peer::client::Calls;
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) permissions: PublishedPermissions,
     pub(crate) v2: v2::View,
     pub(crate) meters: Meters,
+    pub(crate) storage_meters: StorageMeters,
     pub(crate) statistics: Statistics,
     pub(crate) durations: Durations,
     pub(crate) cluster: RwLock<ClusterState>,
@@ -111,6 +113,7 @@ impl Shared {
             permissions: machine.permissions(),
             v2: machine.v2().view().clone(),
             meters: Meters::default(),
+            storage_meters: StorageMeters::default(),
             statistics: Statistics::default(),
             durations: Durations::default(),
             cluster: RwLock::default(),

@@ -73,6 +73,7 @@ impl Cluster {
             &name,
             "--initial-cluster",
             &self.initial,
+            "--snapshot-count=50",
             "--snapshot-catchup-entries",
             "10",
             "--log-level",

@@ -163,7 +163,10 @@ async fn a_read_that_finds_corruption_starts_recovery_from_peers() {
     let value = "v".repeat(LONG);
     put_with_retry(&mut cluster.kv(0).await, "long", &value).await;
     // A start verifies what the last checkpoint wrote, and keeps the most recent entries in memory.
-    // So wait for the long value's checkpoint, and then write more.
+    // So force the long value's checkpoint, and then write more.
+    get(&mut cluster.kv(2).await, "long", false).await;
+    let mut maintenance = MaintenanceClient::new(cluster.connect(2).await);
+    maintenance.defragment(pb::DefragmentRequest {}).await.expect("a checkpoint");
     let dir = cluster.members[2].dir.path().to_owned();
     let place = offset_of_value(&dir, b'v').await;
     for n in 0..100 {

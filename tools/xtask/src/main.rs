@@ -26,7 +26,7 @@ usage: cargo xtask <command>
   cluster           run a local three-member cluster until Ctrl-C
   check             run `lint` and the standard test tier
   lint              check the format, lints, documentation, API and project rules
-  full [<args>]     run the full test tier; takes --without-standard and the arguments of `cargo test`
+  full [<args>]     run the full test tier; takes --without-standard and `cargo test`'s arguments
   long [<part>...]  run the long test tier, or only these parts of it
   tidy              check the project conventions that rustfmt and clippy do not cover
   package           package all crates, and build and run samples against the packages

@@ -3,6 +3,7 @@
 
 mod failover;
 mod passwords;
+mod storage;
 mod tokens;
 
 use std::time::Duration;

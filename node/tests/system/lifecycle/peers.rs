@@ -123,7 +123,7 @@ async fn a_member_that_misses_a_second_restore_of_the_same_snapshot_stays_out() 
         cluster.server(0).logs(&line).await;
     }
     assert_eq!(read(cluster.server(0)).await.as_deref(), Some("undone"));
-    // Stop cleanly: without a leader, the member will serve only what its last checkpoint has.
+    // Stop cleanly: without a leader, a killed member may lack its last write.
     cluster.members[0].server.take().unwrap().terminate();
     (1..3).for_each(|n| cluster.kill(n));
     for n in 1..3 {

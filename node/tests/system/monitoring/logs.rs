@@ -91,7 +91,7 @@ async fn a_staggered_start_and_a_rolling_restart_log_no_warnings() {
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
 async fn a_member_that_starts_with_a_snapshot_logs_the_usual_lines_and_no_warnings() {
-    let flags = ["--snapshot-catchup-entries=1", "--log-level=debug"];
+    let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=1", "--log-level=debug"];
     let mut cluster = Cluster::start_with(1, &flags);
     let (mut kv, start) = (cluster.kv(0).await, Instant::now());
     while lines(cluster.server(0), "compacted Raft logs").len() < 3 {

@@ -1,0 +1,92 @@
+//! The thread `revd-commit`, which keeps the [commit file](revd_replica::raft_log::commit) current.
+//!
+//! Storing the commit index with the next WAL append would leave out the last write of a quiet
+//! cluster. Even an unsynced write can block, so the event loop does not make it.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use crossbeam::channel::{Receiver, Sender, bounded};
+use parking_lot::Mutex;
+use revd_raft::{Index, Position};
+use revd_replica::raft_log::commit::CommitFile;
+
+use crate::handle::Shared;
+
+/// The minimum time between two writes.
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The longest time for which a write stays unsynced.
+const SYNC_DELAY: Duration = Duration::from_secs(1);
+
+/// Dropping this stops and joins the thread.
+pub(super) struct CommitWriter {
+    latest: Arc<Mutex<Position>>,
+    thread: Option<(Sender<()>, JoinHandle<()>)>,
+}
+
+impl CommitWriter {
+    pub(super) fn start(mut file: CommitFile, shared: &Arc<Shared>) -> std::io::Result<Self> {
+        let ((sender, changes), latest) = (bounded(1), Arc::<Mutex<Position>>::default());
+        let (position, shared) = (Arc::clone(&latest), Arc::clone(shared));
+        let thread = std::thread::Builder::new().name("revd-commit".into()).spawn(move || {
+            let mut was_failing = false;
+            while changes.recv().is_ok() {
+                let result = write_and_sync(&mut file, &position, &changes);
+                match &result {
+                    Ok(()) => shared.storage_meters.commit_index.add(revd_disk::BLOCK as u64),
+                    Err(_) if was_failing => {}
+                    Err(error) => tracing::warn!(
+                        %error,
+                        "cannot store the commit index; after a crash, this member's serializable \
+                         reads may lack recent writes until it reaches a quorum"
+                    ),
+                }
+                was_failing = result.is_err();
+            }
+        })?;
+        Ok(Self { latest, thread: Some((sender, thread)) })
+    }
+
+    /// Reports the last applied entry, and the last one in this member's WAL.
+    pub(super) fn update(&self, applied: Position, persisted: Index) {
+        let mut latest = self.latest.lock();
+        // A restart ignores a position if the WAL has no entry of its term.
+        if applied != *latest && (applied.term == latest.term || applied.index <= persisted) {
+            *latest = applied;
+            drop(latest);
+            // If the channel is full, the thread has yet to read the position.
+            let _ = self.thread.as_ref().map(|(sender, _)| sender.try_send(()));
+        }
+    }
+}
+
+/// Writes the changes of one [`SYNC_DELAY`].
+fn write_and_sync(
+    file: &mut CommitFile,
+    latest: &Mutex<Position>,
+    changes: &Receiver<()>,
+) -> Result<(), revd_disk::Error> {
+    let sync_at = Instant::now() + SYNC_DELAY;
+    loop {
+        let position = *latest.lock();
+        let written = file.write(position);
+        std::thread::sleep(WRITE_INTERVAL);
+        written?;
+        if Instant::now() >= sync_at || changes.recv_deadline(sync_at).is_err() {
+            return file.sync();
+        }
+    }
+}
+
+impl Drop for CommitWriter {
+    fn drop(&mut self) {
+        if let Some((sender, thread)) = self.thread.take() {
+            drop(sender);
+            if thread.join().is_err() {
+                tracing::error!("the thread that stores the commit index has panicked");
+            }
+        }
+    }
+}

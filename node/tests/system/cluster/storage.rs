@@ -1,0 +1,82 @@
+//! Tests what members store and report between checkpoints, and across restarts.
+
+use std::time::{Duration, Instant};
+
+use revd_api::etcdserverpb as pb;
+use revd_api::etcdserverpb::lease_client::LeaseClient;
+use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry};
+
+async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
+    let start = Instant::now();
+    while !is_done().await {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_killed_member_without_a_quorum_serves_its_last_write() {
+    let mut cluster = Cluster::start(3);
+    for n in 0..3 {
+        put_with_retry(&mut cluster.kv(n).await, "key", "first").await;
+    }
+    // Of two members, both must have the entry in their WAL.
+    cluster.kill(2);
+    put_with_retry(&mut cluster.kv(0).await, "key", "last").await;
+    let applied = cluster.status(0).await.raft_applied_index;
+    let file = cluster.members[0].dir.path().join("data/member/revd/wal/commit");
+    let stored = || Some(u64::from_le_bytes(*std::fs::read(&file).ok()?.first_chunk()?));
+    until("the commit file", async || stored() >= Some(applied)).await;
+    (0..2).for_each(|n| cluster.kill(n));
+    cluster.start_member(0);
+    assert_eq!(get(&mut cluster.kv(0).await, "key", true).await.as_deref(), Some("last"));
+}
+
+#[tokio::test]
+async fn the_hash_changes_with_the_data_but_not_with_a_restart() {
+    let mut cluster = Cluster::start(1);
+    let hash = async |cluster: &mut Cluster| {
+        let mut client = MaintenanceClient::new(cluster.connect(0).await);
+        client.hash(pb::HashRequest {}).await.unwrap().into_inner().hash
+    };
+    let empty = hash(&mut cluster).await;
+    put(&mut cluster.kv(0).await, "key", "value").await.unwrap();
+    let with_key = hash(&mut cluster).await;
+    let mut leases = LeaseClient::new(cluster.connect(0).await);
+    leases.lease_grant(pb::LeaseGrantRequest { id: 1, ttl: 3_600 }).await.unwrap();
+    let with_lease = hash(&mut cluster).await;
+    assert!(empty != with_key && with_key != with_lease);
+    cluster.kill(0);
+    cluster.start_member(0);
+    assert_eq!(hash(&mut cluster).await, with_lease);
+}
+
+#[tokio::test]
+async fn a_put_through_a_peer_raises_the_alarm_of_a_member_with_a_lower_quota() {
+    let mut cluster = Cluster::configure(2, "http", &[]);
+    cluster.start_member(0);
+    cluster.start_member_with(1, &["--quota-backend-bytes=100000"]);
+    let alarm =
+        pb::AlarmMember { member_id: cluster.id(1).await, alarm: pb::AlarmType::Nospace as i32 };
+    put(&mut cluster.kv(0).await, "large", &"v".repeat(100_000)).await.unwrap();
+    let mut client = MaintenanceClient::new(cluster.connect(0).await);
+    until("the alarm", async || {
+        client.alarm(pb::AlarmRequest::default()).await.unwrap().into_inner().alarms == [alarm]
+    })
+    .await;
+    let rejected = put(&mut cluster.kv(0).await, "small", "v").await.unwrap_err();
+    assert_eq!(rejected.code(), tonic::Code::ResourceExhausted);
+}
+
+#[tokio::test]
+async fn further_compactions_cut_a_long_pause_short() {
+    let mut cluster = Cluster::start_with(1, &["--compaction-sleep-interval=1h"]);
+    let mut kv = cluster.kv(0).await;
+    for revision in 2..60 {
+        put(&mut kv, "key", &"v".repeat(100_000)).await.unwrap();
+        kv.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+    }
+    until("free space", async || cluster.status(0).await.db_size_in_use < 2_000_000).await;
+}
