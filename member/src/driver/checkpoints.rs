@@ -13,6 +13,9 @@ const REPLAY_BYTES_MAX: usize = 16 << 20;
 /// The bytes that the tree holds only in memory that make a checkpoint due.
 const DIRTY_BYTES_MAX: u64 = 4 << 20;
 
+/// From this size on, a checkpoint's fixed cost is small, so an idle member writes it.
+const IDLE_DIRTY_BYTES: u64 = 256 << 10;
+
 /// The limits on bytes cause at most one checkpoint per this interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -38,12 +41,21 @@ pub(super) struct CheckpointSchedule {
     latest: Option<Instant>,
     bytes: usize,
     is_prompt: bool,
+    /// When the member counts as idle, unless another entry arrives.
+    idle_at: Instant,
 }
 
 impl CheckpointSchedule {
     /// Starts after a checkpoint at `previous`, with none due.
     pub(super) fn new(previous: Instant) -> Self {
-        Self { previous, due: None, latest: None, bytes: 0, is_prompt: false }
+        Self {
+            previous,
+            due: None,
+            latest: None,
+            bytes: 0,
+            is_prompt: false,
+            idle_at: previous + PROMPT_IDLE,
+        }
     }
 
     pub(super) fn is_saturated(&self, now: Instant) -> bool {
@@ -57,8 +69,9 @@ impl CheckpointSchedule {
     pub(super) fn applied(&mut self, bytes: usize, now: Instant) {
         // A WAL write takes at least one block.
         self.bytes += bytes.max(revd_disk::BLOCK);
+        self.idle_at = now + PROMPT_IDLE;
         let latest = *self.latest.get_or_insert(now + AGE_MAX);
-        self.due = Some(if self.is_prompt { latest.min(now + PROMPT_IDLE) } else { latest });
+        self.due = Some(if self.is_prompt { latest.min(self.idle_at) } else { latest });
         if self.bytes >= REPLAY_BYTES_MAX {
             self.no_later_than(self.previous + INTERVAL_MIN);
         }
@@ -71,6 +84,9 @@ impl CheckpointSchedule {
     }
 
     pub(super) fn set_dirty_bytes(&mut self, bytes: u64) {
+        if bytes >= IDLE_DIRTY_BYTES {
+            self.due = self.due.map(|due| due.min(self.idle_at));
+        }
         if bytes >= DIRTY_BYTES_MAX {
             self.no_later_than(self.previous + INTERVAL_MIN);
         }
@@ -101,6 +117,8 @@ mod tests {
         assert_eq!(schedule.due(), Some(start + RECLAIM_DELAY));
         schedule.applied(1, start);
         assert_eq!(schedule.due(), Some(start + AGE_MAX));
+        schedule.set_dirty_bytes(IDLE_DIRTY_BYTES);
+        assert_eq!(schedule.due(), Some(start + PROMPT_IDLE));
         schedule.make_prompt(start);
         schedule.applied(1, start);
         assert_eq!(schedule.due(), Some(start + PROMPT_IDLE));
