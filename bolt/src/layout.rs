@@ -19,6 +19,12 @@ use crate::write::Writer;
 /// The page size of written files.
 pub(crate) const PAGE_BYTES: usize = 4096;
 
+/// After this many leaves, a bucket's leaves are filled to [`LARGE_LEAF_BYTES`], using overflow
+/// pages. Each leaf costs memory until the bucket ends, and on average half a page of padding if
+/// its records are long. Small buckets keep small leaves, which bbolt rewrites faster.
+const SMALL_LEAVES_MAX: usize = 1 << 15;
+const LARGE_LEAF_BYTES: usize = 64 << 10;
+
 /// The first page after the meta pages.
 const FIRST_DATA_PAGE: u64 = 2;
 
@@ -95,7 +101,9 @@ impl PageAllocator {
         self.last.clear();
         self.last.extend(key);
         let len = ELEMENT_BYTES + key.len() + value_len;
-        let is_full = self.count > 0 && self.bytes + len > PAGE_BYTES;
+        let is_small = self.leaves.len() < SMALL_LEAVES_MAX;
+        let bytes_max = if is_small { PAGE_BYTES } else { LARGE_LEAF_BYTES };
+        let is_full = self.count > 0 && self.bytes + len > bytes_max;
         let ended = is_full.then(|| self.end_leaf());
         if self.count == 0 {
             self.first = key.into();
@@ -283,6 +291,18 @@ mod tests {
             "only the root has no parent"
         );
         heights[root as usize]
+    }
+
+    #[test]
+    fn a_large_bucket_has_few_leaves_and_little_padding() {
+        let (mut allocator, mut bytes) = (PageAllocator::default(), 0);
+        for n in 0..1_000_000_usize {
+            let len = 1024 + n * 613 % 7168;
+            allocator.record(&n.to_be_bytes(), len);
+            bytes += len as u64;
+        }
+        assert!(allocator.leaves.len() < 110_000, "{} leaves", allocator.leaves.len());
+        assert!(allocator.pages() * PAGE_BYTES as u64 <= bytes / 100 * 107);
     }
 
     /// `tests/files.rs` checks the bytes, but whole files of all these sizes would be terabytes.

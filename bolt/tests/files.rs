@@ -101,6 +101,21 @@ fn a_tree_of_three_levels_is_read_again() {
     assert!(read(store(&write(&content))).unwrap() == content);
 }
 
+#[test]
+#[ignore = "full tier: cargo xtask full"]
+fn a_bucket_with_large_leaves_is_read_again() {
+    let len = |n: usize| match n {
+        ..33_000 => PAGE_BYTES / 2,
+        33_000..33_100 => n * 7919 % 100_000,
+        _ => 0,
+    };
+    let records = (0..43_000_usize).map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; len(n)]));
+    let content = Content::from([(b"key".to_vec(), records.collect())]);
+    let file = write(&content);
+    assert!(structure::check(&file)["key"].leaves < 33_000);
+    assert!(read(store(&file)).unwrap() == content);
+}
+
 /// Writes a bucket with this many leaves, one record on each. Returns the number of its levels.
 fn levels_above(leaves: u64, bucket: &str, key_len: usize) -> usize {
     let key = |n: u64| [&n.to_be_bytes()[..], &vec![b'_'; key_len - 8]].concat();
