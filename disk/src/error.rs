@@ -212,6 +212,15 @@ impl Error {
         self.0.kind == Kind::Full
     }
 
+    /// True if a read has failed because the device cannot return the bytes (`EIO`), or because
+    /// the file ends before them.
+    #[must_use]
+    pub fn is_unreadable(&self) -> bool {
+        let number = self.0.source.as_ref().and_then(io::Error::raw_os_error);
+        self.operation() == Operation::Read
+            && (self.kind() == Kind::UnexpectedEnd || number == Some(libc::EIO))
+    }
+
     /// True if another holder has the lock.
     #[must_use]
     pub fn is_locked(&self) -> bool {

@@ -45,6 +45,16 @@ pub trait File: Debug + Send + Sync {
         if read < buf.len() { Err(self.unexpected_end(offset + read as u64)) } else { Ok(()) }
     }
 
+    /// As [`File::read_exact_at`], but a direct file bypasses the page cache. The range and `buf`
+    /// must then be aligned as for [`File::write_at`].
+    ///
+    /// # Errors
+    ///
+    /// As [`File::read_exact_at`].
+    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<(), Error> {
+        self.read_exact_at(buf, offset)
+    }
+
     /// The error for a file that ends at `offset`, before the end of the range to be read.
     fn unexpected_end(&self, offset: u64) -> Error;
 

@@ -263,9 +263,9 @@ struct RealFile {
     in_process_mark: in_process::Mark,
     /// For reads, syncs and allocations, and for the writes of a file that is not direct.
     file: fs::File,
-    /// For direct writes. This descriptor is separate, so that reads need no alignment. The kernel
-    /// drops cached pages of a range before and after a direct write to it, so reads through `file`
-    /// see the written bytes.
+    /// For direct I/O. This descriptor is separate, so that most reads need no alignment. The
+    /// kernel drops cached pages of a range before and after a direct write to it, so reads through
+    /// `file` see the written bytes.
     direct: Option<fs::File>,
     access: Access,
     settings: Real,
@@ -412,6 +412,14 @@ impl File for RealFile {
             }
         }
         Ok(read)
+    }
+
+    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<(), Error> {
+        let Some(direct) = &self.direct else { return self.read_exact_at(buf, offset) };
+        direct.read_exact_at(buf, offset).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => self.unexpected_end(offset),
+            _ => self.error(Operation::Read, error).at(offset),
+        })
     }
 
     fn unexpected_end(&self, offset: u64) -> Error {

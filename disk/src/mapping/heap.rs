@@ -6,9 +6,8 @@
 
 use std::alloc::{Layout, alloc_zeroed, dealloc};
 use std::io;
-use std::sync::Arc;
 
-use super::{Mapped, Mapping, Memory, Raw};
+use super::{Mapping, Memory, Raw};
 
 /// Zeroed memory with a stable address.
 pub(super) struct Heap {
@@ -55,7 +54,7 @@ impl Memory {
     /// Reserves `len` bytes, all zero.
     pub(crate) fn reserve(len: u64) -> io::Result<Memory> {
         let raw = Raw::Heap(Heap::reserve(len)?);
-        Ok(Memory { mapping: Mapping { memory: Arc::new(Mapped { _entry: None, raw }) } })
+        Ok(Memory { mapping: Mapping::simulated(raw) })
     }
 
     /// Copies `bytes` to `offset`. They must fit within the mapping.

@@ -8,6 +8,7 @@
 #![expect(unsafe_code, reason = "mapped slices and the signal handler require unsafe code")]
 
 mod bus;
+mod cache;
 #[cfg(miri)]
 mod heap;
 mod registry;
@@ -39,6 +40,8 @@ struct Mapped {
     /// Declared before `raw`, so that it is dropped before the memory is unmapped.
     _entry: Option<Entry>,
     raw: Raw,
+    /// `None` for a real file.
+    simulated: Option<cache::SimCache>,
 }
 
 /// The memory of a mapping.
@@ -71,7 +74,13 @@ impl Mapping {
     pub(crate) fn of_file(file: &fs::File, len: u64, path: &Path) -> io::Result<Mapping> {
         let raw = map(file, len)?;
         let entry = Entry::enter(raw.as_ptr() as usize, raw.len(), path);
-        Ok(Mapping { memory: Arc::new(Mapped { _entry: entry, raw: Raw::Map(raw) }) })
+        let memory = Mapped { _entry: entry, raw: Raw::Map(raw), simulated: None };
+        Ok(Mapping { memory: Arc::new(memory) })
+    }
+
+    fn simulated(raw: Raw) -> Mapping {
+        let simulated = Some(cache::SimCache::default());
+        Mapping { memory: Arc::new(Mapped { _entry: None, raw, simulated }) }
     }
 
     /// The length in bytes, including any part past the end of the file.
@@ -140,8 +149,7 @@ impl Memory {
     pub(crate) fn reserve(len: u64) -> io::Result<Memory> {
         let file = crate::system::memory_file()?;
         file.set_len(len)?;
-        let memory = Arc::new(Mapped { _entry: None, raw: Raw::Map(map(&file, len)?) });
-        Ok(Memory { file, mapping: Mapping { memory } })
+        Ok(Memory { mapping: Mapping::simulated(Raw::Map(map(&file, len)?)), file })
     }
 
     /// A mapping of this memory.

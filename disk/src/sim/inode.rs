@@ -90,6 +90,10 @@ impl Inode {
         (pages_of(offset, len).count() - present) as u64 * BLOCK as u64
     }
 
+    pub(super) fn evict(&mut self) {
+        self.memories.iter().for_each(|memory| memory.evict(self.now.len));
+    }
+
     pub(super) fn read(&self, buf: &mut [u8], offset: u64) -> usize {
         let room = usize::try_from(self.now.len.saturating_sub(offset)).unwrap_or(usize::MAX);
         let len = room.min(buf.len());

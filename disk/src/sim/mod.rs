@@ -190,6 +190,16 @@ impl Sim {
         self.state.lock().allocated()
     }
 
+    /// Simulates a lack of memory: the mappings of a file report none of its blocks as cached,
+    /// until [`Mapping::prefetch`](crate::Mapping::prefetch) loads them again.
+    ///
+    /// # Errors
+    ///
+    /// If the file does not exist.
+    pub fn evict(&self, path: &Path) -> Result<(), Error> {
+        self.tamper(path, 0, 0, Inode::evict)
+    }
+
     /// Simulates bit rot: flips the bits of `mask` in the stored byte at `offset`.
     ///
     /// # Errors

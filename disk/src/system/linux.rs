@@ -39,7 +39,7 @@ pub(crate) fn open_direct(path: &Path, file: &File) -> io::Result<Option<File>> 
     if !kind_of(file).is_some_and(|kind| DURABLE.contains(&kind)) || !can_be_direct(file) {
         return Ok(None);
     }
-    match OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path) {
+    match OpenOptions::new().read(true).write(true).custom_flags(libc::O_DIRECT).open(path) {
         Ok(file) => Ok(Some(file)),
         Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => Ok(None),
         Err(error) => Err(error),

@@ -30,3 +30,15 @@ pub(crate) use other::{
 pub use other::{request_default_time_slices, request_short_time_slices};
 #[cfg(target_os = "linux")]
 pub use time_slice::{request_default_time_slices, request_short_time_slices};
+
+/// The monotonic time. This only limits how long a hint about the page cache is reused, so the
+/// simulations, which never call it, stay deterministic.
+#[inline]
+pub(crate) fn coarse_milliseconds() -> u64 {
+    #[cfg(not(target_os = "linux"))]
+    use rustix::time::ClockId::Monotonic as Clock;
+    #[cfg(target_os = "linux")]
+    use rustix::time::ClockId::MonotonicCoarse as Clock;
+    let now = rustix::time::clock_gettime(Clock);
+    now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
+}

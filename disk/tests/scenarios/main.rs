@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+#[cfg(not(miri))]
+mod cache;
 mod conformance;
 mod faults;
 mod loss;
