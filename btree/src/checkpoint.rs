@@ -366,8 +366,11 @@ impl Tree {
 
     /// Puts the recent leaves below the inner nodes.
     pub(crate) fn fold_recent(&mut self) -> Result<(), Error> {
-        let mut edit =
-            HistoryEdit { pages: &self.pages, epoch: &self.epoch, changes: &mut self.changes };
+        let mut edit = HistoryEdit {
+            pages: &self.pages,
+            scope: self.epoch.scope(),
+            changes: &mut self.changes,
+        };
         for recent in self.recent.iter(self.recent.len()) {
             let pushed = edit.push(&mut self.base, recent.first, recent.link.clone());
             if pushed.is_err() {
@@ -622,6 +625,8 @@ impl Work {
         drop(buffer);
         pages.file.sync_data()?;
         for run in &self.punched {
+            // Otherwise the hole would look like an eviction.
+            pages.forget(*run);
             // A failure here loses no data, and some file systems cannot punch holes.
             let punched = pages.file.punch_hole(run.offset(), run.bytes());
             pages.set_can_shrink(punched.is_ok());

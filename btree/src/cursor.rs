@@ -3,7 +3,8 @@
 use std::fmt;
 
 use crate::leaf::{LeafView, RawRecord, Value};
-use crate::pages::{Epoch, Pages};
+use crate::pages::{Pages, ReadScope};
+use crate::prefetch::Readahead;
 use crate::rows::RowsView;
 use crate::view::{LeafPlace, Seek, View, value_bytes};
 use crate::{Error, Key, Table};
@@ -20,14 +21,14 @@ pub struct Record<'a> {
     pub head: &'a [u8],
     value: Value<'a>,
     pages: &'a Pages,
-    epoch: &'a Epoch,
+    scope: ReadScope<'a>,
 }
 
 impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn new(raw: RawRecord<'a>, view: View<'a>) -> Record<'a> {
-        let View { pages, epoch, .. } = view;
-        Record { key: raw.key, head: raw.head, value: raw.value, pages, epoch }
+        let View { pages, scope, .. } = view;
+        Record { key: raw.key, head: raw.head, value: raw.value, pages, scope }
     }
 
     /// The length of the value. Does not read the value.
@@ -45,7 +46,7 @@ impl<'a> Record<'a> {
     pub fn value(&self) -> Result<&'a [u8], Error> {
         match self.value {
             Value::Inline(bytes) => Ok(bytes),
-            value => value_bytes(value, self.pages, self.epoch),
+            value => value_bytes(value, self.pages, self.scope),
         }
     }
 }
@@ -71,11 +72,20 @@ pub struct Cursor<'a> {
     place: Option<LeafPlace<'a>>,
     /// The number of records of the leaf before the position.
     index: usize,
+    readahead: Readahead,
 }
 
 impl<'a> Cursor<'a> {
     pub(crate) fn new(view: View<'a>, from: Key) -> Cursor<'a> {
-        Cursor { view, from: Some(from), place: None, index: 0 }
+        Cursor { view, from: Some(from), place: None, index: 0, readahead: Readahead::default() }
+    }
+
+    /// Reads large values ahead, up to that of the key `last`. For a caller that needs most values.
+    /// A cursor that moves forward always reads leaves ahead.
+    #[must_use]
+    pub fn with_values(mut self, last: Key) -> Self {
+        self.readahead.values = Some((Key::MIN, last));
+        self
     }
 
     /// Moves to the record before the position and returns it.
@@ -93,10 +103,14 @@ impl<'a> Cursor<'a> {
                     (1..=PREFETCH_RECORDS).for_each(|ahead| leaf.prefetch(self.index + ahead));
                 }
                 let raw = place.leaf.record(self.index, self.view.pages)?;
+                if let Value::Disk { .. } = raw.value {
+                    self.readahead.before_value(self.view, place.leaf, self.index);
+                }
                 self.index += 1;
                 return Ok(Some(Record::new(raw, self.view)));
             }
             let Some(high) = place.high else { return Ok(None) };
+            self.readahead.before_leaf(self.view, high);
             let next = self.view.leaf(Seek::At(high))?;
             if next.is_none_or(|next| next.low <= place.low) {
                 return Err(self.view.pages.corrupt(
@@ -163,6 +177,7 @@ impl<'a> Iterator for Cursor<'a> {
         if let Some(LeafPlace { leaf: view @ LeafView::Disk(leaf), .. }) = &self.place
             && self.index < view.count()
             && let Some(raw) = leaf.record(self.index)
+            && (self.readahead.values.is_none() || matches!(raw.value, Value::Inline(_)))
         {
             leaf.prefetch(self.index + PREFETCH_RECORDS);
             self.index += 1;

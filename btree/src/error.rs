@@ -64,6 +64,10 @@ pub enum Error {
     /// file again.
     #[error("the B+tree cannot be changed because an earlier checkpoint failed; reopen the file")]
     Poisoned,
+    /// The read would have to wait for the disk, which [`Pin::may_wait`](crate::Pin::may_wait)
+    /// has forbidden.
+    #[error("the data is not in the page cache; repeat the read on a thread that may wait")]
+    NotCached,
 }
 
 /// Why a tree could not be created or opened.

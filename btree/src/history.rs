@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::format::HISTORY_INNER_BYTES;
 use crate::inner::{Child, MemInner, Replacement, capacity, divide, level_of, own, root_of};
 use crate::link::{Changes, Link};
-use crate::pages::{Epoch, Pages};
+use crate::pages::{Pages, ReadScope};
 use crate::view::{Seek, descend, descend_to_parent};
 use crate::{Error, Key};
 
@@ -16,7 +16,7 @@ const CAPACITY: usize = capacity(HISTORY_INNER_BYTES);
 /// The parts of the writer that a change of the history needs.
 pub(crate) struct HistoryEdit<'t> {
     pub(crate) pages: &'t Pages,
-    pub(crate) epoch: &'t Epoch,
+    pub(crate) scope: ReadScope<'t>,
     pub(crate) changes: &'t mut Changes,
 }
 
@@ -27,7 +27,7 @@ impl HistoryEdit<'_> {
             *base = Link::Inner(Arc::new(MemInner::new(1, vec![(first, leaf)])));
             return Ok(());
         }
-        let level = level_of(base, self.pages, self.epoch)?;
+        let level = level_of(base, self.pages, self.scope)?;
         if let Some(split) = self.push_below(base, level, first, leaf)? {
             let Link::Inner(root) = &*base else {
                 unreachable!("adding a leaf has loaded the root node into memory")
@@ -45,7 +45,7 @@ impl HistoryEdit<'_> {
         first: Key,
         leaf: Link,
     ) -> Result<Option<(Key, Link)>, Error> {
-        let inner = own(link, Some(level), self.pages, self.epoch, self.changes)?;
+        let inner = own(link, Some(level), self.pages, self.scope, self.changes)?;
         if level == 1 {
             inner.entries.push((first, leaf));
         } else {
@@ -72,7 +72,7 @@ impl HistoryEdit<'_> {
         if high.is_some_and(|high| high <= low) {
             return Err(self.pages.corrupt(0, "leaves are not in key order", low.main, 0));
         }
-        let level = level_of(base, self.pages, self.epoch)?;
+        let level = level_of(base, self.pages, self.scope)?;
         let nodes = self.replace_below(base, level, low, high, &mut new)?;
         if !new.is_empty() {
             return Err(self.pages.corrupt(
@@ -102,7 +102,7 @@ impl HistoryEdit<'_> {
         high: Option<Key>,
         new: &mut Replacement,
     ) -> Result<Replacement, Error> {
-        let inner = own(link, Some(level), self.pages, self.epoch, self.changes)?;
+        let inner = own(link, Some(level), self.pages, self.scope, self.changes)?;
         let start = inner.entries.partition_point(|(key, _)| *key <= low).saturating_sub(1);
         let end_of_old = high.map_or(inner.entries.len(), |high| {
             inner.entries.partition_point(|(key, _)| *key < high)
@@ -139,11 +139,11 @@ impl HistoryEdit<'_> {
             let [(_, first), (_, second)] = &mut inner.entries[right - 1..=right] else {
                 unreachable!("a slice of length 2 matches a two-element pattern")
             };
-            let Ok(second) = own(second, Some(level), self.pages, self.epoch, self.changes) else {
+            let Ok(second) = own(second, Some(level), self.pages, self.scope, self.changes) else {
                 return;
             };
             let entries = std::mem::take(&mut second.entries);
-            match own(first, Some(level), self.pages, self.epoch, self.changes) {
+            match own(first, Some(level), self.pages, self.scope, self.changes) {
                 Ok(first) => first.entries.extend(entries),
                 Err(_) => {
                     second.entries = entries;
@@ -158,7 +158,7 @@ impl HistoryEdit<'_> {
     fn is_joinable(&self, pair: &[(Key, Link)], level: u8) -> Result<bool, Error> {
         let mut counts = [0; 2];
         for (count, (_, link)) in counts.iter_mut().zip(pair) {
-            *count = Child::Link(link).inner(Some(level), self.pages, self.epoch)?.count();
+            *count = Child::Link(link).inner(Some(level), self.pages, self.scope)?.count();
         }
         let [first, second] = counts;
         Ok(first.min(second) < CAPACITY / 4 && first + second <= CAPACITY / 4 * 3)
@@ -176,7 +176,7 @@ impl HistoryEdit<'_> {
         let mut next = Some(from);
         while let Some(at) = next {
             let seek = Seek::At(at);
-            let Some(found) = descend(Child::Link(base), seek, self.pages, self.epoch)? else {
+            let Some(found) = descend(Child::Link(base), seek, self.pages, self.scope)? else {
                 return Ok((leaves, None));
             };
             let link = found.child.to_link();
@@ -201,8 +201,8 @@ impl HistoryEdit<'_> {
 /// Reads the inner nodes that the writer needs to adopt a sweep of the leaves from `low` on, and to
 /// plan the next sweep from `next` on. The writer then finds them in memory. Errors are ignored,
 /// because the writer's own read reports them.
-pub(crate) fn warm(base: &Link, low: Key, next: Option<Key>, pages: &Pages, epoch: &Epoch) {
-    let parent = |seek| descend_to_parent(Child::Link(base), seek, pages, epoch).ok().flatten();
+pub(crate) fn warm(base: &Link, low: Key, next: Option<Key>, pages: &Pages, scope: ReadScope<'_>) {
+    let parent = |seek| descend_to_parent(Child::Link(base), seek, pages, scope).ok().flatten();
     // A node with few entries left may be joined with the one before it.
     if let Some(found) = parent(Seek::At(low)) {
         parent(Seek::Before(found.node.key(0)));

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use crate::format::{Encode, Pointer, u16_at, u32_at, u64_at};
 use crate::link::{Changes, Home, Link};
-use crate::pages::{Epoch, Pages};
+use crate::pages::{Pages, ReadScope};
 use crate::{Error, Key};
 
 /// The first byte of an inner node.
@@ -286,12 +286,12 @@ impl<'a> Child<'a> {
         self,
         level: Option<u8>,
         pages: &'a Pages,
-        epoch: &'a Epoch,
+        scope: ReadScope<'a>,
     ) -> Result<InnerView<'a>, Error> {
         let (view, block) = match (self, self.on_disk()) {
             (Child::Link(Link::Inner(inner)), _) => (InnerView::Memory(inner), 0),
             (_, Some(pointer)) => {
-                let bytes = pages.read(pointer, epoch)?;
+                let bytes = pages.read(pointer, scope)?;
                 (InnerView::parse(bytes, pointer.block, pages)?, pointer.block)
             }
             (other, None) => unreachable!("expected a link to an inner node, found {other:?}"),
@@ -310,12 +310,12 @@ pub(crate) fn own<'t>(
     link: &'t mut Link,
     level: Option<u8>,
     pages: &Pages,
-    epoch: &Epoch,
+    scope: ReadScope<'_>,
     changes: &mut Changes,
 ) -> Result<&'t mut MemInner, Error> {
     let is_fresh = matches!(link, Link::Inner(inner) if !inner.home.is_settled());
     if !is_fresh {
-        let view = Child::Link(link).inner(level, pages, epoch)?;
+        let view = Child::Link(link).inner(level, pages, scope)?;
         let memory = view.to_memory();
         // Changes rely on the order of the entries.
         if !memory.entries.is_sorted_by(|(a, _), (b, _)| a < b) {
@@ -366,12 +366,12 @@ pub(crate) fn root_of(mut nodes: Replacement, mut level: u8, capacity: usize) ->
 }
 
 /// The number of inner levels of a tree; 0 if the root is a leaf or the tree is empty.
-pub(crate) fn level_of(root: &Link, pages: &Pages, epoch: &Epoch) -> Result<u8, Error> {
+pub(crate) fn level_of(root: &Link, pages: &Pages, scope: ReadScope<'_>) -> Result<u8, Error> {
     match root {
         Link::Empty | Link::Leaf(_) | Link::Rows(_) => Ok(0),
         Link::Inner(inner) => Ok(inner.level),
-        Link::Disk(pointer) => match pages.read(*pointer, epoch)?.first() {
-            Some(&INNER_KIND) => Ok(Child::Link(root).inner(None, pages, epoch)?.level()),
+        Link::Disk(pointer) => match pages.read(*pointer, scope)?.first() {
+            Some(&INNER_KIND) => Ok(Child::Link(root).inner(None, pages, scope)?.level()),
             _ => Ok(0),
         },
     }

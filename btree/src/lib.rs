@@ -65,12 +65,14 @@ mod sweep;
 mod tree;
 mod verify;
 // The file.
+mod cache;
 mod file_map;
 mod format;
 mod open;
 mod pages;
 mod placing;
 mod planted;
+mod prefetch;
 mod runs;
 mod space;
 // The nodes, and how they change.
@@ -97,7 +99,7 @@ pub use reader::{Pin, Reader};
 /// The disks that a tree can be on, and their errors.
 pub use revd_disk as disk;
 pub use scrub::{ScrubAt, Scrubbed};
-pub use stats::Stats;
+pub use stats::{ColdReads, Stats};
 pub use sweep::{Sweep, Swept};
 pub use tree::Tree;
 pub use verify::Verified;

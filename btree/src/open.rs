@@ -351,7 +351,7 @@ pub(crate) fn state_of(pages: Arc<Pages>, commit: &Commit) -> Result<(State, Opt
     let (mut open, mut fill) = (None, None);
     if let Some(pointer) = commit.open {
         // The open leaf is copied into memory, because records will be appended to it.
-        let view = LeafView::parse(pages.read(pointer, &epoch)?, pointer.block, &pages)?;
+        let view = LeafView::parse(pages.read(pointer, epoch.scope())?, pointer.block, &pages)?;
         let (leaf, full) = reopen(view, &pages)?;
         let last = view.record(view.count() - 1, &pages)?.key;
         let before = commit.recent.last().map(|(first, _)| *first);
@@ -429,7 +429,6 @@ fn read_root(pages: &Pages, slot: Slot, owner: [u8; 16], all: bool) -> Result<(R
     if all {
         for piece in &commit.pieces {
             pages.check(*piece)?;
-            pages.mark_checked(piece.block);
         }
     }
     Ok((Root { slot, commit }, map))

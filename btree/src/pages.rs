@@ -1,5 +1,5 @@
-//! Reads nodes and extents (large values in blocks of their own) from the file. The first read of
-//! each verifies its checksum; later reads use the memory mapping.
+//! Reads nodes and extents (large values in blocks of their own) from the file. A read from disk
+//! verifies the checksum; a read from the page cache uses the memory mapping.
 //!
 //! # The pin rule
 //!
@@ -59,26 +59,24 @@
 //!
 //! The first read of a node or extent uses `read_at` instead of the mapping, so that an I/O error
 //! is returned as an error. This read also compares the checksum of all its blocks with the
-//! checksum in the parent. A bitmap then records the first block as verified, and later reads trust
-//! the mapping. The bit is cleared when the blocks are reused. Decoders always check all bounds.
+//! checksum in the parent. Later reads trust the mapping, until the blocks are reused or
+//! [`CacheMap`] finds that the kernel has evicted them. Decoders always check all bounds.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use revd_disk::{Buffer, File};
+use revd_disk::{Buffer, File, Mapping};
 
+use crate::cache::{CacheMap, Residence};
 use crate::file_map::{FileMap, Retained};
 use crate::format::{BLOCK_BYTES, Pointer, Run};
 use crate::planted::{Bug, planted};
-use crate::{Corruption, Error};
+use crate::{ColdReads, Corruption, Error};
 
 /// The number of bytes to read at once when checking a long extent.
 const CHECK_BYTES: usize = 256 * 1024;
-
-/// The number of words in one chunk of the bitmap of checked blocks: 4 KiB for 128 MiB of the file.
-const CHUNK_WORDS: usize = 512;
 
 /// The time between two checkpoints of a tree; see the pin rule. It belongs to one file.
 #[derive(Debug)]
@@ -88,6 +86,17 @@ impl Epoch {
     pub(crate) fn new() -> Arc<Epoch> {
         Arc::new(Epoch(Retained::default()))
     }
+
+    pub(crate) fn scope(&self) -> ReadScope<'_> {
+        ReadScope { epoch: self, may_wait: true }
+    }
+}
+
+/// The epoch that keeps the blocks of a read unchanged, and whether it may wait for the disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadScope<'a> {
+    epoch: &'a Epoch,
+    pub(crate) may_wait: bool,
 }
 
 /// The file, its mapping, and a record of which blocks were checked.
@@ -103,9 +112,9 @@ pub(crate) struct Pages {
     mapping: FileMap,
     /// The length of the file in blocks.
     blocks: AtomicU32,
-    /// One bit for each block: the node or extent that begins there was checked. Chunks are
-    /// allocated on first use, because most files stay far below their maximum size.
-    checked: Vec<OnceLock<Box<[AtomicU64; CHUNK_WORDS]>>>,
+    cache: CacheMap,
+    cold_requests: AtomicU64,
+    cold_bytes: AtomicU64,
     /// Set when a checkpoint could not be written.
     poisoned: AtomicBool,
     /// False if the last attempt to punch a hole failed.
@@ -123,9 +132,6 @@ impl Pages {
         // In this order, the mapping covers these blocks even if another process extends the file.
         let blocks = (file.len()?.min(map_bytes) / BLOCK_BYTES as u64) as u32;
         let mapping = FileMap::new(&*file, map_bytes)?;
-        let words = (map_bytes / BLOCK_BYTES as u64).div_ceil(64) as usize;
-        let mut checked = Vec::new();
-        checked.resize_with(words.div_ceil(CHUNK_WORDS), OnceLock::new);
         Ok(Pages {
             path,
             file,
@@ -133,7 +139,9 @@ impl Pages {
             write_buffer: Mutex::new(Buffer::new()),
             mapping,
             blocks: AtomicU32::new(blocks),
-            checked,
+            cache: CacheMap::new(map_bytes / BLOCK_BYTES as u64),
+            cold_requests: AtomicU64::new(0),
+            cold_bytes: AtomicU64::new(0),
             poisoned: AtomicBool::new(false),
             can_shrink: AtomicBool::new(true),
         })
@@ -158,27 +166,68 @@ impl Pages {
     pub(crate) fn read<'a>(
         &'a self,
         pointer: Pointer,
-        epoch: &'a Epoch,
+        scope: ReadScope<'a>,
     ) -> Result<&'a [u8], Error> {
         self.check_bounds(pointer)?;
-        if !self.is_checked(pointer.block) {
-            self.check(pointer)?;
-            self.mark_checked(pointer.block);
+        let run = pointer.run();
+        match self.cache.residence(run, self.mapping_of(run, scope)) {
+            Residence::Verified => {}
+            Residence::Unverified => self.check(pointer)?,
+            Residence::Disk if scope.may_wait => {
+                // A read of pages that are already requested starts no readahead in the kernel.
+                self.request(run, scope);
+                self.check(pointer)?;
+            }
+            Residence::Disk => return Err(Error::NotCached),
         }
-        Ok(self.slice(pointer.run(), epoch))
+        Ok(self.slice(run, scope))
     }
 
-    /// The blocks of a node or extent if they were read before. `None` otherwise, and for a pointer
-    /// past the end of the file: [`Pages::read`] handles both.
+    /// Returns a function for one lookup, which yields the blocks of a node or extent if they are
+    /// known to be verified. [`Pages::read`] handles all other cases.
     #[inline]
-    pub(crate) fn already_checked<'a>(
+    pub(crate) fn verified<'a>(
         &'a self,
-        pointer: Pointer,
-        epoch: &'a Epoch,
-    ) -> Option<&'a [u8]> {
-        let run = pointer.run();
-        let is_within = u64::from(run.block) + u64::from(run.blocks) <= u64::from(self.blocks());
-        (is_within && self.is_checked(run.block)).then(|| self.slice(run, epoch))
+        scope: ReadScope<'a>,
+    ) -> impl Fn(Pointer) -> Option<&'a [u8]> {
+        let valid_since = self.cache.valid_since(self.mapping.covering(0, &scope.epoch.0));
+        let end = u64::from(self.blocks());
+        move |pointer| {
+            let run = pointer.run();
+            let is_within = u64::from(run.block) + u64::from(run.blocks) <= end;
+            (is_within && self.cache.is_verified(run, valid_since)).then(|| self.slice(run, scope))
+        }
+    }
+
+    /// Starts to load those nodes and extents that are not in the page cache.
+    pub(crate) fn prefetch(&self, pointers: impl Iterator<Item = Pointer>, scope: ReadScope<'_>) {
+        if !scope.may_wait {
+            return;
+        }
+        let runs = pointers.filter(|pointer| self.check_bounds(*pointer).is_ok()).map(Pointer::run);
+        let is_missing =
+            |run: &Run| self.cache.residence(*run, self.mapping_of(*run, scope)) == Residence::Disk;
+        let mut missing = runs.filter(is_missing).peekable();
+        while let Some(mut run) = missing.next() {
+            while let Some(next) = missing.next_if(|next| next.block == run.end()) {
+                run.blocks += next.blocks;
+            }
+            self.request(run, scope);
+            self.cache.expire(run);
+        }
+    }
+
+    fn request(&self, run: Run, scope: ReadScope<'_>) {
+        self.cold_requests.fetch_add(1, Ordering::Relaxed);
+        self.cold_bytes.fetch_add(run.bytes(), Ordering::Relaxed);
+        self.mapping_of(run, scope).prefetch(run.offset(), run.bytes());
+    }
+
+    pub(crate) fn cold_reads(&self) -> ColdReads {
+        ColdReads {
+            requests: self.cold_requests.load(Ordering::Relaxed),
+            bytes: self.cold_bytes.load(Ordering::Relaxed),
+        }
     }
 
     /// Reads the blocks of a node or extent into memory, and checks them even if they were checked
@@ -204,7 +253,9 @@ impl Pages {
             hasher.update(&bytes[..len]);
             done += len as u64;
         }
-        self.compare(pointer, hasher.finalize())
+        self.compare(pointer, hasher.finalize())?;
+        self.cache.set_verified(run);
+        Ok(())
     }
 
     /// The file, bypassing the page cache if possible.
@@ -225,22 +276,10 @@ impl Pages {
         Error::Corrupt(Corruption { file, offset, what, expected, found })
     }
 
-    pub(crate) fn mark_checked(&self, block: u32) {
-        let word = block as usize / 64;
-        let chunk = self.checked[word / CHUNK_WORDS]
-            .get_or_init(|| Box::new([const { AtomicU64::new(0) }; CHUNK_WORDS]));
-        chunk[word % CHUNK_WORDS].fetch_or(1 << (block % 64), Ordering::Relaxed);
-    }
-
-    /// Clears the checked bits of blocks that are assigned again.
+    /// Makes the next read of these blocks verify them, because their contents change.
     pub(crate) fn forget(&self, run: Run) {
-        if planted(Bug::TrustWhatWasThere) {
-            return;
-        }
-        for block in run.block..run.end() {
-            if let Some(word) = self.checked_word(block) {
-                word.fetch_and(!(1 << (block % 64)), Ordering::Relaxed);
-            }
+        if !planted(Bug::TrustWhatWasThere) {
+            self.cache.forget(run);
         }
     }
 
@@ -262,15 +301,8 @@ impl Pages {
     }
 
     #[inline]
-    fn checked_word(&self, block: u32) -> Option<&AtomicU64> {
-        let word = block as usize / 64;
-        Some(&self.checked.get(word / CHUNK_WORDS)?.get()?[word % CHUNK_WORDS])
-    }
-
-    #[inline]
-    fn is_checked(&self, block: u32) -> bool {
-        self.checked_word(block)
-            .is_some_and(|word| word.load(Ordering::Relaxed) & (1 << (block % 64)) != 0)
+    fn mapping_of<'a>(&'a self, run: Run, scope: ReadScope<'a>) -> &'a Mapping {
+        self.mapping.covering(run.offset() + run.bytes(), &scope.epoch.0)
     }
 
     pub(crate) fn check_bounds(&self, pointer: Pointer) -> Result<(), Error> {
@@ -285,6 +317,7 @@ impl Pages {
 
     pub(crate) fn compare(&self, pointer: Pointer, found: u32) -> Result<(), Error> {
         if found != pointer.crc {
+            self.cache.forget(pointer.run());
             let (expected, found) = (u64::from(pointer.crc), u64::from(found));
             return Err(self.corrupt(
                 pointer.block,
@@ -298,8 +331,8 @@ impl Pages {
 
     /// The bytes of checked blocks. Checked blocks are within the file.
     #[expect(unsafe_code, reason = "reads borrow from the mapping instead of copying")]
-    fn slice<'a>(&'a self, run: Run, reachable_in: &'a Epoch) -> &'a [u8] {
-        let mapping = self.mapping.covering(run.offset() + run.bytes(), &reachable_in.0);
+    fn slice<'a>(&'a self, run: Run, scope: ReadScope<'a>) -> &'a [u8] {
+        let mapping = self.mapping_of(run, scope);
         // SAFETY: the blocks are within the file, since they have been read from it, and the file
         // is never truncated. They are not written or punched out while the epoch is borrowed: see
         // the pin rule above.

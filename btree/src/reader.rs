@@ -8,12 +8,12 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 use crate::cursor::{Cursor, Record, Rows};
-use crate::leaf::MemLeaf;
+use crate::leaf::{MemLeaf, Value};
 use crate::link::Link;
 use crate::pages::{Epoch, Pages};
 use crate::scrub::{ScrubAt, Scrubbed, scrub};
 use crate::view::{RecentLeaves, TableRoots, View};
-use crate::{Error, Key, Table};
+use crate::{ColdReads, Error, Key, Table, prefetch};
 
 /// A published state. It never changes. The shared lists may grow, but each state keeps the length
 /// that belongs to it.
@@ -32,7 +32,7 @@ impl State {
     pub(crate) fn view(&self) -> View<'_> {
         View {
             pages: &self.pages,
-            epoch: &self.epoch,
+            scope: self.epoch.scope(),
             base: &self.base,
             recent: &self.recent,
             recent_len: self.recent_len,
@@ -82,14 +82,20 @@ impl Reader {
     /// Pinning takes a short lock and clones an `Arc`. Readers and the writer do not wait for each
     /// other's work.
     pub fn pin(&self) -> Pin<'_> {
-        Pin { state: self.published.get(), reader: PhantomData }
+        Pin { state: self.published.get(), may_wait: true, reader: PhantomData }
     }
 
     /// As [`Reader::pin`], for the rare case that a pin must outlive the call that takes it, for
     /// example to send a copy of small tables in parts. The pinned blocks are not reused, so limit
     /// how long you hold the pin.
     pub fn hold(&self) -> Pin<'static> {
-        Pin { state: self.published.get(), reader: PhantomData }
+        Pin { state: self.published.get(), may_wait: true, reader: PhantomData }
+    }
+
+    /// Counts the reads of all readers and of the writer that have missed the page cache.
+    #[must_use]
+    pub fn cold_reads(&self) -> ColdReads {
+        self.published.get().pages.cold_reads()
     }
 }
 
@@ -105,25 +111,59 @@ impl fmt::Debug for Reader {
 #[must_use = "a `Pin` is a read snapshot; if it is not read, it only delays the reuse of blocks"]
 pub struct Pin<'r> {
     state: Arc<State>,
+    may_wait: bool,
     /// Binds the pin to a borrow of the reader. Only `state` keeps the data.
     reader: PhantomData<&'r Reader>,
 }
 
 impl Pin<'_> {
+    /// Sets whether reads may wait for the disk, as they do by default. If not, a read of a page
+    /// that is not in the page cache fails with [`Error::NotCached`]. An event loop can thus serve
+    /// cached reads itself, and pass only the others to another thread.
+    pub fn may_wait(self, may_wait: bool) -> Self {
+        Self { may_wait, ..self }
+    }
+
+    /// The record with this key, if it and its value are in memory and intact. After `None`,
+    /// [`Pin::get`] reads the record, or reports why it cannot.
+    #[must_use]
+    pub fn get_cached(&self, key: Key) -> Option<Record<'_>> {
+        let mut view = self.view();
+        view.scope.may_wait = false;
+        let mut record = view.record(key).ok()??;
+        record.value = Value::Inline(view.value(record.value).ok()?);
+        Some(Record::new(record, view))
+    }
+
+    /// Loads these records into the page cache with concurrent requests, which is faster than
+    /// reading one after the other. Stops after about 2 MiB of large values. Errors are left for
+    /// the reads of the records to report. Does nothing if this pin may not wait.
+    pub fn prefetch(&self, keys: impl IntoIterator<Item = Key>) {
+        if self.may_wait {
+            prefetch::records(self.view(), &Vec::from_iter(keys));
+        }
+    }
+
+    fn view(&self) -> View<'_> {
+        let mut view = self.state.view();
+        view.scope.may_wait = self.may_wait;
+        view
+    }
+
     /// The record of the history with this key.
     ///
     /// # Errors
     ///
     /// [`Error::Corrupt`] or [`Error::Disk`] if the pages that lead to the record cannot be read.
     pub fn get(&self, key: Key) -> Result<Option<Record<'_>>, Error> {
-        let view = self.state.view();
+        let view = self.view();
         Ok(view.record(key)?.map(|record| Record::new(record, view)))
     }
 
     /// A cursor in the history, before the first record whose key is at least `from`.
     #[must_use]
     pub fn history(&self, from: Key) -> Cursor<'_> {
-        Cursor::new(self.state.view(), from)
+        Cursor::new(self.view(), from)
     }
 
     /// The value of a row.
@@ -132,7 +172,7 @@ impl Pin<'_> {
     ///
     /// As [`Pin::get`].
     pub fn row(&self, table: Table, key: Key) -> Result<Option<&[u8]>, Error> {
-        let view = self.state.view();
+        let view = self.view();
         view.row(table, key)?.map(|value| view.value(value)).transpose()
     }
 
@@ -145,13 +185,13 @@ impl Pin<'_> {
     ///
     /// [`Error::Corrupt`] with the offset of the corruption. [`Error::Disk`].
     pub fn scrub(&self, at: ScrubAt, max_bytes: u64) -> Result<Scrubbed, Error> {
-        scrub(self.state.view(), at, max_bytes)
+        scrub(self.view(), at, max_bytes)
     }
 
     /// The rows of a table whose key is at least `from`, in rising order.
     #[must_use]
     pub fn table(&self, table: Table, from: Key) -> Rows<'_> {
-        Rows::new(self.state.view(), table, from)
+        Rows::new(self.view(), table, from)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::format::{Pointer, checksum};
 use crate::inner::{Child, level_of};
 use crate::leaf::{LeafView, Value};
 use crate::link::Link;
-use crate::pages::{Epoch, Pages};
+use crate::pages::{Pages, ReadScope};
 use crate::rows::RowsView;
 use crate::view::View;
 use crate::{Error, Key, Table};
@@ -41,8 +41,8 @@ pub struct Scrubbed {
 
 /// Scrubs a state from `at` on. Reads at least one leaf, and stops once `max_bytes` were read.
 pub(crate) fn scrub(view: View<'_>, at: ScrubAt, max_bytes: u64) -> Result<Scrubbed, Error> {
-    let View { pages, epoch, .. } = view;
-    let mut step = Step { pages, epoch, inner: BTreeSet::new(), bytes: 0 };
+    let View { pages, scope, .. } = view;
+    let mut step = Step { pages, scope, inner: BTreeSet::new(), bytes: 0 };
     let mut at = at;
     while at.area <= Table::COUNT {
         let high = match at.area.checked_sub(1) {
@@ -63,7 +63,7 @@ pub(crate) fn scrub(view: View<'_>, at: ScrubAt, max_bytes: u64) -> Result<Scrub
 
 struct Step<'a> {
     pages: &'a Pages,
-    epoch: &'a Epoch,
+    scope: ReadScope<'a>,
     /// The inner nodes that this step has already read.
     inner: BTreeSet<u32>,
     bytes: u64,
@@ -101,7 +101,7 @@ impl Step<'_> {
         if matches!(root, Link::Empty) {
             return Ok(None);
         }
-        let mut level = level_of(root, self.pages, self.epoch)?;
+        let mut level = level_of(root, self.pages, self.scope)?;
         let mut child = Child::Link(root);
         let mut high = None;
         while level > 0 {
@@ -110,7 +110,7 @@ impl Step<'_> {
             {
                 self.read(pointer)?;
             }
-            let node = child.inner(Some(level), self.pages, self.epoch)?;
+            let node = child.inner(Some(level), self.pages, self.scope)?;
             let index = node.position(key);
             if index + 1 < node.count() {
                 high = Some(node.key(index + 1));
@@ -163,7 +163,7 @@ impl Step<'_> {
         self.pages.check_bounds(pointer)?;
         let run = pointer.run();
         let mut bytes = Buffer::zeroed(run.bytes() as usize);
-        self.pages.medium().read_exact_at(&mut bytes, run.offset())?;
+        self.pages.medium().read_uncached_at(&mut bytes, run.offset())?;
         self.bytes += run.bytes();
         self.pages.compare(pointer, checksum(&bytes))?;
         Ok(bytes)
@@ -178,7 +178,7 @@ impl Step<'_> {
         let mut done = 0;
         while done < run.bytes() {
             let len = bytes.len().min((run.bytes() - done) as usize);
-            self.pages.medium().read_exact_at(&mut bytes[..len], run.offset() + done)?;
+            self.pages.medium().read_uncached_at(&mut bytes[..len], run.offset() + done)?;
             hasher.update(&bytes[..len]);
             done += len as u64;
         }

@@ -73,7 +73,7 @@ impl Stats {
             dirty_records: tree.dirty.records,
             used_pages: blocks.saturating_sub(idle),
             // If the root cannot be read, the depth does not matter.
-            depth: level_of(&tree.base, &tree.pages, &tree.epoch).map_or(0, u64::from),
+            depth: level_of(&tree.base, &tree.pages, tree.epoch.scope()).map_or(0, u64::from),
             leaves: tree.leaves.count,
             leaf_bytes: bytes(tree.leaves.blocks),
             filled_bytes: tree.leaves.bytes,
@@ -84,4 +84,14 @@ impl Stats {
             is_at_size_limit: space.is_at_size_limit(),
         }
     }
+}
+
+/// The reads of a tree that missed the page cache since it was opened, including readahead.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ColdReads {
+    /// The requests to the disk. Adjacent nodes and values that are read ahead share one.
+    pub requests: u64,
+    /// The bytes of these requests.
+    pub bytes: u64,
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::format::{ROWS_BYTES, TABLE_INNER_BYTES};
 use crate::inner::{Child, MemInner, Replacement, capacity, level_of, own};
 use crate::link::{Changes, Home, Link};
-use crate::pages::{Epoch, Pages};
+use crate::pages::{Pages, ReadScope};
 use crate::rows::{MemRows, RowValue, RowsView};
 use crate::view::{Seek, descend};
 use crate::{Error, Key};
@@ -17,7 +17,7 @@ use crate::{Error, Key};
 /// The parts of the writer that a change of a table needs.
 pub(crate) struct TableEdit<'t> {
     pub(crate) pages: &'t Pages,
-    pub(crate) epoch: &'t Epoch,
+    pub(crate) scope: ReadScope<'t>,
     pub(crate) changes: &'t mut Changes,
 }
 
@@ -34,7 +34,7 @@ impl TableEdit<'_> {
                 Link::Rows(Arc::new(MemRows { home: Home::default(), rows: vec![(key, value)] }));
             return Ok(true);
         }
-        let level = level_of(root, self.pages, self.epoch)?;
+        let level = level_of(root, self.pages, self.scope)?;
         let (added, extra) = self.insert(root, level, key, value)?;
         if !extra.is_empty() {
             self.changes.dirty_blocks += 1;
@@ -50,7 +50,7 @@ impl TableEdit<'_> {
         if matches!(root, Link::Empty) {
             return Ok(false);
         }
-        let level = level_of(root, self.pages, self.epoch)?;
+        let level = level_of(root, self.pages, self.scope)?;
         if !self.contains(root, level, key)? {
             return Ok(false);
         }
@@ -70,7 +70,7 @@ impl TableEdit<'_> {
         if level == 0 {
             return Ok(self.view(root)?.lower_bound(key, self.pages)?.1);
         }
-        let found = descend(Child::Link(root), Seek::At(key), self.pages, self.epoch)?;
+        let found = descend(Child::Link(root), Seek::At(key), self.pages, self.scope)?;
         let Some(found) = found else { return Ok(false) };
         let leaf = found.child.to_link();
         Ok(self.view(&leaf)?.lower_bound(key, self.pages)?.1)
@@ -88,7 +88,7 @@ impl TableEdit<'_> {
         if level == 0 {
             return self.insert_row(link, key, value);
         }
-        let inner = own(link, Some(level), self.pages, self.epoch, self.changes)?;
+        let inner = own(link, Some(level), self.pages, self.scope, self.changes)?;
         let index = inner.entries.partition_point(|(first, _)| *first <= key).saturating_sub(1);
         let (separator, child) = &mut inner.entries[index];
         let (added, extra) = self.insert(child, level - 1, key, value)?;
@@ -139,7 +139,7 @@ impl TableEdit<'_> {
             }
             return Ok(());
         }
-        let inner = own(link, Some(level), self.pages, self.epoch, self.changes)?;
+        let inner = own(link, Some(level), self.pages, self.scope, self.changes)?;
         let index = inner.entries.partition_point(|(first, _)| *first <= key).saturating_sub(1);
         self.remove(&mut inner.entries[index].1, level - 1, key)?;
         if is_empty(&inner.entries[index].1) {
@@ -166,9 +166,9 @@ impl TableEdit<'_> {
             let rows = std::mem::take(&mut self.own_rows(second)?.rows);
             self.own_rows(first)?.rows.extend(rows);
         } else {
-            let second = own(second, Some(level), self.pages, self.epoch, self.changes)?;
+            let second = own(second, Some(level), self.pages, self.scope, self.changes)?;
             let entries = std::mem::take(&mut second.entries);
-            own(first, Some(level), self.pages, self.epoch, self.changes)?.entries.extend(entries);
+            own(first, Some(level), self.pages, self.scope, self.changes)?.entries.extend(entries);
         }
         inner.entries.remove(left + 1);
         Ok(())
@@ -192,7 +192,7 @@ impl TableEdit<'_> {
         if level == 0 {
             return Ok(self.view(link)?.encoded_len());
         }
-        let count = Child::Link(link).inner(Some(level), self.pages, self.epoch)?.count();
+        let count = Child::Link(link).inner(Some(level), self.pages, self.scope)?.count();
         Ok(count * TABLE_INNER_BYTES / capacity(TABLE_INNER_BYTES))
     }
 
@@ -200,7 +200,7 @@ impl TableEdit<'_> {
         match link {
             Link::Rows(rows) => Ok(RowsView::Memory(rows)),
             Link::Disk(pointer) => {
-                let bytes = self.pages.read(*pointer, self.epoch)?;
+                let bytes = self.pages.read(*pointer, self.scope)?;
                 RowsView::parse(bytes, pointer.block, self.pages)
             }
             link => unreachable!("expected a link to a table leaf, found {link:?}"),

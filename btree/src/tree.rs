@@ -341,7 +341,7 @@ impl Tree {
     pub(crate) fn view(&self) -> View<'_> {
         View {
             pages: &self.pages,
-            epoch: &self.epoch,
+            scope: self.epoch.scope(),
             base: &self.base,
             recent: &self.recent,
             recent_len: self.recent.len(),
@@ -418,7 +418,7 @@ impl Tree {
         change: impl FnOnce(&mut TableEdit<'_>, &mut Link) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let mut edit =
-            TableEdit { pages: &self.pages, epoch: &self.epoch, changes: &mut self.changes };
+            TableEdit { pages: &self.pages, scope: self.epoch.scope(), changes: &mut self.changes };
         let roots = Arc::make_mut(&mut self.tables);
         change(&mut edit, &mut roots[table.index()])
     }

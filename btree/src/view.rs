@@ -12,7 +12,7 @@ use crate::format::ROW_BYTES_MAX;
 use crate::inner::{Child, DiskInner, InnerView, level_of};
 use crate::leaf::{self, DiskLeaf, LeafView, MemLeaf, RawRecord, Segment, Value};
 use crate::link::Link;
-use crate::pages::{Epoch, Pages};
+use crate::pages::{Pages, ReadScope};
 use crate::rows::RowsView;
 use crate::shelf::Shelf;
 use crate::{Error, Key, Table};
@@ -36,7 +36,7 @@ pub(crate) type TableRoots = [Link; Table::COUNT as usize];
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub(crate) pages: &'a Pages,
-    pub(crate) epoch: &'a Epoch,
+    pub(crate) scope: ReadScope<'a>,
     pub(crate) base: &'a Link,
     pub(crate) recent: &'a RecentLeaves,
     pub(crate) recent_len: usize,
@@ -95,7 +95,7 @@ impl<'a> View<'a> {
         Ok((record.key == key).then_some(record))
     }
 
-    /// The record, if it is on disk and all pages on the way to it were read before. That is the
+    /// The record, if it is on disk and all pages on the way to it were verified. That is the
     /// usual case, and this short way takes half the time. `None` says nothing: the general way
     /// finds the record elsewhere, or finds out what is wrong.
     fn record_at_hand(self, key: Key) -> Option<RawRecord<'a>> {
@@ -103,11 +103,12 @@ impl<'a> View<'a> {
         if self.first_above_base().is_some_and(|first| first <= key) {
             return None;
         }
-        let mut node = DiskInner::parse(self.pages.already_checked(root, self.epoch)?)?;
+        let verified = self.pages.verified(self.scope);
+        let mut node = DiskInner::parse(verified(root)?)?;
         let mut mains = node.mains();
         loop {
             let (child, below) = node.child_with(key, mains)?;
-            let bytes = self.pages.already_checked(child, self.epoch)?;
+            let bytes = verified(child)?;
             if node.level == 1 {
                 leaf::read_ahead(bytes, key.main, below.start?..below.end.unwrap_or(u64::MAX));
                 return DiskLeaf::parse(bytes, child.block)?.find(key);
@@ -145,10 +146,10 @@ impl<'a> View<'a> {
             return self.recent_leaf(after - 1, open_first).map(Some);
         }
         let next = recent_first.or(open_first);
-        if let Some(found) = descend(Child::Link(self.base), seek, self.pages, self.epoch)? {
+        if let Some(found) = descend(Child::Link(self.base), seek, self.pages, self.scope)? {
             if let (Seek::At(key), Some(pointer)) = (seek, found.child.on_disk()) {
                 let high = found.high.map_or(u64::MAX, |high| high.main);
-                let bytes = self.pages.read(pointer, self.epoch)?;
+                let bytes = self.pages.read(pointer, self.scope)?;
                 leaf::read_ahead(bytes, key.main, found.low.main..high);
             }
             let leaf = self.leaf_of(found.child)?;
@@ -178,7 +179,7 @@ impl<'a> View<'a> {
         match (child, child.on_disk()) {
             (Child::Link(Link::Leaf(leaf)), _) => Ok(leaf.view()),
             (_, Some(pointer)) => {
-                let bytes = self.pages.read(pointer, self.epoch)?;
+                let bytes = self.pages.read(pointer, self.scope)?;
                 LeafView::parse(bytes, pointer.block, self.pages)
             }
             (other, None) => {
@@ -194,9 +195,9 @@ impl<'a> View<'a> {
         key: Key,
     ) -> Result<Option<(RowsView<'a>, Option<Key>)>, Error> {
         let root = &self.tables[table.index()];
-        let level = level_of(root, self.pages, self.epoch)?;
+        let level = level_of(root, self.pages, self.scope)?;
         let found = if level > 0 {
-            descend(Child::Link(root), Seek::At(key), self.pages, self.epoch)?
+            descend(Child::Link(root), Seek::At(key), self.pages, self.scope)?
         } else {
             Some(Found { child: Child::Link(root), low: Key::MIN, high: None })
         };
@@ -205,7 +206,7 @@ impl<'a> View<'a> {
             (Child::Link(Link::Empty), _) => return Ok(None),
             (Child::Link(Link::Rows(rows)), _) => RowsView::Memory(rows),
             (_, Some(pointer)) => {
-                let bytes = self.pages.read(pointer, self.epoch)?;
+                let bytes = self.pages.read(pointer, self.scope)?;
                 RowsView::parse(bytes, pointer.block, self.pages)?
             }
             (other, None) => unreachable!("expected a link to a table leaf, found {other:?}"),
@@ -225,7 +226,7 @@ impl<'a> View<'a> {
 
     /// The bytes of a value.
     pub(crate) fn value(self, value: Value<'a>) -> Result<&'a [u8], Error> {
-        value_bytes(value, self.pages, self.epoch)
+        value_bytes(value, self.pages, self.scope)
     }
 }
 
@@ -233,13 +234,13 @@ impl<'a> View<'a> {
 pub(crate) fn value_bytes<'a>(
     value: Value<'a>,
     pages: &'a Pages,
-    epoch: &'a Epoch,
+    scope: ReadScope<'a>,
 ) -> Result<&'a [u8], Error> {
     match value {
         Value::Inline(bytes) => Ok(bytes),
         Value::Memory(extent) => Ok(&extent.bytes),
         Value::Disk { pointer, len } => {
-            let bytes = pages.read(pointer, epoch)?;
+            let bytes = pages.read(pointer, scope)?;
             bytes.get(..len).ok_or_else(|| {
                 let what = "a large value is longer than the blocks that store it";
                 pages.corrupt(pointer.block, what, bytes.len() as u64, len as u64)
@@ -254,9 +255,9 @@ pub(crate) fn descend<'a>(
     root: Child<'a>,
     seek: Seek,
     pages: &'a Pages,
-    epoch: &'a Epoch,
+    scope: ReadScope<'a>,
 ) -> Result<Option<Found<'a>>, Error> {
-    let Some(Parent { node, index, high }) = descend_to_parent(root, seek, pages, epoch)? else {
+    let Some(Parent { node, index, high }) = descend_to_parent(root, seek, pages, scope)? else {
         return Ok(None);
     };
     let high = if index + 1 < node.count() { Some(node.key(index + 1)) } else { high };
@@ -278,12 +279,12 @@ pub(crate) fn descend_to_parent<'a>(
     root: Child<'a>,
     seek: Seek,
     pages: &'a Pages,
-    epoch: &'a Epoch,
+    scope: ReadScope<'a>,
 ) -> Result<Option<Parent<'a>>, Error> {
     if matches!(root, Child::Link(Link::Empty)) {
         return Ok(None);
     }
-    let mut node = root.inner(None, pages, epoch)?;
+    let mut node = root.inner(None, pages, scope)?;
     let mut high = None;
     loop {
         let Some(index) = choose(node, seek) else { return Ok(None) };
@@ -293,7 +294,7 @@ pub(crate) fn descend_to_parent<'a>(
         if index + 1 < node.count() {
             high = Some(node.key(index + 1));
         }
-        node = node.child(index).inner(Some(node.level() - 1), pages, epoch)?;
+        node = node.child(index).inner(Some(node.level() - 1), pages, scope)?;
     }
 }
 

@@ -206,7 +206,25 @@ impl Fatal {
                 | Self::TooLarge { .. }
                 | Self::EventsTooLarge { .. }
                 | Self::CheckpointPending
+                | Self::Tree(revd_btree::Error::NotCached)
         )
+    }
+
+    /// Whether a read has failed only because it may not wait for the disk; see
+    /// [`View::cached_only`](crate::View::cached_only).
+    #[must_use]
+    pub fn is_not_cached(&self) -> bool {
+        matches!(self, Self::Tree(revd_btree::Error::NotCached))
+    }
+
+    /// Whether the disk has failed to return stored data: it is corrupt ([`Fatal::is_damage`]) or
+    /// truncated, or the device has reported a read error, which may be temporary.
+    #[must_use]
+    pub fn is_unreadable(&self) -> bool {
+        match self {
+            Self::Tree(revd_btree::Error::Disk(error)) => error.is_unreadable(),
+            other => other.is_damage(),
+        }
     }
 
     /// Whether the data on disk is corrupt. Retrying does not help: the store must be replaced.

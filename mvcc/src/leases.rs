@@ -7,12 +7,14 @@
 //!
 //! The two in-memory collections, `granted` (the leases) and `attached` (their keys), are [`Map`]s,
 //! so copying one for a reader copies only a pointer. `granted` is keyed by lease id, encoded to
-//! sort as a signed number. `attached` has 16-byte keys: a 32-bit number that stands for the lease,
-//! then the position (revision and sub-revision) of the attached key's newest record. The keys of
-//! one lease therefore form one range. The attached key itself is stored only in its record: a copy
-//! here would take as much memory as the key in the index, and is rarely needed. The cost is that a
-//! put which keeps its lease must still replace the key's entry in `attached`, because the position
-//! of the key's newest record changes.
+//! sort as a signed number. A key of `attached` consists of a 32-bit number that stands for the
+//! lease, the position (revision and sub-revision) of the attached key's newest record, and the
+//! attached key. The keys of one lease therefore form one range, in the order of their writes.
+//!
+//! This second copy of each attached key lets a revocation or a permission check run without
+//! reading records. A revocation that waited for the disk would delay all later writes.
+
+use bytes::Bytes;
 
 use crate::index::{Map, Plain, RecordPos};
 use crate::key_value::LeaseId;
@@ -102,11 +104,8 @@ fn unsortable(key: &[u8]) -> LeaseId {
 }
 
 /// The key of an attachment. The number comes first, so the keys of one lease are one range.
-fn attachment(number: u32, pos: RecordPos) -> [u8; 16] {
-    let mut attachment = [0; 16];
-    attachment[..4].copy_from_slice(&number.to_be_bytes());
-    attachment[4..].copy_from_slice(&pos.sortable());
-    attachment
+fn attachment(number: u32, pos: RecordPos, key: &[u8]) -> Vec<u8> {
+    [&number.to_be_bytes()[..], &pos.sortable(), key].concat()
 }
 
 impl LeaseTable {
@@ -128,8 +127,8 @@ impl LeaseTable {
         self.granted.weight().live
     }
 
-    /// The positions of the newest records of all keys attached to a lease, in ascending order.
-    pub(crate) fn attached_to(&self, id: LeaseId) -> impl Iterator<Item = RecordPos> {
+    /// The keys attached to a lease, by ascending position of their newest records.
+    pub(crate) fn attached_to(&self, id: LeaseId) -> impl Iterator<Item = (RecordPos, &[u8])> {
         self.attached_from(id, (0, 0))
     }
 
@@ -138,21 +137,37 @@ impl LeaseTable {
         &self,
         id: LeaseId,
         (main, sub): (u64, u64),
-    ) -> impl Iterator<Item = RecordPos> {
+    ) -> impl Iterator<Item = (RecordPos, &[u8])> {
         let number = self.number(id);
         let from = RecordPos::new(
             main.min(RecordPos::MAIN_END - 1),
             sub.min(RecordPos::SUB_END - 1),
             false,
         );
-        let attached = self.attached.range(&attachment(number, from), None);
+        let attached = self.attached.range(&attachment(number, from, b""), None);
         let number = number.to_be_bytes();
         attached.map_while(move |(attachment, _)| {
-            let pos = attachment.strip_prefix(&number)?;
-            Some(RecordPos::from_sortable(
-                pos.try_into().expect("a key of the `attached` map is 16 bytes long"),
-            ))
+            let (pos, key) = attachment.strip_prefix(&number)?.split_first_chunk()?;
+            Some((RecordPos::from_sortable(*pos), key))
         })
+    }
+
+    /// The keys of a lease in ascending order.
+    pub(crate) fn keys(&self, id: LeaseId) -> Vec<Bytes> {
+        let mut keys =
+            Vec::from_iter(self.attached_to(id).map(|(_, key)| Bytes::copy_from_slice(key)));
+        keys.sort_unstable();
+        keys
+    }
+
+    /// See [`Store::visit_lease_keys`](crate::Store::visit_lease_keys).
+    pub(crate) fn visit(
+        &self,
+        id: LeaseId,
+        from: (u64, u64),
+        mut each: impl FnMut((u64, u64), &[u8]) -> bool,
+    ) {
+        self.attached_from(id, from).all(|(pos, key)| each((pos.main, pos.sub()), key));
     }
 
     pub(crate) fn grant(&mut self, numbers: &mut LeaseNumbers, id: LeaseId, lease: Lease) {
@@ -179,13 +194,13 @@ impl LeaseTable {
     }
 
     /// Attaches a key to the lease with this number. `pos` is the key's newest record.
-    pub(crate) fn attach(&mut self, number: u32, pos: RecordPos) {
-        self.attached.insert(&attachment(number, pos), ());
+    pub(crate) fn attach(&mut self, number: u32, pos: RecordPos, key: &[u8]) {
+        self.attached.insert(&attachment(number, pos, key), ());
     }
 
     /// Removes an attachment. `pos` is the record that was the key's newest.
-    pub(crate) fn detach(&mut self, number: u32, pos: RecordPos) {
-        self.attached.remove(&attachment(number, pos));
+    pub(crate) fn detach(&mut self, number: u32, pos: RecordPos, key: &[u8]) {
+        self.attached.remove(&attachment(number, pos, key));
     }
 
     pub(crate) fn assert_invariants(&self) {
@@ -208,14 +223,15 @@ mod tests {
         for id in [5, -3, i64::MAX, i64::MIN, 0x100] {
             leases.grant(&mut numbers, LeaseId(id), Lease::new(id));
             let number = leases.number(LeaseId(id));
-            leases.attach(number, put(7, number));
-            leases.attach(number, put(5, number));
+            leases.attach(number, put(7, number), b"key");
+            leases.attach(number, put(5, number), b"key");
         }
         let ids: Vec<i64> = leases.iter().map(|(id, _)| id.0).collect();
         assert_eq!(ids, [i64::MIN, -3, 5, 0x100, i64::MAX]);
-        let attached =
-            |leases: &LeaseTable, id| leases.attached_to(LeaseId(id)).collect::<Vec<_>>();
-        leases.detach(1, put(7, 1));
+        let attached = |leases: &LeaseTable, id| {
+            leases.attached_to(LeaseId(id)).map(|it| it.0).collect::<Vec<_>>()
+        };
+        leases.detach(1, put(7, 1), b"key");
         assert_eq!(attached(&leases, 5), [put(5, 1)]);
         assert_eq!(attached(&leases, i64::MAX), [put(5, 3), put(7, 3)]);
         assert_eq!(attached(&leases, 12), [], "there is no such lease");

@@ -51,7 +51,6 @@
 //! for example because the disk is full.
 
 // Requests and responses.
-mod compaction;
 mod compat;
 mod error;
 mod interval;
@@ -72,6 +71,7 @@ mod lock;
 mod record;
 
 // The writer, the readers, the watchers, and snapshots for other replicas.
+mod compaction;
 mod scrub;
 mod snapshot;
 mod store;
@@ -106,7 +106,7 @@ pub use store::{
     Checkpoint, LeaseRepeated, OWNER_TABLES, Opened, Repeat, Retained, Retired, Stats, Store,
     SweepDone, SweepJob, Written,
 };
-pub use view::{DeferredReads, Hashed, ReadCost, RemainingRecords, View};
+pub use view::{DeferredReads, Hashed, Prefetch, Prefetched, ReadCost, RemainingRecords, View};
 pub use watch::{
     Hub, HubStats, NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchOptionsError, WatchResponse,
     WatchStream,

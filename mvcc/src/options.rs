@@ -24,6 +24,11 @@ pub struct Options {
     /// The number of bytes that an import buffers in memory before making its progress durable.
     /// Default: 16 MiB.
     pub import_bytes: usize,
+    /// Called while [`Store::open`](crate::Store::open) rebuilds the index, with the number of
+    /// records read and their total. Default: does nothing.
+    pub open_progress: fn(u64, u64),
+    /// The bytes of records between two calls of `open_progress`. Default: 512 MiB.
+    pub open_progress_bytes: usize,
 }
 
 impl Default for Options {
@@ -36,6 +41,8 @@ impl Default for Options {
             sweep_revisions: u64::MAX,
             sweep_keys: 1000,
             import_bytes: 16 << 20,
+            open_progress: |_, _| {},
+            open_progress_bytes: 512 << 20,
         }
     }
 }

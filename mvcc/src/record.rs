@@ -288,12 +288,12 @@ impl<'a> Records<'a> {
         Ok(Meta { create: head.create, version: head.version, lease: head.lease })
     }
 
-    /// The key of the record at `pos`, which must be in the index.
-    pub(crate) fn load_key(&self, pos: RecordPos) -> Result<Bytes, Fatal> {
-        if let Some(change) = self.pending(pos) {
-            return Ok(change.kv.key.clone());
+    /// As [`Records::load`], but returns `None` unless the record is in memory and intact.
+    pub(crate) fn load_cached(&self, key: &[u8], pos: RecordPos) -> Option<KeyValueRef<'_>> {
+        match self.pending(pos) {
+            Some(change) => Some(change.kv.as_ref()),
+            None => key_value(&self.pin.get_cached(tree_key(pos))?).ok().filter(|kv| kv.key == key),
         }
-        Ok(Bytes::copy_from_slice(user_key(&self.record(b"", pos)?)?))
     }
 
     fn pending(&self, pos: RecordPos) -> Option<&'a Change> {

@@ -116,7 +116,11 @@ impl OpenError {
     pub fn lost(&self) -> Option<Lost> {
         match self {
             Self::KeySpace(error) if error.is_damage() => Some(Lost::Tree),
-            Self::KeySpaceUse(fatal) if fatal.is_damage() => Some(Lost::Tree),
+            Self::KeySpace(revd_mvcc::OpenError::Rebuild(fatal)) | Self::KeySpaceUse(fatal)
+                if fatal.is_unreadable() =>
+            {
+                Some(Lost::Tree)
+            }
             Self::Log(revd_wal::OpenError::Corrupt(_))
             | Self::LogUse(revd_wal::Error::Corrupt(_))
             | Self::NoEntry { .. }
@@ -174,7 +178,7 @@ impl Fatal {
     pub fn lost(&self) -> Option<Lost> {
         match self {
             Self::KeySpace(fatal) | Self::Export(revd_mvcc::ExportError::Fatal(fatal))
-                if fatal.is_damage() =>
+                if fatal.is_unreadable() =>
             {
                 Some(Lost::Tree)
             }

@@ -116,6 +116,7 @@ pub use self::{
     state::checkpoint_meta::CheckpointMeta,
     state::machine::{Application, Applications, LeaseChange, Machine, Reconfigured},
     state::members::{Member, Members},
+    state::prefetch::PrefetchJob,
     state::responses::BatchReads,
 };
 

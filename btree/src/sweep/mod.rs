@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::format::{LEAF_BYTES, LeafTotals, Run, blocks_of};
 use crate::history::{HistoryEdit, warm};
-use crate::inner::Replacement;
+use crate::inner::{Child, Replacement};
 use crate::leaf::{Extent, Fill, LeafView, MemLeaf, RawRecord, Segment, Value};
 use crate::link::Link;
 use crate::pages::{Epoch, Pages};
@@ -80,8 +80,11 @@ impl Tree {
     pub fn adopt(&mut self, swept: Swept) -> Result<(), Error> {
         self.check_usable()?;
         let Some(&(low, _)) = swept.old.first() else { return Ok(()) };
-        let mut edit =
-            HistoryEdit { pages: &self.pages, epoch: &self.epoch, changes: &mut self.changes };
+        let mut edit = HistoryEdit {
+            pages: &self.pages,
+            scope: self.epoch.scope(),
+            changes: &mut self.changes,
+        };
         let mut wanted = swept.old.len();
         let (live, high) = edit.leaves(&self.base, low, |_| {
             let more = wanted > 0;
@@ -157,6 +160,8 @@ impl Sweep {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
+        let on_disk = self.leaves.iter().filter_map(|(_, link)| Child::Link(link).on_disk());
+        self.pages.prefetch(on_disk, self.epoch.scope());
         let mut leaves = Leaves::default();
         for (low, link) in &self.leaves {
             let bytes;
@@ -176,7 +181,7 @@ impl Sweep {
             return Err(self.pages.corrupt(0, "leaves are not in key order", next, 0));
         }
         leaves.finish();
-        warm(&self.base, self.leaves[0].0, self.next, &self.pages, &self.epoch);
+        warm(&self.base, self.leaves[0].0, self.next, &self.pages, self.epoch.scope());
         let last = leaves.last_partial.filter(|_| self.next.is_some());
         Ok(Swept {
             old: self.leaves,

@@ -81,7 +81,7 @@ impl Tree {
         ranges: &mut &[Range<Key>],
         budget: &mut usize,
     ) -> Result<Option<Sweep>, Error> {
-        let find = |seek| descend(Child::Link(&self.base), seek, &self.pages, &self.epoch);
+        let find = |seek| descend(Child::Link(&self.base), seek, &self.pages, self.epoch.scope());
         let is_small = |link: &Link| leaf_bytes(link) <= SMALL_LEAF_BYTES;
         let Some(range) = ranges.first() else { return Ok(None) };
         let Some(mut leaf) = find(Seek::At(range.start))? else { return Ok(None) };
@@ -125,8 +125,11 @@ impl Tree {
         from: Key,
         max_bytes: usize,
     ) -> Result<(Replacement, Option<Key>), Error> {
-        let edit =
-            HistoryEdit { pages: &self.pages, epoch: &self.epoch, changes: &mut self.changes };
+        let edit = HistoryEdit {
+            pages: &self.pages,
+            scope: self.epoch.scope(),
+            changes: &mut self.changes,
+        };
         let (mut leaves, mut bytes) = (0, 0);
         edit.leaves(&self.base, from, |link| {
             bytes += leaf_bytes(link);

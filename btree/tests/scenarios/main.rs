@@ -5,5 +5,6 @@
 
 mod golden;
 mod pins;
+mod readahead;
 mod surplus;
 mod twice;

@@ -1,7 +1,7 @@
 //! CRC-32C values that can be concatenated without their bytes.
 //!
 //! Appending n bytes multiplies a CRC by x^(8n), modulo the CRC's polynomial. The `crc32c` crate
-//! derives that factor anew for each call, which takes longer than hashing a span again.
+//! derives that factor with matrix operations in each call; here it comes from a table.
 
 /// The polynomial, with the coefficient of x^0 in the highest bit.
 const POLYNOMIAL: u32 = 0x82f6_3b78;

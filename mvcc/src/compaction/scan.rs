@@ -13,6 +13,11 @@ use crate::options::Options;
 use crate::record::{self, tree_key};
 use crate::view::{HashState, hash_record, hashed_len};
 
+/// Opening a store skips its large values, so their checksums are unknown. A pass reads them up to
+/// about this many bytes. If more are left, it records no hash, like a pass that a
+/// restart has interrupted: otherwise it would free no space until it had read the whole file.
+const BACKFILL_BYTES_MAX: u64 = 32 << 20;
+
 /// The target of a pass.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Floor {
@@ -37,6 +42,7 @@ pub(crate) struct Scan {
     hash: Option<HashState>,
     bytes_max: u64,
     records_max: u64,
+    backfilled_bytes: u64,
 }
 
 /// The result of a [`Scan`].
@@ -52,6 +58,7 @@ pub(crate) struct Scanned {
     pub(crate) hash: Option<HashState>,
     pub(crate) bytes_read: u64,
     records_read: u64,
+    backfilled_bytes: u64,
 }
 
 impl Scan {
@@ -62,15 +69,35 @@ impl Scan {
         limits: &Options,
     ) -> Self {
         let (bytes_max, records_max) = (limits.sweep_bytes as u64, limits.sweep_revisions);
-        Self { floor, spans: spans.unscanned(floor).to_vec(), hash, bytes_max, records_max }
+        Self {
+            floor,
+            spans: spans.unscanned(floor).to_vec(),
+            hash,
+            bytes_max,
+            records_max,
+            backfilled_bytes: spans.backfilled_bytes,
+        }
     }
 
     pub(crate) fn run(self, keys: &Map<Entries>, pin: &Pin<'_>) -> Result<Scanned, Fatal> {
         let mut done = Scanned { floor: self.floor, hash: self.hash, ..Scanned::default() };
+        let may_backfill = self.backfilled_bytes < BACKFILL_BYTES_MAX;
+        let has_garbage = |span: &Span| span.is_stale || span.last.main as i64 > self.floor;
+        let must_read = |span: &Span| has_garbage(span) || (span.is_unread && may_backfill);
+        let mut bytes = 0;
+        let ahead = self.spans.iter().filter(|span| must_read(span)).take_while(|span| {
+            bytes += u64::from(span.checksum.len);
+            bytes <= self.bytes_max
+        });
+        pin.prefetch(ahead.flat_map(|span| [span.first, span.last]).map(tree_key));
         for span in self.spans {
-            let rest = if span.is_stale || span.last.main as i64 > self.floor {
+            let rest = if must_read(&span) {
+                if !has_garbage(&span) {
+                    done.backfilled_bytes += u64::from(span.checksum.len);
+                }
                 done.read(span, keys, pin)?
             } else {
+                done.hash.take_if(|_| span.is_unread);
                 done.add_to_hash(span.checksum);
                 done.is_in_garbage = false;
                 Some(span)
@@ -92,6 +119,7 @@ impl Scanned {
     /// Stores the results. Returns true if the scan is complete.
     pub(crate) fn apply(self, spans: &mut Spans, garbage: &mut Garbage) -> bool {
         self.garbage.into_iter().for_each(|range| garbage.insert(range));
+        spans.backfilled_bytes += self.backfilled_bytes;
         spans.replace(self.count, &self.spans, self.floor)
     }
 
@@ -103,7 +131,7 @@ impl Scanned {
         pin: &Pin<'_>,
     ) -> Result<Option<Span>, Fatal> {
         let (floor, mut rest, mut scratch) = (self.floor as u64, None::<Span>, Vec::new());
-        for stored in pin.history(tree_key(span.first)) {
+        for stored in pin.history(tree_key(span.first)).with_values(tree_key(span.last)) {
             let stored = stored?;
             let pos = record::pos(stored.key)?;
             self.bytes_read += (stored.head.len() + stored.value_len()) as u64;

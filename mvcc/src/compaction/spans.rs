@@ -22,13 +22,15 @@ pub(super) struct Span {
     pub(super) first: RecordPos,
     pub(super) last: RecordPos,
     pub(super) checksum: Checksum,
-    /// The checksum includes a compacted record, or lacks a record whose value was not read.
+    /// The checksum includes a compacted record.
     pub(super) is_stale: bool,
+    /// The checksum lacks a record whose value was not read.
+    pub(super) is_unread: bool,
 }
 
 impl Span {
     pub(super) fn of(pos: RecordPos, checksum: Checksum) -> Self {
-        Self { first: pos, last: pos, checksum, is_stale: false }
+        Self { first: pos, last: pos, checksum, is_stale: false, is_unread: false }
     }
 
     pub(super) fn has_space(&self, len: u32) -> bool {
@@ -39,6 +41,7 @@ impl Span {
         self.checksum.crc = next.checksum.append_to(self.checksum.crc);
         self.checksum.len += next.checksum.len;
         self.last = next.last;
+        self.is_unread |= next.is_unread;
     }
 }
 
@@ -50,6 +53,8 @@ pub(crate) struct Spans {
     gap: Range<usize>,
     /// Whether the last span takes further records.
     is_open: bool,
+    /// The bytes that the running scan has read only to complete checksums.
+    pub(super) backfilled_bytes: u64,
     scratch: Vec<u8>,
 }
 
@@ -61,10 +66,10 @@ impl Spans {
         *crc = hash_record(*crc, pos, kv, &mut self.scratch);
     }
 
-    /// Adds the newest record, of about `len` bytes, which the next scan has to read.
+    /// Adds the newest record, of about `len` bytes, which a later scan has to read.
     pub(crate) fn push_unread(&mut self, pos: RecordPos, len: usize) {
         let at = self.extend(pos, len as u32);
-        self.list[at].is_stale = true;
+        self.list[at].is_unread = true;
     }
 
     fn extend(&mut self, pos: RecordPos, len: u32) -> usize {
@@ -106,6 +111,7 @@ impl Spans {
         self.gap = self.gap.start + new.len()..self.gap.end + count;
         let is_done = self.unscanned(floor).is_empty();
         if is_done {
+            self.backfilled_bytes = 0;
             self.list.drain(std::mem::take(&mut self.gap));
             self.list.shrink_to(2 * self.list.len());
         }

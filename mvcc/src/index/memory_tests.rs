@@ -5,10 +5,11 @@ use crate::key_value::LeaseId;
 use crate::leases::{Lease, LeaseNumbers, LeaseTable};
 
 const KEYS: u64 = 50_000;
-/// The maximum overhead in bytes for a key with one record, including its lease attachment, and for
-/// each further record.
+/// The maximum overhead in bytes for a key with one record, and for each further record.
 const KEY_MAX: u64 = 64;
 const RECORD_MAX: u64 = 24;
+/// The same for a key with a lease, including its attachment.
+const LEASED_MAX: f64 = 70.0;
 
 /// Distinct keys of 16 to 40 bytes, in random order.
 fn keys() -> Vec<Vec<u8>> {
@@ -66,7 +67,7 @@ fn keys_and_their_records_take_no_more_memory_than_promised() {
 }
 
 /// The total overhead in bytes after each key was put once with one of `leases` leases. Excludes
-/// the keys and the leases themselves.
+/// both copies of the keys, and the leases themselves.
 fn leased_bytes(keys: &[Vec<u8>], leases: u32) -> u64 {
     let (mut granted, mut numbers) = (LeaseTable::default(), LeaseNumbers::default());
     for id in 1..=leases.into() {
@@ -78,11 +79,11 @@ fn leased_bytes(keys: &[Vec<u8>], leases: u32) -> u64 {
             let pos = RecordPos::new(main, 0, false);
             let number = main.wrapping_mul(0x9e37_79b9_7f4a_7c15) % u64::from(leases) + 1;
             built.insert(key, KeyEntry::new(pos, main, 1, number as u32));
-            granted.attach(number as u32, pos);
+            granted.attach(number as u32, pos, key);
         }
     });
     granted.assert_invariants();
-    let own: usize = keys.iter().map(Vec::len).sum();
+    let own: usize = keys.iter().map(|key| 2 * key.len()).sum();
     seen.bytes_current as u64 - own as u64
 }
 
@@ -95,7 +96,7 @@ fn keys_with_a_lease_take_no_more_memory_than_promised() {
         for leases in [1, KEYS as u32 / 100, KEYS as u32] {
             let bytes = leased_bytes(keys, leases) as f64 / KEYS as f64;
             println!("{order}: {bytes:.1} bytes a key, {leases} leases");
-            assert!(bytes <= KEY_MAX as f64, "{order}: {bytes:.1} bytes a key, {leases} leases");
+            assert!(bytes <= LEASED_MAX, "{order}: {bytes:.1} bytes a key, {leases} leases");
         }
     }
 }

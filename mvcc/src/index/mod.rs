@@ -18,7 +18,7 @@
 //! Measured with keys of 16 to 40 bytes, the overhead per key is 39 bytes if the keys were written
 //! in order or the store has been reopened, and 43 bytes if they were written in random order. That
 //! is a 32-byte entry, a 4-byte end offset (none if all keys in a leaf have the same length), and a
-//! share of the nodes, which random writes leave about 67% full. A lease adds 18 bytes. Each older
+//! share of the nodes, which random writes leave about 67% full. Each older
 //! version of a key takes 12 bytes, or at most 22 bytes if the key has more than 12 versions.
 
 mod column;

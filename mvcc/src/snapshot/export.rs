@@ -225,7 +225,7 @@ impl Export {
         chunk: &mut ChunkBuilder,
         from: Key,
     ) -> Result<(Next, bool), ExportError> {
-        let (next, is_full) = self.scan(from, &mut |stored| {
+        let (next, is_full) = self.scan(from, true, &mut |stored| {
             let (head, len) = (stored.head, stored.value_len());
             if !chunk.has_space(Cell::len(stored.key, head.len(), len)) {
                 return Ok(false);
@@ -242,6 +242,7 @@ impl Export {
     pub(super) fn scan(
         &self,
         from: Key,
+        reads_values: bool,
         take: &mut dyn FnMut(&Record<'_>) -> Result<bool, Fatal>,
     ) -> Result<(Option<Key>, bool), ExportError> {
         let pin = self.view.pin();
@@ -249,7 +250,9 @@ impl Export {
         if !self.hold.is_valid() {
             return Err(ExportError::Released);
         }
-        for (visited, stored) in pin.history(from).enumerate() {
+        let cursor = pin.history(from);
+        let cursor = if reads_values { cursor.with_values(Key::MAX) } else { cursor };
+        for (visited, stored) in cursor.enumerate() {
             let stored = stored.map_err(Fatal::from)?;
             if stored.key.main > self.opening.revision as u64 {
                 break;

@@ -125,10 +125,33 @@ impl Export {
         from: Key,
         take: &mut dyn FnMut(&Version<'_>) -> Result<bool, Fatal>,
     ) -> Result<Option<Key>, ExportError> {
+        self.walk(from, true, take)
+    }
+
+    /// As [`Export::versions`], but does not read large values ahead. For a caller that needs only
+    /// revisions and lengths.
+    ///
+    /// # Errors
+    /// As [`Export::versions`].
+    pub fn version_lengths(
+        &self,
+        from: Key,
+        take: &mut dyn FnMut(&Version<'_>) -> Result<bool, Fatal>,
+    ) -> Result<Option<Key>, ExportError> {
+        self.walk(from, false, take)
+    }
+
+    fn walk(
+        &self,
+        from: Key,
+        reads_values: bool,
+        take: &mut dyn FnMut(&Version<'_>) -> Result<bool, Fatal>,
+    ) -> Result<Option<Key>, ExportError> {
         let mut next = Some(from);
         while let Some(from) = next {
             let is_stopped;
-            (next, is_stopped) = self.scan(from, &mut |record| take(&Version { record }))?;
+            (next, is_stopped) =
+                self.scan(from, reads_values, &mut |record| take(&Version { record }))?;
             if is_stopped {
                 break;
             }

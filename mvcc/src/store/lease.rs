@@ -9,10 +9,9 @@ use crate::error::{Fatal, Rejected};
 use crate::key_value::{LeaseId, Revision};
 use crate::leases::{LEASE_TTL_MAX, Lease};
 use crate::planted::{Bug, planted};
-use crate::view::{leased_keys, visit_leased};
 
 /// The key of a lease's row in the tree.
-pub(super) fn row(id: LeaseId) -> Key {
+pub(crate) fn row(id: LeaseId) -> Key {
     Key { main: id.0 as u64, sub: 0, kind: 0 }
 }
 
@@ -36,14 +35,14 @@ impl Store {
     /// The keys attached to a lease, in ascending order; empty if there is no such lease.
     ///
     /// # Errors
-    /// [`Fatal`] if reading the keys from storage fails.
+    /// None: the keys are in memory.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, Fatal> {
-        leased_keys(&self.leases, &self.reading().records, id)
+        Ok(self.leases.keys(id))
     }
 
     /// Calls `each` with the keys attached to a lease, in the order of their last writes, until it
     /// returns false. `each` also receives the revision and sub-revision of that write. Keys last
-    /// written before `from` are skipped without being read.
+    /// written before `from` are skipped.
     ///
     /// # Errors
     /// As [`Store::lease_keys`].
@@ -53,7 +52,8 @@ impl Store {
         from: (u64, u64),
         each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) -> Result<(), Fatal> {
-        visit_leased(&self.leases, &self.reading().records, id, from, each)
+        self.leases.visit(id, from, each);
+        Ok(())
     }
 
     /// Grants a lease for `ttl` seconds. The revision does not change.
@@ -131,7 +131,7 @@ impl Store {
             if store.leases.get(id).is_none() {
                 return Ok(Err(Rejected::LeaseNotFound));
             }
-            let keys = leased_keys(&store.leases, &store.reading().records, id)?;
+            let keys = store.leases.keys(id);
             if planted(Bug::RevokeBeforeReserve) {
                 store.tree.delete(LEASES, row(id))?;
             }

@@ -33,7 +33,7 @@ mod txn;
 mod write;
 
 pub use crate::compaction::{SweepDone, SweepJob};
-pub(crate) use lease::is_lease_row;
+pub(crate) use lease::{is_lease_row, row as lease_row};
 pub use open::Opened;
 pub use repeat::{LeaseRepeated, Repeat};
 pub use replace::Retired;
@@ -51,7 +51,7 @@ use crate::key_value::Revision;
 use crate::leases::{LeaseNumbers, LeaseTable};
 use crate::record::Records;
 use crate::snapshot::Floors;
-use crate::view::{Hashed, PinSlot, ReadContext, Snapshot, View};
+use crate::view::{Hashed, PinSlot, Prefetch, Prefetched, ReadContext, Snapshot, View};
 use crate::watch::Hub;
 use compact::Compaction;
 
@@ -81,6 +81,7 @@ pub struct Store {
     view: View,
     /// The slot that the next publish fills with a pin, for deferred reads.
     next_pin: Option<PinSlot>,
+    prefetched: Option<Prefetched>,
     hub: Hub,
     is_poisoned: bool,
     /// A buffer for encoding heads.
@@ -254,6 +255,21 @@ impl Store {
             }
         }
         Ok(())
+    }
+
+    /// Whether the write that `prefetch` describes could run now without waiting for the disk.
+    #[must_use]
+    pub fn is_cached(&self, prefetch: &Prefetch) -> bool {
+        let records = Records::new(self.view.pin().may_wait(false), &self.pending);
+        let reading = ReadContext::new(&self.keys, &self.recent, records, self.revision);
+        // The write itself reports any other error.
+        !prefetch.load(&reading).is_err_and(|error| error.is_not_cached())
+    }
+
+    /// Takes the result of [`View::prefetch`] on a view of this store. The next transaction uses it
+    /// if it is the prefetched one, and no key has changed since.
+    pub fn prefetched(&mut self, done: Prefetched) {
+        self.prefetched = Some(done);
     }
 
     /// The state as the writer sees it, with its unpublished writes.

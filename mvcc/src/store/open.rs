@@ -103,10 +103,10 @@ impl Store {
         let finished = read_revision(&tree, FINISHED_ROW)?;
         let mut numbers = LeaseNumbers::default();
         let mut leases = read_leases(&tree, &mut numbers)?;
-        let (keys, spans, records) = read_keys(&tree, &leases, scheduled)?;
+        let (keys, spans, records) = read_keys(&tree, &leases, scheduled, &options)?;
         if leases.count() > 0 {
-            for (_, entry) in keys.range(b"", None).filter(|(_, entry)| entry.lease() > 0) {
-                leases.attach(entry.lease(), entry.pos());
+            for (key, entry) in keys.range(b"", None).filter(|(_, entry)| entry.lease() > 0) {
+                leases.attach(entry.lease(), entry.pos(), key);
             }
         }
         // Compaction may have removed the newest records, but the revision must never decrease.
@@ -146,6 +146,7 @@ impl Store {
             hub: Hub::new(view.clone()),
             view,
             next_pin: None,
+            prefetched: None,
             is_poisoned: false,
             head: Vec::new(),
             checkpoint_at: std::time::Duration::ZERO,
@@ -205,9 +206,11 @@ fn read_keys(
     tree: &Tree,
     leases: &LeaseTable,
     floor: i64,
+    options: &Options,
 ) -> Result<(Map<Entries>, Spans, u64), Fatal> {
     let mut builder = IndexBuilder::new(floor);
     let (mut spans, mut records) = (Spans::default(), 0);
+    let (total, mut unreported_bytes) = (tree.stats().records, 0);
     let reader = tree.reader();
     let pin = reader.pin();
     for stored in pin.history(Key { main: 0, sub: 0, kind: 0 }) {
@@ -227,7 +230,40 @@ fn read_keys(
         let written = NewRecord { pos, create, version, lease };
         builder.add(key, written, &mut |pos| spans.mark_stale(&[pos]));
         records += 1;
+        unreported_bytes += stored.head.len() + stored.value_len();
+        if unreported_bytes >= options.open_progress_bytes {
+            (options.open_progress)(records, total);
+            unreported_bytes = 0;
+        }
     }
     let keys = builder.finish(&mut |pos| spans.mark_stale(&[pos]));
     Ok((keys, spans, records))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+    use crate::Put;
+
+    #[test]
+    fn opening_reports_its_progress() {
+        static REPORTS: Mutex<Vec<(u64, u64)>> = Mutex::new(Vec::new());
+        let options = Options {
+            map_bytes: 1 << 30,
+            open_progress: |read, total| REPORTS.lock().unwrap().push((read, total)),
+            open_progress_bytes: 4_000,
+            ..Options::default()
+        };
+        let (disk, path) = (Arc::new(revd_disk::Sim::new(1)), Path::new(NAME));
+        let mut store = Store::create(disk.clone(), path, options.clone(), b"").unwrap();
+        for _ in 0..10 {
+            store.put(&Put::new("key", vec![0; 1_000])).unwrap().unwrap();
+        }
+        store.save(b"").unwrap();
+        drop(store);
+        Store::open(disk, path, options).unwrap();
+        assert_eq!(*REPORTS.lock().unwrap(), [(4, 10), (8, 10)]);
+    }
 }

@@ -100,7 +100,7 @@ impl Retained {
             return Err(ExportError::Released);
         }
         let mut bytes = 0;
-        for stored in pin.history(from) {
+        for stored in pin.history(from).with_values(Key::MAX) {
             let stored = stored.map_err(Fatal::from)?;
             if stored.key.main as i64 > self.snapshot.revision {
                 break;

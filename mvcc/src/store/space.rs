@@ -128,13 +128,13 @@ impl Store {
         let (mut puts, mut tombstones) = (Growth::default(), Growth::default());
         let mut deletions = Vec::new();
         self.sum_branch(branch, (&mut puts, &mut tombstones), &mut deletions)?;
-        self.sum_deletions(deletions, &mut tombstones)?;
+        let longest = self.sum_deletions(deletions, &mut tombstones)?.max(puts.bytes);
         if puts.records + tombstones.records == 0 {
             return Ok(());
         }
         let reserve = if puts.records > 0 { Reserve::Half } else { Reserve::None };
         puts.add(tombstones);
-        self.admit(puts, reserve)
+        self.tree.admit_with_longest(puts, longest, reserve).map_err(Fatal::before_change)
     }
 
     fn sum_branch(
@@ -164,12 +164,13 @@ impl Store {
 
     /// Adds one tombstone for each key in the intervals. A key is deleted only once, however many
     /// intervals contain it. Counting it per interval could exceed any disk, and the transaction
-    /// would wait for space forever.
-    fn sum_deletions(&self, mut intervals: Vec<Interval>, sum: &mut Growth) -> Result<(), Fatal> {
+    /// would wait for space forever. Returns the length of the longest key.
+    fn sum_deletions(&self, mut intervals: Vec<Interval>, sum: &mut Growth) -> Result<u64, Fatal> {
         intervals.retain(|interval| !interval.is_empty());
         intervals.sort_unstable_by(|a, b| a.start().cmp(b.start()));
         // All keys below this one that are in any interval have been counted.
         let mut counted_below = Bytes::new();
+        let mut longest = 0;
         for interval in intervals {
             let key = interval.start().max(&counted_below).clone();
             let end = match interval.is_single() {
@@ -183,12 +184,13 @@ impl Store {
             let range = Range { key, range_end, ..Range::default() };
             self.reading().visit(&range, self.revision as u64, &mut |key, _| {
                 sum.add(record(key.len(), 0));
+                longest = longest.max(key.len() as u64);
                 Ok(true)
             })?;
             let Some(end) = end else { break };
             counted_below = end;
         }
-        Ok(())
+        Ok(longest)
     }
 
     /// The space that a put needs. An error if it is too long to be stored.

@@ -48,7 +48,8 @@ impl Store {
             if let Err(invalid) = txn.check_form() {
                 return Ok(Err(invalid.into()));
             }
-            let branch = view::branch(&store.reading(), txn)?;
+            let known = store.prefetched.take().and_then(|it| it.branch(txn, store.revision));
+            let branch = known.map_or_else(|| view::branch(&store.reading(), txn), Ok)?;
             if let Err(rejected) = store.check_branch(&branch) {
                 return Ok(Err(rejected));
             }

@@ -228,9 +228,9 @@ impl Store {
         if self.keys.weight().live > live {
             self.recent.push(pos.main, &kv.key, 1);
         }
-        self.detach(before);
+        self.detach(&kv.key, before);
         if number != 0 {
-            self.leases.attach(number, pos);
+            self.leases.attach(number, pos, &kv.key);
         }
         (kv.create_revision, kv.version) = (create as i64, version as i64);
         self.append(pos, kv)
@@ -260,16 +260,16 @@ impl Store {
         if self.keys.weight().live < live {
             self.recent.push(pos.main, key, -1);
         }
-        self.detach(before);
+        self.detach(key, before);
         let (key, mod_revision) = (key.clone(), pos.main as i64);
         self.append(pos, KeyValue { key, mod_revision, ..KeyValue::default() })
     }
 
     /// Detaches the key from its lease. `before` is the lease number and position of the key's
     /// previous record.
-    fn detach(&mut self, before: Option<(u32, RecordPos)>) {
+    fn detach(&mut self, key: &[u8], before: Option<(u32, RecordPos)>) {
         if let Some((number, pos)) = before.filter(|(number, _)| *number != 0) {
-            self.leases.detach(number, pos);
+            self.leases.detach(number, pos, key);
         }
     }
 

@@ -30,6 +30,11 @@ pub(crate) fn holds(reading: &ReadContext<'_>, compare: &Compare, at: u64) -> Re
     Ok(if any { all } else { holds_for_missing(compare) })
 }
 
+/// Whether a condition on the newest revision may need more than the index.
+pub(super) fn reads_records(compare: &Compare) -> bool {
+    matches!(compare.target, VALUE | LEASE)
+}
+
 fn holds_for(
     reading: &ReadContext<'_>,
     compare: &Compare,
@@ -40,6 +45,7 @@ fn holds_for(
         (VERSION, Some((_, version))) => number(compare, version as i64),
         (CREATE, Some((create, _))) => number(compare, create as i64),
         (MOD, _) => number(compare, version.pos.main as i64),
+        (LEASE, _) if !version.may_be_leased => number(compare, 0),
         (VALUE, _) => reading.records.load(key, version.pos)?.value.cmp(value(compare)),
         (VERSION | CREATE | LEASE, _) => {
             let meta = reading.records.load_head(key, version.pos)?;

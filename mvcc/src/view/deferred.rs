@@ -161,6 +161,30 @@ impl DeferredReads {
         operation: usize,
         proceed: &dyn Fn(ReadCost) -> bool,
     ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
+        self.measure_with(self.pin(), operation, proceed)
+    }
+
+    /// As [`DeferredReads::measure`], but fails instead of waiting for the disk.
+    ///
+    /// # Errors
+    /// As [`DeferredReads::measure`], and one for which [`Fatal::is_not_cached`] is true.
+    ///
+    /// # Panics
+    /// If the request was not published yet.
+    pub fn measure_cached(
+        &self,
+        operation: usize,
+        proceed: &dyn Fn(ReadCost) -> bool,
+    ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
+        self.measure_with(self.pin().may_wait(false), operation, proceed)
+    }
+
+    fn measure_with(
+        &self,
+        pin: Pin<'_>,
+        operation: usize,
+        proceed: Proceed<'_>,
+    ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
         let Ok(at) = self.reads.binary_search_by_key(&operation, |read| read.operation) else {
             return Ok(None);
         };
@@ -172,7 +196,7 @@ impl DeferredReads {
         if !proceed(ReadCost::Visit) {
             return Err(ReadError::Abandoned);
         }
-        let (done, cursor) = self.reads[at].measure(Records::new(self.pin(), &[]), &proceed)?;
+        let (done, cursor) = self.reads[at].measure(Records::new(pin, &[]), &proceed)?;
         if is_stopped.get() {
             return Err(ReadError::Abandoned);
         }
@@ -180,7 +204,7 @@ impl DeferredReads {
     }
 
     fn pin(&self) -> Pin<'static> {
-        self.pin.get().expect("deferred reads must run after Store::publish").clone()
+        self.pin.get().expect("deferred reads must run after Store::publish").clone().may_wait(true)
     }
 }
 

@@ -2,6 +2,7 @@
 //! unsynced watchers).
 
 use std::cell::Cell;
+use std::sync::Arc;
 
 use revd_btree::{Key, Pin};
 
@@ -79,6 +80,10 @@ impl Progress {
 }
 
 impl History for View {
+    fn cached_only(self: Arc<Self>) -> Arc<dyn History> {
+        Arc::new(View::cached_only(&self))
+    }
+
     fn revision(&self) -> i64 {
         View::revision(self).0
     }

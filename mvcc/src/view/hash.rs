@@ -7,7 +7,7 @@ use revd_btree::{Key, Pin};
 
 use super::View;
 use crate::encode::{crc_of_key_value, key_value_len};
-use crate::error::{Fatal, ReadError, Rejected};
+use crate::error::{ReadError, Rejected};
 use crate::index::{Entries, Entry, Map, RecordPos};
 use crate::key_value::KeyValueRef;
 use crate::record;
@@ -34,10 +34,12 @@ impl View {
     /// The hashes of the last 10 compactions that this process has finished are cached. They cover
     /// the records as they were before the compaction, and report the previous floor as
     /// `compact_revision`. For any other revision the call reads the whole history, and pins its
-    /// pages until it returns.
+    /// pages until it returns. So it does for the first compactions after opening a store with more
+    /// than 32 MiB of large values; the README has the reason.
     ///
     /// # Errors
-    /// [`Rejected::FutureRevision`] or [`Rejected::Compacted`]; [`Fatal`] if storage fails.
+    /// [`Rejected::FutureRevision`] or [`Rejected::Compacted`]; [`ReadError::Fatal`] if storage
+    /// fails; [`ReadError::Abandoned`] for a handle of [`View::until`].
     pub fn hash_kv(&self, revision: i64) -> Result<Hashed, ReadError> {
         let (snapshot, pin) = self.pinned();
         if let Some(known) = snapshot.hashes.iter().find(|known| known.hash_revision == revision) {
@@ -58,7 +60,7 @@ impl View {
             snapshot.keys.range(b"", None).any(|(_, entry)| counts_live(entry))
         };
         let mut hashing = HashState::new(snapshot.compacted, revision, is_filtered);
-        hashing.read(&snapshot.keys, &pin, 0..u64::MAX)?;
+        hashing.read(self, &snapshot.keys, &pin, 0..u64::MAX)?;
         Ok(hashing.hashed())
     }
 
@@ -79,10 +81,10 @@ impl View {
         }
         // etcd treats the empty record as a live key.
         let mut hashing = HashState::new(snapshot.compacted, revision, true);
-        hashing.read(&snapshot.keys, &pin, 0..bumped)?;
+        hashing.read(self, &snapshot.keys, &pin, 0..bumped)?;
         let stored_key = [&bumped.to_be_bytes()[..], b"_", &[0; 8]].concat();
         hashing.crc = crc32c::crc32c_append(hashing.crc, &stored_key);
-        hashing.read(&snapshot.keys, &pin, bumped..u64::MAX)?;
+        hashing.read(self, &snapshot.keys, &pin, bumped..u64::MAX)?;
         Ok(hashing.hashed())
     }
 }
@@ -106,10 +108,18 @@ impl HashState {
     }
 
     /// Hashes the records of these revisions.
-    fn read(&mut self, keys: &Map<Entries>, pin: &Pin<'_>, mains: Range<u64>) -> Result<(), Fatal> {
+    fn read(
+        &mut self,
+        view: &View,
+        keys: &Map<Entries>,
+        pin: &Pin<'_>,
+        mains: Range<u64>,
+    ) -> Result<(), ReadError> {
         let mut scratch = Vec::new();
-        for stored in pin.history(Key::new(mains.start, 0, 0)) {
-            let stored = stored?;
+        for stored in
+            pin.history(Key::new(mains.start, 0, 0)).with_values(Key::new(mains.end, 0, 0))
+        {
+            let stored = view.complete(stored.map_err(ReadError::from))?;
             if stored.key.main as i64 > self.revision || stored.key.main >= mains.end {
                 break;
             }

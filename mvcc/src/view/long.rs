@@ -89,8 +89,8 @@ impl View {
 }
 
 impl RemainingRecords {
-    pub(super) const fn new(pin: Pin<'static>, cursor: Cursor) -> Self {
-        Self { pin, cursor }
+    pub(super) fn new(pin: Pin<'static>, cursor: Cursor) -> Self {
+        Self { pin: pin.may_wait(true), cursor }
     }
 
     /// The encoded size of the remaining records.

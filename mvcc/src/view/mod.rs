@@ -13,6 +13,7 @@ mod deferred;
 mod events;
 mod hash;
 mod long;
+mod prefetch;
 mod range;
 mod scan;
 mod txn;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use revd_btree::{Pin, Reader};
+use revd_btree::{ColdReads, Pin, Reader};
 
 pub(crate) use compare::holds;
 pub use cursor::ReadCost;
@@ -31,6 +32,7 @@ pub(crate) use deferred::{PinSlot, Read, Source, complete};
 pub use hash::Hashed;
 pub(crate) use hash::{COMPACTION_HASHES_MAX, HashState, hash_record, hashed_len, remember};
 pub use long::RemainingRecords;
+pub use prefetch::{Prefetch, Prefetched};
 pub(crate) use range::ReadContext;
 pub(crate) use txn::{Branch, branch, check_ranges, revision_of};
 
@@ -78,20 +80,41 @@ pub struct View {
     shared: Arc<Shared>,
     /// Set when the caller has cancelled this handle's reads.
     abandoned: Option<Arc<AtomicBool>>,
+    may_wait: bool,
 }
 
 impl View {
     pub(crate) fn new(snapshot: Snapshot, reader: Reader) -> Self {
         let published = Published { snapshot: Arc::new(snapshot), reader };
-        Self { shared: Arc::new(Shared { published: RwLock::new(published) }), abandoned: None }
+        Self {
+            shared: Arc::new(Shared { published: RwLock::new(published) }),
+            abandoned: None,
+            may_wait: true,
+        }
     }
 
     /// Returns a handle to the same store whose reads can be cancelled. When `abandoned` becomes
-    /// true, its ranges and transactions promptly fail with [`ReadError::Abandoned`], however much
-    /// is left to read. `abandoned` must then stay true.
+    /// true, its ranges, transactions and hashes promptly fail with [`ReadError::Abandoned`],
+    /// however much is left to read. `abandoned` must then stay true.
     #[must_use]
     pub fn until(&self, abandoned: Arc<AtomicBool>) -> Self {
-        Self { shared: Arc::clone(&self.shared), abandoned: Some(abandoned) }
+        Self { shared: Arc::clone(&self.shared), abandoned: Some(abandoned), ..*self }
+    }
+
+    /// Returns a handle to the same store whose reads never wait for the disk. They fail instead,
+    /// with an error for which [`Fatal::is_not_cached`] is true. An event loop can thus serve
+    /// cached reads itself, and repeat only the others on another thread.
+    ///
+    /// This does not extend to the [`RemainingRecords`] and [`DeferredReads`] that a read returns.
+    #[must_use]
+    pub fn cached_only(&self) -> Self {
+        Self { may_wait: false, ..self.clone() }
+    }
+
+    /// Counts the reads that have missed the page cache since the store was opened or replaced.
+    #[must_use]
+    pub fn cold_reads(&self) -> ColdReads {
+        self.shared.published.read().reader.cold_reads()
     }
 
     /// Replaces the published state. `publish_tree` runs under the same lock.
@@ -125,7 +148,7 @@ impl View {
 
     pub(crate) fn pinned(&self) -> (Arc<Snapshot>, Pin<'static>) {
         let published = self.shared.published.read();
-        (Arc::clone(&published.snapshot), published.reader.hold())
+        (Arc::clone(&published.snapshot), published.reader.hold().may_wait(self.may_wait))
     }
 
     /// A pin that does not depend on this handle.
@@ -217,12 +240,9 @@ impl View {
     /// The keys attached to a lease, in ascending order; empty if the lease does not exist.
     ///
     /// # Errors
-    /// [`Fatal`] if reading the keys from storage fails; [`ReadError::Abandoned`] for a handle of
-    /// [`View::until`].
+    /// [`ReadError::Abandoned`] for a handle of [`View::until`].
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
-        let (snapshot, pin) = self.pinned();
-        let keys = leased_keys(&snapshot.leases, &Records::new(pin, &[]), id);
-        self.complete(keys.map_err(ReadError::from))
+        self.complete(Ok(self.snapshot().leases.keys(id)))
     }
 
     /// As [`Store::visit_lease_keys`](crate::Store::visit_lease_keys), in the published state.
@@ -235,9 +255,8 @@ impl View {
         from: (u64, u64),
         each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) -> Result<(), ReadError> {
-        let (snapshot, pin) = self.pinned();
-        let done = visit_leased(&snapshot.leases, &Records::new(pin, &[]), id, from, each);
-        self.complete(done.map_err(ReadError::from))
+        self.snapshot().leases.visit(id, from, each);
+        self.complete(Ok(()))
     }
 
     /// The ids of all leases in ascending order.
@@ -271,33 +290,6 @@ impl View {
             fatal => fatal.into(),
         }
     }
-}
-
-/// The keys of a lease in ascending order.
-pub(crate) fn leased_keys(
-    leases: &LeaseTable,
-    records: &Records<'_>,
-    id: LeaseId,
-) -> Result<Vec<Bytes>, Fatal> {
-    let keys = leases.attached_to(id).map(|pos| records.load_key(pos));
-    let mut keys = keys.collect::<Result<Vec<_>, _>>()?;
-    keys.sort_unstable();
-    Ok(keys)
-}
-
-pub(crate) fn visit_leased(
-    leases: &LeaseTable,
-    records: &Records<'_>,
-    id: LeaseId,
-    from: (u64, u64),
-    mut each: impl FnMut((u64, u64), &[u8]) -> bool,
-) -> Result<(), Fatal> {
-    for pos in leases.attached_from(id, from) {
-        if !each((pos.main, pos.sub()), &records.load_key(pos)?) {
-            break;
-        }
-    }
-    Ok(())
 }
 
 impl Snapshot {

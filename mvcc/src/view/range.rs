@@ -22,12 +22,15 @@ use crate::encode::{encode_range_element, range_element_len};
 use crate::error::Fatal;
 use crate::index::{Entries, Map, RecentChanges, Version};
 use crate::key_value::{KeyValueRef, Revision};
-use crate::record::Records;
+use crate::record::{Records, tree_key};
 use crate::request::{Range, SortOrder, SortTarget};
 use crate::response::Ranged;
 
 /// A sorted range does not drop excess records until it has found at least this many.
 const FOUND_MIN: usize = 1024;
+
+/// How many keys a range looks ahead after a page cache miss.
+const PREFETCH_KEYS_MAX: usize = 256;
 
 /// The state that a read uses: a published one, or the writer's own.
 pub(crate) struct ReadContext<'a> {
@@ -330,7 +333,23 @@ impl<'a> ReadContext<'a> {
         if range.keys_only {
             return self.bare(found);
         }
+        if !range.range_end.is_empty() && is_in_order(range) && !range.has_filters() {
+            match self.records.load_cached(found.key, found.version.pos) {
+                Some(kv) => return Ok(kv),
+                None => self.prefetch(range, found.key),
+            }
+        }
         self.records.load(found.key, found.version.pos)
+    }
+
+    /// Loads the next records of a range together, because they are scattered over the file.
+    #[cold]
+    fn prefetch(&self, range: &Range, from: &[u8]) {
+        let end = range.interval().end().map(|_| &range.range_end[..]);
+        let at = super::revision_of(range, self.revision);
+        let entries = self.keys.range(from, end).take(PREFETCH_KEYS_MAX);
+        let versions = entries.filter_map(|(_, entry)| entry.visible_at(at)).take(limit(range));
+        self.records.pin().prefetch(versions.map(|version| tree_key(version.pos)));
     }
 
     /// A record without its value, for `keys_only`. For a key's newest record, the index has

@@ -18,19 +18,30 @@ pub(crate) struct Branch<'t> {
 /// Evaluates the conditions of a transaction and of its selected nested transactions, all against
 /// the state before the transaction.
 pub(crate) fn branch<'t>(reading: &ReadContext<'_>, txn: &'t Txn) -> Result<Branch<'t>, Fatal> {
-    let at = reading.revision as u64;
-    let mut succeeded = true;
+    select(txn, &mut |txn| succeeds(reading, txn))
+}
+
+/// Whether all conditions of a transaction hold.
+pub(super) fn succeeds(reading: &ReadContext<'_>, txn: &Txn) -> Result<bool, Fatal> {
     for compare in &txn.compare {
-        if !holds(reading, compare, at)? {
-            succeeded = false;
-            break;
+        if !holds(reading, compare, reading.revision as u64)? {
+            return Ok(false);
         }
     }
+    Ok(true)
+}
+
+/// Selects the branches, with one call of `succeeds` for each transaction that runs.
+pub(super) fn select<'t>(
+    txn: &'t Txn,
+    succeeds: &mut dyn FnMut(&Txn) -> Result<bool, Fatal>,
+) -> Result<Branch<'t>, Fatal> {
+    let succeeded = succeeds(txn)?;
     let ops = if succeeded { &txn.success } else { &txn.failure };
     let mut nested = Vec::new();
     for op in ops {
         if let Op::Txn(inner) = op {
-            nested.push(branch(reading, inner)?);
+            nested.push(select(inner, succeeds)?);
         }
     }
     Ok(Branch { succeeded, ops, nested })

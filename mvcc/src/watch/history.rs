@@ -2,6 +2,7 @@
 //! blocking the writer.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::error::{Fatal, ReadError};
 use crate::key_value::{KeyValue, KeyValueRef};
@@ -45,6 +46,9 @@ pub(crate) trait PastEvent {
 /// Streams call it on their polling threads, without holding the hub's lock. Each call sees one
 /// published state, which includes every revision that the hub had received before the call.
 pub(crate) trait History: fmt::Debug + Send + Sync {
+    /// The same history, with reads that fail instead of waiting for the disk.
+    fn cached_only(self: Arc<Self>) -> Arc<dyn History>;
+
     /// The store's revision.
     fn revision(&self) -> i64;
 

@@ -47,6 +47,7 @@ pub struct Hub {
 pub(super) struct Core {
     /// The history of the store; replaced only by [`Hub::reset`].
     pub(super) history: Arc<dyn History>,
+    pub(super) cached_history: Arc<dyn History>,
     /// The last distributed revision. Every synced watcher was offered everything up to it.
     pub(super) published: i64,
     /// All watchers by key, both synced and unsynced.
@@ -98,6 +99,7 @@ impl Hub {
     pub(super) fn over(history: Arc<dyn History>) -> Hub {
         let core = Core {
             published: history.revision(),
+            cached_history: Arc::clone(&history).cached_only(),
             history,
             watchers: KeyIndex::new(),
             streams: BTreeMap::new(),
@@ -208,6 +210,7 @@ impl Hub {
             let mut core = self.lock();
             let before = core.published;
             core.published = history.revision();
+            core.cached_history = Arc::clone(&history).cached_only();
             core.history = history;
             for mailbox in core.streams.values() {
                 let mut state = mailbox.lock();

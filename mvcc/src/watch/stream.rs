@@ -94,6 +94,8 @@ struct Reader {
     unsynced: VecDeque<WatcherHandle>,
     /// Responses dequeued since the last history read, used to alternate fairly between the two.
     taken: usize,
+    /// Events that were dequeued, but whose previous versions were not in the page cache.
+    postponed: Option<Box<Delivery>>,
 }
 
 /// A response from the history.
@@ -274,6 +276,32 @@ impl WatchStream {
         others: &mut Vec<i64>,
         reserve: &mut dyn FnMut(usize) -> bool,
     ) -> Poll<Result<WatchResponse, Fatal>> {
+        self.poll(waker, bytes, others, reserve, true)
+    }
+
+    /// Like [`Self::poll_within`], but never waits for the disk.
+    ///
+    /// # Errors
+    /// If [`Fatal::is_not_cached`] is true, no event is lost: call [`Self::poll_within`] next, on a
+    /// thread that may wait. Otherwise as that function.
+    pub fn poll_cached(
+        &self,
+        waker: &Waker,
+        bytes: usize,
+        others: &mut Vec<i64>,
+        reserve: &mut dyn FnMut(usize) -> bool,
+    ) -> Poll<Result<WatchResponse, Fatal>> {
+        self.poll(waker, bytes, others, reserve, false)
+    }
+
+    fn poll(
+        &self,
+        waker: &Waker,
+        bytes: usize,
+        others: &mut Vec<i64>,
+        reserve: Reserve<'_>,
+        may_wait: bool,
+    ) -> Poll<Result<WatchResponse, Fatal>> {
         let mut reader = self.reader.lock();
         let mut has_read = false;
         loop {
@@ -286,7 +314,7 @@ impl WatchStream {
                     return Poll::Pending;
                 }
                 has_read = true;
-                if let Err(fatal) = self.catch_up(&mut reader, reserve) {
+                if let Err(fatal) = self.catch_up(&mut reader, reserve, may_wait) {
                     return Poll::Ready(Err(fatal));
                 }
                 continue;
@@ -294,9 +322,12 @@ impl WatchStream {
             match self.take(&mut reader, waker) {
                 Dequeued::Response(response) => return Poll::Ready(Ok(response)),
                 Dequeued::Delivery(delivery) => {
-                    let response = match self.encode(&delivery, reserve) {
+                    let response = match self.encode(&delivery, reserve, may_wait) {
                         Ok(response) => response,
-                        Err(fatal) => return Poll::Ready(Err(fatal)),
+                        Err(fatal) => {
+                            reader.postponed = fatal.is_not_cached().then(|| delivery.into());
+                            return Poll::Ready(Err(fatal));
+                        }
                     };
                     let count_max = (bytes / response.bytes()).saturating_sub(1);
                     if count_max > 0 && !delivery.fragment() {
@@ -361,6 +392,9 @@ impl WatchStream {
     /// Dequeues the first item. If the queue is empty and all watchers are synced, registers
     /// `waker`.
     fn take(&self, reader: &mut Reader, waker: &Waker) -> Dequeued {
+        if let Some(delivery) = reader.postponed.take() {
+            return Dequeued::Delivery(*delivery);
+        }
         let waits = reader.unsynced.is_empty().then_some(waker);
         let (taken, requester) = self.mailbox.lock().take(waits);
         wake(requester);
@@ -388,9 +422,14 @@ impl WatchStream {
     }
 
     /// Encodes live events. The header carries the revision of the events.
-    fn encode(&self, delivery: &Delivery, reserve: Reserve<'_>) -> Result<WatchResponse, Fatal> {
+    fn encode(
+        &self,
+        delivery: &Delivery,
+        reserve: Reserve<'_>,
+        may_wait: bool,
+    ) -> Result<WatchResponse, Fatal> {
         let published = &delivery.published;
-        let history = delivery.prev_kv().then(|| self.history());
+        let history = delivery.prev_kv().then(|| self.history(may_wait));
         let events = published.encoded(delivery.event_indexes(), history.as_deref(), reserve)?;
         Ok(WatchResponse { events, ..WatchResponse::empty(delivery.id(), published.main) })
     }
@@ -410,23 +449,33 @@ impl WatchStream {
         reader.parts.pop_front()
     }
 
-    fn history(&self) -> Arc<dyn History> {
-        Arc::clone(&self.hub.lock().history)
+    fn history(&self, may_wait: bool) -> Arc<dyn History> {
+        let core = self.hub.lock();
+        Arc::clone(if may_wait { &core.history } else { &core.cached_history })
     }
 
     /// Reads one chunk of the history, for the watchers that have waited longest.
-    fn catch_up(&self, reader: &mut Reader, reserve: Reserve<'_>) -> Result<(), Fatal> {
+    fn catch_up(
+        &self,
+        reader: &mut Reader,
+        reserve: Reserve<'_>,
+        may_wait: bool,
+    ) -> Result<(), Fatal> {
         reader.taken = 0;
         let mut unsynced = self.choose_unsynced(reader);
         if unsynced.is_empty() {
             return Ok(());
         }
-        let history = self.history();
+        let history = self.history(may_wait);
         match read_chunk(&*history, &mut unsynced, &self.options, reserve) {
             Ok(Chunk::Read(scanned)) => self.finish_catch_up(reader, unsynced, scanned),
             Ok(Chunk::Compacted) => self.end_compacted(reader, &unsynced, history.compacted()),
             Err(fatal) => {
-                reader.unsynced.extend(unsynced.iter().map(|entry| entry.handle));
+                unsynced.iter().rev().for_each(|entry| reader.unsynced.push_front(entry.handle));
+                if fatal.is_not_cached() {
+                    // The next poll, which may wait, must repeat this read.
+                    reader.taken = usize::MAX;
+                }
                 return Err(fatal);
             }
         }
@@ -513,7 +562,9 @@ impl Reader {
     /// Whether there are unsynced watchers, and enough responses were dequeued since the last
     /// history read.
     fn is_history_due(&self) -> bool {
-        !self.unsynced.is_empty() && self.taken >= RESPONSES_PER_CATCH_UP
+        !self.unsynced.is_empty()
+            && self.taken >= RESPONSES_PER_CATCH_UP
+            && self.postponed.is_none()
     }
 }
 

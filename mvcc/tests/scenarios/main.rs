@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod cold_reads;
 mod full_disk;
 mod replay;
 mod resilience;

@@ -326,13 +326,14 @@ impl Consensus {
     /// The first entry to retain, for followers or for a checkpoint, and at least `spare` entries.
     fn first_retained(&mut self, spare: u64) -> Index {
         let peers: Vec<PeerStatus> = self.raft.peers().collect();
-        let has_snapshot = |id, transfers: &SnapshotTransfer| {
-            peers
-                .iter()
-                .find(|peer| peer.id == id)
-                .is_none_or(|peer| peer.matched >= transfers.index)
+        // The entries that arrived during a long transfer may exceed the usual limit.
+        let usual = Index(self.log.wal().first_within(self.retention.bytes));
+        let has_caught_up = |id, transfer: &SnapshotTransfer| {
+            peers.iter().find(|peer| peer.id == id).is_none_or(|peer| {
+                peer.matched >= transfer.index && (!peer.active || peer.matched.next() >= usual)
+            })
         };
-        self.transfers.retain(|id, transfers| !has_snapshot(*id, transfers));
+        self.transfers.retain(|id, transfers| !has_caught_up(*id, transfers));
         let replicating =
             peers.iter().filter(|peer| peer.active && peer.feed == ProgressState::Replicate);
         let needed = replicating

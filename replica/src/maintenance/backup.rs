@@ -86,6 +86,17 @@ impl Source {
     /// # Errors
     /// [`ExportError`]
     pub fn measure(self) -> Result<Backup, ExportError> {
+        self.measure_with_progress(|_| {})
+    }
+
+    /// As [`Source::measure`], and calls `progress` with the size of each record of the history.
+    ///
+    /// # Errors
+    /// [`ExportError`]
+    pub fn measure_with_progress(
+        self,
+        mut progress: impl FnMut(usize),
+    ) -> Result<Backup, ExportError> {
         let Self { export, counted } = self;
         let (small, mut layout) = (small_buckets(&export)?, Layout::new());
         for (name, records) in &small {
@@ -98,9 +109,11 @@ impl Source {
             true
         })?;
         layout.bucket(KEY_BUCKET);
-        export.versions(Key::MIN, &mut |version| {
+        export.version_lengths(Key::MIN, &mut |version| {
             let (revision, len) = revision(version)?;
-            layout.record(&revision[..len], version.encoded_len()?);
+            let bytes = version.encoded_len()?;
+            layout.record(&revision[..len], bytes);
+            progress(bytes);
             Ok(true)
         })?;
         Ok(Backup {

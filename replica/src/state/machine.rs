@@ -40,6 +40,7 @@ use crate::state::apply::{self, Demand};
 use crate::state::checkpoint_meta::{CheckpointMeta, Origin};
 use crate::state::hash::{Effects, StateHash};
 use crate::state::members::{ALARMS, Members};
+use crate::state::prefetch::Prefetching;
 use crate::state::responses::{BatchReads, Responses};
 use crate::v2;
 
@@ -57,9 +58,10 @@ pub struct Machine {
     pub(crate) counted: Applications,
     pub(crate) responses: Responses,
     pub(crate) recorder: Option<Box<Recorder>>,
-    /// Committed entries that are stalled by a full disk. Bounded, because Raft limits the
+    /// Committed entries that wait for space or for pages. Bounded, because Raft limits the
     /// committed entries that it returns ahead of the applied index.
     backlog: VecDeque<Committed>,
+    pub(super) prefetching: Prefetching,
     /// The configuration after the last applied entry.
     pub(crate) configuration: Configuration,
     applied: Position,
@@ -134,6 +136,7 @@ impl Machine {
             responses: Responses::default(),
             recorder: None,
             backlog: VecDeque::new(),
+            prefetching: Prefetching::Disabled,
             applied: meta.applied,
             hash: StateHash::from_meta(meta.hash_algorithm, meta.state_hash),
             hash_history: HashHistory::default(),
@@ -200,6 +203,10 @@ impl Machine {
                     result.stalled_by = Some(fatal);
                     break;
                 }
+                Err(Fatal::KeySpace(error)) if error.is_not_cached() => {
+                    self.backlog.push_front(entry);
+                    break;
+                }
                 Err(fatal) => return Err(fatal),
             }
         }
@@ -260,6 +267,10 @@ impl Machine {
         if matches!(decoded.command, Command::Membership(_)) {
             // Raft must learn of every membership change, and would miss this one.
             return Err(EntryError::Misplaced.into());
+        }
+        if self.awaits_pages(&decoded.command) {
+            entry.keep(decoded);
+            return Err(mvcc::Fatal::from(revd_btree::Error::NotCached).into());
         }
         self.execute(entry, decoded, result)
     }
@@ -326,8 +337,8 @@ impl Machine {
         Ok(Outcome { changes_only_keys, rejected, v2 })
     }
 
-    /// Whether a committed entry is waiting for disk space. Each call to [`Machine::apply`] retries
-    /// it, even without new entries.
+    /// Whether a committed entry is waiting for disk space or for [`Machine::prefetch`]. Each call
+    /// to [`Machine::apply`] retries it, even without new entries.
     pub fn is_stalled(&self) -> bool {
         !self.backlog.is_empty()
     }

@@ -7,4 +7,5 @@ pub mod checkpoint_meta;
 pub mod hash;
 pub mod machine;
 pub mod members;
+pub(crate) mod prefetch;
 pub(crate) mod responses;

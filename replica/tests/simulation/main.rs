@@ -34,6 +34,7 @@
 mod admission;
 mod archive;
 mod authorized_read;
+mod background;
 mod client;
 mod compare;
 mod corruption;
@@ -96,6 +97,7 @@ fn check_minima(totals: &Totals, one_in: u64) {
         (totals.reads, 130_000, "linearizable reads"),
         (totals.reads_by_followers, 90_000, "linearizable reads by followers"),
         (totals.suspicions, 10_000, "suspicions"),
+        (totals.prefetches, 1_000, "prefetches"),
         (totals.deferrals, 500_000, "deferrals"),
         (totals.serializable, 60_000, "serializable reads"),
         (totals.old_reads, 35_000, "reads of old revisions"),

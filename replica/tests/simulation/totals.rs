@@ -10,6 +10,7 @@ revd_sim::totals! {
     reads: "linearizable reads",
     reads_by_followers: "linearizable reads by followers",
     suspicions: "rounds of pre-votes against a suspected leader",
+    prefetches: "entries that waited for evicted pages",
     deferrals: "outputs that left work deferred",
     serializable: "serializable reads",
     old_reads: "reads of old revisions",

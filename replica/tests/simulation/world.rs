@@ -260,7 +260,9 @@ impl World {
         let done = match event {
             Event::Tick(_) => {
                 driver.tick(now);
-                let done = driver.run(now);
+                let done = self
+                    .tick_storage(idx, now)
+                    .and_then(|()| self.members[idx].driver_mut().run(now));
                 let again = self.time + self.members[idx].tick();
                 self.queue.push(again, Event::Tick(life));
                 done
@@ -436,6 +438,7 @@ impl World {
         }
         member.is_recovering |= opened.report.is_refilled;
         let mut driver = crate::driver::Driver::new(opened, self.plan.pace.clone(), now);
+        driver.machine.enable_prefetch();
         if let Some(Bug::Consensus(bug)) = self.bug {
             driver.consensus.plant(bug);
         }

@@ -194,6 +194,10 @@ impl Past<'_> {
 }
 
 impl History for Memory {
+    fn cached_only(self: Arc<Self>) -> Arc<dyn History> {
+        self
+    }
+
     fn revision(&self) -> i64 {
         self.state.lock().revision
     }

@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::task::{Poll, Waker};
 
-use revd_mvcc::{Watch, WatchOptions, WatchStream};
+use revd_mvcc::{Put, Watch, WatchOptions, WatchStream};
 use revd_raft::{Index, Input, NodeId, SnapshotOutcome, SnapshotRequest};
 use revd_replica::recovery::from_peers;
-use revd_replica::{Incoming, Lost, ReceiveError, snapshot::Start};
+use revd_replica::{Command, Incoming, Lost, ReceiveError, snapshot::Start};
 
 use crate::snapshot::replica::{DIR, Replica};
 use crate::snapshot::{Trio, chunks};
@@ -90,6 +90,37 @@ fn a_lagging_member_catches_up_by_snapshot() {
     trio.members.pop();
     let again = Replica::open(&disk, 3);
     assert_eq!(again.state(), third);
+}
+
+#[test]
+fn the_backlog_of_a_large_snapshot_is_kept_until_the_member_has_caught_up() {
+    let write = |trio: &mut Trio, megabytes: usize| {
+        trio.cut_off();
+        for _ in 0..50 * megabytes {
+            trio.propose(Command::Put(Put::new("key", vec![0; 20_000])));
+        }
+    };
+    let mut trio = Trio::new();
+    write(&mut trio, 6);
+    let mut outgoing = trio.outgoing();
+    write(&mut trio, 2);
+    trio.third().receive(&chunks(&mut outgoing)).unwrap();
+    let received = trio.third().received.as_ref().unwrap();
+    let message = received.message(NodeId(1), NodeId(3), outgoing.term());
+    trio.third().step(Input::Message(message)).unwrap();
+    for acknowledgement in std::mem::take(&mut trio.third().sent) {
+        trio.leader().step(Input::Message(acknowledgement)).unwrap();
+    }
+    let first_kept = |trio: &mut Trio| {
+        trio.leader().release();
+        Index(trio.leader().consensus.log().wal().bounds().0)
+    };
+    assert!(first_kept(&mut trio) <= outgoing.position().index.next());
+    trio.cut_off = None;
+    (0..4).for_each(|_| trio.heartbeat());
+    trio.work(1);
+    assert_eq!(trio.third().state(), trio.leader().state());
+    assert!(first_kept(&mut trio) > outgoing.position().index.next());
 }
 
 #[test]

@@ -59,7 +59,12 @@ fn settings(id: u64) -> Settings {
         raft,
         log,
         store,
-        retention: Retention { entries: 10, decode_again: true, ..Retention::default() },
+        retention: Retention {
+            entries: 10,
+            bytes: 1 << 20,
+            decode_again: true,
+            ..Retention::default()
+        },
         seed: id,
     }
 }

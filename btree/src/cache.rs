@@ -1,0 +1,158 @@
+//! Tracks which blocks were verified and have stayed in the page cache since.
+//!
+//! The kernel does not announce evictions, and a query takes longer than a whole cached lookup. So
+//! one query covers a group of 64 blocks, and its result is reused: for a second while the file
+//! fits in memory, and for one tick of the clock while the kernel evicts its pages.
+
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+use revd_disk::Mapping;
+
+use crate::format::Run;
+
+const GROUP_BLOCKS: u32 = u64::BITS;
+
+/// The groups of one allocation: 12 KiB for 128 MiB of the file.
+const CHUNK_GROUPS: usize = 512;
+
+/// How long the result of a query is reused while no evictions are seen.
+const REUSE_MILLISECONDS: u64 = 1_000;
+
+/// For how long after an eviction further ones are expected.
+const SHORTAGE_MILLISECONDS: u64 = 10_000;
+
+/// Where the blocks of a node or extent are, from the worst case to the best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Residence {
+    Disk,
+    /// In the page cache, but not compared with their checksum since they were loaded.
+    Unverified,
+    Verified,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    /// One bit for each block.
+    verified: AtomicU64,
+    /// The blocks that the last query did not find in the page cache.
+    missing: AtomicU64,
+    queried_at: AtomicU64,
+}
+
+#[derive(Debug)]
+pub(crate) struct CacheMap {
+    /// Allocated on first use, because most files stay far below their maximum size.
+    chunks: Vec<OnceLock<Box<[Group; CHUNK_GROUPS]>>>,
+    shortage_until: AtomicU64,
+}
+
+impl CacheMap {
+    pub(crate) fn new(blocks_max: u64) -> Self {
+        let chunks = blocks_max.div_ceil(u64::from(GROUP_BLOCKS) * CHUNK_GROUPS as u64);
+        Self { chunks: (0..chunks).map(|_| OnceLock::new()).collect(), shortage_until: 0.into() }
+    }
+
+    /// The time of the oldest query whose result may still be used.
+    #[inline]
+    pub(crate) fn valid_since(&self, mapping: &Mapping) -> u64 {
+        let now = mapping.cache_clock();
+        let is_short = now < self.shortage_until.load(Relaxed);
+        if is_short { now } else { now.saturating_sub(REUSE_MILLISECONDS) }
+    }
+
+    /// Whether `run` is known to be [`Residence::Verified`], without a new query.
+    #[inline]
+    pub(crate) fn is_verified(&self, run: Run, valid_since: u64) -> bool {
+        masks(run).all(|(index, mask)| {
+            let group = self.group(index);
+            group.queried_at.load(Acquire) >= valid_since
+                && group.verified.load(Relaxed) & mask == mask
+        })
+    }
+
+    #[inline]
+    pub(crate) fn residence(&self, run: Run, mapping: &Mapping) -> Residence {
+        if self.is_verified(run, self.valid_since(mapping)) {
+            return Residence::Verified;
+        }
+        let now = mapping.cache_clock();
+        let parts = masks(run).map(|(index, mask)| {
+            let group = self.group(index);
+            if group.queried_at.load(Acquire) != now {
+                self.query(index, mapping, now);
+            }
+            match (group.verified.load(Relaxed) & mask, group.missing.load(Relaxed) & mask) {
+                (verified, _) if verified == mask => Residence::Verified,
+                (_, 0) => Residence::Unverified,
+                _ => Residence::Disk,
+            }
+        });
+        parts.min().unwrap_or(Residence::Unverified)
+    }
+
+    /// Finds the missing blocks of a group, and forgets that they were verified.
+    fn query(&self, index: u32, mapping: &Mapping, now: u64) {
+        let group = self.group(index);
+        // In this order, a block that another thread loads meanwhile does not count as evicted.
+        let verified = group.verified.load(Relaxed);
+        let missing = !mapping.cached_blocks(u64::from(index * GROUP_BLOCKS));
+        let evicted = verified & missing;
+        if evicted != 0 {
+            group.verified.fetch_and(!evicted, Relaxed);
+            self.shortage_until.store(now + SHORTAGE_MILLISECONDS, Relaxed);
+        }
+        group.missing.store(missing, Relaxed);
+        group.queried_at.store(now, Release);
+    }
+
+    /// Makes the next read query these blocks, because they are being loaded in the background.
+    pub(crate) fn expire(&self, run: Run) {
+        masks(run).for_each(|(index, _)| self.group(index).queried_at.store(0, Relaxed));
+    }
+
+    pub(crate) fn set_verified(&self, run: Run) {
+        for (index, mask) in masks(run) {
+            self.group(index).verified.fetch_or(mask, Relaxed);
+        }
+    }
+
+    pub(crate) fn forget(&self, run: Run) {
+        for (index, mask) in masks(run) {
+            self.group(index).verified.fetch_and(!mask, Relaxed);
+        }
+    }
+
+    #[inline]
+    fn group(&self, index: u32) -> &Group {
+        let chunk = &self.chunks[index as usize / CHUNK_GROUPS];
+        let groups = chunk.get_or_init(|| Box::new(std::array::from_fn(|_| Group::default())));
+        &groups[index as usize % CHUNK_GROUPS]
+    }
+}
+
+/// The groups that a run touches, each with the bits of the run's blocks.
+#[inline]
+fn masks(run: Run) -> impl Iterator<Item = (u32, u64)> {
+    let mut block = run.block;
+    std::iter::from_fn(move || {
+        let (index, first) = (block / GROUP_BLOCKS, block % GROUP_BLOCKS);
+        let count = (run.end() - block).min(GROUP_BLOCKS - first);
+        block += count;
+        (count > 0).then(|| (index, u64::MAX >> (GROUP_BLOCKS - count) << first))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_is_split_at_the_borders_of_groups() {
+        let of = |block, blocks| masks(Run { block, blocks }).collect::<Vec<_>>();
+        assert_eq!(of(66, 2), [(1, 0b1100)]);
+        assert_eq!(of(63, 67), [(0, 1 << 63), (1, u64::MAX), (2, 0b11)]);
+        assert_eq!(of(5, 0), []);
+    }
+}
