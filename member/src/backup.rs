@@ -1,6 +1,7 @@
 //! Online backups of a member, as an etcd snapshot file or in revd's native format.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use revd_mvcc::ExportError;
@@ -8,6 +9,7 @@ use revd_mvcc::ExportError;
 use crate::background::{self, BackgroundError};
 use crate::error::CallError;
 use crate::handle::Handle;
+use crate::progress::Progress;
 
 /// A backup in progress. Its data is read on low-priority threads while the member keeps serving.
 #[derive(Debug)]
@@ -15,6 +17,7 @@ pub struct Backup {
     len: Option<u64>,
     /// Shared with the thread that reads the next chunk.
     format: Arc<Mutex<Format>>,
+    progress: Progress,
 }
 
 #[derive(Debug)]
@@ -51,10 +54,17 @@ impl Backup {
     /// [`BackupError`] if the member rejects the request or the state cannot be read.
     pub async fn begin(member: &Handle) -> Result<Self, BackupError> {
         let source = member.backup_source().await.map_err(BackupError::Refused)?;
-        let file = background::run(move || source.measure()).await??;
+        let mut progress = Progress::start();
+        let log = move |bytes| {
+            if let Some(bytes) = progress.add(bytes, Instant::now()) {
+                tracing::info!(bytes, "still measuring the database for a backup");
+            }
+        };
+        let file = background::run(move || source.measure_with_progress(log)).await??;
         Ok(Self {
             len: Some(file.len()),
             format: Arc::new(Mutex::new(Format::Etcd(Box::new(file)))),
+            progress: Progress::start(),
         })
     }
 
@@ -64,7 +74,11 @@ impl Backup {
     /// [`BackupError::Refused`] if the member rejects the request.
     pub async fn begin_in_own_form(member: &Handle) -> Result<Self, BackupError> {
         let source = member.backup_source().await.map_err(BackupError::Refused)?;
-        Ok(Self { len: None, format: Arc::new(Mutex::new(Format::Native(source.stream()))) })
+        Ok(Self {
+            len: None,
+            format: Arc::new(Mutex::new(Format::Native(source.stream()))),
+            progress: Progress::start(),
+        })
     }
 
     /// Returns the total size in bytes. It is unknown for the native format.
@@ -84,6 +98,10 @@ impl Backup {
             Format::Etcd(file) => file.next_chunk(budget),
             Format::Native(stream) => stream.next_chunk(budget),
         };
-        Ok(background::run(next).await??)
+        let chunk = background::run(next).await??;
+        if let Some(bytes) = self.progress.add(chunk.as_ref().map_or(0, Vec::len), Instant::now()) {
+            tracing::info!(bytes, "total-bytes" = self.len, "still sending a backup");
+        }
+        Ok(chunk)
     }
 }

@@ -60,6 +60,7 @@ mod handle;
 mod options;
 mod outage;
 mod poller;
+mod progress;
 
 #[doc(inline)]
 pub use driver::{Bootstrap, Driver, DriverError, Ended, start};

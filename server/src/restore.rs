@@ -12,6 +12,7 @@ mod archive;
 use std::error::Error;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use revd_disk::{Disk, Open, Real};
 use revd_etcd::{NewCluster, Progress};
@@ -29,6 +30,9 @@ use crate::config::setting_names::{self, FlagError};
 use crate::config::{ClusterError, Config};
 use crate::limits::REVISION_BUMP_MAX;
 pub use crate::self_managed::force::{ForceError, force_new_cluster};
+
+/// How often the progress of a restore is logged.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The snapshot to restore. All members of the new cluster must use the same one.
 #[derive(Clone, Debug)]
@@ -134,10 +138,14 @@ pub(crate) fn restore_into(
     tracing::info!(path = %file.display(), "data-dir" = %data_dir, "restoring snapshot");
     let cluster = NewCluster { identity, founders, bump, skip_hash_check };
     let staging = layout.begin_import(false)?;
-    let mut copied = 0;
+    let (mut copied, mut logged_at) = (0, Instant::now());
     revd_etcd::restore(&disk, &file, &staging, cluster, &mut |progress| {
         if let Progress::Records(records) = progress {
             copied = records;
+            if logged_at.elapsed() >= PROGRESS_INTERVAL {
+                logged_at = Instant::now();
+                tracing::info!(records, "still restoring the snapshot");
+            }
         }
     })
     .inspect_err(|_| layout.discard_import())?;

@@ -66,6 +66,11 @@ impl<'a> SegmentWriter<'a> {
         Ok(())
     }
 
+    /// The number and the size of the parts that are written.
+    pub(crate) fn written(&self) -> (usize, u64) {
+        (self.parts.len(), self.bytes)
+    }
+
     pub(crate) fn finish(mut self) -> Result<Segment, Error> {
         // The parts stay from here on, because even a failed request may create the last file.
         let ids = std::mem::take(&mut self.parts);

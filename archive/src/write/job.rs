@@ -24,6 +24,8 @@ const HOUR_MS: u64 = 3_600_000;
 /// Limits the memory and the duration of a job.
 const DELETIONS_MAX: usize = 20_000;
 
+const PROGRESS_INTERVAL_PARTS: usize = 128;
+
 const fn cost(segment: &Segment) -> u64 {
     segment.bytes + FILE_COST_BYTES
 }
@@ -184,21 +186,41 @@ pub struct JobDone {
 impl Job {
     /// Does the work. Retention runs even if the base has failed, because the store may be full.
     #[must_use]
-    pub fn run(mut self) -> JobDone {
+    pub fn run(self) -> JobDone {
+        self.run_with_progress(|_| {})
+    }
+
+    /// As [`Job::run`], and calls `progress` with the bytes written so far after every 128 files of
+    /// a base, which by default hold 512 MiB before compression.
+    #[must_use]
+    pub fn run_with_progress(mut self, progress: impl FnMut(u64)) -> JobDone {
         let mut events = Vec::new();
         if let Some((changes, base)) = self.base.take() {
-            events.push(self.write_base(&changes, &base).unwrap_or_else(Event::Failed));
+            events.push(self.write_base(&changes, &base, progress).unwrap_or_else(Event::Failed));
         }
         let survey = self.expire_and_survey(&mut events);
         let survey = survey.map_err(|error| events.push(Event::Failed(error))).ok();
         JobDone { timeline: self.timeline, survey, events }
     }
 
-    fn write_base(&self, changes: &Segment, base: &Base) -> Result<Event, Error> {
+    fn write_base(
+        &self,
+        changes: &Segment,
+        base: &Base,
+        mut progress: impl FnMut(u64),
+    ) -> Result<Event, Error> {
         let stem = Stem { kind: Kind::Base, parent: changes.id, ..changes.stem };
         let part_bytes = self.options.part_bytes;
         let mut writer = SegmentWriter::new(&self.archive, &self.timeline, stem, part_bytes);
-        base.read(|record| writer.push(record))?;
+        let mut reported_parts = 0;
+        base.read(|record| {
+            let (parts, bytes) = writer.written();
+            if parts >= reported_parts + PROGRESS_INTERVAL_PARTS {
+                reported_parts = parts;
+                progress(bytes);
+            }
+            writer.push(record)
+        })?;
         Ok(Event::Base(changes.into(), writer.finish()?.bytes))
     }
 

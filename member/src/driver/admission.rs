@@ -190,8 +190,7 @@ impl Core {
         let (meters, wal) =
             (&self.shared.storage_meters, self.consensus.log().wal().bytes_written());
         self.shared.meters.wal_bytes.add(entry_bytes);
-        meters.wal_entries.add(entry_bytes);
-        meters.wal_padding.set(wal.batches.saturating_sub(meters.wal_entries.get()));
+        meters.wal_padding.set(wal.batches.saturating_sub(self.shared.meters.wal_bytes.get()));
         meters.wal_zeros.set(wal.zeros);
     }
 

@@ -13,6 +13,7 @@ use revd_replica::{Fatal, TreeDone};
 use super::core::{Core, respond};
 use super::logging;
 use crate::handle::Responder;
+use crate::progress::Progress;
 
 /// How many more checkpoints it takes until compacted space is reusable, or returned to the file
 /// system.
@@ -32,8 +33,8 @@ const CONFIGURED_PAUSE_MAX: Duration = Duration::from_secs(86_400);
 /// The core thread's state for compaction.
 #[derive(Default)]
 pub(super) struct Sweeps {
-    /// When the current compaction started.
-    since: Option<Instant>,
+    /// When the current compaction started, and what it has read.
+    since: Option<(Instant, Progress)>,
     /// When the running step started, and how long it took to plan.
     step: Option<(Instant, Duration)>,
     /// When the last step ended, and the pause after it if nothing is urgent.
@@ -89,7 +90,7 @@ impl Core {
         match sweep {
             Some(sweep) => {
                 self.sweeps.step = Some((start, start.elapsed()));
-                self.sweeps.since.get_or_insert(now);
+                self.sweeps.since.get_or_insert_with(|| (now, Progress::start()));
                 self.jobs.start(sweep);
             }
             None if self.machine.store().exports() == 0 => self.checkpoints.no_later_than(now),
@@ -101,26 +102,27 @@ impl Core {
     pub(super) fn on_swept(&mut self, done: SweepDone, now: Instant) -> Result<(), Fatal> {
         self.shared.meters.compacted_records.add(done.removed());
         self.shared.storage_meters.compaction_read.add(done.bytes_read());
+        if let Some((_, progress)) = &mut self.sweeps.since
+            && let Some(bytes) = progress.add(done.bytes_read() as usize, now)
+        {
+            tracing::info!("read-bytes" = bytes, "still compacting");
+        }
         let has_read = done.bytes_read() > 0;
         let (start, finished) = (Instant::now(), self.machine.store().finished());
         self.machine.done(TreeDone::Swept(done))?;
         let (planned_at, planning) = self.sweeps.step.take().expect("a step was running");
         let core_time = planning + start.elapsed();
         self.shared.meters.sweep_pause.record(core_time);
-        let configured = self.shared.options.compaction_pause;
-        let pause = if has_read && !configured.is_zero() {
-            configured.min(CONFIGURED_PAUSE_MAX)
-        } else {
-            let for_step = planned_at.elapsed() * PAUSE_PER_STEP_TIME;
-            for_step.max(core_time * PAUSE_PER_CORE_TIME).min(PAUSE_MAX)
-        };
+        let configured =
+            if has_read { self.shared.options.compaction_pause } else { Duration::ZERO };
+        let pause = pause_after(planned_at.elapsed(), core_time, configured);
         self.sweeps.pause = Some((Instant::now(), pause));
         self.sweeps.checkpoints_left = CHECKPOINTS_UNTIL_FREE;
         self.checkpoints.make_prompt(now);
         if !self.machine.is_compacting() {
             self.checkpoints.reclaim(now);
         }
-        if let Some(since) =
+        if let Some((since, _)) =
             self.sweeps.since.take_if(|_| self.machine.store().finished() > finished)
         {
             self.report_compaction(since.elapsed());
@@ -166,6 +168,14 @@ impl Core {
     }
 }
 
+/// The pause after a step. A non-zero `configured` pause takes precedence.
+fn pause_after(step_time: Duration, core_time: Duration, configured: Duration) -> Duration {
+    if !configured.is_zero() {
+        return configured.min(CONFIGURED_PAUSE_MAX);
+    }
+    (step_time * PAUSE_PER_STEP_TIME).max(core_time * PAUSE_PER_CORE_TIME).min(PAUSE_MAX)
+}
+
 /// Each compaction that waits for the running one divides the pause by four.
 fn shorten(pause: Duration, unfinished: usize, is_short_of_space: bool) -> Duration {
     match is_short_of_space {
@@ -177,6 +187,17 @@ fn shorten(pause: Duration, unfinished: usize, is_short_of_space: bool) -> Durat
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_pause_scales_with_the_step_unless_configured() {
+        let ms = Duration::from_millis;
+        assert_eq!(pause_after(ms(10), ms(1), ms(0)), ms(30));
+        assert_eq!(pause_after(ms(2), ms(1), ms(0)), ms(19));
+        assert_eq!(pause_after(ms(50), ms(1), ms(0)), PAUSE_MAX);
+        assert_eq!(pause_after(ms(50), ms(1), ms(1)), ms(1));
+        assert_eq!(pause_after(ms(2), ms(1), ms(5_000)), ms(5_000));
+        assert_eq!(pause_after(ms(2), ms(1), Duration::MAX), CONFIGURED_PAUSE_MAX);
+    }
 
     #[test]
     fn a_backlog_or_a_lack_of_space_shortens_the_pause() {

@@ -20,7 +20,7 @@ use revd_replica::v2::Expiry;
 use revd_replica::{
     Application, Applied, BatchReads, Command, Committed, Consensus, Fatal, Job, JobDone,
     LostProposal, Machine, NotLeader, Proposals, Reads, Received, Rejected, RequestId,
-    SingleMemberReads, refill,
+    SingleMemberReads,
 };
 
 use super::admission::{Admission, Shortage};
@@ -136,6 +136,12 @@ impl Core {
         let mut stop = false;
         for request in batch.drain(..) {
             stop |= self.handle_request(request, now)?;
+        }
+        if self.maintenance.corruption.is_some()
+            && self.is_spare()
+            && let Some(error) = self.maintenance.corruption.take()
+        {
+            return Err(error.into());
         }
         self.check_leader_silence(now);
         self.process_ready(now)?;
@@ -282,22 +288,29 @@ impl Core {
                 respond(responder, Ok(self.machine.hash_history().hashes()))
             }
             Request::Failed(fatal) => return Err(fatal),
-            Request::Corrupted(error) if self.is_spare() => return Err(error.into()),
-            // This member cannot recover from its peers, so it keeps running. The error was already
-            // returned to the reader and logged.
-            Request::Corrupted(_) => {}
+            // The error was already returned to the reader and logged.
+            Request::Corrupted(error) => self.maintenance.corruption = Some(error),
             Request::PhysicallyCompacted(responder) => self.await_compaction(responder),
             Request::Persisted(written) => self.persisted(written)?,
             Request::JobDone(done) => self.on_job_done(done?, now)?,
+            Request::Prefetched(done) => {
+                self.machine.prefetched(done);
+                self.apply(Vec::new(), now)?;
+            }
             Request::Timer => {}
             Request::Stop => return Ok(true),
         }
         Ok(false)
     }
 
-    /// Returns whether the other voters form a majority, so that this member can recover from them.
+    /// Returns whether the connected voters form a majority without this member.
     fn is_spare(&self) -> bool {
-        refill::is_spare(self.machine.configuration(), self.consensus.status().id)
+        let configuration = self.machine.configuration();
+        [configuration.voters(), configuration.outgoing()].iter().all(|voters| {
+            let connected =
+                voters.iter().filter(|id| self.shared.connected_peers.of(id.0).is_some());
+            voters.is_empty() || 2 * connected.count() > voters.len()
+        })
     }
 
     fn on_job_done(&mut self, done: JobDone, now: Instant) -> Result<(), Fatal> {
@@ -375,7 +388,7 @@ impl Core {
         Ok(())
     }
 
-    /// Applies committed entries, stopping early if the disk is full.
+    /// Applies committed entries, stopping early if the disk is full or a page is not cached.
     pub(super) fn apply(&mut self, committed: Vec<Committed>, now: Instant) -> Result<(), Fatal> {
         let bytes = committed.iter().map(|entry| entry.data.len()).sum();
         if committed.len() > SHORT_APPLY_ENTRIES_MAX || bytes > SHORT_APPLY_BYTES_MAX {
@@ -388,6 +401,10 @@ impl Core {
         let proposals = &self.pending.proposals;
         let is_awaited = |id| proposals.get(id).is_some_and(|call| !call.responder.is_closed());
         let (mut application, reads) = self.machine.apply_deferred(committed, &is_awaited)?;
+        if let Some(job) = self.machine.prefetch() {
+            self.shared.storage_meters.cold_applies.add(1);
+            self.jobs.prefetch(job);
+        }
         self.schedule_after_apply(&application, bytes, now);
         self.check_applied_puts(used, self.machine.counted().put_bytes - put);
         let stalled_by = application.stalled_by.take();
@@ -541,6 +558,7 @@ impl Core {
             let is_busy = self.admission.is_writing
                 || self.machine.is_checkpointing()
                 || self.machine.is_sweeping()
+                || self.machine.is_prefetching()
                 || self.machine.is_installing();
             if !is_busy || !self.shared.inbox.wait_for_urgent() {
                 break;
@@ -548,7 +566,10 @@ impl Core {
             let mut batch = Vec::new();
             self.shared.inbox.take(&mut batch);
             for request in batch {
-                if matches!(request, Request::JobDone(_) | Request::Persisted(_)) {
+                if matches!(
+                    request,
+                    Request::JobDone(_) | Request::Persisted(_) | Request::Prefetched(_)
+                ) {
                     self.handle_request(request, Instant::now())?;
                 }
             }

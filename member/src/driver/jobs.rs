@@ -1,10 +1,11 @@
-//! The thread for background disk I/O, so that the event loop does not block on it.
+//! The threads for background disk I/O, so that the event loop does not block on it.
 //!
 //! `revd-jobs` writes checkpoints (which make the database durable), removes compacted records,
 //! scans the database for checksum errors, and preallocates or releases WAL segments. It runs one
 //! job at a time, in FIFO order, and sends each result to the core thread. Record removal and
 //! checksum scans are split into many jobs of limited size, so that other jobs can run in between.
 //! WAL writes must not queue after a long checkpoint, so the event loop performs them itself.
+//! For the same reason, `revd-prefetch` loads the pages that a committed entry waits for.
 //!
 //! At most one job of each kind is in flight, which bounds the queue.
 
@@ -13,9 +14,10 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use crossbeam::channel::{Receiver, Sender, bounded};
-use revd_replica::Job;
 use revd_replica::job::PersistJob;
+use revd_replica::{Job, PrefetchJob};
 
+use super::logging;
 use crate::handle::{PersistResult, Request, Shared};
 
 /// More jobs than can ever be queued. If a bug filled the queue, the sender would block.
@@ -24,6 +26,7 @@ const QUEUE_CAPACITY: usize = 64;
 /// The worker threads and their queues. Dropping this stops and joins the threads.
 pub(super) struct Jobs {
     maintenance: Option<Sender<Job>>,
+    prefetch: Option<Sender<PrefetchJob>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -31,9 +34,21 @@ impl Jobs {
     /// Starts the threads.
     pub(super) fn new(shared: &Arc<Shared>) -> std::io::Result<Self> {
         let (sender, receiver) = bounded(QUEUE_CAPACITY);
-        let mut jobs = Self { maintenance: Some(sender), threads: Vec::new() };
+        let (prefetch, prefetches) = bounded(1);
+        let mut jobs =
+            Self { maintenance: Some(sender), prefetch: Some(prefetch), threads: Vec::new() };
         let core = Arc::clone(shared);
         jobs.spawn("revd-jobs", move || run(&receiver, &core))?;
+        let core = Arc::clone(shared);
+        jobs.spawn("revd-prefetch", move || {
+            for job in prefetches {
+                let start = Instant::now();
+                let done = job.run();
+                logging::prefetched(start.elapsed(), core.options.warning_apply);
+                // Fails only after the member has stopped.
+                let _ = core.inbox.push_urgent(Request::Prefetched(done));
+            }
+        })?;
         Ok(jobs)
     }
 
@@ -54,6 +69,11 @@ impl Jobs {
         let sender = self.maintenance.as_ref().expect("the sender is taken only on drop");
         // Fails only if the thread has panicked, which is logged when it is joined.
         let _ = sender.send(job);
+    }
+
+    pub(super) fn prefetch(&self, job: PrefetchJob) {
+        let sender = self.prefetch.as_ref().expect("the sender is taken only on drop");
+        sender.try_send(job).expect("the prefetch thread runs, and has no other job");
     }
 }
 
@@ -81,7 +101,7 @@ pub(super) fn write(job: PersistJob) -> PersistResult {
 
 impl Drop for Jobs {
     fn drop(&mut self) {
-        self.maintenance = None;
+        (self.maintenance, self.prefetch) = (None, None);
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
                 tracing::error!("a job thread has panicked");

@@ -422,6 +422,17 @@ pub(super) fn clearing_space_alarm(options: &Options) {
     tracing::info!("quota-size-bytes" = quota, "space is available again; clearing alarm");
 }
 
+/// A committed entry has waited for pages that were not in the page cache.
+pub(super) fn prefetched(elapsed: Duration, limit: Duration) {
+    if elapsed > limit {
+        tracing::warn!(
+            took = took(elapsed),
+            "a write waited for reads from disk, and delayed later ones; add memory, or compare \
+             revisions instead of values"
+        );
+    }
+}
+
 /// The scrub has verified the whole database file.
 pub(super) fn scrubbed() {
     tracing::info!("finished scrubbing the backend db; no corruption found");

@@ -31,6 +31,8 @@ const JOURNAL_INTERVAL: Duration = Duration::from_secs(1);
 /// The core thread's maintenance schedule.
 #[derive(Debug)]
 pub(super) struct Maintenance {
+    /// Corruption that a read has found. The member continues while the quorum needs it.
+    pub(super) corruption: Option<revd_mvcc::Fatal>,
     /// When the next scrub step is due. `None` while one is running.
     scrub_at: Option<Instant>,
     /// When to update the reported database size.
@@ -46,6 +48,7 @@ pub(super) struct Maintenance {
 impl Maintenance {
     pub(super) fn new(auto: Option<AutoCompaction>, now: Instant) -> Self {
         Self {
+            corruption: None,
             scrub_at: Some(now + SCRUB_INITIAL_DELAY),
             sizes_at: None,
             journal_at: None,

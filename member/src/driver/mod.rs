@@ -240,6 +240,7 @@ impl Core {
             self.publish_cluster_state();
             self.machine.members().version().into_iter().for_each(logging::capabilities);
         }
+        self.machine.enable_prefetch();
         self.members_changed(now);
         self.publish_sizes();
         self.campaign_if_single_member()
@@ -407,6 +408,7 @@ fn settings(options: &Options, identity: Identity, founders: Vec<Member>) -> Set
     }
     let mut store = revd_mvcc::Options::new(identity.owner());
     store.import_bytes = IMPORT_STEP_BYTES;
+    store.open_progress = |records, total| tracing::info!(records, total, "building the key index");
     if options.compaction_batch > 0 {
         store.sweep_revisions = u64::from(options.compaction_batch);
         store.sweep_keys = store.sweep_keys.min(options.compaction_batch as usize);

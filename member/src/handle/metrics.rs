@@ -80,7 +80,7 @@ impl Handle {
     pub fn metrics(&self) -> Vec<Metric> {
         let mut all = Meters::metrics(self.meters());
         all.extend(read(GAUGES, self));
-        all.extend(self.shared.storage_meters.metrics());
+        all.extend(self.shared.storage_meters.metrics(self.view().cold_reads()));
         all.push(Metric {
             name: "etcd_disk_wal_write_duration_seconds",
             help: "Same as etcd_disk_wal_fsync_duration_seconds: WAL writes are synchronous.",
@@ -112,7 +112,7 @@ impl Handle {
         let mut all = self.durations().families();
         all.extend(self.peer_traffic().families());
         all.extend([self.promotion_failures().family(), self.member_versions()]);
-        all.push(self.shared.storage_meters.family());
+        all.push(self.shared.storage_meters.family(&self.meters().wal_bytes));
         all
     }
 

@@ -53,6 +53,8 @@ pub(crate) enum Request {
     Persisted(PersistResult),
     /// The job thread finished a job.
     JobDone(Result<JobDone, Fatal>),
+    /// The pages that the next committed entry reads are loaded.
+    Prefetched(Option<revd_mvcc::Prefetched>),
     /// Write a final checkpoint and stop.
     Stop,
     /// The timer has fired.

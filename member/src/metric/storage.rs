@@ -1,10 +1,11 @@
-//! The metrics of disk writes and of compaction's progress.
+//! The metrics of disk reads and writes, and of compaction's progress.
+
+use revd_mvcc::btree::ColdReads;
 
 use super::{Counter, Family, Metric, Value};
 
 #[derive(Debug, Default)]
 pub(crate) struct StorageMeters {
-    pub(crate) wal_entries: Counter,
     pub(crate) wal_padding: Counter,
     pub(crate) wal_zeros: Counter,
     pub(crate) commit_index: Counter,
@@ -12,11 +13,27 @@ pub(crate) struct StorageMeters {
     pub(crate) compaction: Counter,
     pub(crate) compaction_read: Counter,
     pub(crate) compaction_backlog: Counter,
+    pub(crate) cold_applies: Counter,
 }
 
 impl StorageMeters {
-    pub(crate) fn metrics(&self) -> [Metric; 2] {
+    pub(crate) fn metrics(&self, cold: ColdReads) -> [Metric; 5] {
         [
+            Metric {
+                name: "revd_cold_reads_total",
+                help: "Reads of the database that missed the page cache, including readahead.",
+                value: Value::Counter(cold.requests),
+            },
+            Metric {
+                name: "revd_cold_read_bytes_total",
+                help: "Bytes of the reads in revd_cold_reads_total.",
+                value: Value::Counter(cold.bytes),
+            },
+            Metric {
+                name: "revd_cold_applies_total",
+                help: "Committed entries that waited for a read from disk, delaying later ones.",
+                value: Value::Counter(self.cold_applies.get()),
+            },
             Metric {
                 name: "revd_compaction_backlog_revisions",
                 help: "Compacted revisions whose records this member has not finished removing.",
@@ -30,12 +47,12 @@ impl StorageMeters {
         ]
     }
 
-    pub(crate) fn family(&self) -> Family {
+    pub(crate) fn family(&self, wal_entries: &Counter) -> Family {
         let row = |(cause, bytes): (&str, &Counter)| {
             (format!("cause=\"{cause}\""), Value::Counter(bytes.get()))
         };
         let causes = [
-            ("wal_entries", &self.wal_entries),
+            ("wal_entries", wal_entries),
             ("wal_padding", &self.wal_padding),
             ("wal_zeros", &self.wal_zeros),
             ("commit_index", &self.commit_index),

@@ -2,7 +2,7 @@
 //! [`super::snapshot_sender`] describes the protocol.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -18,6 +18,7 @@ use super::handshake::Handshake;
 use super::{Event, Listener};
 use crate::background;
 use crate::metric::Counter;
+use crate::progress::Progress;
 
 /// The transfer fails if a read from the sender takes longer than this.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -161,6 +162,7 @@ impl SnapshotReceiver {
         mut incoming: Incoming,
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<Incoming, TransferError> {
+        let mut progress = Progress::start();
         while !incoming.is_complete() {
             let chunk = match read_chunk(stream).await {
                 Ok(chunk) => chunk,
@@ -169,6 +171,9 @@ impl SnapshotReceiver {
                     return Err(error);
                 }
             };
+            if let Some(bytes) = progress.add(chunk.len(), Instant::now()) {
+                tracing::info!(bytes, "still receiving the database snapshot");
+            }
             let pushed;
             (incoming, pushed) = background::run_to_completion(move || {
                 let pushed = incoming.push(&chunk);

@@ -36,6 +36,7 @@ use super::outgoing::{DialError, Target, connect};
 use super::throttle::{CommitLatency, Throttle};
 use super::{Event, Listener};
 use crate::background;
+use crate::progress::Progress;
 
 /// The approximate chunk size. Smaller chunks have more overhead. Larger ones occupy a CPU, and
 /// then the receiver's disk, for longer, which delays requests.
@@ -204,7 +205,7 @@ impl Transfer {
         let start = self.outgoing.lock().resume(at.as_ref());
         let resumes = start.ok_or(SendError::CannotResume)? == Start::There;
         stream.write_u8(u8::from(resumes)).await?;
-        let mut due = Instant::now();
+        let (mut due, mut progress) = (Instant::now(), Progress::start());
         loop {
             let read_start = Instant::now();
             let outgoing = Arc::clone(&self.outgoing);
@@ -214,6 +215,15 @@ impl Transfer {
             with_timeout(stream.write_all(&chunk)).await?;
             self.bytes += chunk.len() as u64;
             self.last_progress = Instant::now();
+            if progress.add(chunk.len(), self.last_progress).is_some() {
+                let outgoing = self.outgoing.lock();
+                tracing::info!(
+                    "remote-peer-id" = %format_args!("{:x}", outgoing.to().0),
+                    bytes = self.bytes,
+                    "db-size-in-use-bytes" = outgoing.bytes(),
+                    "still sending the database snapshot"
+                );
+            }
             // Compensate for oversleeping, but do not send a burst after a slow chunk.
             due = (due + self.throttle.time_for(chunk.len())).max(self.last_progress);
             tokio::time::sleep_until(due.max(self.last_progress + busy).into()).await;

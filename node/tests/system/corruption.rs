@@ -158,7 +158,7 @@ async fn offset_of_value(dir: &Path, byte: u8) -> usize {
 }
 
 #[tokio::test]
-async fn a_read_that_finds_corruption_starts_recovery_from_peers() {
+async fn a_read_that_finds_corruption_starts_recovery_once_the_peers_form_a_quorum() {
     let mut cluster = cluster_with_keys().await;
     let value = "v".repeat(LONG);
     put_with_retry(&mut cluster.kv(0).await, "long", &value).await;
@@ -178,12 +178,19 @@ async fn a_read_that_finds_corruption_starts_recovery_from_peers() {
     server.terminate();
     cluster.start_member(2);
     get(&mut cluster.kv(2).await, "key 1", false).await;
+    cluster.kill(1);
+    put_with_retry(&mut cluster.kv(2).await, "with two", "members").await;
     let tree = fs::OpenOptions::new().write(true).open(data(&dir).join("tree"));
     let wrong = tree.and_then(|tree| tree.write_at(b"w", place as u64 + 1_000));
     assert_eq!(wrong.expect("the file is ours"), 1);
     let range = pb::RangeRequest { key: "long".into(), serializable: true, ..Default::default() };
     let rejected = cluster.kv(2).await.range(range).await.expect_err("corrupt data is not served");
     assert_eq!(rejected.code(), tonic::Code::DataLoss, "{rejected}");
+    let copy = pb::PutRequest { key: "long".into(), ignore_value: true, ..Default::default() };
+    let rejected = cluster.kv(2).await.put(copy).await.expect_err("it is not proposed");
+    assert_eq!(rejected.code(), tonic::Code::DataLoss, "{rejected}");
+    put_with_retry(&mut cluster.kv(0).await, "the quorum", "needs the member").await;
+    cluster.start_member(1);
     logs(&mut cluster, 2, &["this member is recovering from its peers"]).await;
     comes_back(&mut cluster, 2).await;
     assert_eq!(get(&mut cluster.kv(2).await, "long", false).await.as_deref(), Some(&*value));

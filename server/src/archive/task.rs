@@ -59,7 +59,8 @@ impl ArchiveTask {
         spawn("revd-archive-bg", status, move |_| {
             // On Linux this affects only the calling thread. Jobs can run at any priority.
             let _ = rustix::process::nice(NICE_INCREMENT);
-            queued.iter().try_for_each(|job| finished.send(job.run()).ok());
+            let log = |bytes: u64| tracing::info!(bytes, "still writing a base to the archive");
+            queued.iter().try_for_each(|job| finished.send(job.run_with_progress(log)).ok());
         });
         spawn("revd-archive", status, move |status| {
             if let Some(dir) = settings.location.directory() {

@@ -247,8 +247,8 @@ pub fn of_read(handle: &Handle) -> impl FnOnce(mvcc::ReadError) -> Status + Send
 
 /// The status for a read that failed in the storage layer.
 ///
-/// An I/O error or corruption is logged and returned to the client as `DATA_LOSS`, and corruption
-/// is also reported to the member. A closed key space means that the member has stopped.
+/// An I/O error or corruption is logged and returned to the client as `DATA_LOSS`, and is
+/// also reported to the member. A closed key space means that the member has stopped.
 pub fn broken(handle: &Handle, why: mvcc::Fatal) -> Status {
     if matches!(why, mvcc::Fatal::Closed) {
         return EtcdError::Stopped.into();
@@ -258,7 +258,7 @@ pub fn broken(handle: &Handle, why: mvcc::Fatal) -> Status {
     }
     tracing::error!(error = %why, "failed to read the key space");
     let status = Status::new(Code::DataLoss, format!("failed to read the key space: {why}"));
-    if why.is_damage() {
+    if why.is_unreadable() {
         handle.damaged(why);
     }
     status

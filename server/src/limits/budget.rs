@@ -23,6 +23,27 @@ use super::long_reads_max;
 /// The fixed charge for the buffers and state of one connection.
 const CONNECTION_BYTES: i64 = 32 * 1024;
 
+/// The maximum number of short reads of one connection that wait for the disk at a time. That is
+/// enough to keep an SSD busy.
+const SHORT_COLD_READS_MAX: usize = 32;
+
+/// A kind of read on a blocking thread. Each has its own permits, so that a read that waits for
+/// the disk delays no cached one, and a long read no short one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadClass {
+    LongCached,
+    LongCold,
+    ShortCold,
+}
+
+/// Indexed by [`ReadClass`].
+type ReadPermits = [Arc<Semaphore>; 3];
+
+fn read_permits(connections: usize) -> ReadPermits {
+    [long_reads_max(), long_reads_max(), SHORT_COLD_READS_MAX]
+        .map(|permits| Arc::new(Semaphore::new(connections * permits)))
+}
+
 /// The connection has used up its share of the memory budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -39,7 +60,7 @@ pub struct Budget(Arc<Pool>);
 struct Pool {
     limit: i64,
     held: AtomicI64,
-    reads: Arc<Semaphore>,
+    reads: ReadPermits,
 }
 
 impl Budget {
@@ -48,7 +69,7 @@ impl Budget {
     pub fn new(bytes: u64) -> Self {
         // Capped, so that adding two amounts cannot overflow.
         let limit = i64::try_from(bytes).unwrap_or(i64::MAX).min(i64::MAX / 4);
-        let reads = Arc::new(Semaphore::new(2 * long_reads_max()));
+        let reads = read_permits(2);
         Self(Arc::new(Pool { limit, held: AtomicI64::new(0), reads }))
     }
 
@@ -72,7 +93,7 @@ impl Budget {
         let account = Account(Arc::new(AccountState {
             budget: self.clone(),
             held: AtomicI64::new(0),
-            reads: Arc::new(Semaphore::new(long_reads_max())),
+            reads: read_permits(1),
         }));
         account.take(CONNECTION_BYTES)?;
         Ok(account)
@@ -87,7 +108,7 @@ pub struct Account(Arc<AccountState>);
 struct AccountState {
     budget: Budget,
     held: AtomicI64,
-    reads: Arc<Semaphore>,
+    reads: ReadPermits,
 }
 
 /// A permit for one long read. Dropping it lets the next read start.
@@ -162,8 +183,13 @@ impl Account {
     /// size is known, so only a few such reads run concurrently. A call queues first within its
     /// connection and then globally, so a client that sends many delays mainly itself.
     pub async fn long_read(&self) -> ReadPermit {
-        let acquire = async |permits: &Arc<Semaphore>| {
-            Arc::clone(permits).acquire_owned().await.expect("the semaphore is never closed")
+        self.read_permit(ReadClass::LongCached).await
+    }
+
+    pub(crate) async fn read_permit(&self, class: ReadClass) -> ReadPermit {
+        let acquire = async |permits: &ReadPermits| {
+            let permits = Arc::clone(&permits[class as usize]);
+            permits.acquire_owned().await.expect("the semaphore is never closed")
         };
         let connection_permit = acquire(&self.0.reads).await;
         ReadPermit {
@@ -288,5 +314,21 @@ mod tests {
         }
         running.pop();
         waiting.await;
+    }
+
+    #[tokio::test]
+    async fn cold_reads_at_their_limit_delay_only_their_own_class() {
+        let account = Account::unlimited();
+        let mut running = Vec::new();
+        for _ in 0..SHORT_COLD_READS_MAX {
+            running.push(account.read_permit(ReadClass::ShortCold).await);
+        }
+        for class in [ReadClass::LongCold, ReadClass::LongCached] {
+            tokio::select! {
+                biased;
+                _ = account.read_permit(ReadClass::ShortCold) => panic!("the limit was exceeded"),
+                _permit = account.read_permit(class) => {}
+            }
+        }
     }
 }

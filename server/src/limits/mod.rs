@@ -49,6 +49,7 @@ mod watch_queue;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+pub(crate) use budget::ReadClass;
 pub use budget::{Account, Budget, Charge, Exhausted, ReadPermit};
 pub use memory::machine_memory;
 pub(crate) use reservation::{Reservation, UNCHARGED_BYTES};

@@ -233,6 +233,20 @@ impl ServiceContext {
         Err(deny(caller, method, Refused::OldRevision).into())
     }
 
+    /// As [`ServiceContext::read`], but returns `None` if `read` has missed the page cache.
+    pub(super) fn try_read<T>(
+        &self,
+        caller: &CallerIdentity,
+        method: &'static str,
+        request: &impl Needs,
+        read: impl Fn() -> Result<(T, i64), ReadError>,
+    ) -> Result<Option<T>, Status> {
+        self.read(caller, method, request, || {
+            let (done, revision) = super::blocking::if_cached(read())?.unzip();
+            Ok((done, revision.unwrap_or_else(|| self.member.view().revision().0)))
+        })
+    }
+
     /// Validates a call's metadata and counts the call. Returns whether it requires a leader.
     fn check<T>(&self, call: &Call<T>, is_stream: bool) -> Result<bool, Status> {
         if lacks_required_auth(&self.config, &self.member) {

@@ -8,7 +8,6 @@
 //! A response of any size therefore holds one chunk in memory, plus a small amount per operation.
 
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicBool;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{self, DecodeContext, WireType};
@@ -17,12 +16,13 @@ use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
 use revd_mvcc::{DeferredReads, OpDone, Ranged, ReadError, RemainingRecords};
 
+use super::blocking::{self, Attempt};
 use super::large_response::{self, CHUNK_BYTES, ChunkSource};
 use super::read_limit::{LimitError, ReadLimit};
-use super::{kv, responses};
+use super::responses;
 use crate::errors;
 use crate::grpc::call::LargeResponse;
-use crate::limits::{Account, Charge};
+use crate::limits::{Account, Charge, ReadClass};
 use crate::status::{Code, Status};
 
 /// `kvs` of a `RangeResponse`, and `prev_kv` of a `PutResponse`.
@@ -102,15 +102,18 @@ pub(super) async fn respond<A>(
         OpDone::Txn(_) => " (its conditions did not hold)",
         _ => "",
     };
-    let prepared = match outline.prepare(account, None) {
-        Err(PrepareError::Stopped(LimitError::NotInline)) => {
-            let owned_account = account.clone();
-            kv::cancelable(account, move |canceled| {
-                Ok(outline.prepare(&owned_account, Some(&canceled)))
-            })
-            .await?
+    let inline = outline.prepare(account, None);
+    let class = match inline {
+        Err(PrepareError::Stopped(LimitError::NotInline)) => ReadClass::LongCached,
+        _ => ReadClass::ShortCold,
+    };
+    let prepared = match if_final(inline) {
+        Some(prepared) => prepared,
+        None => {
+            let owned = account.clone();
+            let prepare = move |attempt: &_| Ok(if_final(outline.prepare(&owned, Some(attempt))));
+            blocking::read(account, class, prepare).await?
         }
-        prepared => prepared,
     };
     let (code, why) = match prepared {
         Ok(prepared) => return Ok(prepared.send(member)),
@@ -126,6 +129,15 @@ pub(super) async fn respond<A>(
          one before"
     );
     Err(Status::new(code, text))
+}
+
+/// Returns `None` if the response needs an attempt that may take longer or wait for the disk.
+pub(super) fn if_final<T>(prepared: Result<T, PrepareError>) -> Option<Result<T, PrepareError>> {
+    match prepared {
+        Err(PrepareError::Stopped(LimitError::NotInline)) => None,
+        Err(PrepareError::Read(ReadError::Fatal(why))) if why.is_not_cached() => None,
+        prepared => Some(prepared),
+    }
 }
 
 impl PrepareError {
@@ -148,15 +160,15 @@ impl From<LimitError> for PrepareError {
 }
 
 impl ResponseOutline {
-    /// Measures the response and copies its first chunk. For `canceled`, see [`ReadLimit::new`].
+    /// Measures the response and copies its first chunk. For `attempt`, see [`ReadLimit::new`].
     pub(super) fn prepare(
         &self,
         account: &Account,
-        canceled: Option<&AtomicBool>,
+        attempt: Option<&Attempt>,
     ) -> Result<PreparedResponse, PrepareError> {
         let mut planner = Planner {
             reads: &self.reads,
-            limit: ReadLimit::new(account, canceled),
+            limit: ReadLimit::new(account, attempt),
             operation: 0,
             largest_record: 0,
             segments: Segments::default(),
@@ -246,7 +258,7 @@ impl Planner<'_> {
 
     /// Adds the records of the next operation, and returns its `count` and `more` fields.
     fn records(&mut self, field: u8) -> Result<Ranged, PrepareError> {
-        let measured = self.reads.measure(self.operation, &|cost| self.limit.allows(cost));
+        let measured = self.limit.measure(self.reads, self.operation);
         self.operation += 1;
         let failed =
             |why| self.limit.stopped().map_or(PrepareError::Read(why), PrepareError::Stopped);

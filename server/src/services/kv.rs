@@ -1,7 +1,5 @@
 //! The `etcdserverpb.KV` service: ranges, puts, deletions, transactions and compaction.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use revd_api::etcdserverpb as pb;
@@ -13,6 +11,7 @@ use revd_mvcc::{
 use revd_replica::{Answer, Command, convert};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::blocking;
 use super::checks::ServiceContext;
 use super::deferred::{self, PrepareError, Reply, ResponseOutline};
 use super::read_limit::ReadLimit;
@@ -21,7 +20,7 @@ use super::{large_response, range_stream, responses, slow_requests};
 use crate::auth::CallerIdentity;
 use crate::errors;
 use crate::grpc::call::{Call, LargeResponse};
-use crate::limits::Account;
+use crate::limits::{Account, ReadClass};
 use crate::status::Status;
 
 /// A range of at most this many records is read on the connection's task. Longer reads can take
@@ -43,12 +42,14 @@ const TXN: &str = "Txn";
 pub(crate) struct KvService {
     context: ServiceContext,
     max_txn_ops: usize,
+    /// For reads on the connection's task.
+    cached: View,
 }
 
 impl KvService {
     pub(super) fn new(context: ServiceContext) -> Self {
         let max_txn_ops = context.config.max_txn_ops as usize;
-        Self { context, max_txn_ops }
+        Self { cached: context.member.view().cached_only(), context, max_txn_ops }
     }
 
     /// Checks disk space, the request and the permissions, in that order: a member that is out of
@@ -70,6 +71,27 @@ impl KvService {
             _ => return Ok(()),
         }
         .map(drop)
+    }
+
+    /// Returns a future that loads the records that applying `command` reads, unless they are known
+    /// to be cached. Once the command is in the log, all later writes would wait for them.
+    fn prefetch<'a>(
+        &self,
+        command: &Command,
+        account: &'a Account,
+    ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
+        let is_read = matches!(command, Command::Txn(txn) if txn.is_read_only());
+        let prefetch = command.prefetch().filter(|_| !is_read)?;
+        let class = match prefetch.has_range() {
+            true => ReadClass::LongCached,
+            false if self.cached.prefetch(&prefetch).is_ok() => return None,
+            false => ReadClass::ShortCold,
+        };
+        let member = self.context.member.clone();
+        Some(Box::pin(blocking::read(account, class, move |attempt| {
+            let loaded = attempt.view(member.view()).prefetch(&prefetch).map(drop);
+            blocking::if_cached(loaded).map_err(|why| errors::read_failed(&member, why))
+        })))
     }
 
     /// Charges the memory needed to apply a command, beyond the size of its request.
@@ -114,17 +136,13 @@ impl KvService {
             self.ensure_linearizable().await?;
         }
         let started = Instant::now();
-        let done = if is_short(range) {
-            self.context.read(caller, RANGE, range, || {
-                let view = self.context.member.view();
-                let done = match range.range_end.is_empty() {
-                    true => (view.range(range)?, None),
-                    false => view.long_range(range, large_response::FIRST_CHUNK_BYTES)?,
-                };
-                let revision = done.0.revision.0;
-                Ok((done, revision))
-            })
-        } else {
+        let done = 'done: {
+            if is_short(range) {
+                let read = || read_range(&self.cached, range, None);
+                if let Some(done) = self.context.try_read(caller, RANGE, range, read).transpose() {
+                    break 'done done;
+                }
+            }
             Box::pin(self.read(query.clone(), account)).await
         };
         self.context.member.durations().ranged(done.is_ok(), started.elapsed());
@@ -137,17 +155,12 @@ impl KvService {
         account: &Account,
     ) -> Result<(Ranged, Option<RemainingRecords>), Status> {
         let (context, owned_account) = (self.context.clone(), account.clone());
-        cancelable(account, move |canceled| {
-            let view = context.member.view().until(Arc::clone(&canceled));
-            let limit = ReadLimit::new(&owned_account, Some(&canceled));
-            let done = context.read(&caller, RANGE, &range, || {
-                let done = match is_in_key_order(&range) {
-                    true => view.long_range(&range, large_response::FIRST_CHUNK_BYTES)?,
-                    false => sorted_range(&view, &range, &limit)?,
-                };
-                let revision = done.0.revision.0;
-                Ok((done, revision))
-            });
+        let class = if is_short(&range) { ReadClass::ShortCold } else { ReadClass::LongCached };
+        blocking::read(account, class, move |attempt| {
+            let view = attempt.view(context.member.view());
+            let limit = ReadLimit::new(&owned_account, Some(attempt));
+            let done = context
+                .try_read(&caller, RANGE, &range, || read_range(&view, &range, Some(&limit)));
             limit.stopped().map_or(done, |why| Err(PrepareError::from(why).status(&context.member)))
         })
         .await
@@ -166,18 +179,18 @@ impl KvService {
                 self.ensure_linearizable().await?;
             }
             let (context, owned_account) = (self.context.clone(), account.clone());
-            cancelable(&account, move |canceled| {
-                let view = context.member.view().until(Arc::clone(&canceled));
-                let (done, reads) = context.read(&caller, TXN, &txn, || {
+            blocking::read(&account, ReadClass::LongCached, move |attempt| {
+                let view = attempt.view(context.member.view());
+                let read = context.try_read(&caller, TXN, &txn, || {
                     let done = view.txn_deferred(&txn)?;
                     let revision = done.0.revision.0;
                     Ok((done, revision))
                 })?;
+                let Some((done, reads)) = read else { return Ok(None) };
                 let header = context.header.at(done.revision.0, context.member.status().term);
                 let outline = ResponseOutline { header, done: OpDone::Txn(done), reads };
-                outline
-                    .prepare(&owned_account, Some(&canceled))
-                    .map_err(|why| why.status(&context.member))
+                let prepared = deferred::if_final(outline.prepare(&owned_account, Some(attempt)));
+                prepared.transpose().map_err(|why| why.status(&context.member))
             })
             .await
         };
@@ -209,6 +222,24 @@ fn is_in_key_order(range: &Range) -> bool {
     range.sort_target == SortTarget::Key && range.sort_order != SortOrder::Descend
 }
 
+/// Reads the start of a range, and returns it with the store's revision. A short range needs no
+/// `limit`.
+fn read_range(
+    view: &View,
+    range: &Range,
+    limit: Option<&ReadLimit<'_>>,
+) -> Result<((Ranged, Option<RemainingRecords>), i64), ReadError> {
+    let done = match limit {
+        _ if range.range_end.is_empty() => (view.range(range)?, None),
+        Some(limit) if !is_in_key_order(range) && !is_short(range) => {
+            sorted_range(view, range, limit)?
+        }
+        _ => view.long_range(range, large_response::FIRST_CHUNK_BYTES)?,
+    };
+    let revision = done.0.revision.0;
+    Ok((done, revision))
+}
+
 /// Sorts a range within `limit`, and copies its first records.
 fn sorted_range(
     view: &View,
@@ -216,7 +247,7 @@ fn sorted_range(
     limit: &ReadLimit<'_>,
 ) -> Result<(Ranged, Option<RemainingRecords>), ReadError> {
     let (Ranged { revision, .. }, reads) = view.range_deferred(range)?;
-    let measured = reads.measure(0, &|cost| limit.allows(cost))?;
+    let measured = limit.measure(&reads, 0)?;
     let (done, mut rest) = measured.expect("a Range request has exactly one read, at index 0");
     let kvs = rest.next(large_response::FIRST_CHUNK_BYTES)?;
     Ok((Ranged { kvs, revision, ..done }, Some(rest).filter(|rest| rest.bytes() > 0)))
@@ -237,45 +268,6 @@ fn applied_bytes(view: &View, txn: &revd_mvcc::Txn) -> usize {
     };
     let of_branch = |ops: &[Op]| ops.iter().map(of_operation).sum::<usize>();
     of_branch(&txn.success).max(of_branch(&txn.failure))
-}
-
-/// Runs a potentially long read on a blocking thread.
-///
-/// The read first acquires a permit, which bounds the number of such threads (see `limits`). It
-/// stops early if the returned future is dropped, for example when the client cancels the call.
-pub(super) async fn run_blocking_read<T: Send + 'static>(
-    account: &Account,
-    view: &View,
-    read: impl FnOnce(View) -> Result<T, Status> + Send + 'static,
-) -> Result<T, Status> {
-    let view = view.clone();
-    cancelable(account, move |is_canceled| read(view.until(is_canceled))).await
-}
-
-/// Like [`run_blocking_read`], but passes `read` a flag that is set when the call is dropped.
-pub(super) async fn cancelable<T: Send + 'static>(
-    account: &Account,
-    read: impl FnOnce(Arc<AtomicBool>) -> Result<T, Status> + Send + 'static,
-) -> Result<T, Status> {
-    let _turn = account.long_read().await;
-    let guard = CancelOnDrop::default();
-    let is_canceled = Arc::clone(&guard.is_canceled);
-    match tokio::task::spawn_blocking(move || read(is_canceled)).await {
-        Ok(result) => result,
-        Err(error) => Err(Status::internal(format!("the read task failed: {error}"))),
-    }
-}
-
-/// Sets a read's cancellation flag when its caller is dropped.
-#[derive(Default)]
-struct CancelOnDrop {
-    is_canceled: Arc<AtomicBool>,
-}
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.is_canceled.store(true, Ordering::Relaxed);
-    }
 }
 
 impl KvService {
@@ -337,6 +329,9 @@ impl KvService {
                 slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Put", summary);
             let command = Command::Put(convert::put(request));
             self.check(&caller, &command)?;
+            if let Some(prefetch) = self.prefetch(&command, &account) {
+                prefetch.await?;
+            }
             let charge = self.charge_apply(&account, &command)?;
             let propose = || self.context.member.propose_deferred(&caller, command);
             (stats, account, with_memory_guard(charge.as_ref(), propose))
@@ -386,14 +381,20 @@ impl KvService {
         &self,
         call: Call<pb::TxnRequest>,
     ) -> Result<LargeResponse<Reply<pb::TxnResponse>>, Status> {
-        let (stats, account, _charge, proposed) = {
+        let (stats, account);
+        let (_charge, proposed) = {
             let caller = self.context.admit(&call)?;
-            let Call { message: request, account, .. } = call;
-            let summary = RequestSummary::txn(&request);
-            let stats =
-                slow_requests::CallTimer::start(&self.context, "/etcdserverpb.KV/Txn", summary);
-            let command = Command::Txn(convert::txn(request));
+            stats = slow_requests::CallTimer::start(
+                &self.context,
+                "/etcdserverpb.KV/Txn",
+                RequestSummary::txn(&call.message),
+            );
+            account = call.account;
+            let command = Command::Txn(convert::txn(call.message));
             self.check(&caller, &command)?;
+            if let Some(prefetch) = self.prefetch(&command, &account) {
+                prefetch.await?;
+            }
             let charge = self.charge_apply(&account, &command)?;
             let proposed = match command {
                 Command::Txn(txn) if txn.is_read_only() => {
@@ -403,7 +404,7 @@ impl KvService {
                     self.context.member.propose_deferred(&caller, writing)
                 })),
             };
-            (stats, account, charge, proposed)
+            (charge, proposed)
         };
         let response = {
             let (applied, reads) = match proposed {
@@ -443,11 +444,6 @@ impl KvService {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use revd_disk::Sim;
-    use revd_mvcc::{Options, Store};
-
     use super::*;
 
     /// glibc's allocator has a fast path for blocks of up to 1,032 bytes. The dispatcher adds 16
@@ -464,41 +460,5 @@ mod tests {
             size(KvService::range),
         ];
         assert!(sizes.iter().all(|size| *size <= 1_032 - 16), "{sizes:?}");
-    }
-
-    #[tokio::test]
-    async fn rule_2_26_canceling_a_call_stops_its_read() {
-        let mut options = Options::new([3; 16]);
-        options.map_bytes = 1 << 30;
-        let disk = Arc::new(Sim::new(1));
-        let store = Store::create(disk, Path::new("tree"), options, b"").unwrap();
-        let (account, view) = (Account::unlimited(), store.view());
-        let all = || Range { key: "\0".into(), range_end: "\0".into(), ..Range::default() };
-        assert_eq!(
-            run_blocking_read(&account, &view, move |view| Ok(view.range(&all()).unwrap().count))
-                .await
-                .unwrap(),
-            0
-        );
-
-        let (started, wait_started) = tokio::sync::oneshot::channel();
-        let (ended, wait_ended) = tokio::sync::oneshot::channel();
-        let call = run_blocking_read(&account, &view, move |view| {
-            started.send(()).unwrap();
-            // Repeat the read until it is canceled.
-            let error = loop {
-                if let Err(error) = view.range(&all()) {
-                    break error;
-                }
-                std::thread::yield_now();
-            };
-            ended.send(error).unwrap();
-            Ok(())
-        });
-        tokio::select! {
-            result = call => panic!("the call was not cancelled: {result:?}"),
-            started = wait_started => started.unwrap(),
-        }
-        assert!(matches!(wait_ended.await.unwrap(), ReadError::Abandoned));
     }
 }

@@ -17,12 +17,12 @@ use revd_replica::auth::{Need, Needs};
 use revd_replica::{Answer, Command};
 use tokio_stream::Stream;
 
+use super::blocking;
 use super::checks::{LeaderLoss, ServiceContext};
-use super::kv::run_blocking_read;
 use crate::auth::CallerIdentity;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
-use crate::limits::Account;
+use crate::limits::{Account, ReadClass};
 use crate::status::Status;
 
 /// Method names for the audit log.
@@ -99,15 +99,20 @@ impl LeaseService {
         account: &Account,
     ) -> Result<Vec<Bytes>, Status> {
         let context = self.context.clone();
-        run_blocking_read(account, self.context.member.view(), move |view| {
-            let keys = context.read(&caller, TIME_TO_LIVE, &Need::ReadLeased(id), || {
-                let revision = view.revision().0;
-                Ok((view.lease_keys(LeaseId(id))?, revision))
-            })?;
-            // A key may have been attached between the authorization and the read.
-            context.authorize(&caller, TIME_TO_LIVE, &ReadKeys(&keys))?;
-            Ok(keys)
-        })
+        blocking::with_view(
+            account,
+            ReadClass::LongCached,
+            self.context.member.view(),
+            move |view| {
+                let keys = context.read(&caller, TIME_TO_LIVE, &Need::ReadLeased(id), || {
+                    let revision = view.revision().0;
+                    Ok((view.lease_keys(LeaseId(id))?, revision))
+                })?;
+                // A key may have been attached between the authorization and the read.
+                context.authorize(&caller, TIME_TO_LIVE, &ReadKeys(&keys))?;
+                Ok(keys)
+            },
+        )
         .await
     }
 

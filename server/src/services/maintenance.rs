@@ -10,13 +10,14 @@ use revd_mvcc::View;
 use revd_replica::{AlarmAction, AlarmType, Answer, Caller, Command};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::blocking;
 use super::checks::ServiceContext;
-use super::kv::run_blocking_read;
 use super::{backup, downgrade};
 use crate::ETCD_VERSION;
 use crate::auth::audit;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::Call;
+use crate::limits::ReadClass;
 use crate::status::{Code, Status};
 
 /// The method name for the audit log.
@@ -158,7 +159,8 @@ impl MaintenanceService {
             }
             Ok(hasher.finish() as u32)
         };
-        let hash = run_blocking_read(&call.account, member.view(), read).await?;
+        let hash =
+            blocking::with_view(&call.account, ReadClass::LongCold, member.view(), read).await?;
         member.meters().hash.record(started.elapsed());
         Ok(pb::HashResponse { header: self.context.header.now(member), hash })
     }
@@ -172,7 +174,13 @@ impl MaintenanceService {
         let failed = errors::of_read(&self.context.member);
         let read = move |view: View| view.hash_kv(revision).map_err(failed);
         let started = Instant::now();
-        let found = run_blocking_read(&call.account, self.context.member.view(), read).await?;
+        let found = blocking::with_view(
+            &call.account,
+            ReadClass::LongCold,
+            self.context.member.view(),
+            read,
+        )
+        .await?;
         self.context.member.meters().hash_kv.record(started.elapsed());
         Ok(pb::HashKvResponse {
             header: self.context.header.now(&self.context.member),

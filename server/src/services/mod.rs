@@ -10,6 +10,7 @@
 
 mod auth;
 mod backup;
+mod blocking;
 pub mod checks;
 pub(crate) mod cluster;
 mod deferred;

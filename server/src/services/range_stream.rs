@@ -10,15 +10,16 @@
 
 use revd_api::etcdserverpb as pb;
 use revd_member::Handle;
-use revd_mvcc::{Range, SortOrder, SortTarget};
+use revd_mvcc::{Range, Ranged, SortOrder, SortTarget, View};
 use revd_replica::auth::Pass;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::blocking;
 use super::checks::{LeaderLoss, ServiceContext};
 use super::header::Header;
 use crate::errors::{self, EtcdError};
-use crate::limits::Account;
+use crate::limits::{Account, ReadClass};
 use crate::status::Status;
 
 /// The number of keys in the first chunk, as in etcd.
@@ -101,7 +102,7 @@ impl Reader {
 
     async fn run(mut self, chunks: &mpsc::Sender<Chunk>) {
         loop {
-            let (chunk, is_last) = match self.next() {
+            let (chunk, is_last) = match self.next().await {
                 Ok((chunk, is_last)) => (Ok(chunk), is_last),
                 Err(status) => (Err(status), true),
             };
@@ -112,11 +113,21 @@ impl Reader {
         }
     }
 
-    fn next(&mut self) -> Result<(pb::RangeStreamResponse, bool), Status> {
+    async fn read(&self, is_first: bool) -> Result<Ranged, Status> {
+        let (view, range, bytes) = (self.handle.view(), self.range.clone(), self.size.bytes_max());
+        let read = move |view: View| view.piece(&range, bytes, is_first);
+        let failed = errors::of_read(&self.handle);
+        if let Some(done) = blocking::if_cached(read(view.cached_only())).transpose() {
+            return done.map_err(failed);
+        }
+        let read = move |view| read(view).map_err(failed);
+        blocking::with_view(&self.account, ReadClass::LongCold, view, read).await
+    }
+
+    async fn next(&mut self) -> Result<(pb::RangeStreamResponse, bool), Status> {
         self.range.limit = self.remaining.map_or(self.size.keys, |n| n.min(self.size.keys));
         let is_first = self.count.is_none();
-        let chunk = self.handle.view().piece(&self.range, self.size.bytes_max(), is_first);
-        let done = chunk.map_err(|why| errors::read_failed(&self.handle, why))?;
+        let done = self.read(is_first).await?;
         let count = *self.count.get_or_insert(done.count);
         if is_first {
             self.revision = done.revision.0;

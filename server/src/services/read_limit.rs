@@ -2,11 +2,12 @@
 //! connection's share of the client memory budget.
 
 use std::cell::{Cell, RefCell};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
-use revd_mvcc::ReadCost;
+use revd_mvcc::{DeferredReads, Ranged, ReadCost, ReadError, RemainingRecords};
 
-use crate::limits::{Account, Charge, Exhausted};
+use super::blocking::Attempt;
+use crate::limits::{Account, Charge, Exhausted, ReadClass};
 
 /// The largest message that gRPC can carry.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
@@ -41,8 +42,8 @@ pub(super) enum LimitError {
 /// The limits for the reads of one response.
 pub(super) struct ReadLimit<'a> {
     account: &'a Account,
-    /// Set when the call is canceled. `None` for a read on the connection's task.
-    canceled: Option<&'a AtomicBool>,
+    /// `None` for a read on the connection's task.
+    attempt: Option<&'a Attempt>,
     visits: Cell<usize>,
     response_bytes: Cell<usize>,
     /// The memory that stays allocated until the response is sent.
@@ -52,11 +53,11 @@ pub(super) struct ReadLimit<'a> {
 }
 
 impl<'a> ReadLimit<'a> {
-    /// Pass `canceled` for a read on a blocking thread. With `None`, the inline limits apply.
-    pub(super) fn new(account: &'a Account, canceled: Option<&'a AtomicBool>) -> Self {
+    /// Pass `attempt` for a read on a blocking thread. With `None`, the inline limits apply.
+    pub(super) fn new(account: &'a Account, attempt: Option<&'a Attempt>) -> Self {
         Self {
             account,
-            canceled,
+            attempt,
             visits: Cell::new(0),
             response_bytes: Cell::new(0),
             kept_bytes: Cell::new(0),
@@ -65,8 +66,20 @@ impl<'a> ReadLimit<'a> {
         }
     }
 
+    /// Measures the read of an operation within these limits.
+    pub(super) fn measure(
+        &self,
+        reads: &DeferredReads,
+        operation: usize,
+    ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
+        match self.attempt.is_some_and(Attempt::may_wait) {
+            true => reads.measure(operation, &|cost| self.allows(cost)),
+            false => reads.measure_cached(operation, &|cost| self.allows(cost)),
+        }
+    }
+
     /// Whether a read may take its next step. If not, [`ReadLimit::stopped`] returns the reason.
-    pub(super) fn allows(&self, cost: ReadCost) -> bool {
+    fn allows(&self, cost: ReadCost) -> bool {
         let result = self.check(cost);
         self.stopped.set(self.stopped.get().or(result.err()));
         result.is_ok()
@@ -79,11 +92,12 @@ impl<'a> ReadLimit<'a> {
             _ => self.visits.update(|visits| visits + 1),
         }
         let (visits, bytes) = (self.visits.get(), self.response_bytes.get());
-        match self.canceled {
-            None if visits > INLINE_VISITS_MAX || bytes > INLINE_BYTES_MAX => {
+        let is_short = self.attempt.is_none_or(|attempt| attempt.class == ReadClass::ShortCold);
+        match self.attempt {
+            _ if is_short && (visits > INLINE_VISITS_MAX || bytes > INLINE_BYTES_MAX) => {
                 Err(LimitError::NotInline)
             }
-            Some(canceled) if canceled.load(Relaxed) => Err(LimitError::Canceled),
+            Some(attempt) if attempt.canceled.load(Relaxed) => Err(LimitError::Canceled),
             _ if bytes > RESPONSE_BYTES_MAX => Err(LimitError::TooLarge),
             _ => Ok(()),
         }

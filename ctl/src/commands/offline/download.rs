@@ -1,7 +1,7 @@
 //! Downloads a snapshot into a file, and verifies it. `revd snapshot` uses this too.
 
 use std::error::Error;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -49,7 +49,7 @@ pub async fn download_snapshot(
         if own_form && version.is_none() && !part.blob.starts_with(OWN_FORM_MAGIC) {
             return Err(io::Error::new(io::ErrorKind::Unsupported, NO_OWN_FORM).into());
         }
-        partial.file.write_all(&part.blob)?;
+        partial.append(&part.blob)?;
         unverified.extend_from_slice(&part.blob);
         if own_form {
             verify_chunks(&mut unverified)?;

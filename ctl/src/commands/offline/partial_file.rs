@@ -1,14 +1,18 @@
 //! A file that gets its final name only once it is complete and durable.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+/// A single sync of gigabytes would stall the WAL of a member on the same disk.
+const UNSYNCED_BYTES_MAX: usize = 16 << 20;
 
 /// The temporary file `NAME.part`. It is removed on drop, unless it has been renamed.
 pub(crate) struct PartialFile {
     pub(crate) path: PathBuf,
     pub(crate) file: File,
+    unsynced_bytes: usize,
 }
 
 impl PartialFile {
@@ -22,7 +26,18 @@ impl PartialFile {
             _ => {}
         }
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
-        Ok(Self { path: path.into(), file })
+        Ok(Self { path: path.into(), file, unsynced_bytes: 0 })
+    }
+
+    /// Appends to the file, and syncs it at intervals.
+    pub(crate) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)?;
+        self.unsynced_bytes += bytes.len();
+        if self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+        Ok(())
     }
 
     /// Whether `path` still refers to this file. A concurrent write to the same target replaces it.

@@ -11,12 +11,17 @@ use super::input::{Access, Input, Kind, Work, with_spinner};
 use super::only_path;
 use super::status::note_missing_hash;
 use crate::failure::{Failure, Outcome};
-use crate::output::terminal::note;
+use crate::output::terminal::{Unit, note, progress};
 use crate::server_binary;
 
 /// The names in a data directory that remain after an interrupted restore, or after `member` was
 /// deleted.
 const OWN_NAMES: [&str; 3] = ["lock", "vote", "member"];
+
+/// The database in a data directory while `revd restore` writes it, and while it reads it back.
+const WRITTEN_DATABASE: &str = "member/revd.import/tree.import";
+const COMPLETE_DATABASE: &str = "member/revd.import/tree";
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Create the revd data directory of a member of a new cluster from a snapshot
 #[derive(clap::Args)]
@@ -84,7 +89,7 @@ impl Restore {
         let arguments = self.arguments(snapshot, &data_dir, wal_dir.as_deref());
         let new_data = missing_directories(&data_dir);
         let new_wal = wal_dir.as_deref().map(missing_directories).unwrap_or_default();
-        if let Err(failure) = with_spinner("Restoring", server_binary::run(&arguments)).await {
+        if let Err(failure) = run_with_progress(&arguments, &data_dir).await {
             remove_created(&new_data, &new_wal);
             return Err(failure);
         }
@@ -116,6 +121,22 @@ impl Restore {
             flag("wal-dir", &wal_dir);
         }
         arguments
+    }
+}
+
+/// Runs `revd restore`, and shows how much of the database it has written.
+async fn run_with_progress(arguments: &[OsString], data_dir: &Path) -> Outcome {
+    let bar = progress("Restoring", Unit::Bytes, None);
+    let mut restore = std::pin::pin!(server_binary::run(arguments));
+    loop {
+        if let Ok(outcome) = tokio::time::timeout(PROGRESS_INTERVAL, &mut restore).await {
+            return outcome;
+        }
+        if let Ok(file) = data_dir.join(WRITTEN_DATABASE).metadata() {
+            bar.set_position(file.len());
+        } else if data_dir.join(COMPLETE_DATABASE).exists() {
+            bar.set_prefix("Verifying");
+        }
     }
 }
 

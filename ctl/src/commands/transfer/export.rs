@@ -1,7 +1,7 @@
 //! `export`: writes a prefix to standard output, or to a file that appears only when complete.
 
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use revd_admin::read::Scan;
@@ -85,7 +85,7 @@ async fn to_file(scan: &mut Scan<Connection>, path: &Path) -> Outcome<u64> {
     let interrupted = interruption()?;
     let mut partial = PartialFile::create(target).map_err(failed)?;
     let leased = tokio::select! {
-        leased = copy(scan, true, |lines| partial.file.write_all(lines).map_err(failed)) => {
+        leased = copy(scan, true, |lines| partial.append(lines).map_err(failed)) => {
             leased?
         }
         () = interrupted => {

@@ -1,20 +1,21 @@
 //! Fault injection: a disk wrapper that can block a member's core thread (which runs Raft and
-//! applies entries) at its next disk write.
+//! applies entries) at its next disk write, or any thread at its next read.
 
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use revd_disk::{Disk, Error, File, Lock, Mapping, Open};
 use tokio::sync::watch;
 
-/// Blocks the core thread's writes while it is closed. Other threads are not affected.
+/// Blocks threads while it is closed.
 #[derive(Debug)]
 pub struct Gate {
     is_closed: Mutex<bool>,
     opened: Condvar,
-    /// Whether the core thread waits at the gate.
+    /// Whether a thread waits at the gate.
     is_reached: watch::Sender<bool>,
 }
 
@@ -33,41 +34,45 @@ impl Gate {
         self.opened.notify_all();
     }
 
-    /// Returns when the core thread waits at the closed gate.
+    /// Returns when a thread waits at the closed gate.
     pub async fn reached(&self) {
         self.is_reached.subscribe().wait_for(|is_reached| *is_reached).await.unwrap();
     }
 
     fn pass(&self) {
-        if std::thread::current().name() != Some("revd-core") {
-            return;
-        }
         let mut is_closed = self.is_closed.lock();
         while *is_closed {
             self.is_reached.send_replace(true);
-            self.opened.wait(&mut is_closed);
+            let waited = self.opened.wait_for(&mut is_closed, Duration::from_secs(120));
+            assert!(!waited.timed_out(), "the gate has blocked a thread that the test needs");
         }
         self.is_reached.send_replace(false);
     }
 }
 
-/// A disk whose writes pass through a [`Gate`].
+/// A disk with one [`Gate`] for the core thread's writes, and one for all reads.
 #[derive(Debug)]
 pub struct GatedDisk {
     pub disk: Arc<dyn Disk>,
     pub gate: Arc<Gate>,
+    pub reads: Arc<Gate>,
 }
 
 #[derive(Debug)]
 struct GatedFile {
     file: Arc<dyn File>,
     gate: Arc<Gate>,
+    reads: Arc<Gate>,
 }
 
 impl Disk for GatedDisk {
     fn open(&self, path: &Path, how: Open) -> Result<Arc<dyn File>, Error> {
         let file = self.disk.open(path, how)?;
-        Ok(Arc::new(GatedFile { file, gate: Arc::clone(&self.gate) }))
+        Ok(Arc::new(GatedFile {
+            file,
+            gate: Arc::clone(&self.gate),
+            reads: Arc::clone(&self.reads),
+        }))
     }
 
     fn create_dir(&self, path: &Path) -> Result<(), Error> {
@@ -101,7 +106,9 @@ impl Disk for GatedDisk {
 
 impl File for GatedFile {
     fn write_at(&self, buf: &[u8], offset: u64) -> Result<(), Error> {
-        self.gate.pass();
+        if std::thread::current().name() == Some("revd-core") {
+            self.gate.pass();
+        }
         self.file.write_at(buf, offset)
     }
 
@@ -110,6 +117,7 @@ impl File for GatedFile {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize, Error> {
+        self.reads.pass();
         self.file.read_at(buf, offset)
     }
 

@@ -1,4 +1,4 @@
-//! An in-process member on a simulated disk whose writes the test can block.
+//! An in-process member on a simulated disk whose writes and reads the test can block.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ const IDENTITY: Identity = Identity { cluster: 0xc, member: 0x8e9e_05c5_2164_694
 pub struct Member {
     pub handle: Handle,
     pub gate: Arc<Gate>,
+    pub reads: Arc<Gate>,
     services: Services,
     config: Config,
     disk: Sim,
@@ -52,7 +53,12 @@ impl Member {
     }
 
     fn open(config: Config, disk: Sim, gate: Arc<Gate>) -> Self {
-        let gated = GatedDisk { disk: Arc::new(disk.clone()), gate: Arc::clone(&gate) };
+        let reads = Gate::new();
+        let gated = GatedDisk {
+            disk: Arc::new(disk.clone()),
+            gate: Arc::clone(&gate),
+            reads: Arc::clone(&reads),
+        };
         let founder = revd_replica::Member { id: IDENTITY.member, ..Default::default() };
         let started = driver::start(
             config.clone(),
@@ -62,7 +68,12 @@ impl Member {
         );
         let (handle, driver, _) = started.unwrap();
         let services = routes(handle.clone());
-        Self { handle, gate, services, config, disk, driver: Some(driver) }
+        Self { handle, gate, reads, services, config, disk, driver: Some(driver) }
+    }
+
+    /// Removes the database from the page cache.
+    pub fn evict(&self) {
+        self.disk.evict(Path::new("data/tree")).unwrap();
     }
 
     pub fn kv(&self) -> KvClient<Services> {
@@ -108,5 +119,6 @@ impl Drop for Member {
     fn drop(&mut self) {
         // Stopping the driver waits for the core thread.
         self.gate.open();
+        self.reads.open();
     }
 }

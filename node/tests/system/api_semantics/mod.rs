@@ -9,6 +9,7 @@
 //! list of etcd's observable behaviour. `cargo xtask rules` lists the tests of each rule.
 
 mod alarms;
+mod cold_reads;
 mod compaction;
 mod gated_disk;
 mod headers;

@@ -12,7 +12,7 @@ use crate::api_semantics::requests::{NO_LEADER, assert_rejected};
 type Requests = Sender<pb::WatchRequest>;
 
 /// Opens a stream, and sends its first request at once.
-async fn open(
+pub async fn open(
     member: &Member,
     first: Option<RequestUnion>,
     needs_leader: bool,

@@ -5,8 +5,11 @@ use std::time::{Duration, Instant};
 use revd_api::etcdserverpb as pb;
 use revd_api::etcdserverpb::lease_client::LeaseClient;
 use revd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use revd_requires::requires;
 
+use crate::support;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, get, put, put_with_retry};
+use crate::support::etcds::last_release;
 
 async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
     let start = Instant::now();
@@ -79,4 +82,49 @@ async fn further_compactions_cut_a_long_pause_short() {
         kv.compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
     }
     until("free space", async || cluster.status(0).await.db_size_in_use < 2_000_000).await;
+}
+
+#[requires(last_release)]
+#[tokio::test]
+async fn the_last_release_and_this_one_take_turns_at_compacting_the_same_files() {
+    let mut cluster = Cluster::configure(2, "http", &[]);
+    let (mut model, mut revision) =
+        (std::collections::BTreeMap::<String, Option<String>>::new(), 0);
+    for round in 0..5 {
+        cluster.start_program(round % 2, last_release());
+        cluster.start_member(1 - round % 2);
+        cluster.leader().await;
+        let mut hashes = Vec::new();
+        for n in 0..2 {
+            let mut kv = cluster.kv(n).await;
+            for (key, value) in &model {
+                assert_eq!(get(&mut kv, key, false).await, *value, "{key} in round {round}");
+            }
+            let mut client = MaintenanceClient::new(cluster.connect(n).await);
+            let hashed = client.hash_kv(pb::HashKvRequest { revision }).await;
+            hashes.push(hashed.unwrap().into_inner().hash);
+        }
+        assert_eq!(hashes[0], hashes[1]);
+
+        let mut kv = cluster.kv(0).await;
+        for n in (0..300).step_by(round + 1) {
+            let (key, value) = (format!("key {n}"), round.to_string().repeat(20 * n));
+            put_with_retry(&mut kv, &key, &value).await;
+            let is_deleted = n % 7 == round;
+            if is_deleted {
+                let delete =
+                    pb::DeleteRangeRequest { key: key.clone().into(), ..Default::default() };
+                kv.delete_range(delete).await.unwrap();
+            }
+            model.insert(key, (!is_deleted).then_some(value));
+        }
+        revision = cluster.status(0).await.header.unwrap().revision;
+        // Without `physical`, the other release has to finish the compaction.
+        let compaction = pb::CompactionRequest { revision: revision - 1, physical: round < 2 };
+        kv.compact(compaction).await.unwrap();
+        (0..2).for_each(|n| cluster.kill(n));
+        let data = cluster.members[1 - round % 2].dir.path().join("data");
+        let output = support::revd().args(["downgrade", "--data-dir"]).arg(data).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
 }

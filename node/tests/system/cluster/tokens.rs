@@ -155,14 +155,6 @@ async fn an_unused_token_expires_at_a_member_that_has_never_seen_it() {
     panic!("no token has expired");
 }
 
-fn start_release(cluster: &mut Cluster, n: usize, binary: &Path) {
-    let member = &mut cluster.members[n];
-    let flags: Vec<&str> = member.flags.iter().map(String::as_str).chain([CHEAP]).collect();
-    let server =
-        Server::start_on(member.ports, support::command(binary), member.dir.path(), &flags);
-    member.server = Some(server);
-}
-
 /// Logs in at each member, and checks that all members accept the token.
 async fn log_in_everywhere(cluster: &mut Cluster) {
     for issuer in 0..cluster.members.len() {
@@ -177,7 +169,7 @@ async fn log_in_everywhere(cluster: &mut Cluster) {
 #[tokio::test]
 async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollback() {
     let (last, mut cluster) = (last_release(), Cluster::configure(2, "http", &[CHEAP]));
-    (0..2).for_each(|n| start_release(&mut cluster, n, &last));
+    (0..2).for_each(|n| cluster.start_program(n, &last));
     enable(cluster.server(0)).await;
     let oldest = log_in(cluster.server(0)).await;
     for n in 0..2 {
@@ -208,7 +200,7 @@ async fn logins_work_during_an_upgrade_from_the_last_release_and_after_a_rollbac
     assert!(String::from_utf8_lossy(&output.stderr).contains("downgrade cancel"), "{output:?}");
     for n in 0..2 {
         cluster.members[n].server.take().expect("it runs").terminate();
-        start_release(&mut cluster, n, &last);
+        cluster.start_program(n, &last);
         log_in_everywhere(&mut cluster).await;
         assert!(accepts(cluster.server(n), &with_secret).await);
     }

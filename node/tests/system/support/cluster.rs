@@ -84,10 +84,18 @@ impl Cluster {
 
     /// Starts a member that is down, with extra flags for this run only.
     pub fn start_member_with(&mut self, n: usize, more: &[&str]) {
+        self.start_command(n, super::revd(), more);
+    }
+
+    /// Starts a member that is down with another program, such as an earlier release.
+    pub fn start_program(&mut self, n: usize, program: impl AsRef<std::ffi::OsStr>) {
+        self.start_command(n, super::command(program), &[]);
+    }
+
+    fn start_command(&mut self, n: usize, command: std::process::Command, more: &[&str]) {
         let member = &mut self.members[n];
         let flags = member.flags.iter().chain(&self.more).map(String::as_str);
         let flags: Vec<&str> = flags.chain(more.iter().copied()).collect();
-        let command = super::revd();
         member.server = Some(Server::start_on(member.ports, command, member.dir.path(), &flags));
     }
 

@@ -16,11 +16,13 @@
 //! watcher never sees a write that was made after its user lost the permission.
 
 mod auth_changes;
+mod events;
 mod watchers;
 
 use std::future::{Future, poll_fn};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -37,10 +39,11 @@ use super::checks::{LeaderLoss, ServiceContext};
 use super::receive_bytes_max;
 use crate::errors::{self, EtcdError};
 use crate::grpc::call::{Call, Messages};
-use crate::grpc::{self, BATCH_BYTES, PREFIX, Streamed};
+use crate::grpc::{self, PREFIX, Streamed};
 use crate::limits::{Reservation, WatchQueueBudget};
 use crate::status::{Code, Status};
 use auth_changes::{AuthChanges, Subscription};
+use events::EventReader;
 use watchers::{Disposition, Watchers};
 
 /// The default interval between progress notifications, without jitter.
@@ -99,7 +102,9 @@ impl WatchService {
                 .member
                 .hub()
                 .stream(self.options.clone())
-                .with_budget(queue_budget),
+                .with_budget(queue_budget)
+                .into(),
+            events: EventReader::default(),
             buffered,
             progress: None,
             leader_loss,
@@ -119,7 +124,8 @@ pub(crate) struct ResponseStream {
     credentials: Call<()>,
     /// `None` after the client has half-closed the stream, which does not cancel its watchers.
     requests: Option<Messages<pb::WatchRequest>>,
-    watchers: mvcc::WatchStream,
+    watchers: Arc<mvcc::WatchStream>,
+    events: EventReader,
     /// The memory reservation for the responses that `watchers` has buffered.
     buffered: Reservation,
     registered: Watchers,
@@ -193,24 +199,15 @@ impl ResponseStream {
             }
         }
         loop {
-            let mut others = Vec::new();
-            // Events are charged while they are read. Afterwards the connection charges them.
-            let mut reading = None;
-            let mut reserve = |bytes| {
-                let reading =
-                    reading.get_or_insert_with(|| Reservation::new(&self.credentials.account));
-                reading.resize(bytes).is_ok()
-            };
-            let polled =
-                self.watchers.poll_within(cx.waker(), BATCH_BYTES, &mut others, &mut reserve);
-            drop(reading);
+            let polled = self.events.poll(cx, &self.watchers, &self.credentials.account)?;
             // A cancellation wakes the task again.
             self.reauthorize();
             let Poll::Ready(response) = polled else {
                 self.auth_changes.wake_on_change(cx);
                 return Poll::Pending;
             };
-            let response = response.map_err(|why| errors::broken(&self.context.member, why))?;
+            let (response, others) =
+                response.map_err(|why| errors::broken(&self.context.member, why))?;
             self.buffered.resize(self.watchers.buffered_bytes()).map_err(errors::exhausted)?;
             if let Some(shared) = self.authorized(response, others) {
                 return Poll::Ready(Ok(shared));
