@@ -32,7 +32,8 @@ usage: cargo xtask <command>
   package           package all crates, and build and run samples against the packages
   dist --out <dir>  build the tarballs, packages and container images of a release
   api [<commit>]    compare the public API of all crates with the last release, or with <commit>
-  last-release      build the last release, for the mixed-version cluster tests
+  last-release [REVISION]
+                    build the last release, or another, for the mixed-version cluster tests
   soak --hours <n>  run all simulations with new seeds on all cores (or --minutes <n>)
   fuzz [<target>]   run one fuzz target, or all, for 10 minutes each (or --minutes <n>)
   rules             list which tests cover which rules of etcd's behaviour, and the gaps
@@ -61,7 +62,8 @@ fn main() -> ExitCode {
         ["dist", ref options @ ..] => dist::run(root(), options),
         ["api"] => api::run(root(), release::LAST),
         ["api", commit] => api::run(root(), commit),
-        ["last-release"] => release::build_last(root()),
+        ["last-release"] => release::build_last(root(), release::LAST),
+        ["last-release", revision] => release::build_last(root(), revision),
         ["rules"] => rules::run(root()),
         ["soak", unit @ ("--hours" | "--minutes"), count] => {
             duration(unit, count).and_then(|length| soak::run(root(), length))

@@ -16,9 +16,9 @@ pub(crate) const LAST: &str = "fd2efc35702ec85e2ed9f7b42906b8c96540dac5";
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Builds the last release's `revd` into `last-release/` of the target directory, for the tests.
-pub(crate) fn build_last(root: &Path) -> Outcome {
-    let commit = resolve(root, LAST)?;
+/// Builds the `revd` of `revision` into `last-release/` of the target directory, for the tests.
+pub(crate) fn build_last(root: &Path, revision: &str) -> Outcome {
+    let commit = resolve(root, revision)?;
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec()?;
     let target = metadata.target_directory.as_std_path();
     let directory = target.join("last-release");
