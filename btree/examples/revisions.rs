@@ -45,15 +45,16 @@ impl Store {
             // This could run on another thread while the tree takes more changes.
             let swept = sweep.run(&mut |key, name| self.index.get(name) == Some(&key.main))?;
             (removed, next) = (removed + swept.removed(), swept.next());
-            self.tree.adopt(swept)?;
+            self.tree.apply_sweep(swept)?;
         }
         Ok(removed)
     }
 
-    fn checkpoint(&mut self, note: &str) -> Result<(), Error> {
+    fn checkpoint(&mut self, metadata: &str) -> Result<(), Error> {
         // Only `write` waits for the disk. It could run on another thread, too.
-        let written = self.tree.checkpoint(note.as_bytes())?.map(Checkpoint::write).transpose()?;
-        written.into_iter().for_each(|written| self.tree.checkpointed(written));
+        let written =
+            self.tree.checkpoint(metadata.as_bytes())?.map(Checkpoint::write).transpose()?;
+        written.into_iter().for_each(|written| self.tree.finish_checkpoint(written));
         Ok(())
     }
 }
@@ -73,24 +74,28 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     store.tree.publish();
     let reader = store.tree.reader();
     let old = reader.pin();
-    let fifth = old.get(key(5))?.ok_or("revision 5 was put")?;
+    let fifth = old.record(key(5))?.ok_or("revision 5 was put")?;
     println!("revision 5 was {}: {}", fifth.head.escape_ascii(), fifth.value()?.escape_ascii());
 
     println!("{} old versions removed", store.compact()?);
     store.checkpoint("compacted")?;
     // The pinned state does not change, whatever happens to the tree.
-    assert!(old.get(key(5))?.is_some());
-    assert!(reader.pin().get(key(5))?.is_none());
+    assert!(old.record(key(5))?.is_some());
+    assert!(reader.pin().record(key(5))?.is_none());
 
     drop(old);
     drop(store);
     let (tree, opened) = Tree::open(disk, &path, options)?;
-    println!("checkpoint {} {:?}", opened.sequence, tree.note().escape_ascii().to_string());
+    println!(
+        "checkpoint {} {:?}",
+        opened.sequence,
+        tree.checkpoint_metadata().escape_ascii().to_string()
+    );
     let store = Store::new(tree)?;
     let pin_of = store.tree.reader();
     let pin = pin_of.pin();
     for (name, revision) in &store.index {
-        let record = pin.get(key(*revision))?.ok_or("the index is of this history")?;
+        let record = pin.record(key(*revision))?.ok_or("the index is of this history")?;
         println!("{}: {}", name.escape_ascii(), record.value()?.escape_ascii());
     }
     Ok(std::fs::remove_dir_all(folder)?)

@@ -20,12 +20,12 @@ const CHUNK_GROUPS: usize = 512;
 /// How long the result of a query is reused while no evictions are seen.
 const REUSE_MILLISECONDS: u64 = 1_000;
 
-/// For how long after an eviction further ones are expected.
-const SHORTAGE_MILLISECONDS: u64 = 10_000;
+/// How long an eviction counts as a sign of memory pressure.
+const MEMORY_PRESSURE_MILLISECONDS: u64 = 10_000;
 
 /// Where the blocks of a node or extent are, from the worst case to the best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Residence {
+pub(crate) enum Residency {
     Disk,
     /// In the page cache, but not compared with their checksum since they were loaded.
     Unverified,
@@ -38,6 +38,7 @@ struct Group {
     verified: AtomicU64,
     /// The blocks that the last query did not find in the page cache.
     missing: AtomicU64,
+    /// The time of that query, on [`Mapping::cache_clock`].
     queried_at: AtomicU64,
 }
 
@@ -45,24 +46,27 @@ struct Group {
 pub(crate) struct CacheMap {
     /// Allocated on first use, because most files stay far below their maximum size.
     chunks: Vec<OnceLock<Box<[Group; CHUNK_GROUPS]>>>,
-    shortage_until: AtomicU64,
+    memory_pressure_until: AtomicU64,
 }
 
 impl CacheMap {
     pub(crate) fn new(blocks_max: u64) -> Self {
         let chunks = blocks_max.div_ceil(u64::from(GROUP_BLOCKS) * CHUNK_GROUPS as u64);
-        Self { chunks: (0..chunks).map(|_| OnceLock::new()).collect(), shortage_until: 0.into() }
+        Self {
+            chunks: (0..chunks).map(|_| OnceLock::new()).collect(),
+            memory_pressure_until: 0.into(),
+        }
     }
 
     /// The time of the oldest query whose result may still be used.
     #[inline]
     pub(crate) fn valid_since(&self, mapping: &Mapping) -> u64 {
         let now = mapping.cache_clock();
-        let is_short = now < self.shortage_until.load(Relaxed);
-        if is_short { now } else { now.saturating_sub(REUSE_MILLISECONDS) }
+        let has_pressure = now < self.memory_pressure_until.load(Relaxed);
+        if has_pressure { now } else { now.saturating_sub(REUSE_MILLISECONDS) }
     }
 
-    /// Whether `run` is known to be [`Residence::Verified`], without a new query.
+    /// Whether `run` is known to be [`Residency::Verified`], without a new query.
     #[inline]
     pub(crate) fn is_verified(&self, run: Run, valid_since: u64) -> bool {
         masks(run).all(|(index, mask)| {
@@ -73,9 +77,9 @@ impl CacheMap {
     }
 
     #[inline]
-    pub(crate) fn residence(&self, run: Run, mapping: &Mapping) -> Residence {
+    pub(crate) fn residency(&self, run: Run, mapping: &Mapping) -> Residency {
         if self.is_verified(run, self.valid_since(mapping)) {
-            return Residence::Verified;
+            return Residency::Verified;
         }
         let now = mapping.cache_clock();
         let parts = masks(run).map(|(index, mask)| {
@@ -84,15 +88,15 @@ impl CacheMap {
                 self.query(index, mapping, now);
             }
             match (group.verified.load(Relaxed) & mask, group.missing.load(Relaxed) & mask) {
-                (verified, _) if verified == mask => Residence::Verified,
-                (_, 0) => Residence::Unverified,
-                _ => Residence::Disk,
+                (verified, _) if verified == mask => Residency::Verified,
+                (_, 0) => Residency::Unverified,
+                _ => Residency::Disk,
             }
         });
-        parts.min().unwrap_or(Residence::Unverified)
+        parts.min().unwrap_or(Residency::Unverified)
     }
 
-    /// Finds the missing blocks of a group, and forgets that they were verified.
+    /// Asks the kernel which blocks of a group are cached. Evicted ones must be verified again.
     fn query(&self, index: u32, mapping: &Mapping, now: u64) {
         let group = self.group(index);
         // In this order, a block that another thread loads meanwhile does not count as evicted.
@@ -101,7 +105,7 @@ impl CacheMap {
         let evicted = verified & missing;
         if evicted != 0 {
             group.verified.fetch_and(!evicted, Relaxed);
-            self.shortage_until.store(now + SHORTAGE_MILLISECONDS, Relaxed);
+            self.memory_pressure_until.store(now + MEMORY_PRESSURE_MILLISECONDS, Relaxed);
         }
         group.missing.store(missing, Relaxed);
         group.queried_at.store(now, Release);
@@ -118,7 +122,7 @@ impl CacheMap {
         }
     }
 
-    pub(crate) fn forget(&self, run: Run) {
+    pub(crate) fn invalidate(&self, run: Run) {
         for (index, mask) in masks(run) {
             self.group(index).verified.fetch_and(!mask, Relaxed);
         }
@@ -149,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_is_split_at_the_borders_of_groups() {
+    fn a_run_is_split_at_group_boundaries() {
         let of = |block, blocks| masks(Run { block, blocks }).collect::<Vec<_>>();
         assert_eq!(of(66, 2), [(1, 0b1100)]);
         assert_eq!(of(63, 67), [(0, 1 << 63), (1, u64::MAX), (2, 0b11)]);

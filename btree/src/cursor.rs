@@ -6,7 +6,7 @@ use crate::leaf::{LeafView, RawRecord, Value};
 use crate::pages::{Pages, ReadScope};
 use crate::prefetch::Readahead;
 use crate::rows::RowsView;
-use crate::view::{LeafPlace, Seek, View, value_bytes};
+use crate::view::{BoundedLeaf, Seek, View, value_bytes};
 use crate::{Error, Key, Table};
 
 /// How many records a cursor prefetches. Records are too far apart for the CPU's own prefetching.
@@ -69,7 +69,7 @@ pub struct Cursor<'a> {
     from: Option<Key>,
     /// The leaf at the position. `None` before the first step, in an empty history, and after an
     /// error.
-    place: Option<LeafPlace<'a>>,
+    current: Option<BoundedLeaf<'a>>,
     /// The number of records of the leaf before the position.
     index: usize,
     readahead: Readahead,
@@ -77,7 +77,7 @@ pub struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     pub(crate) fn new(view: View<'a>, from: Key) -> Cursor<'a> {
-        Cursor { view, from: Some(from), place: None, index: 0, readahead: Readahead::default() }
+        Cursor { view, from: Some(from), current: None, index: 0, readahead: Readahead::default() }
     }
 
     /// Reads large values ahead, up to that of the key `last`. For a caller that needs most values.
@@ -91,28 +91,28 @@ impl<'a> Cursor<'a> {
     /// Moves to the record before the position and returns it.
     pub fn prev(&mut self) -> Option<Result<Record<'a>, Error>> {
         let step = self.step_back();
-        self.settle(step)
+        self.end_on_error(step)
     }
 
     fn step(&mut self) -> Result<Option<Record<'a>>, Error> {
         self.start()?;
         loop {
-            let Some(place) = self.place else { return Ok(None) };
-            if self.index < place.leaf.count() {
-                if let LeafView::Disk(leaf) = &place.leaf {
+            let Some(current) = self.current else { return Ok(None) };
+            if self.index < current.leaf.count() {
+                if let LeafView::Disk(leaf) = &current.leaf {
                     (1..=PREFETCH_RECORDS).for_each(|ahead| leaf.prefetch(self.index + ahead));
                 }
-                let raw = place.leaf.record(self.index, self.view.pages)?;
+                let raw = current.leaf.record(self.index, self.view.pages)?;
                 if let Value::Disk { .. } = raw.value {
-                    self.readahead.before_value(self.view, place.leaf, self.index);
+                    self.readahead.before_value(self.view, current.leaf, self.index);
                 }
                 self.index += 1;
                 return Ok(Some(Record::new(raw, self.view)));
             }
-            let Some(high) = place.high else { return Ok(None) };
+            let Some(high) = current.high else { return Ok(None) };
             self.readahead.before_leaf(self.view, high);
             let next = self.view.leaf(Seek::At(high))?;
-            if next.is_none_or(|next| next.low <= place.low) {
+            if next.is_none_or(|next| next.low <= current.low) {
                 return Err(self.view.pages.corrupt(
                     0,
                     "leaves are not in key order",
@@ -120,7 +120,7 @@ impl<'a> Cursor<'a> {
                     0,
                 ));
             }
-            self.place = next;
+            self.current = next;
             self.index = 0;
         }
     }
@@ -128,41 +128,42 @@ impl<'a> Cursor<'a> {
     fn step_back(&mut self) -> Result<Option<Record<'a>>, Error> {
         self.start()?;
         loop {
-            let Some(place) = self.place else { return Ok(None) };
+            let Some(current) = self.current else { return Ok(None) };
             if self.index > 0 {
-                let raw = place.leaf.record(self.index - 1, self.view.pages)?;
+                let raw = current.leaf.record(self.index - 1, self.view.pages)?;
                 self.index -= 1;
                 return Ok(Some(Record::new(raw, self.view)));
             }
-            let Some(before) = self.view.leaf(Seek::Before(place.low))? else {
+            let Some(before) = self.view.leaf(Seek::Before(current.low))? else {
                 return Ok(None);
             };
-            if before.low >= place.low {
+            if before.low >= current.low {
                 return Err(self.view.pages.corrupt(
                     0,
                     "leaves are not in key order",
-                    place.low.main,
+                    current.low.main,
                     0,
                 ));
             }
             self.index = before.leaf.count();
-            self.place = Some(before);
+            self.current = Some(before);
         }
     }
 
     fn start(&mut self) -> Result<(), Error> {
         if let Some(from) = self.from.take() {
-            self.place = self.view.leaf(Seek::At(from))?;
-            if let Some(place) = self.place {
-                self.index = place.leaf.lower_bound(from, self.view.pages)?;
+            self.current = self.view.leaf(Seek::At(from))?;
+            if let Some(current) = self.current {
+                self.index = current.leaf.lower_bound(from, self.view.pages)?;
             }
         }
         Ok(())
     }
 
-    fn settle<T>(&mut self, step: Result<Option<T>, Error>) -> Option<Result<T, Error>> {
+    /// Converts a step into an iterator item, and ends the iteration after an error.
+    fn end_on_error<T>(&mut self, step: Result<Option<T>, Error>) -> Option<Result<T, Error>> {
         if step.is_err() {
-            self.place = None;
+            self.current = None;
         }
         step.transpose()
     }
@@ -174,7 +175,7 @@ impl<'a> Iterator for Cursor<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         // Most steps stay within a leaf on disk. `step` handles the others, and reports corruption.
-        if let Some(LeafPlace { leaf: view @ LeafView::Disk(leaf), .. }) = &self.place
+        if let Some(BoundedLeaf { leaf: view @ LeafView::Disk(leaf), .. }) = &self.current
             && self.index < view.count()
             && let Some(raw) = leaf.record(self.index)
             && (self.readahead.values.is_none() || matches!(raw.value, Value::Inline(_)))
@@ -184,18 +185,19 @@ impl<'a> Iterator for Cursor<'a> {
             return Some(Ok(Record::new(raw, self.view)));
         }
         let step = self.step();
-        self.settle(step)
+        self.end_on_error(step)
     }
 }
 
 impl fmt::Debug for Cursor<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let low = self.place.map(|place| place.low);
+        let low = self.current.map(|current| current.low);
         f.debug_struct("Cursor").field("leaf", &low).field("index", &self.index).finish()
     }
 }
 
-/// The rows of a table in rising order, from a key on. After an error the iterator is at its end.
+/// The rows of a table in ascending order, from a key on. After an error the iterator is at its
+/// end.
 pub struct Rows<'a> {
     view: View<'a>,
     table: Table,
@@ -223,7 +225,7 @@ impl<'a> Rows<'a> {
             let Some((leaf, high)) = self.view.rows(self.table, from)? else { return Ok(None) };
             self.index = leaf.lower_bound(from, self.view.pages)?.0;
             self.leaf = Some(leaf);
-            // In a damaged file the next separator may be too low. It would lead to the same leaf
+            // In a corrupt file the next separator may be too low. It would lead to the same leaf
             // again.
             self.next = high.filter(|high| *high > from);
         }

@@ -17,12 +17,12 @@ pub enum Error {
          {needed_bytes} are needed"
     )]
     Full {
-        /// Free bytes that are backed by the disk, in runs of blocks that are long enough.
+        /// Free bytes that have disk space allocated, in runs of blocks that are long enough.
         free_bytes: u64,
         /// Bytes that must be free: for the next checkpoint, the reserve, and this change.
         needed_bytes: u64,
     },
-    /// The file holds other bytes than were written.
+    /// The file is corrupt.
     #[error(transparent)]
     Corrupt(#[from] Corruption),
     /// The file system failed.
@@ -36,18 +36,18 @@ pub enum Error {
         /// The last key ever appended.
         last: Key,
     },
-    /// A head, value or note is longer than the format allows. Nothing was changed.
+    /// A head, a value or checkpoint metadata exceeds its size limit. Nothing was changed.
     #[error("cannot store {bytes} bytes as {what}: the limit is {limit} bytes")]
     TooLarge {
-        /// What is too long: a head, a value or a note.
+        /// Which of them is too long.
         what: &'static str,
         /// The rejected length.
         bytes: usize,
-        /// The greatest length allowed.
+        /// The maximum length allowed.
         limit: usize,
     },
-    /// The last checkpoint is still outstanding: its [`Written`](crate::Written) has not been
-    /// handed back.
+    /// The previous checkpoint is still in progress: the application has not yet passed its result
+    /// to [`Tree::finish_checkpoint`](crate::Tree::finish_checkpoint).
     #[error("cannot start a checkpoint while another is in progress")]
     CheckpointPending,
     /// The swept leaves are no longer part of the tree, because another sweep has replaced them.
@@ -77,8 +77,8 @@ pub enum OpenError {
     /// The file system failed. Also: the file to open does not exist, or the file to create exists.
     #[error("{0}")]
     Disk(#[from] revd_disk::Error),
-    /// Neither root leads to an intact checkpoint. This is the first corruption found in the
-    /// newest.
+    /// Neither root slot points to an intact checkpoint. Holds the first corruption found in the
+    /// newest one.
     #[error(transparent)]
     Corrupt(#[from] Corruption),
     /// The file is intact, but this version does not know its format.
@@ -91,17 +91,17 @@ pub enum OpenError {
         /// The version that this crate reads and writes.
         known: u32,
     },
-    /// The file belongs to another store.
+    /// Store ID mismatch: the file belongs to another store.
     #[error("{} belongs to store {found:02x?}, not to {expected:02x?}", file.display())]
     Owner {
         /// The file.
         file: PathBuf,
-        /// The identity in the options.
+        /// The store ID in the options.
         expected: [u8; 16],
-        /// The identity in the file.
+        /// The store ID in the file.
         found: [u8; 16],
     },
-    /// The writer replaced the root of the file during every attempt to read it. Try again.
+    /// The writer committed a new checkpoint during every attempt to read the file. Retry.
     #[error(
         "cannot read {}: its writer committed a new checkpoint during every attempt; try again",
         file.display()

@@ -28,7 +28,7 @@ pub(crate) enum FileMap {
 
 /// The mappings of one file that an epoch keeps alive: a list that only grows, shortest first.
 #[derive(Debug, Default)]
-pub(crate) struct Retained(OnceLock<Box<(Mapping, Retained)>>);
+pub(crate) struct RetainedMappings(OnceLock<Box<(Mapping, RetainedMappings)>>);
 
 impl FileMap {
     /// Maps a file that may grow to `bytes_max`.
@@ -55,7 +55,7 @@ impl FileMap {
         if bytes > newest.len() {
             let step = (newest.len() / 4).max(STEP_BYTES_MIN);
             let len = bytes.max(newest.len() + step).min(*bytes_max);
-            // Only a trial shows how much address space is left.
+            // The only way to find out whether enough address space is left is to map it.
             drop(file.map(len + HEADROOM_BYTES)?);
             *newest = file.map(len)?;
         }
@@ -64,7 +64,11 @@ impl FileMap {
 
     /// A mapping of at least `bytes`, up to which [`FileMap::extend_to`] must have succeeded.
     #[inline]
-    pub(crate) fn covering<'a>(&'a self, bytes: u64, retained: &'a Retained) -> &'a Mapping {
+    pub(crate) fn covering<'a>(
+        &'a self,
+        bytes: u64,
+        retained: &'a RetainedMappings,
+    ) -> &'a Mapping {
         match self {
             Self::Fixed(mapping) => mapping,
             Self::Growing { newest, .. } => retained.covering(bytes, newest),
@@ -72,14 +76,14 @@ impl FileMap {
     }
 }
 
-impl Retained {
+impl RetainedMappings {
     fn covering(&self, bytes: u64, newest: &Mutex<Mapping>) -> &Mapping {
         let mut list = self;
         loop {
             let (mapping, rest) = &**list.0.get_or_init(|| {
                 let mapping = newest.lock().clone();
                 assert!(bytes <= mapping.len(), "the file has grown beyond its memory mapping");
-                Box::new((mapping, Retained::default()))
+                Box::new((mapping, RetainedMappings::default()))
             });
             if bytes <= mapping.len() {
                 return mapping;
@@ -104,14 +108,14 @@ mod tests {
         let file = disk.open(Path::new("tree"), Open::new_file(Access::Buffered)).unwrap();
         let bytes_max = 2 * STEP_BYTES_MIN + 4096;
         let map = FileMap::growing(&*file, bytes_max).unwrap();
-        let epoch = Retained::default();
+        let epoch = RetainedMappings::default();
         let first = map.covering(1, &epoch);
         assert_eq!(first.len(), STEP_BYTES_MIN);
 
         map.extend_to(&*file, STEP_BYTES_MIN + 1).unwrap();
         assert_eq!(map.covering(STEP_BYTES_MIN + 1, &epoch).len(), 2 * STEP_BYTES_MIN);
         assert!(std::ptr::eq(map.covering(STEP_BYTES_MIN, &epoch), first));
-        assert_eq!(map.covering(1, &Retained::default()).len(), 2 * STEP_BYTES_MIN);
+        assert_eq!(map.covering(1, &RetainedMappings::default()).len(), 2 * STEP_BYTES_MIN);
 
         map.extend_to(&*file, bytes_max - 1).unwrap();
         assert_eq!(map.covering(bytes_max, &epoch).len(), bytes_max);

@@ -21,16 +21,16 @@ pub(crate) const SLOT_BLOCKS: [u32; 2] = [1, 2];
 /// The first block that can be assigned.
 pub(crate) const FIRST_FREE_BLOCK: u32 = 3;
 
-/// The greatest length of a history leaf, unless a single record is longer. With 16 KiB, each leaf
+/// The maximum length of a history leaf, unless a single record is longer. With 16 KiB, each leaf
 /// wastes half a record on average: 0.9 % with records of 300 B, 3.1 % with 1 KiB (4 KiB would
 /// waste 12 %). The open leaf, which each checkpoint writes again, is still cheap to write.
 pub(crate) const LEAF_BYTES: usize = 16 * 1024;
-/// The greatest length of a table's leaf. Nodes of tables are copied when they change, so they are
+/// The maximum length of a table's leaf. Nodes of tables are copied when they change, so they are
 /// small.
 pub(crate) const ROWS_BYTES: usize = BLOCK_BYTES;
-/// The greatest length of an inner node of the history.
+/// The maximum length of an inner node of the history.
 pub(crate) const HISTORY_INNER_BYTES: usize = 16 * 1024;
-/// The greatest length of an inner node of a table.
+/// The maximum length of an inner node of a table.
 pub(crate) const TABLE_INNER_BYTES: usize = BLOCK_BYTES;
 /// Longer values of the history are stored in an extent.
 pub(crate) const INLINE_VALUE_BYTES: usize = LEAF_BYTES / 4;
@@ -40,14 +40,14 @@ pub(crate) const INLINE_ROW_BYTES: usize = ROWS_BYTES / 4;
 /// An upper bound for records and rows: a file has at most 2^44 bytes, and each record takes
 /// several.
 const COUNT_MAX: u64 = 1 << 44;
-/// The greatest length of a record's head.
+/// The maximum length of a record's head.
 pub const HEAD_BYTES_MAX: usize = 64 * 1024;
-/// The greatest length of a record's value.
+/// The maximum length of a record's value.
 pub const VALUE_BYTES_MAX: usize = 64 << 20;
-/// The greatest length of a row's value.
+/// The maximum length of a row's value.
 pub const ROW_BYTES_MAX: usize = 16 << 20;
-/// The greatest length of a checkpoint's note.
-pub const NOTE_BYTES_MAX: usize = 64 * 1024;
+/// The maximum length of a checkpoint's metadata.
+pub const METADATA_BYTES_MAX: usize = 64 * 1024;
 /// The number of blocks that one page of the allocation map covers.
 pub(crate) const MAP_PAGE_BLOCKS: u32 = BLOCK_BYTES as u32 * 8;
 
@@ -284,7 +284,7 @@ pub(crate) fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) version: u32,
-    pub(crate) owner: [u8; 16],
+    pub(crate) store_id: [u8; 16],
 }
 
 impl Header {
@@ -292,34 +292,35 @@ impl Header {
         let mut bytes = HEADER_MAGIC.to_vec();
         bytes.u32(self.version);
         bytes.u32(BLOCK_BYTES as u32);
-        bytes.extend_from_slice(&self.owner);
+        bytes.extend_from_slice(&self.store_id);
         bytes.u32(checksum(&bytes));
         bytes.resize(BLOCK_BYTES, 0);
         bytes
     }
 
-    /// `None` if the header is damaged. The first bytes have the same meaning in every version, and
-    /// a checksum protects them, so a damaged version number is not taken for a newer version. The
+    /// `None` if the header is corrupt. The first bytes have the same meaning in every version, and
+    /// a checksum protects them, so a corrupt version number is not taken for a newer version. The
     /// rest of the header may differ between versions and is not checked here.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Header> {
         let mut decoder = Decoder::new(bytes);
         let magic: [u8; 8] = decoder.array()?;
         let version = decoder.u32()?;
         let block_bytes = decoder.u32()?;
-        let owner = decoder.array()?;
+        let store_id = decoder.array()?;
         let crc = decoder.u32()?;
         if magic != HEADER_MAGIC || crc != checksum(bytes.get(..HEADER_BYTES - 4)?) {
             return None;
         }
         let is_as_written = block_bytes as usize == BLOCK_BYTES
             && bytes.get(HEADER_BYTES..)?.iter().all(|&byte| byte == 0);
-        (version != VERSION || is_as_written).then_some(Header { version, owner })
+        (version != VERSION || is_as_written).then_some(Header { version, store_id })
     }
 }
 
-/// A root slot: the place of a commit record. A slot without blocks is vacant. It was written when
-/// the root in the other slot was the newest intact one, and `sequence` is the number of that root.
-/// So even the loss of a vacant slot is noticed.
+/// A root slot, which points to the commit record of a checkpoint.
+///
+/// A *vacant* slot points to none. It repeats the checkpoint number of the other slot, so that
+/// opening can detect when a later write to the vacant slot was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Slot {
     pub(crate) sequence: u64,
@@ -338,8 +339,8 @@ impl Slot {
         self.commit.blocks == 0
     }
 
-    /// Which of the two slots this one is.
-    pub(crate) fn place(&self) -> usize {
+    /// The index of this slot in [`SLOT_BLOCKS`].
+    pub(crate) fn index(&self) -> usize {
         ((self.sequence + u64::from(self.is_vacant())) % 2) as usize
     }
 
@@ -402,7 +403,7 @@ impl LeafTotals {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Commit {
     pub(crate) sequence: u64,
-    pub(crate) owner: [u8; 16],
+    pub(crate) store_id: [u8; 16],
     /// Records in the history.
     pub(crate) records: u64,
     /// Rows in all tables.
@@ -421,10 +422,11 @@ pub(crate) struct Commit {
     pub(crate) tables: Vec<(u8, Pointer)>,
     /// The pages of the allocation map: block and checksum of each.
     pub(crate) map: Vec<(u32, u32)>,
-    /// All nodes and extents that were written together with this record. Each must be intact.
-    pub(crate) pieces: Vec<Pointer>,
-    /// The owner's note.
-    pub(crate) note: Vec<u8>,
+    /// The nodes and extents that this checkpoint wrote. Opening verifies each, because a crash
+    /// before the sync may have lost any of them.
+    pub(crate) manifest: Vec<Pointer>,
+    /// The application's checkpoint metadata.
+    pub(crate) metadata: Vec<u8>,
 }
 
 impl Commit {
@@ -433,8 +435,8 @@ impl Commit {
         recent: usize,
         tables: usize,
         map: usize,
-        pieces: usize,
-        note: usize,
+        manifest: usize,
+        metadata: usize,
     ) -> usize {
         8 + 8
             + 16
@@ -448,14 +450,14 @@ impl Commit {
             + recent * (KEY_BYTES + POINTER_BYTES)
             + tables * (1 + POINTER_BYTES)
             + map * 8
-            + pieces * POINTER_BYTES
-            + note
+            + manifest * POINTER_BYTES
+            + metadata
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = COMMIT_MAGIC.to_vec();
         bytes.u64(self.sequence);
-        bytes.extend_from_slice(&self.owner);
+        bytes.extend_from_slice(&self.store_id);
         bytes.u64(self.records);
         bytes.u64(self.rows);
         bytes.u64(self.leaves.count);
@@ -465,10 +467,10 @@ impl Commit {
         bytes.key(self.last_key.unwrap_or_default());
         bytes.pointer(self.base);
         bytes.pointer(self.open);
-        for len in [self.recent.len(), self.tables.len(), self.map.len(), self.pieces.len()] {
+        for len in [self.recent.len(), self.tables.len(), self.map.len(), self.manifest.len()] {
             bytes.u32(len as u32);
         }
-        bytes.u32(self.note.len() as u32);
+        bytes.u32(self.metadata.len() as u32);
         for (key, pointer) in &self.recent {
             bytes.key(*key);
             bytes.pointer(Some(*pointer));
@@ -481,10 +483,10 @@ impl Commit {
             bytes.u32(*block);
             bytes.u32(*crc);
         }
-        for piece in &self.pieces {
-            bytes.pointer(Some(*piece));
+        for pointer in &self.manifest {
+            bytes.pointer(Some(*pointer));
         }
-        bytes.extend_from_slice(&self.note);
+        bytes.extend_from_slice(&self.metadata);
         bytes
     }
 
@@ -496,7 +498,7 @@ impl Commit {
         }
         let mut commit = Commit {
             sequence: decoder.u64()?,
-            owner: decoder.array()?,
+            store_id: decoder.array()?,
             records: decoder.u64()?,
             rows: decoder.u64()?,
             leaves: LeafTotals {
@@ -515,9 +517,9 @@ impl Commit {
         for len in &mut lens {
             *len = decoder.u32()? as usize;
         }
-        let [recent, tables, map, pieces, note] = lens;
+        let [recent, tables, map, manifest, metadata] = lens;
         // Checked before memory is allocated for these lengths.
-        let len = Commit::encoded_len(recent, tables, map, pieces, note);
+        let len = Commit::encoded_len(recent, tables, map, manifest, metadata);
         if bytes.get(len..)?.iter().any(|&byte| byte != 0) {
             return None;
         }
@@ -530,19 +532,19 @@ impl Commit {
         for _ in 0..map {
             commit.map.push((decoder.u32()?, decoder.u32()?));
         }
-        for _ in 0..pieces {
-            commit.pieces.push(decoder.some_pointer()?);
+        for _ in 0..manifest {
+            commit.manifest.push(decoder.some_pointer()?);
         }
-        commit.note = decoder.bytes(note)?.to_vec();
+        commit.metadata = decoder.bytes(metadata)?.to_vec();
         let LeafTotals { count, blocks, bytes } = commit.leaves;
-        let possible = commit.records.max(commit.rows) < COUNT_MAX
+        let is_plausible = commit.records.max(commit.rows) < COUNT_MAX
             && blocks <= u64::from(u32::MAX)
             && count <= blocks
             && bytes <= blocks * BLOCK_BYTES as u64;
-        let rising = commit.tables.is_sorted_by(|a, b| a.0 < b.0)
+        let is_sorted = commit.tables.is_sorted_by(|a, b| a.0 < b.0)
             && commit.tables.iter().all(|(table, _)| *table < crate::Table::COUNT)
             && commit.recent.is_sorted_by(|a, b| a.0 < b.0);
-        (has_last <= 1 && rising && possible).then_some(commit)
+        (has_last <= 1 && is_sorted && is_plausible).then_some(commit)
     }
 }
 
@@ -565,7 +567,7 @@ mod tests {
     fn records_decode_and_truncated_ones_are_rejected() {
         let commit = Commit {
             sequence: 9,
-            owner: [7; 16],
+            store_id: [7; 16],
             records: 3,
             rows: 2,
             leaves: LeafTotals { count: 2, blocks: 8, bytes: 32_000 },
@@ -575,8 +577,8 @@ mod tests {
             recent: vec![(Key::new(2, 0, 0), Pointer { block: 90, blocks: 4, crc: 2 })],
             tables: vec![(3, Pointer { block: 99, blocks: 1, crc: 3 })],
             map: vec![(100, 4)],
-            pieces: vec![Pointer { block: 77, blocks: 4, crc: 1 }],
-            note: b"applied 12".to_vec(),
+            manifest: vec![Pointer { block: 77, blocks: 4, crc: 1 }],
+            metadata: b"applied 12".to_vec(),
         };
         let bytes = commit.encode();
         assert_eq!(Commit::decode(&bytes), Some(commit));
@@ -585,7 +587,7 @@ mod tests {
         }
         let slot = Slot { sequence: 9, commit: Run { block: 101, blocks: 1 }, crc: 0xabcd };
         assert_eq!(Slot::decode(&slot.encode()), Some(slot));
-        let header = Header { version: VERSION, owner: [3; 16] };
+        let header = Header { version: VERSION, store_id: [3; 16] };
         assert_eq!(Header::decode(&header.encode()), Some(header));
     }
 }

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use crate::format::HISTORY_INNER_BYTES;
-use crate::inner::{Child, MemInner, Replacement, capacity, divide, level_of, own, root_of};
+use crate::inner::{
+    Child, MemInner, Replacement, build_root, capacity, level_of, make_inner_mut, split_evenly,
+};
 use crate::link::{Changes, Link};
 use crate::pages::{Pages, ReadScope};
 use crate::view::{Seek, descend, descend_to_parent};
@@ -28,7 +30,7 @@ impl HistoryEdit<'_> {
             return Ok(());
         }
         let level = level_of(base, self.pages, self.scope)?;
-        if let Some(split) = self.push_below(base, level, first, leaf)? {
+        if let Some(split) = self.push_in_subtree(base, level, first, leaf)? {
             let Link::Inner(root) = &*base else {
                 unreachable!("adding a leaf has loaded the root node into memory")
             };
@@ -38,19 +40,20 @@ impl HistoryEdit<'_> {
         Ok(())
     }
 
-    fn push_below(
+    /// Appends a leaf to a subtree. Returns the new right sibling if the subtree's root has split.
+    fn push_in_subtree(
         &mut self,
         link: &mut Link,
         level: u8,
         first: Key,
         leaf: Link,
     ) -> Result<Option<(Key, Link)>, Error> {
-        let inner = own(link, Some(level), self.pages, self.scope, self.changes)?;
+        let inner = make_inner_mut(link, Some(level), self.pages, self.scope, self.changes)?;
         if level == 1 {
             inner.entries.push((first, leaf));
         } else {
             let (_, last) = inner.entries.last_mut().expect("an inner node is never empty");
-            let split = self.push_below(last, level - 1, first, leaf)?;
+            let split = self.push_in_subtree(last, level - 1, first, leaf)?;
             inner.entries.extend(split);
         }
         if inner.entries.len() <= CAPACITY {
@@ -73,7 +76,7 @@ impl HistoryEdit<'_> {
             return Err(self.pages.corrupt(0, "leaves are not in key order", low.main, 0));
         }
         let level = level_of(base, self.pages, self.scope)?;
-        let nodes = self.replace_below(base, level, low, high, &mut new)?;
+        let nodes = self.replace_in_subtree(base, level, low, high, &mut new)?;
         if !new.is_empty() {
             return Err(self.pages.corrupt(
                 0,
@@ -82,7 +85,7 @@ impl HistoryEdit<'_> {
                 0,
             ));
         }
-        *base = root_of(nodes, level, CAPACITY);
+        *base = build_root(nodes, level, CAPACITY);
         while let Link::Inner(inner) = base
             && inner.level > 1
             && inner.entries.len() == 1
@@ -94,7 +97,8 @@ impl HistoryEdit<'_> {
         Ok(())
     }
 
-    fn replace_below(
+    /// The recursive step of [`HistoryEdit::replace`]. Returns the nodes that replace `link`.
+    fn replace_in_subtree(
         &mut self,
         link: &mut Link,
         level: u8,
@@ -102,7 +106,7 @@ impl HistoryEdit<'_> {
         high: Option<Key>,
         new: &mut Replacement,
     ) -> Result<Replacement, Error> {
-        let inner = own(link, Some(level), self.pages, self.scope, self.changes)?;
+        let inner = make_inner_mut(link, Some(level), self.pages, self.scope, self.changes)?;
         let start = inner.entries.partition_point(|(key, _)| *key <= low).saturating_sub(1);
         let end_of_old = high.map_or(inner.entries.len(), |high| {
             inner.entries.partition_point(|(key, _)| *key < high)
@@ -112,38 +116,40 @@ impl HistoryEdit<'_> {
         } else {
             let mut nodes = Vec::new();
             for (_, child) in &mut inner.entries[start..end_of_old] {
-                nodes.extend(self.replace_below(child, level - 1, low, high, new)?);
+                nodes.extend(self.replace_in_subtree(child, level - 1, low, high, new)?);
             }
             let end = start + nodes.len();
             inner.entries.splice(start..end_of_old, nodes);
-            self.join_thin(inner, start, end);
+            self.merge_underfull(inner, start, end);
         }
         let Link::Inner(inner) = std::mem::take(link) else {
             unreachable!("the node was loaded into memory above, to be modified")
         };
-        Ok(divide(inner, CAPACITY))
+        Ok(split_evenly(inner, CAPACITY))
     }
 
-    /// Joins children in `[start, end)` that have few entries left with the child before them, so
-    /// that the tree does not stay higher and emptier than its size requires.
-    fn join_thin(&mut self, inner: &mut MemInner, start: usize, end: usize) {
+    /// Merges each underfull child in `[start, end)` into its left sibling, so that the tree
+    /// becomes shallower as it shrinks.
+    fn merge_underfull(&mut self, inner: &mut MemInner, start: usize, end: usize) {
         let (mut right, mut end) = (start.max(1), end.min(inner.entries.len()));
         let level = inner.level - 1;
         while right < end {
-            // If the neighbour cannot be read, the two are not joined. A later read reports the
+            // Merging is optional, so an unreadable sibling is skipped. A later read reports the
             // error.
-            if !matches!(self.is_joinable(&inner.entries[right - 1..=right], level), Ok(true)) {
+            if !matches!(self.is_mergeable(&inner.entries[right - 1..=right], level), Ok(true)) {
                 right += 1;
                 continue;
             }
             let [(_, first), (_, second)] = &mut inner.entries[right - 1..=right] else {
                 unreachable!("a slice of length 2 matches a two-element pattern")
             };
-            let Ok(second) = own(second, Some(level), self.pages, self.scope, self.changes) else {
+            let Ok(second) =
+                make_inner_mut(second, Some(level), self.pages, self.scope, self.changes)
+            else {
                 return;
             };
             let entries = std::mem::take(&mut second.entries);
-            match own(first, Some(level), self.pages, self.scope, self.changes) {
+            match make_inner_mut(first, Some(level), self.pages, self.scope, self.changes) {
                 Ok(first) => first.entries.extend(entries),
                 Err(_) => {
                     second.entries = entries;
@@ -155,7 +161,7 @@ impl HistoryEdit<'_> {
         }
     }
 
-    fn is_joinable(&self, pair: &[(Key, Link)], level: u8) -> Result<bool, Error> {
+    fn is_mergeable(&self, pair: &[(Key, Link)], level: u8) -> Result<bool, Error> {
         let mut counts = [0; 2];
         for (count, (_, link)) in counts.iter_mut().zip(pair) {
             *count = Child::Link(link).inner(Some(level), self.pages, self.scope)?.count();
@@ -164,8 +170,8 @@ impl HistoryEdit<'_> {
         Ok(first.min(second) < CAPACITY / 4 && first + second <= CAPACITY / 4 * 3)
     }
 
-    /// The leaves from the one that holds `from` on, with their separators, while `more` returns
-    /// true. Also returns the separator of the leaf after them.
+    /// Lists leaves with their separators, starting at the one that holds `from`, for as long as
+    /// `more` returns true. Also returns the separator of the next leaf.
     pub(crate) fn leaves(
         &self,
         base: &Link,
@@ -198,16 +204,22 @@ impl HistoryEdit<'_> {
     }
 }
 
-/// Reads the inner nodes that the writer needs to adopt a sweep of the leaves from `low` on, and to
-/// plan the next sweep from `next` on. The writer then finds them in memory. Errors are ignored,
+/// Loads the inner nodes that the writer needs to apply a sweep that starts at `low`, and to plan
+/// one that starts at `next`, so that the writer does not wait for the disk. Errors are ignored,
 /// because the writer's own read reports them.
-pub(crate) fn warm(base: &Link, low: Key, next: Option<Key>, pages: &Pages, scope: ReadScope<'_>) {
+pub(crate) fn preload_inner_nodes(
+    base: &Link,
+    low: Key,
+    next: Option<Key>,
+    pages: &Pages,
+    scope: ReadScope<'_>,
+) {
     let parent = |seek| descend_to_parent(Child::Link(base), seek, pages, scope).ok().flatten();
-    // A node with few entries left may be joined with the one before it.
+    // An underfull node may be merged into its left sibling.
     if let Some(found) = parent(Seek::At(low)) {
         parent(Seek::Before(found.node.key(0)));
     }
-    if let Some(behind) = next.and_then(|next| parent(Seek::At(next))?.high) {
-        parent(Seek::At(behind));
+    if let Some(after) = next.and_then(|next| parent(Seek::At(next))?.high) {
+        parent(Seek::At(after));
     }
 }

@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::format::{Encode, Pointer, u16_at, u32_at, u64_at};
-use crate::link::{Changes, Home, Link};
+use crate::link::{Changes, DiskLocation, Link};
 use crate::pages::{Pages, ReadScope};
 use crate::{Error, Key};
 
@@ -30,10 +30,10 @@ const MAIN_BYTES: usize = 8;
 /// The length of an entry without its `main`.
 const REST_BYTES: usize = 20;
 const ENTRY_BYTES: usize = MAIN_BYTES + REST_BYTES;
-/// How many entries around the expected position to compare before searching the whole node.
-const NEAR: usize = 8;
+/// The number of entries that interpolation search compares around its estimate.
+const INTERPOLATION_ENTRIES: usize = 8;
 
-/// The greatest number of entries in a node of `bytes` bytes.
+/// The maximum number of entries in a node of `bytes` bytes.
 pub(crate) const fn capacity(bytes: usize) -> usize {
     (bytes - HEADER_BYTES) / ENTRY_BYTES
 }
@@ -41,16 +41,16 @@ pub(crate) const fn capacity(bytes: usize) -> usize {
 /// An inner node in memory.
 #[derive(Clone, Debug)]
 pub(crate) struct MemInner {
-    pub(crate) home: Home,
+    pub(crate) location: DiskLocation,
     /// 1 if the children are leaves.
     pub(crate) level: u8,
-    /// The entries in rising order. There is at least one.
+    /// The entries in ascending order. There is at least one.
     pub(crate) entries: Vec<(Key, Link)>,
 }
 
 impl MemInner {
     pub(crate) fn new(level: u8, entries: Vec<(Key, Link)>) -> MemInner {
-        MemInner { home: Home::default(), level, entries }
+        MemInner { location: DiskLocation::default(), level, entries }
     }
 
     /// The separator of the first entry.
@@ -87,7 +87,7 @@ pub(crate) enum InnerView<'a> {
     Disk(DiskInner<'a>),
 }
 
-/// The page of an inner node.
+/// An encoded inner node, searched in place.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DiskInner<'a> {
     pub(crate) level: u8,
@@ -124,22 +124,23 @@ impl<'a> DiskInner<'a> {
         Pointer { block, blocks, crc }
     }
 
-    /// The `main` parts of the separators.
+    /// The `main` parts of the first and the last separator.
     pub(crate) fn mains(self) -> Range<u64> {
         self.main(0)..self.main(self.mains.len() - 1)
     }
 
-    /// The child that must contain `key`, and the range of its `main` parts, as far as it is known
-    /// here. `None` if the `main` parts of the separators are not enough to decide. `mains` is the
-    /// range of the `main` parts below this node; the parent provides it before this node is in the
-    /// CPU cache.
+    /// Returns the child for `key`, and the bounds of its `main` parts where this node has them.
+    /// Returns `None` if the `main` parts alone do not determine the child.
+    ///
+    /// `mains` is the expected range of this node. It comes from the parent, so that the search
+    /// need not wait for cache misses on this node's first and last entry.
     #[inline]
-    pub(crate) fn child_with(
+    pub(crate) fn find_child(
         self,
         key: Key,
         mains: Range<u64>,
     ) -> Option<(Pointer, Range<Option<u64>>)> {
-        let first = self.first_from(key.main, mains);
+        let first = self.lower_bound_main(key.main, mains);
         let main = |index: usize| self.mains.get(index).map(|main| u64::from_le_bytes(*main));
         let index = if main(first) != Some(key.main) {
             first.checked_sub(1)?
@@ -151,27 +152,29 @@ impl<'a> DiskInner<'a> {
         Some((self.child(index), main(index)..main(index + 1)))
     }
 
-    /// The first entry whose `main` is at least `wanted`. Leaves are full, so the `main` parts rise
-    /// evenly in their range, and the entry is usually near the expected position.
+    /// The first entry whose `main` is at least `wanted`. Leaves are full, so separators are evenly
+    /// spaced and interpolation search usually succeeds. Binary search is the fallback.
     #[inline]
-    fn first_from(self, wanted: u64, mains: Range<u64>) -> usize {
-        let near = self.first_near(wanted, mains);
+    fn lower_bound_main(self, wanted: u64, mains: Range<u64>) -> usize {
+        let near = self.interpolation_search(wanted, mains);
         near.unwrap_or_else(|| partition_point(self.mains.len(), |index| self.main(index) < wanted))
     }
 
-    /// As [`DiskInner::first_from`], or `None` if the entry is not near the expected position.
+    /// Estimates the position of `wanted` in `mains`. `None` if the entry is not near the estimate.
     #[inline]
-    fn first_near(self, wanted: u64, mains: Range<u64>) -> Option<usize> {
+    fn interpolation_search(self, wanted: u64, mains: Range<u64>) -> Option<usize> {
         let width = mains.end.saturating_sub(mains.start).max(1);
         let share = wanted.saturating_sub(mains.start) as f64 / width as f64;
         let guess = ((share * self.mains.len() as f64) as usize).min(self.mains.len() - 1);
         // Loads the rest of the expected entry into the cache during the search.
         black_box(self.rest[guess][0]);
-        let low = guess.saturating_sub(NEAR / 2).min(self.mains.len().checked_sub(NEAR)?);
-        let near: &[_; NEAR] = self.mains[low..].first_chunk()?;
+        let low = guess
+            .saturating_sub(INTERPOLATION_ENTRIES / 2)
+            .min(self.mains.len().checked_sub(INTERPOLATION_ENTRIES)?);
+        let near: &[_; INTERPOLATION_ENTRIES] = self.mains[low..].first_chunk()?;
         // Counting needs no branches, and no comparison waits for another.
         let before = near.iter().filter(|main| u64::from_le_bytes(**main) < wanted).count();
-        (before > 0 && before < NEAR).then_some(low + before)
+        (before > 0 && before < INTERPOLATION_ENTRIES).then_some(low + before)
     }
 }
 
@@ -229,19 +232,19 @@ impl<'a> InnerView<'a> {
 
     /// The last entry whose separator is at most `key`, or else the first entry.
     pub(crate) fn position(self, key: Key) -> usize {
-        self.first_not(key, |separator| separator <= key).saturating_sub(1)
+        self.partition_separators(key, |separator| separator <= key).saturating_sub(1)
     }
 
     /// The last entry whose separator is below `key`, if there is one.
     pub(crate) fn before(self, key: Key) -> Option<usize> {
-        self.first_not(key, |separator| separator < key).checked_sub(1)
+        self.partition_separators(key, |separator| separator < key).checked_sub(1)
     }
 
     /// The first entry that does not satisfy `before`. All separators below `key` satisfy it, and
     /// none above `key` does.
-    fn first_not(self, key: Key, before: impl Fn(Key) -> bool) -> usize {
+    fn partition_separators(self, key: Key, before: impl Fn(Key) -> bool) -> usize {
         if let InnerView::Disk(inner) = self {
-            let first = inner.first_from(key.main, inner.mains());
+            let first = inner.lower_bound_main(key.main, inner.mains());
             if first == inner.mains.len() || inner.main(first) > key.main {
                 return first;
             }
@@ -271,7 +274,7 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// The child's place on disk, if it is not in memory.
+    /// The pointer to the child, unless the child is in memory.
     pub(crate) fn on_disk(self) -> Option<Pointer> {
         match self {
             Child::Link(Link::Disk(pointer)) => Some(*pointer),
@@ -304,17 +307,17 @@ impl<'a> Child<'a> {
     }
 }
 
-/// Makes the inner node of a link mutable: afterwards it is in memory, is not shared, and has no
-/// blocks on disk.
-pub(crate) fn own<'t>(
+/// Copy-on-write for an inner node. Copies it if a checkpoint or a reader shares it, and retires
+/// the blocks of the original.
+pub(crate) fn make_inner_mut<'t>(
     link: &'t mut Link,
     level: Option<u8>,
     pages: &Pages,
     scope: ReadScope<'_>,
     changes: &mut Changes,
 ) -> Result<&'t mut MemInner, Error> {
-    let is_fresh = matches!(link, Link::Inner(inner) if !inner.home.is_settled());
-    if !is_fresh {
+    let is_dirty = matches!(link, Link::Inner(inner) if !inner.location.is_assigned());
+    if !is_dirty {
         let view = Child::Link(link).inner(level, pages, scope)?;
         let memory = view.to_memory();
         // Changes rely on the order of the entries.
@@ -336,7 +339,7 @@ pub(crate) fn own<'t>(
 pub(crate) type Replacement = Vec<(Key, Link)>;
 
 /// Splits the entries of a changed node into as many nodes as necessary, of about equal size.
-pub(crate) fn divide(mut inner: Arc<MemInner>, capacity: usize) -> Replacement {
+pub(crate) fn split_evenly(mut inner: Arc<MemInner>, capacity: usize) -> Replacement {
     if inner.entries.is_empty() {
         return Vec::new();
     }
@@ -357,10 +360,10 @@ pub(crate) fn divide(mut inner: Arc<MemInner>, capacity: usize) -> Replacement {
 
 /// The new root above the nodes that replace the old root. `level` is the level of the old root, 0
 /// for a leaf.
-pub(crate) fn root_of(mut nodes: Replacement, mut level: u8, capacity: usize) -> Link {
+pub(crate) fn build_root(mut nodes: Replacement, mut level: u8, capacity: usize) -> Link {
     while nodes.len() > 1 {
         level += 1;
-        nodes = divide(Arc::new(MemInner::new(level, nodes)), capacity);
+        nodes = split_evenly(Arc::new(MemInner::new(level, nodes)), capacity);
     }
     nodes.pop().map_or(Link::Empty, |(_, link)| link)
 }
@@ -382,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_in_a_page_finds_what_a_search_in_order_finds() {
+    fn searching_an_encoded_node_matches_a_linear_search() {
         let even: Vec<u64> = (0..500).map(|i| 7 + i * 60).collect();
         let skewed: Vec<u64> = (0..200).map(|i| 10 + i * i * i / 7).collect();
         let equal = vec![7; 50];
@@ -413,7 +416,7 @@ mod tests {
                     assert_eq!(node.position(key), not_above.saturating_sub(1), "{key}");
                     // An expected range that is wrong costs time, but leads to no other child.
                     for expected in [page.mains(), 0..0, 0..u64::MAX, main..main] {
-                        if let Some((child, mains)) = page.child_with(key, expected) {
+                        if let Some((child, mains)) = page.find_child(key, expected) {
                             assert_eq!(child.block as usize + 1, not_above, "{key}");
                             assert!(mains.start <= Some(main), "{key} in {mains:?}");
                             assert!(mains.end.is_none_or(|end| end > main), "{key} in {mains:?}");

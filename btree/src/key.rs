@@ -63,7 +63,7 @@ impl Table {
     ///
     /// # Panics
     ///
-    /// If the number is not below [`Table::COUNT`], which is a mistake in the owner's code.
+    /// If the number is not below [`Table::COUNT`], which is a bug in the application.
     pub(crate) fn index(self) -> usize {
         assert!(
             self.0 < Table::COUNT,

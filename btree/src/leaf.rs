@@ -13,21 +13,21 @@
 //!    value's length plus one if the value is in an extent (varint), the head, and then either the
 //!    value or the extent's first block u32 and checksum u32.
 //!
-//! In memory, a leaf is an append-only list ([`Shelf`]) of *segments*. A segment holds the records
-//! that one call of `publish` made visible to readers. That call adds the segment to the leaf, and
-//! copies no earlier records.
+//! In memory, a leaf is an append-only list ([`AppendOnlyVec`]) of *segments*. A segment holds the
+//! records that one call of `publish` made visible to readers. That call adds the segment to the
+//! leaf, and copies no earlier records.
 
 use std::hint::black_box;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::append_only_vec::AppendOnlyVec;
 use crate::format::{
     BLOCK_BYTES, Decoder, Encode, LEAF_BYTES, Pointer, blocks_of, u16_at, u32_at, u64_at,
     varint_len,
 };
-use crate::link::Home;
+use crate::link::DiskLocation;
 use crate::pages::{Pages, prefetch};
-use crate::shelf::Shelf;
 use crate::{Error, Key};
 
 /// The first byte of a history leaf.
@@ -36,29 +36,29 @@ const HEADER_BYTES: usize = 16;
 /// The length of a slot: a delta and an offset.
 const SLOT_BYTES: usize = 6;
 /// The length of a cache line.
-const LINE: usize = 64;
+const CACHE_LINE_BYTES: usize = 64;
 /// The length of a reference to an extent.
 const REFERENCE_BYTES: usize = 8;
 /// The value of [`Slot::extent`] if the record has no extent in memory.
 const NO_EXTENT: u32 = u32::MAX;
 
-/// A long value that is in memory until a checkpoint has written it.
+/// A large value that is in memory until a checkpoint has written it.
 #[derive(Debug)]
 pub(crate) struct Extent {
     pub(crate) bytes: Vec<u8>,
-    pub(crate) home: Home,
+    pub(crate) location: DiskLocation,
 }
 
 impl Extent {
     pub(crate) fn new(bytes: &[u8]) -> Arc<Extent> {
-        Arc::new(Extent { bytes: bytes.to_vec(), home: Home::default() })
+        Arc::new(Extent { bytes: bytes.to_vec(), location: DiskLocation::default() })
     }
 
     pub(crate) fn blocks(&self) -> u32 {
         blocks_of(self.bytes.len())
     }
 
-    /// The place of an extent of `len` bytes, from the reference in a cell.
+    /// The pointer to an extent of `len` bytes. A cell omits the block count, which `len` implies.
     pub(crate) fn pointer(block: u32, crc: u32, len: usize) -> Option<Pointer> {
         let blocks = u16::try_from(len.div_ceil(BLOCK_BYTES)).ok()?;
         Some(Pointer { block, blocks, crc })
@@ -95,13 +95,13 @@ impl Value<'_> {
         (self.len() as u64) << 1 | u64::from(!matches!(self, Value::Inline(_)))
     }
 
-    /// Appends the part of a cell that holds the value. If the extent has no place on disk yet, the
-    /// reference is zero.
+    /// Appends the part of a cell that holds the value. An extent that is not written yet gets
+    /// zeros, which [`Segment::encode_cells`] replaces later.
     pub(crate) fn encode(self, out: &mut impl Encode) {
         match self {
             Value::Inline(bytes) => out.bytes(bytes),
             Value::Memory(extent) => {
-                let pointer = extent.home.pointer();
+                let pointer = extent.location.pointer();
                 out.u32(pointer.map_or(0, |pointer| pointer.block));
                 out.u32(pointer.map_or(0, |pointer| pointer.crc));
             }
@@ -174,7 +174,7 @@ impl Segment {
     pub(crate) fn take(&mut self, start: usize) -> Segment {
         let start = std::mem::replace(&mut self.start, start);
         let extents = std::mem::take(&mut self.extents);
-        let (slots, cells) = (take_fitted(&mut self.slots), take_fitted(&mut self.cells));
+        let (slots, cells) = (take_compact(&mut self.slots), take_compact(&mut self.cells));
         Segment { start, slots, cells, extents }
     }
 
@@ -246,7 +246,7 @@ impl Segment {
             let Some(extent) = self.extents.get(slot.extent as usize) else { continue };
             let end = self.slots.get(index + 1).map_or(self.cells.len(), |s| s.offset as usize);
             let pointer = extent
-                .home
+                .location
                 .pointer()
                 .expect("large values are written before the leaf that points to them");
             out.bytes(&self.cells[done..end - REFERENCE_BYTES]);
@@ -258,40 +258,45 @@ impl Segment {
     }
 }
 
-/// Takes the elements in a vector that is nearly full, and leaves capacity for as many. It copies
-/// them if necessary, because shrinking in place would fragment the heap.
-fn take_fitted<T: Copy>(buffer: &mut Vec<T>) -> Vec<T> {
+/// Moves the elements into a vector with little spare capacity, and leaves `buffer` ready for as
+/// many again. Copies them if necessary, because shrinking in place would fragment the heap.
+fn take_compact<T: Copy>(buffer: &mut Vec<T>) -> Vec<T> {
     let len = buffer.len();
     if buffer.capacity() <= len + len / 8 {
         return std::mem::replace(buffer, Vec::with_capacity(buffer.capacity()));
     }
-    let fitted = buffer.clone();
+    let compact = buffer.clone();
     buffer.clear();
     // With this capacity, full leaves are moved instead of copied.
     buffer.shrink_to(LEAF_BYTES / size_of::<T>());
-    fitted
+    compact
 }
 
 /// A leaf in memory. A view of it shows the records of the first `n` segments.
 #[derive(Debug)]
 pub(crate) struct MemLeaf {
-    pub(crate) home: Home,
+    pub(crate) location: DiskLocation,
     /// The first key. Deltas are relative to its `main`.
     pub(crate) first: Key,
-    pub(crate) segments: Shelf<Segment, 9>,
+    pub(crate) segments: AppendOnlyVec<Segment, 9>,
     /// Whether a sweep made this leaf from others.
-    pub(crate) is_copy: bool,
+    pub(crate) is_from_sweep: bool,
 }
 
 impl MemLeaf {
     pub(crate) fn new(first: Key) -> MemLeaf {
-        MemLeaf { home: Home::default(), first, segments: Shelf::new(), is_copy: false }
+        MemLeaf {
+            location: DiskLocation::default(),
+            first,
+            segments: AppendOnlyVec::new(),
+            is_from_sweep: false,
+        }
     }
 
-    /// A leaf of a sweep, which gets no further segments.
+    /// Creates a leaf from the records that a sweep keeps. Nothing is appended to it later.
     pub(crate) fn closed(first: Key, mut segment: Segment) -> Arc<MemLeaf> {
         segment.cells.shrink_to_fit();
-        let leaf = MemLeaf { is_copy: true, ..MemLeaf::new(first) };
+        let leaf = MemLeaf { is_from_sweep: true, ..MemLeaf::new(first) };
         leaf.segments.push(segment);
         Arc::new(leaf)
     }
@@ -343,18 +348,18 @@ impl MemLeaf {
     }
 }
 
-/// The figures that decide whether a leaf is full.
+/// The size of a leaf that is being filled, for deciding whether another record fits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fill {
+pub(crate) struct LeafSize {
     pub(crate) first: Key,
     pub(crate) bytes: usize,
     pub(crate) count: usize,
 }
 
-impl Fill {
+impl LeafSize {
     /// An empty leaf that begins with `first`.
-    pub(crate) fn new(first: Key) -> Fill {
-        Fill { first, bytes: HEADER_BYTES, count: 0 }
+    pub(crate) fn new(first: Key) -> LeafSize {
+        LeafSize { first, bytes: HEADER_BYTES, count: 0 }
     }
 
     /// Whether a record of `encoded_len` bytes fits into the leaf.
@@ -376,7 +381,7 @@ pub(crate) enum LeafView<'a> {
     Disk(DiskLeaf<'a>),
 }
 
-/// The page of a history leaf.
+/// An encoded history leaf, searched in place.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DiskLeaf<'a> {
     block: u32,
@@ -503,7 +508,7 @@ impl<'a> DiskLeaf<'a> {
         cell.rest().is_empty().then_some(RawRecord { key, head, value })
     }
 
-    /// The record with this key. `None` if there is none, and in a damaged page.
+    /// The record with this key. `None` if there is none, or if the leaf is corrupt.
     #[inline]
     pub(crate) fn find(&self, key: Key) -> Option<RawRecord<'a>> {
         let index = self.lower_bound(key).filter(|index| *index < self.count)?;
@@ -519,7 +524,7 @@ impl<'a> DiskLeaf<'a> {
         let mut low = match dense.checked_sub(1) {
             None if is_dense => 0,
             Some(before) if is_dense && self.delta(before)? < delta => dense,
-            _ => self.first_from(delta)?,
+            _ => self.lower_bound_delta(delta)?,
         };
         let mut high = low;
         while high < self.count && self.delta(high)? == delta {
@@ -537,7 +542,7 @@ impl<'a> DiskLeaf<'a> {
     }
 
     /// The first record whose delta is at least `wanted`.
-    fn first_from(&self, wanted: u32) -> Option<usize> {
+    fn lower_bound_delta(&self, wanted: u32) -> Option<usize> {
         let (mut low, mut high) = (0, self.count);
         while low < high {
             let middle = low.midpoint(high);
@@ -559,7 +564,7 @@ impl<'a> DiskLeaf<'a> {
 /// the range predicts where all parts are, and the CPU loads them in parallel. Otherwise some loads
 /// are useless, but nothing waits for them.
 #[inline]
-pub(crate) fn read_ahead(bytes: &[u8], main: u64, mains: Range<u64>) {
+pub(crate) fn prefetch_record(bytes: &[u8], main: u64, mains: Range<u64>) {
     let (above, width) = (main.wrapping_sub(mains.start), mains.end.wrapping_sub(mains.start));
     if above >= width || width > (bytes.len() / SLOT_BYTES) as u64 {
         return;
@@ -570,18 +575,20 @@ pub(crate) fn read_ahead(bytes: &[u8], main: u64, mains: Range<u64>) {
     let cells = HEADER_BYTES + SLOT_BYTES * width;
     let len = bytes.len().saturating_sub(cells) * 2 / (width * 2 + 1);
     let (start, end) = (cells + len * above, cells + len * (above + 1));
-    let back = |at: usize| at.saturating_sub(LINE);
+    let previous_line = |at: usize| at.saturating_sub(CACHE_LINE_BYTES);
     let mut sum = 0;
-    for at in [0, slot, back(start), start, start + LINE, back(end), end] {
+    for at in
+        [0, slot, previous_line(start), start, start + CACHE_LINE_BYTES, previous_line(end), end]
+    {
         sum ^= bytes.get(at).copied().unwrap_or(0);
     }
     black_box(sum);
 }
 
 /// Copies a leaf from disk into memory, to append to it.
-pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, Fill), Error> {
+pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, LeafSize), Error> {
     let first = view.record(0, pages)?.key;
-    let mut fill = Fill::new(first);
+    let mut size = LeafSize::new(first);
     let mut segment = Segment::default();
     for index in 0..view.count() {
         let record = view.record(index, pages)?;
@@ -593,12 +600,12 @@ pub(crate) fn reopen(view: LeafView<'_>, pages: &Pages) -> Result<(MemLeaf, Fill
                 0,
             ));
         }
-        fill.add(record.encoded_len());
+        size.add(record.encoded_len());
         segment.push(&record);
     }
     let leaf = MemLeaf::new(first);
     leaf.segments.push(segment);
-    Ok((leaf, fill))
+    Ok((leaf, size))
 }
 
 #[cfg(test)]
@@ -618,7 +625,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_finds_what_a_search_in_order_finds() {
+    fn a_lookup_matches_a_linear_search() {
         let dense: Vec<u64> = (100..400).collect();
         let skewed: Vec<u64> = (0..200).map(|i| 10 + i * i * i / 7).collect();
         let equal = vec![7; 50];
@@ -639,7 +646,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_gives_back_what_was_pushed() {
+    fn records_round_trip_through_a_segment() {
         let extent = Extent::new(&[5; 9000]);
         let mut segment = Segment::default();
         let records = [

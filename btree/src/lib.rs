@@ -11,10 +11,10 @@
 //! There is one writer, [`Tree`], and any number of [`Reader`]s on other threads. Writer and
 //! readers never wait for each other, and reads are zero-copy. [`Tree::publish`] makes changes
 //! visible to readers, and [`Reader::pin`] takes a consistent snapshot to read from. A
-//! [`Checkpoint`] makes the changes durable atomically, together with a *note*: metadata that the
-//! application supplies. Blocking work is returned as a job ([`Checkpoint`], [`Sweep`]) that the
-//! application runs on a thread of its choice. This crate has no threads, no clock and no WAL, and
-//! does not interpret keys and values.
+//! [`Checkpoint`] makes the changes durable atomically, together with metadata that the application
+//! supplies, such as a WAL position. Blocking work is returned as a job ([`Checkpoint`], [`Sweep`])
+//! that the application runs on a thread of its choice. This crate has no threads, no clock and no
+//! WAL, and does not interpret keys and values.
 //!
 //! Every pointer in the file carries the checksum of the bytes that it points to. Corruption yields
 //! [`Error::Corrupt`], never wrong data and never a panic.
@@ -27,12 +27,12 @@
 //! # let dir = temp.path().join("data");
 //! let mut tree = Tree::open_dir(&dir)?; // creates it
 //! tree.append(Key::new(1, 0, 0), b"name", b"first value")?;
-//! tree.put(Table(1), Key::new(7, 0, 0), b"a row")?;
+//! tree.put_row(Table(1), Key::new(7, 0, 0), b"a row")?;
 //! tree.publish();
 //!
 //! let reader = tree.reader();
 //! let pin = reader.pin();
-//! let record = pin.get(Key::new(1, 0, 0))?.expect("it was published");
+//! let record = pin.record(Key::new(1, 0, 0))?.expect("it was published");
 //! assert_eq!(record.value()?, b"first value");
 //! drop(pin);
 //!
@@ -40,8 +40,8 @@
 //! drop((reader, tree));
 //!
 //! let tree = Tree::open_dir(&dir)?;
-//! assert_eq!(tree.note(), b"applied: 1");
-//! assert_eq!(tree.get(Table(1), Key::new(7, 0, 0))?.as_deref(), Some(&b"a row"[..]));
+//! assert_eq!(tree.checkpoint_metadata(), b"applied: 1");
+//! assert_eq!(tree.row(Table(1), Key::new(7, 0, 0))?.as_deref(), Some(&b"a row"[..]));
 //! # Ok(())
 //! # }
 //! ```
@@ -50,11 +50,11 @@
 //! point is safe.
 
 // The public API. The three groups of modules are best read in this order.
+mod admission;
 mod checkpoint;
 mod compat;
 mod cursor;
 mod error;
-mod growth;
 mod key;
 mod options;
 mod read_only;
@@ -64,45 +64,48 @@ mod stats;
 mod sweep;
 mod tree;
 mod verify;
-// The file.
+// The file: its format, recovery, reads and block allocation.
+mod allocator;
 mod cache;
 mod file_map;
+mod first_fit;
 mod format;
 mod open;
 mod pages;
-mod placing;
 mod planted;
 mod prefetch;
 mod runs;
-mod space;
-// The nodes, and how they change.
+// The nodes: their encoding, lookups and copy-on-write updates.
+mod append_only_vec;
 mod history;
 mod inner;
 mod leaf;
 mod link;
 mod rows;
-mod shelf;
 mod table;
 mod view;
 
-pub use checkpoint::{Checkpoint, Written};
+pub use admission::{Reserve, SpaceEstimate};
+pub use checkpoint::{Checkpoint, CheckpointResult};
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports former names")]
+pub use compat::{Growth, NOTE_BYTES_MAX, Opened, ScrubAt, Scrubbed, Swept, Verified, Written};
 pub use cursor::{Cursor, Record, Rows};
 pub use error::{Corruption, Error, OpenError};
-pub use format::{HEAD_BYTES_MAX, NOTE_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX};
-pub use growth::{Growth, Reserve};
+pub use format::{HEAD_BYTES_MAX, METADATA_BYTES_MAX, ROW_BYTES_MAX, VALUE_BYTES_MAX};
 pub use key::{Key, Table};
-pub use options::{Opened, Options};
+pub use options::{OpenReport, Options};
 #[cfg(feature = "planted-bugs")]
 pub use planted::{Bug, with_bug};
 pub use read_only::ReadOnly;
 pub use reader::{Pin, Reader};
 /// The disks that a tree can be on, and their errors.
 pub use revd_disk as disk;
-pub use scrub::{ScrubAt, Scrubbed};
+pub use scrub::{ScrubPosition, ScrubProgress};
 pub use stats::{ColdReads, Stats};
-pub use sweep::{Sweep, Swept};
+pub use sweep::{Sweep, SweepResult};
 pub use tree::Tree;
-pub use verify::Verified;
+pub use verify::VerifyReport;
 
 /// Compiles the examples of the README.
 #[cfg(doctest)]

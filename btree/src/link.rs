@@ -25,29 +25,29 @@ pub(crate) enum Link {
 }
 
 impl Link {
-    /// The present or future place on disk of a node in memory.
-    pub(crate) fn home(&self) -> Option<&Home> {
+    /// The location that a checkpoint assigns to a node in memory. `None` for other links.
+    pub(crate) fn location(&self) -> Option<&DiskLocation> {
         match self {
             Link::Empty | Link::Disk(_) => None,
-            Link::Leaf(leaf) => Some(&leaf.home),
-            Link::Rows(rows) => Some(&rows.home),
-            Link::Inner(inner) => Some(&inner.home),
+            Link::Leaf(leaf) => Some(&leaf.location),
+            Link::Rows(rows) => Some(&rows.location),
+            Link::Inner(inner) => Some(&inner.location),
         }
     }
 
-    /// The node's place on disk, if it has been written.
+    /// The pointer to the node, if it has been written.
     pub(crate) fn pointer(&self) -> Option<Pointer> {
         match self {
             Link::Disk(pointer) => Some(*pointer),
-            _ => self.home()?.pointer(),
+            _ => self.location()?.pointer(),
         }
     }
 
-    /// The present or future blocks of the node on disk.
+    /// The node's blocks, if it has been assigned any. They may not be written yet.
     pub(crate) fn run(&self) -> Option<Run> {
         match self {
             Link::Disk(pointer) => Some(pointer.run()),
-            _ => self.home()?.run(),
+            _ => self.location()?.run(),
         }
     }
 
@@ -64,61 +64,60 @@ impl Link {
     }
 }
 
-/// The place on disk of a node or extent that was made in memory. The writer assigns the blocks
-/// when it begins a checkpoint. The thread that writes the checkpoint adds the checksum.
+/// Where a node or extent in memory is stored on disk. It is set in two steps: the writer assigns
+/// the blocks when it begins a checkpoint, and the thread that writes them adds the checksum.
 ///
-/// A clone has no place, because a cloned node will differ from the one on disk.
+/// A clone is unassigned, because a node is cloned only to be changed.
 #[derive(Debug, Default)]
-pub(crate) struct Home {
-    place: OnceLock<(u32, u16)>,
+pub(crate) struct DiskLocation {
+    /// The first block and the number of blocks.
+    assigned: OnceLock<(u32, u16)>,
     crc: OnceLock<u32>,
 }
 
-impl Clone for Home {
-    fn clone(&self) -> Home {
-        Home::default()
+impl Clone for DiskLocation {
+    fn clone(&self) -> DiskLocation {
+        DiskLocation::default()
     }
 }
 
-impl Home {
-    /// The home of a node that is already on disk.
-    pub(crate) fn of(pointer: Pointer) -> Home {
-        let home = Home::default();
-        home.settle(pointer.run());
-        home.seal(pointer.crc);
-        home
+impl DiskLocation {
+    /// The location of a node that is already on disk.
+    pub(crate) fn of(pointer: Pointer) -> DiskLocation {
+        let location = DiskLocation::default();
+        location.assign(pointer.run());
+        location.set_checksum(pointer.crc);
+        location
     }
 
-    /// Assigns the blocks.
-    pub(crate) fn settle(&self, run: Run) {
+    pub(crate) fn assign(&self, run: Run) {
         let blocks =
             u16::try_from(run.blocks).expect("a node or large value has at most 2^14 blocks");
         assert!(
-            self.place.set((run.block, blocks)).is_ok(),
+            self.assigned.set((run.block, blocks)).is_ok(),
             "cannot assign block {} to a node that already has blocks: {:?}",
             run.block,
-            self.place
+            self.assigned
         );
     }
 
-    /// Adds the checksum. A node is written again only after a full disk, and with the same bytes.
-    pub(crate) fn seal(&self, crc: u32) {
-        let sealed = *self.crc.get_or_init(|| crc);
-        assert!(sealed == crc, "two different nodes were written at {:?}", self.place);
+    /// Sets the checksum. A retry after a full disk sets it again, to the same value.
+    pub(crate) fn set_checksum(&self, crc: u32) {
+        let stored = *self.crc.get_or_init(|| crc);
+        assert!(stored == crc, "two different nodes were written at {:?}", self.assigned);
     }
 
-    /// True if blocks are assigned.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.place.get().is_some()
+    pub(crate) fn is_assigned(&self) -> bool {
+        self.assigned.get().is_some()
     }
 
     pub(crate) fn run(&self) -> Option<Run> {
-        let (block, blocks) = *self.place.get()?;
+        let (block, blocks) = *self.assigned.get()?;
         Some(Run { block, blocks: u32::from(blocks) })
     }
 
     pub(crate) fn pointer(&self) -> Option<Pointer> {
-        let (block, blocks) = *self.place.get()?;
+        let (block, blocks) = *self.assigned.get()?;
         Some(Pointer { block, blocks, crc: *self.crc.get()? })
     }
 }
@@ -126,7 +125,7 @@ impl Home {
 /// The effect of changes since the last checkpoint.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Blocks of the last or the outstanding checkpoint that the tree no longer uses.
+    /// Blocks of the last durable or the pending checkpoint that the tree no longer uses.
     pub(crate) retired: Vec<Run>,
     /// An estimate of the blocks that the next checkpoint needs for nodes in memory.
     pub(crate) dirty_blocks: u64,

@@ -15,36 +15,36 @@ use std::sync::Arc;
 
 use revd_disk::{Access, Disk, File, Lock, Open, Real};
 
-use crate::checkpoint::OpenSaved;
+use crate::allocator::Allocator;
+use crate::checkpoint::OpenLeafSnapshot;
 use crate::format::{
-    BLOCK_BYTES, Commit, FIRST_FREE_BLOCK, HEADER_BLOCK, Header, NOTE_BYTES_MAX, Pointer, Run,
+    BLOCK_BYTES, Commit, FIRST_FREE_BLOCK, HEADER_BLOCK, Header, METADATA_BYTES_MAX, Pointer, Run,
     SLOT_BLOCKS, Slot, VERSION, checksum, u64_at,
 };
-use crate::leaf::{Fill, LeafView, Segment, reopen};
-use crate::link::{Changes, Home, Link};
+use crate::leaf::{LeafSize, LeafView, Segment, reopen};
+use crate::link::{Changes, DiskLocation, Link};
 use crate::pages::{Epoch, Pages};
-use crate::reader::{Published, State};
-use crate::space::Space;
-use crate::tree::{Dirty, OpenLeaf, check_size};
-use crate::view::{Recent, RecentLeaves, TableRoots};
-use crate::{Corruption, Error, OpenError, Opened, Options, Table, Tree};
+use crate::reader::{PublishedState, State};
+use crate::tree::{DirtyTotals, OpenLeaf, check_size};
+use crate::view::{RecentLeaf, RecentLeaves, TableRoots};
+use crate::{Corruption, Error, OpenError, OpenReport, Options, Table, Tree};
 
-/// The number of bytes to write at once in [`write_again`].
-const AGAIN_BYTES: u64 = 1 << 20;
+/// The number of bytes to write at once in [`rewrite_checkpoint`].
+const REWRITE_BUFFER_BYTES: u64 = 1 << 20;
 
-/// The contents of a root slot and of its commit record.
+/// A checkpoint on disk: its root slot and its commit record.
 pub(crate) struct Root {
     pub(crate) slot: Slot,
     pub(crate) commit: Commit,
 }
 
 /// The file of [`Tree::open_dir`].
-const NAME: &str = "tree";
+const FILE_NAME: &str = "tree";
 
 impl Tree {
-    /// Opens the tree in the directory `dir` on the real disk, or creates both. The store identity
-    /// is all zeros. [`Tree::create`] and [`Tree::open`] accept a path, options and another disk,
-    /// and the latter reports what it found.
+    /// Opens the tree in the directory `dir` on the real disk, or creates both. The store ID is all
+    /// zeros. Use [`Tree::create`] and [`Tree::open`] to choose the path, the options or the disk,
+    /// or to learn how recovery went.
     ///
     /// # Errors
     ///
@@ -52,7 +52,7 @@ impl Tree {
     pub fn open_dir(dir: impl AsRef<Path>) -> Result<Tree, OpenError> {
         let (disk, dir) = (Arc::new(Real::new()), dir.as_ref());
         disk.create_dir(dir)?;
-        let (path, options) = (dir.join(NAME), Options::new([0; 16]));
+        let (path, options) = (dir.join(FILE_NAME), Options::new([0; 16]));
         if disk.exists(&path)? {
             return Ok(Tree::open(disk, &path, options)?.0);
         }
@@ -68,16 +68,16 @@ impl Tree {
     /// [`OpenError::Disk`] if a file exists at `path`, or if the disk fails.
     /// [`OpenError::Options`].
     pub fn create(disk: Arc<dyn Disk>, path: &Path, options: Options) -> Result<Tree, OpenError> {
-        Tree::create_filled(disk, path, options, |_| Ok(Vec::new()))
+        Tree::create_with(disk, path, options, |_| Ok(Vec::new()))
     }
 
-    /// As [`Tree::create`], but `fill` adds the first contents and returns the first note. The file
-    /// never exists without them.
+    /// As [`Tree::create`], but `fill` adds the initial contents and returns the metadata of the
+    /// first checkpoint. The file never exists without them, even after a crash.
     ///
     /// # Errors
     ///
     /// As [`Tree::create`], and errors of `fill`.
-    pub fn create_filled(
+    pub fn create_with(
         disk: Arc<dyn Disk>,
         path: &Path,
         options: Options,
@@ -110,8 +110,8 @@ impl Tree {
         created
     }
 
-    /// Opens a file. If the newest checkpoint is damaged, the one before is opened, and
-    /// [`Opened::fell_back`] is true.
+    /// Opens a file. If the newest checkpoint is corrupt, the one before is opened, and
+    /// [`OpenReport::fell_back`] is true.
     ///
     /// Only one tree at a time can have a file open for writing, on one machine. The file stays
     /// open until the tree and its checkpoints are dropped, or until their process ends. While
@@ -123,12 +123,12 @@ impl Tree {
     ///   ([`revd_disk::Error::is_locked`]). In the last case the error names the process that has
     ///   it open.
     /// - [`OpenError::Version`], [`OpenError::Owner`].
-    /// - [`OpenError::Corrupt`]: neither root leads to an intact checkpoint.
+    /// - [`OpenError::Corrupt`]: neither root slot points to an intact checkpoint.
     pub fn open(
         disk: Arc<dyn Disk>,
         path: &Path,
         options: Options,
-    ) -> Result<(Tree, Opened), OpenError> {
+    ) -> Result<(Tree, OpenReport), OpenError> {
         options.validate()?;
         let path = &disk.absolute(path)?;
         let file = disk.open(path, Open::existing(Access::Buffered))?;
@@ -142,15 +142,15 @@ impl Tree {
         let pages = Pages::new(path.clone(), file, Some(direct), options.map_bytes)?;
         let pages = Arc::new(pages);
         check_header(&pages, &options)?;
-        let found = find_roots(&pages, read_slots(&pages)?, options.owner)?;
+        let found = recover(&pages, read_slots(&pages)?, options.owner)?;
         let sequence = found.root.slot.sequence;
-        write_again(&pages, &found.root)?;
-        if found.damage.is_some() {
+        rewrite_checkpoint(&pages, &found.root)?;
+        if found.corruption.is_some() {
             invalidate_slot(&pages, sequence)?;
         }
         let tree = assemble(pages, lock, &options, found.root, found.map, found.fallback)?;
-        let fell_back = found.damage.is_some();
-        Ok((tree, Opened { sequence, fell_back, damage: found.damage }))
+        let fell_back = found.corruption.is_some();
+        Ok((tree, OpenReport { sequence, fell_back, damage: found.corruption }))
     }
 }
 
@@ -165,60 +165,61 @@ fn new_tree(
 ) -> Result<Tree, OpenError> {
     // The lock belongs to the file and stays valid when the file is renamed.
     let lock = disk.lock(temporary)?;
-    let header = Header { version: VERSION, owner: options.owner };
+    let header = Header { version: VERSION, store_id: options.owner };
     file.write_at(&header.encode(), block_offset(HEADER_BLOCK))?;
     file.truncate(block_offset(FIRST_FREE_BLOCK))?;
     let vacant = Slot::vacant(1);
-    file.write_at(&vacant.encode(), block_offset(SLOT_BLOCKS[vacant.place()]))?;
+    file.write_at(&vacant.encode(), block_offset(SLOT_BLOCKS[vacant.index()]))?;
     let direct = disk.open(temporary, Open::existing(Access::Direct))?;
     let pages = Pages::new(path.to_owned(), file, Some(direct), options.map_bytes)?;
-    let commit = Commit { owner: options.owner, ..Commit::default() };
-    // A root that stands for the state before the first checkpoint.
+    let commit = Commit { store_id: options.owner, ..Commit::default() };
+    // A placeholder for checkpoint 0, which is never written.
     let root = Root { slot: Slot::vacant(0), commit };
     let mut tree = assemble(Arc::new(pages), lock, options, root, Vec::new(), None)?;
-    let note = fill(&mut tree)?;
-    check_size("checkpoint metadata", &note, NOTE_BYTES_MAX)?;
+    let metadata = fill(&mut tree)?;
+    check_size("checkpoint metadata", &metadata, METADATA_BYTES_MAX)?;
     tree.publish();
-    let written = tree.freeze(&note)?.write()?;
-    tree.checkpointed(written);
+    let written = tree.freeze(&metadata)?.write()?;
+    tree.finish_checkpoint(written);
     Ok(tree)
 }
 
 /// The valid slots that are not vacant, newest first.
 pub(crate) struct Slots {
     pub(crate) slots: Vec<Slot>,
-    /// The damage found in the slots.
-    damage: Option<Corruption>,
+    /// The first corruption found in either slot.
+    corruption: Option<Corruption>,
 }
 
-/// The allocation map of a root: the words of each page, and the page's home.
-type Map = Vec<(Vec<u64>, Arc<Home>)>;
+/// A checkpoint's allocation map: the bits and the location of each page.
+type AllocationMap = Vec<(Vec<u64>, Arc<DiskLocation>)>;
 
-/// The newest intact root, and what is needed to continue from it.
-pub(crate) struct Found {
+/// The newest intact checkpoint, and what the writer needs to continue from it.
+pub(crate) struct Recovered {
     pub(crate) root: Root,
-    map: Map,
-    /// The map of the root before, if that root is intact.
+    map: AllocationMap,
+    /// The allocation map of the previous checkpoint, if that is intact. Its blocks must not be
+    /// reused yet.
     fallback: Option<Vec<Vec<u64>>>,
-    /// The damage found in a newer root.
-    pub(crate) damage: Option<Corruption>,
+    /// Why the other slot, which may have held a newer checkpoint, was rejected.
+    pub(crate) corruption: Option<Corruption>,
 }
 
 impl Slots {
-    /// True if both slots are valid and belong together.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.damage.is_none()
+    /// Whether both slots are valid and consistent with each other.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.corruption.is_none()
     }
 }
 
 /// Reads both slots.
 pub(crate) fn read_slots(pages: &Pages) -> Result<Slots, Error> {
     let mut slots = Vec::new();
-    let mut damage = None;
-    for place in [0, 1] {
-        match read_slot(pages, place) {
+    let mut corruption = None;
+    for index in [0, 1] {
+        match read_slot(pages, index) {
             Ok(slot) => slots.push(slot),
-            Err(Error::Corrupt(corruption)) => damage = damage.or(Some(corruption)),
+            Err(Error::Corrupt(error)) => corruption = corruption.or(Some(error)),
             Err(error) => return Err(error),
         }
     }
@@ -226,53 +227,56 @@ pub(crate) fn read_slots(pages: &Pages) -> Result<Slots, Error> {
     if let Some(vacant) = slots.iter().find(|slot| slot.is_vacant())
         && Some(vacant.sequence) != newest
     {
-        let (block, found) = (SLOT_BLOCKS[vacant.place()], newest.unwrap_or(0));
+        let (block, found) = (SLOT_BLOCKS[vacant.index()], newest.unwrap_or(0));
         let what = "the unused root slot does not have the newest checkpoint's number";
-        damage = damage.or(Some(corruption(pages, block, what, vacant.sequence, found)));
+        corruption = corruption.or(Some(corruption_at(pages, block, what, vacant.sequence, found)));
     }
     slots.retain(|slot| !slot.is_vacant());
     slots.sort_by_key(|slot| std::cmp::Reverse(slot.sequence));
-    Ok(Slots { slots, damage })
+    Ok(Slots { slots, corruption })
 }
 
-/// Finds the newest intact root.
-pub(crate) fn find_roots(pages: &Pages, slots: Slots, owner: [u8; 16]) -> Result<Found, Error> {
-    let Slots { slots, mut damage } = slots;
+/// Finds the newest intact checkpoint.
+pub(crate) fn recover(pages: &Pages, slots: Slots, store_id: [u8; 16]) -> Result<Recovered, Error> {
+    let Slots { slots, mut corruption } = slots;
     let mut roots = Vec::new();
     for slot in slots {
-        // Only the newest root is checked completely. The one before it was intact when the newest
-        // was written.
-        let all = roots.is_empty();
-        match read_root(pages, slot, owner, all) {
+        // Only the newest checkpoint can be torn. Its predecessor was durable before it began.
+        let verify_manifest = roots.is_empty();
+        match read_root(pages, slot, store_id, verify_manifest) {
             Ok(root) => roots.push(root),
-            Err(Error::Corrupt(corruption)) if all => damage = damage.or(Some(corruption)),
+            Err(Error::Corrupt(error)) if verify_manifest => {
+                corruption = corruption.or(Some(error))
+            }
             Err(Error::Corrupt(_)) => {}
             Err(error) => return Err(error),
         }
     }
     let mut roots = roots.into_iter();
     let Some((root, map)) = roots.next() else {
-        let none =
-            || corruption(pages, SLOT_BLOCKS[0], "neither root slot points to a checkpoint", 1, 0);
-        return Err(Error::Corrupt(damage.unwrap_or_else(none)));
+        let none = || {
+            corruption_at(pages, SLOT_BLOCKS[0], "neither root slot points to a checkpoint", 1, 0)
+        };
+        return Err(Error::Corrupt(corruption.unwrap_or_else(none)));
     };
     let fallback = roots.next().map(|(_, map)| map.into_iter().map(|(words, _)| words).collect());
-    Ok(Found { root, map, fallback, damage })
+    Ok(Recovered { root, map, fallback, corruption })
 }
 
-/// Writes the newest root again, to make it durable before it becomes the only one. It may exist
-/// only in the page cache, because the last process was killed before its sync, or because the sync
-/// failed. After a failed sync, the system treats the bytes as written, and a later sync skips
-/// them. The same bytes are written to the same place, so a crash meanwhile does no harm.
-fn write_again(pages: &Pages, root: &Root) -> Result<(), Error> {
-    let slot = Run { block: SLOT_BLOCKS[root.slot.place()], blocks: 1 };
+/// Rewrites and syncs the opened checkpoint, before the next one overwrites its predecessor's slot.
+///
+/// It may exist only in the page cache, if the last process was killed before its sync or the sync
+/// failed. After a failed sync the kernel marks the pages as clean, so another sync alone would
+/// skip them. The bytes do not change, so a crash during the rewrite does no harm.
+fn rewrite_checkpoint(pages: &Pages, root: &Root) -> Result<(), Error> {
+    let slot = Run { block: SLOT_BLOCKS[root.slot.index()], blocks: 1 };
     let map = root.commit.map.iter().map(|&(block, _)| Run { block, blocks: 1 });
-    let pieces = root.commit.pieces.iter().map(|piece| piece.run());
+    let manifest = root.commit.manifest.iter().map(|pointer| pointer.run());
     let mut bytes = Vec::new();
-    for run in pieces.chain(map).chain([root.slot.commit, slot]) {
+    for run in manifest.chain(map).chain([root.slot.commit, slot]) {
         let mut done = 0;
         while done < run.bytes() {
-            bytes.resize((run.bytes() - done).min(AGAIN_BYTES) as usize, 0);
+            bytes.resize((run.bytes() - done).min(REWRITE_BUFFER_BYTES) as usize, 0);
             pages.file.read_exact_at(&mut bytes, run.offset() + done)?;
             pages.file.write_at(&bytes, run.offset() + done)?;
             done += bytes.len() as u64;
@@ -281,40 +285,40 @@ fn write_again(pages: &Pages, root: &Root) -> Result<(), Error> {
     Ok(pages.file.sync_data()?)
 }
 
-/// Makes the tree from a root.
+/// Builds the writer's state from a checkpoint.
 fn assemble(
     pages: Arc<Pages>,
     lock: Lock,
     options: &Options,
     root: Root,
-    map: Map,
+    map: AllocationMap,
     fallback: Option<Vec<Vec<u64>>>,
 ) -> Result<Tree, Error> {
     let Root { slot, commit } = root;
     let limit = (options.map_bytes / BLOCK_BYTES as u64) as u32;
     let reserve = options.reserve_bytes.div_ceil(BLOCK_BYTES as u64);
-    let mut space = Space::new(pages.clone(), limit, reserve, map);
+    let mut allocator = Allocator::new(pages.clone(), limit, reserve, map);
     if let Some(words) = fallback {
-        space.keep_for_fallback(slot.sequence, &words);
+        allocator.keep_for_fallback(slot.sequence, &words);
     }
-    space.keep_for_marks(slot.sequence);
-    let (state, fill) = state_of(pages.clone(), &commit)?;
-    let open = state.open.as_ref().zip(fill);
-    let open = open.map(|((leaf, _), fill)| OpenLeaf { leaf: leaf.clone(), fill });
-    let open_saved = open.as_ref().zip(commit.open).map(|(open, pointer)| OpenSaved {
+    allocator.keep_for_other_processes(slot.sequence);
+    let (state, size) = load_state(pages.clone(), &commit)?;
+    let open = state.open.as_ref().zip(size);
+    let open = open.map(|((leaf, _), size)| OpenLeaf { leaf: leaf.clone(), size });
+    let open_snapshot = open.as_ref().zip(commit.open).map(|(open, pointer)| OpenLeafSnapshot {
         leaf: open.leaf.clone(),
         segments: 1,
-        home: Arc::new(Home::of(pointer)),
+        location: Arc::new(DiskLocation::of(pointer)),
     });
-    let pending = Segment::after(open.as_ref().map_or(0, |open| open.fill.count));
+    let pending = Segment::after(open.as_ref().map_or(0, |open| open.size.count));
     let State { epoch, base, recent, tables, .. } = state.clone();
-    let published = Published::new(state);
+    let published = PublishedState::new(state);
     Ok(Tree {
         pages,
         lock: Arc::new(lock),
         published,
         epoch,
-        owner: options.owner,
+        store_id: options.owner,
         base,
         recent,
         open,
@@ -325,34 +329,37 @@ fn assemble(
         rows: commit.rows,
         leaves: commit.leaves,
         changes: Changes::default(),
-        dirty: Dirty::default(),
-        space,
+        dirty: DirtyTotals::default(),
+        allocator,
         unpublished: false,
         changed: false,
         sequence: slot.sequence,
-        note: commit.note,
+        metadata: commit.metadata,
         commit: slot.commit,
-        open_saved,
-        outstanding: None,
+        open_snapshot,
+        in_progress: None,
     })
 }
 
-/// The state of a root, and the figures of its open leaf.
-pub(crate) fn state_of(pages: Arc<Pages>, commit: &Commit) -> Result<(State, Option<Fill>), Error> {
+/// Builds the readers' state from a commit record. Also returns the size of its open leaf.
+pub(crate) fn load_state(
+    pages: Arc<Pages>,
+    commit: &Commit,
+) -> Result<(State, Option<LeafSize>), Error> {
     let recent = RecentLeaves::new();
     for &(first, pointer) in &commit.recent {
-        recent.push(Recent { first, link: Link::Disk(pointer) });
+        recent.push(RecentLeaf { first, link: Link::Disk(pointer) });
     }
     let mut tables = TableRoots::default();
     for &(table, pointer) in &commit.tables {
         tables[Table(table).index()] = Link::Disk(pointer);
     }
     let epoch = Epoch::new();
-    let (mut open, mut fill) = (None, None);
+    let (mut open, mut size) = (None, None);
     if let Some(pointer) = commit.open {
         // The open leaf is copied into memory, because records will be appended to it.
         let view = LeafView::parse(pages.read(pointer, epoch.scope())?, pointer.block, &pages)?;
-        let (leaf, full) = reopen(view, &pages)?;
+        let (leaf, leaf_size) = reopen(view, &pages)?;
         let last = view.record(view.count() - 1, &pages)?.key;
         let before = commit.recent.last().map(|(first, _)| *first);
         if commit.last_key < Some(last) || before.is_some_and(|before| before >= leaf.first) {
@@ -363,7 +370,7 @@ pub(crate) fn state_of(pages: Arc<Pages>, commit: &Commit) -> Result<(State, Opt
                 last.main,
             ));
         }
-        (open, fill) = (Some((Arc::new(leaf), 1)), Some(full));
+        (open, size) = (Some((Arc::new(leaf), 1)), Some(leaf_size));
     }
     let state = State {
         pages,
@@ -374,7 +381,7 @@ pub(crate) fn state_of(pages: Arc<Pages>, commit: &Commit) -> Result<(State, Opt
         open,
         tables: Arc::new(tables),
     };
-    Ok((state, fill))
+    Ok((state, size))
 }
 
 pub(crate) fn check_header(pages: &Pages, options: &Options) -> Result<(), OpenError> {
@@ -384,38 +391,43 @@ pub(crate) fn check_header(pages: &Pages, options: &Options) -> Result<(), OpenE
         let expected = u64_at(b"revdtree", 0).unwrap_or(0);
         let found = u64_at(&bytes, 0).unwrap_or(0);
         let what = "the file does not start with a valid B+tree header";
-        return Err(corruption(pages, HEADER_BLOCK, what, expected, found).into());
+        return Err(corruption_at(pages, HEADER_BLOCK, what, expected, found).into());
     };
     let file = pages.path.clone();
     if header.version != VERSION {
         return Err(OpenError::Version { file, found: header.version, known: VERSION });
     }
-    if header.owner != options.owner {
-        return Err(OpenError::Owner { file, expected: options.owner, found: header.owner });
+    if header.store_id != options.owner {
+        return Err(OpenError::Owner { file, expected: options.owner, found: header.store_id });
     }
     Ok(())
 }
 
-fn read_slot(pages: &Pages, place: usize) -> Result<Slot, Error> {
-    let block = SLOT_BLOCKS[place];
+fn read_slot(pages: &Pages, index: usize) -> Result<Slot, Error> {
+    let block = SLOT_BLOCKS[index];
     let mut bytes = vec![0; BLOCK_BYTES];
     pages.file.read_exact_at(&mut bytes, block_offset(block))?;
-    let slot = Slot::decode(&bytes).filter(|slot| slot.place() == place);
+    let slot = Slot::decode(&bytes).filter(|slot| slot.index() == index);
     slot.ok_or_else(|| {
-        pages.corrupt(block, "the root slot (checkpoint pointer) is invalid", place as u64, 0)
+        pages.corrupt(block, "the root slot (checkpoint pointer) is invalid", index as u64, 0)
     })
 }
 
-/// Reads the commit record and the map of a slot. If `all` is true, also checks everything that was
-/// written together with them.
-fn read_root(pages: &Pages, slot: Slot, owner: [u8; 16], all: bool) -> Result<(Root, Map), Error> {
+/// Reads the commit record and the allocation map of a slot. With `verify_manifest`, also verifies
+/// every node and extent that the checkpoint wrote.
+fn read_root(
+    pages: &Pages,
+    slot: Slot,
+    store_id: [u8; 16],
+    verify_manifest: bool,
+) -> Result<(Root, AllocationMap), Error> {
     let commit = read_commit(pages, slot)?;
     let block = slot.commit.block;
     if commit.sequence != slot.sequence {
         let what = "the commit record has the wrong checkpoint number";
         return Err(pages.corrupt(block, what, slot.sequence, commit.sequence));
     }
-    if commit.owner != owner {
+    if commit.store_id != store_id {
         return Err(pages.corrupt(block, "the commit record belongs to another store", 1, 0));
     }
     let mut map = Vec::new();
@@ -423,19 +435,19 @@ fn read_root(pages: &Pages, slot: Slot, owner: [u8; 16], all: bool) -> Result<(R
         let pointer = Pointer { block, blocks: 1, crc };
         let bytes = pages.load(pointer)?;
         let words = bytes.chunks_exact(8).filter_map(|word| u64_at(word, 0)).collect();
-        map.push((words, Arc::new(Home::of(pointer))));
+        map.push((words, Arc::new(DiskLocation::of(pointer))));
     }
     check_map_end(pages, &map)?;
-    if all {
-        for piece in &commit.pieces {
-            pages.check(*piece)?;
+    if verify_manifest {
+        for pointer in &commit.manifest {
+            pages.check(*pointer)?;
         }
     }
     Ok((Root { slot, commit }, map))
 }
 
 /// Checks that no used block is past the end of the file.
-fn check_map_end(pages: &Pages, map: &Map) -> Result<(), Error> {
+fn check_map_end(pages: &Pages, map: &AllocationMap) -> Result<(), Error> {
     let words = map.iter().flat_map(|(words, _)| words);
     let last = (0u64..).zip(words).filter(|(_, word)| **word != 0).last();
     let end = last.map_or(0, |(index, word)| index * 64 + 64 - u64::from(word.leading_zeros()));
@@ -469,11 +481,11 @@ pub(crate) fn read_commit(pages: &Pages, slot: Slot) -> Result<Commit, Error> {
 /// later writes could accidentally make that checkpoint look intact.
 fn invalidate_slot(pages: &Pages, sequence: u64) -> Result<(), Error> {
     let vacant = Slot::vacant(sequence);
-    pages.file.write_at(&vacant.encode(), block_offset(SLOT_BLOCKS[vacant.place()]))?;
+    pages.file.write_at(&vacant.encode(), block_offset(SLOT_BLOCKS[vacant.index()]))?;
     Ok(pages.file.sync_data()?)
 }
 
-fn corruption(
+fn corruption_at(
     pages: &Pages,
     block: u32,
     what: &'static str,

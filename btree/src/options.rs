@@ -7,24 +7,25 @@ use crate::{Corruption, OpenError};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// Identity of the store, written into the file and compared at open.
+    /// The store ID. Opening a file that was created with another ID fails, which detects mixed-up
+    /// files.
     pub owner: [u8; 16],
     /// Address space to reserve for the file, in bytes, and so the largest size of the file.
     /// Reserved space that is not used costs neither memory nor disk. A process with an
     /// address-space limit reserves it in steps, as the file grows. Default: 64 GiB.
     pub map_bytes: u64,
-    /// The most free bytes on the disk to hold back from growth, so that checkpoints, deletes and
-    /// sweeps still work when the disk is full. A small file holds back less: a 32nd of the bytes
-    /// that it uses, but at least 4 MiB. If twice the largest recent checkpoint is more, that is
-    /// held back instead, provided that the disk has the space. Default: 64 MiB.
+    /// The size limit of the *reserve*: disk space that appends and puts may not use, so that
+    /// checkpoints, deletes and sweeps still work on a full disk. Up to this limit, the reserve is
+    /// 1/32 of the bytes in use, and at least 4 MiB. It grows to twice the largest recent
+    /// checkpoint if that is more and the disk has the space. Default: 64 MiB.
     pub reserve_bytes: u64,
 }
 
 impl Options {
-    /// The default options for a store of this identity.
+    /// The default options for the store with this ID.
     #[must_use]
-    pub fn new(owner: [u8; 16]) -> Options {
-        Options { owner, map_bytes: 64 << 30, reserve_bytes: 64 << 20 }
+    pub fn new(store_id: [u8; 16]) -> Options {
+        Options { owner: store_id, map_bytes: 64 << 30, reserve_bytes: 64 << 20 }
     }
 
     /// Checks that the options are consistent.
@@ -50,13 +51,13 @@ impl Options {
 /// What [`Tree::open`](crate::Tree::open) found in the file.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Opened {
+pub struct OpenReport {
     /// The number of the checkpoint that was opened. Checkpoints are counted from 1.
     pub sequence: u64,
-    /// True if the newest checkpoint is damaged and the tree was opened with the one before it.
+    /// True if the newest checkpoint is corrupt and the tree was opened with the one before it.
     /// After a crash this is normal: the crash interrupted the write of the newest. Otherwise
     /// acknowledged state may be lost.
     pub fell_back: bool,
-    /// The damage that made the tree fall back.
+    /// The corruption that caused the fallback.
     pub damage: Option<Corruption>,
 }

@@ -12,17 +12,17 @@
 //! blocks are unchanged until that borrow ends:
 //!
 //! 1. Only [`Checkpoint::write`](crate::Checkpoint::write) writes blocks or punches holes. It does
-//!    so only in free blocks that the block allocator (`Space`) has handed to it. The file is never
-//!    truncated.
+//!    so only in free blocks that the `Allocator` has assigned to it. The file is
+//!    never truncated.
 //! 2. Every pointer that is read under an epoch was reachable from the writer's root nodes while
 //!    that epoch was current. A reader's snapshot (`State`) and a job that removes records
 //!    (`Sweep`) each hold the epoch that was current when they were created. The writer's own reads
 //!    borrow the writer, whose root nodes are current by definition.
-//! 3. When a checkpoint completes (`Tree::checkpointed`), the blocks that it no longer uses form a
-//!    *batch*. The batch holds the current epoch, and a new epoch starts. No snapshot that is made
-//!    visible to readers later refers to these blocks. So every reader that can reach a block of
-//!    the batch holds the batch's epoch or an older one.
-//! 4. `Space` frees the blocks of a batch only after all older batches, and only when
+//! 3. When a checkpoint completes (`Tree::finish_checkpoint`), the blocks that it no longer uses
+//!    form a *batch*. The batch holds the current epoch, and a new epoch starts. No snapshot that
+//!    is made visible to readers later refers to these blocks. So every reader that can reach a
+//!    block of the batch holds the batch's epoch or an older one.
+//! 4. `Allocator` frees the blocks of a batch only after all older batches, and only when
 //!    `Arc::get_mut` shows that the batch's epoch has no other holder. `Arc::get_mut` also
 //!    guarantees that the last reader's drop happens before the blocks are reused. A reader cannot
 //!    acquire an old epoch again: the writer no longer hands it out, and no holder is left to clone
@@ -33,7 +33,7 @@
 //!    equals the checkpoint's number. The file has two root slots, which point to the two latest
 //!    checkpoints. The reader reads both slots, marks the older checkpoint n, and reads the slots
 //!    again. It continues only if the newest checkpoint is then n or n + 1, and otherwise retries.
-//!    `Space` does not free a batch while a checkpoint older than the batch's own is marked.
+//!    `Allocator` does not free a batch while a checkpoint older than the batch's own is marked.
 //!
 //!    Blocks that checkpoint n uses and a later checkpoint does not are in the batch of checkpoint
 //!    n + 1 or later. That batch is freed only after n + 2 is durable (so after the root slot of
@@ -69,8 +69,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use revd_disk::{Buffer, File, Mapping};
 
-use crate::cache::{CacheMap, Residence};
-use crate::file_map::{FileMap, Retained};
+use crate::cache::{CacheMap, Residency};
+use crate::file_map::{FileMap, RetainedMappings};
 use crate::format::{BLOCK_BYTES, Pointer, Run};
 use crate::planted::{Bug, planted};
 use crate::{ColdReads, Corruption, Error};
@@ -80,11 +80,11 @@ const CHECK_BYTES: usize = 256 * 1024;
 
 /// The time between two checkpoints of a tree; see the pin rule. It belongs to one file.
 #[derive(Debug)]
-pub(crate) struct Epoch(Retained);
+pub(crate) struct Epoch(RetainedMappings);
 
 impl Epoch {
     pub(crate) fn new() -> Arc<Epoch> {
-        Arc::new(Epoch(Retained::default()))
+        Arc::new(Epoch(RetainedMappings::default()))
     }
 
     pub(crate) fn scope(&self) -> ReadScope<'_> {
@@ -99,7 +99,7 @@ pub(crate) struct ReadScope<'a> {
     pub(crate) may_wait: bool,
 }
 
-/// The file, its mapping, and a record of which blocks were checked.
+/// The file, its memory mapping, and the record of which blocks are verified.
 #[derive(Debug)]
 pub(crate) struct Pages {
     pub(crate) path: PathBuf,
@@ -118,7 +118,7 @@ pub(crate) struct Pages {
     /// Set when a checkpoint could not be written.
     poisoned: AtomicBool,
     /// False if the last attempt to punch a hole failed.
-    can_shrink: AtomicBool,
+    can_punch_holes: AtomicBool,
 }
 
 impl Pages {
@@ -143,7 +143,7 @@ impl Pages {
             cold_requests: AtomicU64::new(0),
             cold_bytes: AtomicU64::new(0),
             poisoned: AtomicBool::new(false),
-            can_shrink: AtomicBool::new(true),
+            can_punch_holes: AtomicBool::new(true),
         })
     }
 
@@ -162,7 +162,7 @@ impl Pages {
         self.blocks.store(blocks, Ordering::Relaxed);
     }
 
-    /// The checked blocks of a node or extent.
+    /// Returns the bytes of a node or extent, and verifies them first if necessary.
     pub(crate) fn read<'a>(
         &'a self,
         pointer: Pointer,
@@ -170,15 +170,15 @@ impl Pages {
     ) -> Result<&'a [u8], Error> {
         self.check_bounds(pointer)?;
         let run = pointer.run();
-        match self.cache.residence(run, self.mapping_of(run, scope)) {
-            Residence::Verified => {}
-            Residence::Unverified => self.check(pointer)?,
-            Residence::Disk if scope.may_wait => {
+        match self.cache.residency(run, self.mapping_of(run, scope)) {
+            Residency::Verified => {}
+            Residency::Unverified => self.check(pointer)?,
+            Residency::Disk if scope.may_wait => {
                 // A read of pages that are already requested starts no readahead in the kernel.
                 self.request(run, scope);
                 self.check(pointer)?;
             }
-            Residence::Disk => return Err(Error::NotCached),
+            Residency::Disk => return Err(Error::NotCached),
         }
         Ok(self.slice(run, scope))
     }
@@ -206,7 +206,7 @@ impl Pages {
         }
         let runs = pointers.filter(|pointer| self.check_bounds(*pointer).is_ok()).map(Pointer::run);
         let is_missing =
-            |run: &Run| self.cache.residence(*run, self.mapping_of(*run, scope)) == Residence::Disk;
+            |run: &Run| self.cache.residency(*run, self.mapping_of(*run, scope)) == Residency::Disk;
         let mut missing = runs.filter(is_missing).peekable();
         while let Some(mut run) = missing.next() {
             while let Some(next) = missing.next_if(|next| next.block == run.end()) {
@@ -258,8 +258,8 @@ impl Pages {
         Ok(())
     }
 
-    /// The file, bypassing the page cache if possible.
-    pub(crate) fn medium(&self) -> &dyn File {
+    /// The file for reads that must reach the device: with direct I/O, if that is available.
+    pub(crate) fn uncached_file(&self) -> &dyn File {
         self.direct.as_deref().unwrap_or(&*self.file)
     }
 
@@ -277,9 +277,9 @@ impl Pages {
     }
 
     /// Makes the next read of these blocks verify them, because their contents change.
-    pub(crate) fn forget(&self, run: Run) {
+    pub(crate) fn invalidate(&self, run: Run) {
         if !planted(Bug::TrustWhatWasThere) {
-            self.cache.forget(run);
+            self.cache.invalidate(run);
         }
     }
 
@@ -292,12 +292,12 @@ impl Pages {
     }
 
     /// Whether the file system can punch holes, as far as is known.
-    pub(crate) fn can_shrink(&self) -> bool {
-        self.can_shrink.load(Ordering::Relaxed)
+    pub(crate) fn can_punch_holes(&self) -> bool {
+        self.can_punch_holes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_can_shrink(&self, can_shrink: bool) {
-        self.can_shrink.store(can_shrink, Ordering::Relaxed);
+    pub(crate) fn set_can_punch_holes(&self, can_punch_holes: bool) {
+        self.can_punch_holes.store(can_punch_holes, Ordering::Relaxed);
     }
 
     #[inline]
@@ -317,7 +317,7 @@ impl Pages {
 
     pub(crate) fn compare(&self, pointer: Pointer, found: u32) -> Result<(), Error> {
         if found != pointer.crc {
-            self.cache.forget(pointer.run());
+            self.cache.invalidate(pointer.run());
             let (expected, found) = (u64::from(pointer.crc), u64::from(found));
             return Err(self.corrupt(
                 pointer.block,

@@ -19,7 +19,7 @@
 pub enum Bug {
     /// Blocks are reused while a pin may still see their old contents.
     ReuseWhileRead,
-    /// A reused block keeps its mark as checked, so its new contents are not checked.
+    /// A reused block still counts as verified, so its new contents are never checked.
     TrustWhatWasThere,
 }
 
@@ -32,14 +32,14 @@ thread_local! {
 #[cfg(feature = "planted-bugs")]
 pub fn with_bug<T>(bug: Bug, work: impl FnOnce() -> T) -> T {
     /// Turns the bug off when dropped, even after a panic.
-    struct Out;
-    impl Drop for Out {
+    struct ResetOnDrop;
+    impl Drop for ResetOnDrop {
         fn drop(&mut self) {
             PLANTED.set(None);
         }
     }
     PLANTED.set(Some(bug));
-    let _out = Out;
+    let _guard = ResetOnDrop;
     work()
 }
 

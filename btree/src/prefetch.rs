@@ -9,7 +9,8 @@ use crate::inner::Child;
 use crate::leaf::{LeafView, Value};
 use crate::view::{Seek, View, descend};
 
-/// The most leaves that a scan requests at once. It is at most twice as many ahead: 4 MiB.
+/// The maximum number of leaves that a scan requests at once. It is at most twice as many ahead: 4
+/// MiB.
 const WINDOW_LEAVES_MAX: usize = 128;
 
 /// No further large value is requested after this many bytes.

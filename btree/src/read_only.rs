@@ -7,38 +7,38 @@ use std::sync::Arc;
 use revd_disk::{Access, Disk, Open};
 
 use crate::format::BLOCK_BYTES;
-use crate::open::{Root, check_header, find_roots, read_slots, state_of};
+use crate::open::{Root, check_header, load_state, read_slots, recover};
 use crate::pages::Pages;
-use crate::reader::{Pin, Published, Reader, State};
-use crate::{Key, OpenError, Opened, Options};
+use crate::reader::{Pin, PublishedState, Reader, State};
+use crate::{Key, OpenError, OpenReport, Options};
 
-/// How often to read the root again if the writer replaces it meanwhile.
+/// The number of attempts to read the root slots while the writer keeps replacing them.
 const ATTEMPTS: u32 = 100;
 
 /// A file opened for reading only, even while another process writes it.
 ///
-/// This value shows the state of one checkpoint until [`refresh`](ReadOnly::refresh) takes a newer
-/// one. The writer may still be waiting for that checkpoint's sync. A mark on the file
-/// ([`revd_disk::File::mark`]) names the checkpoint, and the writer does not reuse the blocks that
-/// the checkpoint needs. The mark ends with the last pin on the state, or with the process.
+/// It reads one checkpoint until [`refresh`](ReadOnly::refresh) switches to a newer one. The writer
+/// may still be waiting for that checkpoint's sync. An advisory lock, the *mark*
+/// ([`revd_disk::File::mark`]), tells the writer not to reuse the checkpoint's blocks. It is
+/// released when the last pin on that checkpoint is dropped, or when the process exits.
 ///
-/// **A long-lived reader makes the file grow**: while a mark stands, the writer reuses none of the
-/// blocks that become free, so the file grows by everything that is written. Refresh regularly, or
-/// drop the reader.
+/// **A long-lived reader makes the file grow**: while it holds the lock, the writer reuses none of
+/// the blocks that become free, so the file grows by everything that is written. Refresh regularly,
+/// or drop the reader.
 pub struct ReadOnly {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     options: Options,
-    published: Arc<Published>,
+    published: Arc<PublishedState>,
     reader: Reader,
     sequence: u64,
-    note: Vec<u8>,
+    metadata: Vec<u8>,
     last_key: Option<Key>,
 }
 
 impl ReadOnly {
-    /// Opens a file for reading and changes nothing in it. If the newest checkpoint is damaged, the
-    /// one before is read, and [`Opened::fell_back`] is true.
+    /// Opens a file for reading and changes nothing in it. If the newest checkpoint is corrupt, the
+    /// one before is read, and [`OpenReport::fell_back`] is true.
     ///
     /// # Errors
     ///
@@ -47,11 +47,11 @@ impl ReadOnly {
         disk: Arc<dyn Disk>,
         path: &Path,
         options: Options,
-    ) -> Result<(ReadOnly, Opened), OpenError> {
+    ) -> Result<(ReadOnly, OpenReport), OpenError> {
         options.validate()?;
         let path = disk.absolute(path)?;
         let (state, root, opened) = load(&*disk, &path, &options)?;
-        let published = Published::new(state);
+        let published = PublishedState::new(state);
         let tree = ReadOnly {
             disk,
             path,
@@ -59,7 +59,7 @@ impl ReadOnly {
             reader: Reader::new(published.clone()),
             published,
             sequence: root.slot.sequence,
-            note: root.commit.note,
+            metadata: root.commit.metadata,
             last_key: root.commit.last_key,
         };
         Ok((tree, opened))
@@ -82,7 +82,7 @@ impl ReadOnly {
         let is_new = root.slot.sequence != self.sequence;
         self.published.replace(state);
         self.sequence = root.slot.sequence;
-        self.note = root.commit.note;
+        self.metadata = root.commit.metadata;
         self.last_key = root.commit.last_key;
         Ok(is_new)
     }
@@ -98,16 +98,16 @@ impl ReadOnly {
         self.reader.clone()
     }
 
-    /// The number of the checkpoint that this value shows.
+    /// The number of the checkpoint that is being read.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    /// The owner's note in this checkpoint.
+    /// The metadata that the application stored with this checkpoint.
     #[must_use]
-    pub fn note(&self) -> &[u8] {
-        &self.note
+    pub fn checkpoint_metadata(&self) -> &[u8] {
+        &self.metadata
     }
 
     /// The last key ever appended to the history.
@@ -126,13 +126,13 @@ impl fmt::Debug for ReadOnly {
     }
 }
 
-/// Reads a root, after a mark has made sure that the writer does not reuse its blocks: fact 5 of
-/// the pin rule in [`pages`](crate::pages).
+/// Marks the newest intact checkpoint, so that the writer does not reuse its blocks, and loads it.
+/// Fact 5 of the pin rule in [`pages`](crate::pages) explains why the slots are read twice.
 fn load(
     disk: &dyn Disk,
     path: &Path,
     options: &Options,
-) -> Result<(State, Root, Opened), OpenError> {
+) -> Result<(State, Root, OpenReport), OpenError> {
     let file = disk.open(path, Open::existing(Access::Read))?;
     if file.len()? > options.map_bytes {
         return Err(OpenError::Options("map_bytes is less than the length of the file"));
@@ -142,26 +142,30 @@ fn load(
     for attempt in 1..=ATTEMPTS {
         // A slot that is being written may look corrupt. It counts as corrupt only if it stays so.
         let before = read_slots(&pages)?;
-        if !before.is_whole() && attempt < ATTEMPTS {
+        if !before.is_intact() && attempt < ATTEMPTS {
             continue;
         }
-        // If there is no root at all, the search below reports it.
+        // If neither slot is valid, `recover` reports that below.
         let oldest = before.slots.last().map_or(0, |slot| slot.sequence);
         pages.file.mark(oldest)?;
         let slots = read_slots(&pages)?;
         let newest = slots.slots.first().map_or(0, |slot| slot.sequence);
-        if !(oldest..=oldest + 1).contains(&newest) || (!slots.is_whole() && attempt < ATTEMPTS) {
+        if !(oldest..=oldest + 1).contains(&newest) || (!slots.is_intact() && attempt < ATTEMPTS) {
             continue;
         }
         let blocks = (pages.file.len()?.min(options.map_bytes) / BLOCK_BYTES as u64) as u32;
         pages.map_up_to(blocks)?;
         pages.grown_to(blocks);
-        let found = find_roots(&pages, slots, options.owner)?;
+        let found = recover(&pages, slots, options.owner)?;
         let sequence = found.root.slot.sequence;
         pages.file.mark(sequence)?;
-        let (state, _) = state_of(pages, &found.root.commit)?;
-        let fell_back = found.damage.is_some();
-        return Ok((state, found.root, Opened { sequence, fell_back, damage: found.damage }));
+        let (state, _) = load_state(pages, &found.root.commit)?;
+        let fell_back = found.corruption.is_some();
+        return Ok((
+            state,
+            found.root,
+            OpenReport { sequence, fell_back, damage: found.corruption },
+        ));
     }
     Err(OpenError::Busy { file: path.to_owned() })
 }

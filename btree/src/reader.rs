@@ -11,12 +11,12 @@ use crate::cursor::{Cursor, Record, Rows};
 use crate::leaf::{MemLeaf, Value};
 use crate::link::Link;
 use crate::pages::{Epoch, Pages};
-use crate::scrub::{ScrubAt, Scrubbed, scrub};
+use crate::scrub::{ScrubPosition, ScrubProgress, scrub};
 use crate::view::{RecentLeaves, TableRoots, View};
 use crate::{ColdReads, Error, Key, Table, prefetch};
 
-/// A published state. It never changes. The shared lists may grow, but each state keeps the length
-/// that belongs to it.
+/// An immutable state of all trees. The writer continues to append to `recent` and `open`, so the
+/// state records their lengths.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
     pub(crate) pages: Arc<Pages>,
@@ -43,18 +43,19 @@ impl State {
     }
 }
 
-/// The state that readers see. Each publication replaces it as a whole.
+/// The state that readers see. [`Tree::publish`](crate::Tree::publish) replaces it atomically.
 #[derive(Debug)]
-pub(crate) struct Published {
+pub(crate) struct PublishedState {
     state: RwLock<Arc<State>>,
 }
 
-impl Published {
-    pub(crate) fn new(state: State) -> Arc<Published> {
-        Arc::new(Published { state: RwLock::new(Arc::new(state)) })
+impl PublishedState {
+    pub(crate) fn new(state: State) -> Arc<PublishedState> {
+        Arc::new(PublishedState { state: RwLock::new(Arc::new(state)) })
     }
 
-    /// Shows `state` to readers from now on. The old state is dropped outside of the lock.
+    /// Makes `state` visible. Dropping the old state may free many nodes, so it happens outside the
+    /// lock.
     pub(crate) fn replace(&self, state: State) {
         let state = Arc::new(state);
         let old = std::mem::replace(&mut *self.state.write(), state);
@@ -69,11 +70,11 @@ impl Published {
 /// A handle that reads the published state. It is cheap to clone and to send to other threads.
 #[derive(Clone)]
 pub struct Reader {
-    published: Arc<Published>,
+    published: Arc<PublishedState>,
 }
 
 impl Reader {
-    pub(crate) fn new(published: Arc<Published>) -> Reader {
+    pub(crate) fn new(published: Arc<PublishedState>) -> Reader {
         Reader { published }
     }
 
@@ -88,7 +89,7 @@ impl Reader {
     /// As [`Reader::pin`], for the rare case that a pin must outlive the call that takes it, for
     /// example to send a copy of small tables in parts. The pinned blocks are not reused, so limit
     /// how long you hold the pin.
-    pub fn hold(&self) -> Pin<'static> {
+    pub fn pin_owned(&self) -> Pin<'static> {
         Pin { state: self.published.get(), may_wait: true, reader: PhantomData }
     }
 
@@ -105,7 +106,7 @@ impl fmt::Debug for Reader {
     }
 }
 
-/// One published state; see [`Reader::pin`]. All returned bytes are borrowed from the file's
+/// An immutable read snapshot; see [`Reader::pin`]. All returned bytes are borrowed from the file's
 /// mapping or from memory, and never copied.
 #[derive(Clone)]
 #[must_use = "a `Pin` is a read snapshot; if it is not read, it only delays the reuse of blocks"]
@@ -125,9 +126,9 @@ impl Pin<'_> {
     }
 
     /// The record with this key, if it and its value are in memory and intact. After `None`,
-    /// [`Pin::get`] reads the record, or reports why it cannot.
+    /// [`Pin::record`] reads the record, or reports why it cannot.
     #[must_use]
-    pub fn get_cached(&self, key: Key) -> Option<Record<'_>> {
+    pub fn cached_record(&self, key: Key) -> Option<Record<'_>> {
         let mut view = self.view();
         view.scope.may_wait = false;
         let mut record = view.record(key).ok()??;
@@ -155,7 +156,7 @@ impl Pin<'_> {
     /// # Errors
     ///
     /// [`Error::Corrupt`] or [`Error::Disk`] if the pages that lead to the record cannot be read.
-    pub fn get(&self, key: Key) -> Result<Option<Record<'_>>, Error> {
+    pub fn record(&self, key: Key) -> Result<Option<Record<'_>>, Error> {
         let view = self.view();
         Ok(view.record(key)?.map(|record| Record::new(record, view)))
     }
@@ -170,27 +171,27 @@ impl Pin<'_> {
     ///
     /// # Errors
     ///
-    /// As [`Pin::get`].
+    /// As [`Pin::record`].
     pub fn row(&self, table: Table, key: Key) -> Result<Option<&[u8]>, Error> {
         let view = self.view();
         view.row(table, key)?.map(|value| view.value(value)).transpose()
     }
 
     /// Rereads a part of this state from the disk, and verifies its checksums. Reads at least one
-    /// leaf with its long values, and stops once `max_bytes` were read. Start with the default
+    /// leaf with its large values, and stops once `max_bytes` were read. Start with the default
     /// position, and continue with the returned one, each time with a new pin. Some of the data
     /// written during a scrub is read only by the next one.
     ///
     /// # Errors
     ///
     /// [`Error::Corrupt`] with the offset of the corruption. [`Error::Disk`].
-    pub fn scrub(&self, at: ScrubAt, max_bytes: u64) -> Result<Scrubbed, Error> {
+    pub fn scrub(&self, at: ScrubPosition, max_bytes: u64) -> Result<ScrubProgress, Error> {
         scrub(self.view(), at, max_bytes)
     }
 
-    /// The rows of a table whose key is at least `from`, in rising order.
+    /// The rows of a table whose key is at least `from`, in ascending order.
     #[must_use]
-    pub fn table(&self, table: Table, from: Key) -> Rows<'_> {
+    pub fn rows(&self, table: Table, from: Key) -> Rows<'_> {
         Rows::new(self.view(), table, from)
     }
 }

@@ -17,7 +17,7 @@ use crate::format::{
     Decoder, Encode, INLINE_ROW_BYTES, KEY_BYTES, u16_at, u32_at, u64_at, varint_len,
 };
 use crate::leaf::{Extent, Value};
-use crate::link::Home;
+use crate::link::DiskLocation;
 use crate::pages::Pages;
 use crate::{Error, Key};
 
@@ -36,7 +36,7 @@ pub(crate) enum RowValue {
 }
 
 impl RowValue {
-    /// Makes a value. Long values get an extent.
+    /// Makes a value. Large values get an extent.
     pub(crate) fn new(bytes: &[u8]) -> RowValue {
         if bytes.len() <= INLINE_ROW_BYTES {
             RowValue::Inline(bytes.into())
@@ -61,11 +61,11 @@ impl RowValue {
         }
     }
 
-    /// The present or future blocks of the value's extent, if it has one.
+    /// The blocks assigned to the value's extent, if any.
     pub(crate) fn run(&self) -> Option<crate::format::Run> {
         match self {
             RowValue::Inline(_) => None,
-            RowValue::Memory(extent) => extent.home.run(),
+            RowValue::Memory(extent) => extent.location.run(),
             RowValue::Disk { pointer, .. } => Some(pointer.run()),
         }
     }
@@ -74,8 +74,8 @@ impl RowValue {
 /// A table leaf in memory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemRows {
-    pub(crate) home: Home,
-    /// The rows in rising order of their keys.
+    pub(crate) location: DiskLocation,
+    /// The rows in ascending order of their keys.
     pub(crate) rows: Vec<(Key, RowValue)>,
 }
 
@@ -207,7 +207,7 @@ impl<'a> RowsView<'a> {
             let (key, value) = self.row(index, pages)?;
             rows.push((key, RowValue::of(value)));
         }
-        Ok(MemRows { home: Home::default(), rows })
+        Ok(MemRows { location: DiskLocation::default(), rows })
     }
 
     fn corrupt(self, index: usize, pages: &Pages) -> Error {

@@ -28,12 +28,11 @@ impl RunSet {
         self.blocks - self.short
     }
 
-    /// The number of blocks that can certainly be filled with pieces of up to `longest` blocks,
-    /// placed one after the other. At the end of each run, fewer than `longest` blocks may stay
-    /// unused.
+    /// The number of blocks that allocations of up to `longest` blocks each are guaranteed to fill.
+    /// Up to `longest - 1` blocks may be wasted at the end of each run.
     pub(crate) fn usable_blocks(&mut self, longest: u64) -> u64 {
-        if let Some((asked, usable_blocks)) = self.usable_blocks
-            && asked == longest
+        if let Some((cached_for, usable_blocks)) = self.usable_blocks
+            && cached_for == longest
         {
             return usable_blocks;
         }
@@ -55,9 +54,9 @@ impl RunSet {
     }
 
     /// True if the set has all blocks of the run.
-    pub(crate) fn has(&self, run: Run) -> bool {
-        let around = self.runs.range(..=run.block).next_back();
-        around.is_some_and(|(&block, &blocks)| run.end() <= block + blocks)
+    pub(crate) fn contains(&self, run: Run) -> bool {
+        let enclosing = self.runs.range(..=run.block).next_back();
+        enclosing.is_some_and(|(&block, &blocks)| run.end() <= block + blocks)
     }
 
     /// Adds blocks. None of them may be in the set already.
@@ -83,14 +82,16 @@ impl RunSet {
         if run.blocks == 0 {
             return;
         }
-        let around = self.runs.range(..=run.block).next_back();
-        let around = around.map(|(&block, &blocks)| Run { block, blocks });
-        let Some(around) = around.filter(|around| run.end() <= around.end()) else {
-            panic!("{run:?} is not entirely free; the nearest free range before it is {around:?}");
+        let enclosing = self.runs.range(..=run.block).next_back();
+        let enclosing = enclosing.map(|(&block, &blocks)| Run { block, blocks });
+        let Some(enclosing) = enclosing.filter(|enclosing| run.end() <= enclosing.end()) else {
+            panic!(
+                "{run:?} is not entirely free; the nearest free range before it is {enclosing:?}"
+            );
         };
-        self.take(around.block);
-        self.put(Run { block: around.block, blocks: run.block - around.block });
-        self.put(Run { block: run.end(), blocks: around.end() - run.end() });
+        self.take(enclosing.block);
+        self.put(Run { block: enclosing.block, blocks: run.block - enclosing.block });
+        self.put(Run { block: run.end(), blocks: enclosing.end() - run.end() });
     }
 
     /// Removes the run that begins at `block`. Returns its length, or 0 if there is none.

@@ -24,44 +24,48 @@ const READ_BYTES: u64 = 1 << 20;
 
 /// The position of a scrub. The default is the beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ScrubAt {
+pub struct ScrubPosition {
     /// 0 for the history; for a table, its number plus one.
-    area: u8,
+    tree: u8,
     key: Key,
 }
 
 /// The result of one step of a scrub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Scrubbed {
+pub struct ScrubProgress {
     /// Where the next step begins; `None` after the last step.
-    pub next: Option<ScrubAt>,
+    pub next: Option<ScrubPosition>,
     /// The number of bytes read.
     pub bytes: u64,
 }
 
 /// Scrubs a state from `at` on. Reads at least one leaf, and stops once `max_bytes` were read.
-pub(crate) fn scrub(view: View<'_>, at: ScrubAt, max_bytes: u64) -> Result<Scrubbed, Error> {
+pub(crate) fn scrub(
+    view: View<'_>,
+    at: ScrubPosition,
+    max_bytes: u64,
+) -> Result<ScrubProgress, Error> {
     let View { pages, scope, .. } = view;
-    let mut step = Step { pages, scope, inner: BTreeSet::new(), bytes: 0 };
+    let mut scrubber = Scrubber { pages, scope, inner: BTreeSet::new(), bytes: 0 };
     let mut at = at;
-    while at.area <= Table::COUNT {
-        let high = match at.area.checked_sub(1) {
-            None => step.history(view, at.key)?,
-            Some(table) => step.leaf_below(&view.tables[usize::from(table)], at.key, true)?,
+    while at.tree <= Table::COUNT {
+        let high = match at.tree.checked_sub(1) {
+            None => scrubber.history(view, at.key)?,
+            Some(table) => scrubber.leaf_below(&view.tables[usize::from(table)], at.key, true)?,
         };
         at = match high {
-            Some(key) => ScrubAt { key, ..at },
-            None => ScrubAt { area: at.area + 1, key: Key::MIN },
+            Some(key) => ScrubPosition { key, ..at },
+            None => ScrubPosition { tree: at.tree + 1, key: Key::MIN },
         };
-        if step.bytes >= max_bytes {
+        if scrubber.bytes >= max_bytes {
             break;
         }
     }
-    let next = (at.area <= Table::COUNT).then_some(at);
-    Ok(Scrubbed { next, bytes: step.bytes })
+    let next = (at.tree <= Table::COUNT).then_some(at);
+    Ok(ScrubProgress { next, bytes: scrubber.bytes })
 }
 
-struct Step<'a> {
+struct Scrubber<'a> {
     pages: &'a Pages,
     scope: ReadScope<'a>,
     /// The inner nodes that this step has already read.
@@ -69,7 +73,7 @@ struct Step<'a> {
     bytes: u64,
 }
 
-impl Step<'_> {
+impl Scrubber<'_> {
     /// Reads the leaf of the history that holds `key`. Returns the separator of the next leaf.
     fn history(&mut self, view: View<'_>, key: Key) -> Result<Option<Key>, Error> {
         let open = view.open.filter(|(_, segments)| *segments > 0);
@@ -86,8 +90,8 @@ impl Step<'_> {
             return Ok(self.leaf_below(view.base, key, false)?.or(next));
         };
         match &recent.link {
-            // The leaf may already have a place on disk to which a checkpoint has not written it
-            // yet.
+            // A pending checkpoint may have assigned blocks to this leaf without writing them yet,
+            // so only its values are read.
             Link::Leaf(leaf) => self.values(leaf.view())?,
             Link::Disk(pointer) => self.history_leaf(*pointer)?,
             other => unreachable!("expected a link to a leaf with records, found {other:?}"),
@@ -134,7 +138,7 @@ impl Step<'_> {
         self.values(LeafView::parse(&bytes, pointer.block, self.pages)?)
     }
 
-    /// Reads the long values of a leaf, which may itself be in memory.
+    /// Reads the large values of a leaf, which may itself be in memory.
     fn values(&mut self, leaf: LeafView<'_>) -> Result<(), Error> {
         for index in 0..leaf.count() {
             self.value(leaf.record(index, self.pages)?.value)?;
@@ -158,18 +162,18 @@ impl Step<'_> {
         }
     }
 
-    /// Reads a node and compares it with its checksum. Nodes are short.
+    /// Reads and verifies a node, which is small enough for a single read.
     fn read(&mut self, pointer: Pointer) -> Result<Buffer, Error> {
         self.pages.check_bounds(pointer)?;
         let run = pointer.run();
         let mut bytes = Buffer::zeroed(run.bytes() as usize);
-        self.pages.medium().read_uncached_at(&mut bytes, run.offset())?;
+        self.pages.uncached_file().read_uncached_at(&mut bytes, run.offset())?;
         self.bytes += run.bytes();
         self.pages.compare(pointer, checksum(&bytes))?;
         Ok(bytes)
     }
 
-    /// Compares a long value with its checksum.
+    /// Verifies an extent, in parts to bound memory use.
     fn check(&mut self, pointer: Pointer) -> Result<(), Error> {
         self.pages.check_bounds(pointer)?;
         let run = pointer.run();
@@ -178,7 +182,7 @@ impl Step<'_> {
         let mut done = 0;
         while done < run.bytes() {
             let len = bytes.len().min((run.bytes() - done) as usize);
-            self.pages.medium().read_uncached_at(&mut bytes[..len], run.offset() + done)?;
+            self.pages.uncached_file().read_uncached_at(&mut bytes[..len], run.offset() + done)?;
             hasher.update(&bytes[..len]);
             done += len as u64;
         }

@@ -4,7 +4,7 @@ use crate::Tree;
 use crate::format::BLOCK_BYTES;
 use crate::inner::level_of;
 
-/// The state of a file and of its writer in numbers.
+/// Statistics about a file and its writer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
@@ -12,9 +12,9 @@ pub struct Stats {
     pub sequence: u64,
     /// Length of the file.
     pub file_bytes: u64,
-    /// Bytes of the blocks in use by the last durable checkpoint or the outstanding one.
+    /// Bytes of the blocks in use by the last durable checkpoint or the one in progress.
     pub used_bytes: u64,
-    /// Free bytes that are backed by the disk.
+    /// Free bytes that have disk space allocated.
     pub free_bytes: u64,
     /// Free bytes that use no disk space: holes in the file.
     pub hole_bytes: u64,
@@ -23,7 +23,7 @@ pub struct Stats {
     pub retired_bytes: u64,
     /// The part of `retired_bytes` that only pins, or processes that read the file, still need.
     pub pinned_bytes: u64,
-    /// The reserve: free bytes that growth must leave for deletes, sweeps and checkpoints.
+    /// The reserve: free bytes that only deletes, sweeps and checkpoints may use.
     pub reserve_bytes: u64,
     /// Estimated size of the next checkpoint in bytes.
     pub dirty_bytes: u64,
@@ -46,7 +46,7 @@ pub struct Stats {
     pub records: u64,
     /// Rows in all tables.
     pub rows: u64,
-    /// True while a checkpoint is outstanding.
+    /// True while a checkpoint is in progress.
     pub checkpointing: bool,
     /// True if the file cannot grow however much space the disk has: it has reached
     /// [`Options::map_bytes`](crate::Options::map_bytes), or the process lacks address space.
@@ -56,19 +56,23 @@ pub struct Stats {
 impl Stats {
     pub(crate) fn of(tree: &Tree) -> Stats {
         let bytes = |blocks: u64| blocks * BLOCK_BYTES as u64;
-        let space = &tree.space;
+        let allocator = &tree.allocator;
         let blocks = u64::from(tree.pages.blocks());
-        let punching = tree.outstanding.as_ref().map_or(0, |outstanding| outstanding.punching());
-        let idle = space.backed_blocks() + space.hole_blocks() + space.retired_blocks() + punching;
+        let punched_blocks =
+            tree.in_progress.as_ref().map_or(0, |in_progress| in_progress.punched_blocks());
+        let idle = allocator.preallocated_blocks()
+            + allocator.hole_blocks()
+            + allocator.retired_blocks()
+            + punched_blocks;
         Stats {
             sequence: tree.sequence,
             file_bytes: bytes(blocks),
             used_bytes: bytes(blocks.saturating_sub(idle)),
-            free_bytes: bytes(space.backed_blocks()),
-            hole_bytes: bytes(space.hole_blocks() + punching),
-            retired_bytes: bytes(space.retired_blocks()),
-            pinned_bytes: bytes(space.pinned_blocks(tree.sequence)),
-            reserve_bytes: bytes(space.reserve()),
+            free_bytes: bytes(allocator.preallocated_blocks()),
+            hole_bytes: bytes(allocator.hole_blocks() + punched_blocks),
+            retired_bytes: bytes(allocator.retired_blocks()),
+            pinned_bytes: bytes(allocator.pinned_blocks(tree.sequence)),
+            reserve_bytes: bytes(allocator.reserve()),
             dirty_bytes: tree.dirty_bytes(),
             dirty_records: tree.dirty.records,
             used_pages: blocks.saturating_sub(idle),
@@ -80,8 +84,8 @@ impl Stats {
             recent_leaves: tree.recent.len() as u64,
             records: tree.records,
             rows: tree.rows,
-            checkpointing: tree.outstanding.is_some(),
-            is_at_size_limit: space.is_at_size_limit(),
+            checkpointing: tree.in_progress.is_some(),
+            is_at_size_limit: allocator.is_at_size_limit(),
         }
     }
 }

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use crate::format::{ROWS_BYTES, TABLE_INNER_BYTES};
-use crate::inner::{Child, MemInner, Replacement, capacity, level_of, own};
-use crate::link::{Changes, Home, Link};
+use crate::inner::{Child, MemInner, Replacement, capacity, level_of, make_inner_mut};
+use crate::link::{Changes, DiskLocation, Link};
 use crate::pages::{Pages, ReadScope};
 use crate::rows::{MemRows, RowValue, RowsView};
 use crate::view::{Seek, descend};
@@ -30,16 +30,18 @@ impl TableEdit<'_> {
         }
         if let Link::Empty = root {
             self.changes.dirty_blocks += 1;
-            *root =
-                Link::Rows(Arc::new(MemRows { home: Home::default(), rows: vec![(key, value)] }));
+            *root = Link::Rows(Arc::new(MemRows {
+                location: DiskLocation::default(),
+                rows: vec![(key, value)],
+            }));
             return Ok(true);
         }
         let level = level_of(root, self.pages, self.scope)?;
-        let (added, extra) = self.insert(root, level, key, value)?;
-        if !extra.is_empty() {
+        let (added, split_off) = self.insert(root, level, key, value)?;
+        if !split_off.is_empty() {
             self.changes.dirty_blocks += 1;
             let mut entries = vec![(first_key(root), std::mem::take(root))];
-            entries.extend(extra);
+            entries.extend(split_off);
             *root = Link::Inner(Arc::new(MemInner::new(level + 1, entries)));
         }
         Ok(added)
@@ -88,12 +90,12 @@ impl TableEdit<'_> {
         if level == 0 {
             return self.insert_row(link, key, value);
         }
-        let inner = own(link, Some(level), self.pages, self.scope, self.changes)?;
+        let inner = make_inner_mut(link, Some(level), self.pages, self.scope, self.changes)?;
         let index = inner.entries.partition_point(|(first, _)| *first <= key).saturating_sub(1);
         let (separator, child) = &mut inner.entries[index];
-        let (added, extra) = self.insert(child, level - 1, key, value)?;
+        let (added, split_off) = self.insert(child, level - 1, key, value)?;
         *separator = (*separator).min(key);
-        inner.entries.splice(index + 1..index + 1, extra);
+        inner.entries.splice(index + 1..index + 1, split_off);
         if inner.entries.len() <= capacity(TABLE_INNER_BYTES) {
             return Ok((added, Vec::new()));
         }
@@ -108,7 +110,7 @@ impl TableEdit<'_> {
         key: Key,
         value: RowValue,
     ) -> Result<(bool, Replacement), Error> {
-        let leaf = self.own_rows(link)?;
+        let leaf = self.make_rows_mut(link)?;
         let added = match leaf.rows.binary_search_by_key(&key, |(key, _)| *key) {
             Ok(index) => {
                 let old = std::mem::replace(&mut leaf.rows[index].1, value);
@@ -123,23 +125,23 @@ impl TableEdit<'_> {
         if leaf.encoded_len() <= ROWS_BYTES {
             return Ok((added, Vec::new()));
         }
-        let rows = leaf.rows.split_off(middle(&leaf.rows));
+        let rows = leaf.rows.split_off(split_point(&leaf.rows));
         self.changes.dirty_blocks += 1;
-        let right = MemRows { home: Home::default(), rows };
+        let right = MemRows { location: DiskLocation::default(), rows };
         Ok((added, vec![(right.rows[0].0, Link::Rows(Arc::new(right)))]))
     }
 
     /// Removes an existing row.
     fn remove(&mut self, link: &mut Link, level: u8, key: Key) -> Result<(), Error> {
         if level == 0 {
-            let leaf = self.own_rows(link)?;
+            let leaf = self.make_rows_mut(link)?;
             if let Ok(index) = leaf.rows.binary_search_by_key(&key, |(key, _)| *key) {
                 let (_, old) = leaf.rows.remove(index);
                 self.changes.retired.extend(old.run());
             }
             return Ok(());
         }
-        let inner = own(link, Some(level), self.pages, self.scope, self.changes)?;
+        let inner = make_inner_mut(link, Some(level), self.pages, self.scope, self.changes)?;
         let index = inner.entries.partition_point(|(first, _)| *first <= key).saturating_sub(1);
         self.remove(&mut inner.entries[index].1, level - 1, key)?;
         if is_empty(&inner.entries[index].1) {
@@ -150,11 +152,11 @@ impl TableEdit<'_> {
         self.merge(inner, index)
     }
 
-    /// If the child at `index` has become small, joins it with a neighbour. The child is in memory.
+    /// Merges the child at `index`, which is in memory, with a sibling if it is underfull.
     fn merge(&mut self, inner: &mut MemInner, index: usize) -> Result<(), Error> {
         let left = index.saturating_sub(1);
-        // If the neighbour cannot be read, the two are not joined. The row is removed all the same,
-        // and a later read of the neighbour reports the error.
+        // Merging is optional, so an unreadable sibling does not fail the deletion. A later read of
+        // the sibling reports the error.
         if !matches!(self.is_mergeable(inner, index, left), Ok(true)) {
             return Ok(());
         }
@@ -163,12 +165,14 @@ impl TableEdit<'_> {
             unreachable!("a slice of length 2 matches a two-element pattern")
         };
         if level == 0 {
-            let rows = std::mem::take(&mut self.own_rows(second)?.rows);
-            self.own_rows(first)?.rows.extend(rows);
+            let rows = std::mem::take(&mut self.make_rows_mut(second)?.rows);
+            self.make_rows_mut(first)?.rows.extend(rows);
         } else {
-            let second = own(second, Some(level), self.pages, self.scope, self.changes)?;
+            let second = make_inner_mut(second, Some(level), self.pages, self.scope, self.changes)?;
             let entries = std::mem::take(&mut second.entries);
-            own(first, Some(level), self.pages, self.scope, self.changes)?.entries.extend(entries);
+            make_inner_mut(first, Some(level), self.pages, self.scope, self.changes)?
+                .entries
+                .extend(entries);
         }
         inner.entries.remove(left + 1);
         Ok(())
@@ -178,17 +182,18 @@ impl TableEdit<'_> {
     fn is_mergeable(&self, inner: &MemInner, index: usize, left: usize) -> Result<bool, Error> {
         let level = inner.level - 1;
         let limit = if level == 0 { ROWS_BYTES } else { TABLE_INNER_BYTES };
-        let small = self.weight(&inner.entries[index].1, level)? < limit / 4;
+        let small = self.node_bytes(&inner.entries[index].1, level)? < limit / 4;
         if !small || inner.entries.len() < 2 {
             return Ok(false);
         }
         let both = &inner.entries[left..left + 2];
-        let weight = self.weight(&both[0].1, level)? + self.weight(&both[1].1, level)?;
-        Ok(weight <= limit * 3 / 4)
+        let node_bytes =
+            self.node_bytes(&both[0].1, level)? + self.node_bytes(&both[1].1, level)?;
+        Ok(node_bytes <= limit * 3 / 4)
     }
 
     /// The approximate length of a node in bytes.
-    fn weight(&self, link: &Link, level: u8) -> Result<usize, Error> {
+    fn node_bytes(&self, link: &Link, level: u8) -> Result<usize, Error> {
         if level == 0 {
             return Ok(self.view(link)?.encoded_len());
         }
@@ -207,10 +212,10 @@ impl TableEdit<'_> {
         }
     }
 
-    /// Prepares a leaf for a change: it is in memory, is not shared, and has no place on disk.
-    fn own_rows<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut MemRows, Error> {
-        let is_fresh = matches!(link, Link::Rows(rows) if !rows.home.is_settled());
-        if !is_fresh {
+    /// Copy-on-write for a table leaf, as [`make_inner_mut`] is for an inner node.
+    fn make_rows_mut<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut MemRows, Error> {
+        let is_dirty = matches!(link, Link::Rows(rows) if !rows.location.is_assigned());
+        if !is_dirty {
             let memory = self.view(link)?.to_memory(self.pages)?;
             self.changes.dirty_blocks += 1;
             self.changes.retire(link);
@@ -243,7 +248,7 @@ fn first_key(link: &Link) -> Key {
 }
 
 /// The index at which to split rows into halves of about equal size in bytes.
-fn middle(rows: &[(Key, RowValue)]) -> usize {
+fn split_point(rows: &[(Key, RowValue)]) -> usize {
     let total: usize = rows.iter().map(|(_, value)| crate::rows::row_len(value)).sum();
     let mut left = 0;
     for (index, (_, value)) in rows.iter().enumerate() {

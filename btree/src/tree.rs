@@ -7,21 +7,21 @@ use std::sync::Arc;
 
 use revd_disk::Lock;
 
-use crate::checkpoint::{OpenSaved, Outstanding};
+use crate::allocator::Allocator;
+use crate::append_only_vec::AppendOnlyVec;
+use crate::checkpoint::{OpenLeafSnapshot, PendingCheckpoint};
 use crate::cursor::{Record, Rows};
 use crate::format::{
     BLOCK_BYTES, HEAD_BYTES_MAX, INLINE_ROW_BYTES, INLINE_VALUE_BYTES, LeafTotals, ROW_BYTES_MAX,
     Run, VALUE_BYTES_MAX, blocks_of,
 };
-use crate::leaf::{Extent, Fill, MemLeaf, RawRecord, Segment, Value};
+use crate::leaf::{Extent, LeafSize, MemLeaf, RawRecord, Segment, Value};
 use crate::link::{Changes, Link};
 use crate::pages::{Epoch, Pages};
-use crate::reader::{Published, Reader, State};
-use crate::shelf::Shelf;
-use crate::space::Space;
+use crate::reader::{PublishedState, Reader, State};
 use crate::stats::Stats;
 use crate::table::TableEdit;
-use crate::view::{Recent, RecentLeaves, TableRoots, View};
+use crate::view::{RecentLeaf, RecentLeaves, TableRoots, View};
 use crate::{Error, Key, Table};
 
 /// Blocks that every checkpoint writes besides the changed ones: the commit record, map pages, and
@@ -32,22 +32,22 @@ pub(crate) const OVERHEAD_BLOCKS: u64 = 32;
 ///
 /// A change goes through three stages:
 ///
-/// 1. After [`append`](Tree::append), [`put`](Tree::put) or [`delete`](Tree::delete), only the
-///    writer sees it.
+/// 1. After [`append`](Tree::append), [`put_row`](Tree::put_row) or
+///    [`delete_row`](Tree::delete_row), only the writer sees it.
 /// 2. [`publish`](Tree::publish) atomically makes all changes so far visible to readers.
 /// 3. A [`checkpoint`](Tree::checkpoint) atomically makes all published changes durable, together
-///    with a note (metadata that the application supplies).
+///    with metadata that the application supplies.
 ///
 /// Changes after the last checkpoint are lost in a crash. An application that needs every change to
-/// be durable keeps a WAL in addition to the tree, and writes the checkpoint's WAL position into
-/// the note.
+/// be durable keeps a WAL in addition to the tree, and stores its WAL position in the checkpoint
+/// metadata.
 ///
 /// Invariants:
 ///
 /// 1. All keys of `base` < those of `recent` < those of `open` < those of `pending` <= `last_key`.
 /// 2. Published and frozen state never changes. Nodes are shared by `Arc` and copied before a
 ///    change. For lists that grow in place, each state records a fixed length.
-/// 3. Each block is in exactly one state of `Space`. The blocks in use are those of the last
+/// 3. Each block is in exactly one state of `Allocator`. The blocks in use are those of the last
 ///    durable checkpoint and of the one in progress.
 ///
 /// # Panics
@@ -55,15 +55,16 @@ pub(crate) const OVERHEAD_BLOCKS: u64 = 32;
 /// All methods that take a [`Table`] panic if its number is not below [`Table::COUNT`].
 pub struct Tree {
     pub(crate) pages: Arc<Pages>,
-    pub(crate) published: Arc<Published>,
+    pub(crate) published: Arc<PublishedState>,
     /// Prevents a second writer from opening the file.
     pub(crate) lock: Arc<Lock>,
     pub(crate) epoch: Arc<Epoch>,
-    pub(crate) owner: [u8; 16],
+    pub(crate) store_id: [u8; 16],
+    /// The root of the history's inner nodes. [`view`](crate::view) describes the history's parts.
     pub(crate) base: Link,
     pub(crate) recent: Arc<RecentLeaves>,
     pub(crate) open: Option<OpenLeaf>,
-    /// Records appended to the open leaf since the last publication.
+    /// Records appended to the open leaf since the last [`Tree::publish`].
     pub(crate) pending: Segment,
     pub(crate) last_key: Option<Key>,
     pub(crate) tables: Arc<TableRoots>,
@@ -74,18 +75,19 @@ pub struct Tree {
     /// Closed leaves of the history.
     pub(crate) leaves: LeafTotals,
     pub(crate) changes: Changes,
-    pub(crate) dirty: Dirty,
-    pub(crate) space: Space,
-    /// True if anything has changed since the last publication.
+    pub(crate) dirty: DirtyTotals,
+    pub(crate) allocator: Allocator,
+    /// True if anything has changed since the last [`Tree::publish`].
     pub(crate) unpublished: bool,
     /// True if anything has changed since the last checkpoint began.
     pub(crate) changed: bool,
     /// The number of the last durable checkpoint.
     pub(crate) sequence: u64,
-    pub(crate) note: Vec<u8>,
+    pub(crate) metadata: Vec<u8>,
+    /// The blocks of the last durable checkpoint's commit record.
     pub(crate) commit: Run,
-    pub(crate) open_saved: Option<OpenSaved>,
-    pub(crate) outstanding: Option<Outstanding>,
+    pub(crate) open_snapshot: Option<OpenLeafSnapshot>,
+    pub(crate) in_progress: Option<PendingCheckpoint>,
 }
 
 impl Drop for Tree {
@@ -101,12 +103,12 @@ impl Drop for Tree {
 #[derive(Debug)]
 pub(crate) struct OpenLeaf {
     pub(crate) leaf: Arc<MemLeaf>,
-    pub(crate) fill: Fill,
+    pub(crate) size: LeafSize,
 }
 
 /// The amount of change since the last checkpoint began.
 #[derive(Debug, Default)]
-pub(crate) struct Dirty {
+pub(crate) struct DirtyTotals {
     /// Bytes of cells and of extents.
     pub(crate) bytes: u64,
     pub(crate) records: u64,
@@ -115,10 +117,10 @@ pub(crate) struct Dirty {
 }
 
 impl Tree {
-    /// The owner's note in the last durable checkpoint.
+    /// The metadata that the application stored with the last durable checkpoint.
     #[must_use]
-    pub fn note(&self) -> &[u8] {
-        &self.note
+    pub fn checkpoint_metadata(&self) -> &[u8] {
+        &self.metadata
     }
 
     /// The number of the last durable checkpoint.
@@ -151,7 +153,7 @@ impl Tree {
     /// - [`Error::TooLarge`]: the head has more than 64 KiB, or the value more than 64 MiB.
     /// - [`Error::Full`], [`Error::Poisoned`].
     pub fn append(&mut self, key: Key, head: &[u8], value: &[u8]) -> Result<(), Error> {
-        self.append_by(key, head, value, false)
+        self.append_record(key, head, value, false)
     }
 
     /// Appends a record that will free space, such as a tombstone. It may use the reserve of a full
@@ -166,10 +168,10 @@ impl Tree {
         head: &[u8],
         value: &[u8],
     ) -> Result<(), Error> {
-        self.append_by(key, head, value, true)
+        self.append_record(key, head, value, true)
     }
 
-    fn append_by(
+    fn append_record(
         &mut self,
         key: Key,
         head: &[u8],
@@ -184,18 +186,18 @@ impl Tree {
         check_size("a value", value, VALUE_BYTES_MAX)?;
         let bytes = (head.len() + value.len()) as u64;
         let dirty = self.dirty_blocks() + bytes / BLOCK_BYTES as u64 + 2;
-        let is_long = value.len() > INLINE_VALUE_BYTES;
+        let is_large = value.len() > INLINE_VALUE_BYTES;
         if from_reserve {
-            self.space.admit_from_reserve(dirty)?;
+            self.allocator.admit_from_reserve(dirty)?;
         } else {
-            self.space.admit(dirty)?;
+            self.allocator.admit(dirty)?;
         }
-        if !is_long {
+        if !is_large {
             self.push(&RawRecord { key, head, value: Value::Inline(value) });
         } else {
-            self.space.back_long(dirty, extent_blocks(value))?;
+            self.allocator.ensure_extents_fit(dirty, extent_blocks(value))?;
             let extent = Extent::new(value);
-            self.space.note_long(u64::from(extent.blocks()));
+            self.allocator.record_extent(u64::from(extent.blocks()));
             self.dirty.bytes += u64::from(extent.blocks()) * BLOCK_BYTES as u64;
             self.push(&RawRecord { key, head, value: Value::Memory(&extent) });
         }
@@ -209,26 +211,31 @@ impl Tree {
     /// [`Error::TooLarge`] for a value of more than 16 MiB; [`Error::Full`]; [`Error::Poisoned`].
     /// [`Error::Corrupt`] or [`Error::Disk`] if the pages that lead to the row cannot be read. In
     /// all cases the row is unchanged.
-    pub fn put(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), Error> {
+    pub fn put_row(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), Error> {
         self.check_usable()?;
         check_size("a table row", value, ROW_BYTES_MAX)?;
         let dirty = self.dirty_blocks() + value.len() as u64 / BLOCK_BYTES as u64 + 4;
-        self.space.admit(dirty)?;
+        self.allocator.admit(dirty)?;
         if value.len() > INLINE_ROW_BYTES {
-            self.space.back_long(dirty, extent_blocks(value))?;
+            self.allocator.ensure_extents_fit(dirty, extent_blocks(value))?;
         }
-        self.put_row(table, key, value)
+        self.put_admitted_row(table, key, value)
     }
 
     /// Sets a row. The caller has checked that there is space.
-    pub(crate) fn put_row(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), Error> {
+    pub(crate) fn put_admitted_row(
+        &mut self,
+        table: Table,
+        key: Key,
+        value: &[u8],
+    ) -> Result<(), Error> {
         let added = self.edit_table(table, |edit, root| edit.put(root, key, value))?;
         if value.len() > INLINE_ROW_BYTES {
-            self.space.note_long(extent_blocks(value));
+            self.allocator.record_extent(extent_blocks(value));
         }
         self.rows += u64::from(added);
         self.dirty.records += 1;
-        self.touch();
+        self.mark_changed();
         Ok(())
     }
 
@@ -239,14 +246,14 @@ impl Tree {
     ///
     /// [`Error::Poisoned`]; [`Error::Corrupt`] or [`Error::Disk`] if the pages that lead to the row
     /// cannot be read. In all cases the row is unchanged.
-    pub fn delete(&mut self, table: Table, key: Key) -> Result<bool, Error> {
+    pub fn delete_row(&mut self, table: Table, key: Key) -> Result<bool, Error> {
         self.check_usable()?;
         let removed = self.edit_table(table, |edit, root| edit.delete(root, key))?;
         if removed {
             // A corrupt file may hold a wrong row count, which only `verify` detects.
             self.rows = self.rows.saturating_sub(1);
             self.dirty.records += 1;
-            self.touch();
+            self.mark_changed();
         }
         Ok(removed)
     }
@@ -256,19 +263,19 @@ impl Tree {
     /// # Errors
     ///
     /// [`Error::Corrupt`] or [`Error::Disk`] if the pages that lead to the row cannot be read.
-    pub fn get(&self, table: Table, key: Key) -> Result<Option<Vec<u8>>, Error> {
+    pub fn row(&self, table: Table, key: Key) -> Result<Option<Vec<u8>>, Error> {
         let view = self.view();
         let Some(value) = view.row(table, key)? else { return Ok(None) };
         Ok(Some(view.value(value)?.to_vec()))
     }
 
-    /// Calls `f` for each row of a table, published or not, in rising order of keys from `from` on.
-    /// Stops when `f` returns false.
+    /// Calls `f` for each row of a table, published or not, in ascending order of keys from `from`
+    /// on. Stops when `f` returns false.
     ///
     /// # Errors
     ///
-    /// As [`Tree::get`].
-    pub fn scan(
+    /// As [`Tree::row`].
+    pub fn scan_rows(
         &self,
         table: Table,
         from: Key,
@@ -287,7 +294,7 @@ impl Tree {
     ///
     /// # Errors
     ///
-    /// As [`Tree::get`].
+    /// As [`Tree::row`].
     pub fn record(&self, key: Key) -> Result<Option<Record<'_>>, Error> {
         let view = self.view();
         Ok(view.record(key)?.map(|record| Record::new(record, view)))
@@ -309,7 +316,7 @@ impl Tree {
         Reader::new(self.published.clone())
     }
 
-    /// Figures about the file and about the state in memory.
+    /// Statistics about the file and the state in memory.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats::of(self)
@@ -326,13 +333,12 @@ impl Tree {
         if self.pages.is_poisoned() { Err(Error::Poisoned) } else { Ok(()) }
     }
 
-    /// Records that something has changed.
-    pub(crate) fn touch(&mut self) {
+    pub(crate) fn mark_changed(&mut self) {
         self.unpublished = true;
         self.changed = true;
     }
 
-    /// An estimate of the blocks that the next checkpoint needs, rather too high than too low.
+    /// A conservative estimate of the blocks that the next checkpoint needs.
     pub(crate) fn dirty_blocks(&self) -> u64 {
         let bytes = self.dirty.bytes + self.dirty.bytes / 16;
         OVERHEAD_BLOCKS + self.changes.dirty_blocks + bytes / BLOCK_BYTES as u64
@@ -351,7 +357,7 @@ impl Tree {
         }
     }
 
-    /// The state that the next publication shows to readers.
+    /// The state for readers. It excludes `pending`, so [`Tree::flush`] must come first.
     pub(crate) fn state(&self) -> State {
         State {
             pages: self.pages.clone(),
@@ -369,14 +375,15 @@ impl Tree {
         self.move_pending();
         if let Some(OpenLeaf { leaf, .. }) = self.open.take() {
             self.leaves.add(leaf.encoded_len(leaf.segments.len()));
-            self.recent.push(Recent { first: leaf.first, link: Link::Leaf(leaf) });
+            self.recent.push(RecentLeaf { first: leaf.first, link: Link::Leaf(leaf) });
         }
     }
 
-    /// Moves the pending records into the open leaf.
+    /// Moves the pending records into the open leaf, and closes it if it can take no more segments.
     pub(crate) fn flush(&mut self) {
         self.move_pending();
-        let is_full = |open: &OpenLeaf| open.leaf.segments.len() == Shelf::<Segment, 9>::CAPACITY;
+        let is_full =
+            |open: &OpenLeaf| open.leaf.segments.len() == AppendOnlyVec::<Segment, 9>::CAPACITY;
         if self.open.as_ref().is_some_and(is_full) {
             self.close_leaf();
         }
@@ -387,29 +394,29 @@ impl Tree {
         if self.pending.len() == 0 {
             return;
         }
-        open.leaf.segments.push(self.pending.take(open.fill.count));
+        open.leaf.segments.push(self.pending.take(open.size.count));
     }
 
     fn push(&mut self, record: &RawRecord<'_>) {
         let len = record.encoded_len();
-        if self.open.as_ref().is_some_and(|open| !open.fill.has_space(record.key, len)) {
+        if self.open.as_ref().is_some_and(|open| !open.size.has_space(record.key, len)) {
             self.close_leaf();
         }
         let open = match &mut self.open {
             Some(open) => open,
             none => {
                 self.pending.restart();
-                let (leaf, fill) = (MemLeaf::new(record.key), Fill::new(record.key));
-                none.insert(OpenLeaf { leaf: Arc::new(leaf), fill })
+                let (leaf, size) = (MemLeaf::new(record.key), LeafSize::new(record.key));
+                none.insert(OpenLeaf { leaf: Arc::new(leaf), size })
             }
         };
-        open.fill.add(len);
+        open.size.add(len);
         self.pending.push(record);
         self.last_key = Some(record.key);
         self.records += 1;
         self.dirty.records += 1;
         self.dirty.bytes += len as u64;
-        self.touch();
+        self.mark_changed();
     }
 
     fn edit_table<T>(
@@ -436,7 +443,7 @@ impl fmt::Debug for Tree {
     }
 }
 
-/// The number of blocks in the extent of a long value.
+/// The number of blocks in the extent of a large value.
 pub(crate) fn extent_blocks(value: &[u8]) -> u64 {
     u64::from(blocks_of(value.len()))
 }

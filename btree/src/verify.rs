@@ -12,17 +12,17 @@ use crate::pages::Pages;
 use crate::rows::RowsView;
 use crate::{Error, Key, Table, Tree};
 
-/// The figures that [`Tree::verify`] has counted.
+/// What [`Tree::verify`] has checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Verified {
+pub struct VerifyReport {
     /// Records in the durable history.
     pub records: u64,
     /// Rows in the durable tables.
     pub rows: u64,
     /// Nodes of all durable trees.
     pub nodes: u64,
-    /// Long values in all durable trees.
+    /// Large values in all durable trees.
     pub extents: u64,
     /// Inner levels of the durable history.
     pub depth: u64,
@@ -40,18 +40,18 @@ pub struct Verified {
 impl Tree {
     /// Reads every byte of the last checkpoint from the disk. Checks the checksums, the order of
     /// the keys, the counts, and that the allocation map has exactly the used blocks. Then reads
-    /// the whole current state, published or not, including long values.
+    /// the whole current state, published or not, including large values.
     ///
     /// # Errors
     ///
-    /// [`Error::Corrupt`] names the first damage found. [`Error::Disk`].
-    pub fn verify(&self) -> Result<Verified, Error> {
+    /// [`Error::Corrupt`] for the first corruption found; [`Error::Disk`].
+    pub fn verify(&self) -> Result<VerifyReport, Error> {
         let verified = self.verify_durable()?;
         self.verify_current()?;
         Ok(verified)
     }
 
-    fn verify_durable(&self) -> Result<Verified, Error> {
+    fn verify_durable(&self) -> Result<VerifyReport, Error> {
         let block = SLOT_BLOCKS[(self.sequence % 2) as usize];
         let run = Run { block, blocks: 1 };
         let mut bytes = vec![0; BLOCK_BYTES];
@@ -67,41 +67,41 @@ impl Tree {
         };
         let slot = slot.ok_or_else(corrupt)?;
         let commit = read_commit(&self.pages, slot)?;
-        let mut walk = Walk::new(&self.pages);
-        walk.reach(Run { block: 0, blocks: FIRST_FREE_BLOCK })?;
-        walk.reach(slot.commit)?;
-        walk.history(&commit)?;
+        let mut verifier = Verifier::new(&self.pages);
+        verifier.mark_reachable(Run { block: 0, blocks: FIRST_FREE_BLOCK })?;
+        verifier.mark_reachable(slot.commit)?;
+        verifier.history(&commit)?;
         for (_, root) in &commit.tables {
-            walk.last = None;
-            walk.table(*root, None)?;
+            verifier.last = None;
+            verifier.table(*root, None)?;
         }
-        walk.counts(&commit)?;
-        walk.map(&commit)?;
-        Ok(walk.seen)
+        verifier.check_counts(&commit)?;
+        verifier.check_allocation_map(&commit)?;
+        Ok(verifier.report)
     }
 
     fn verify_current(&self) -> Result<(), Error> {
-        let wrong = |what, expected, found| Err(self.pages.corrupt(0, what, expected, found));
+        let fail = |what, expected, found| Err(self.pages.corrupt(0, what, expected, found));
         let mut last: Option<Key> = None;
         let mut records = self.pending.len() as u64;
         for record in Cursor::new(self.view(), Key::MIN) {
             let record = record?;
             if last.is_some_and(|last| record.key <= last) {
-                return wrong("records in memory are out of order", 0, record.key.main);
+                return fail("records in memory are out of order", 0, record.key.main);
             }
             record.value()?;
             last = Some(record.key);
             records += 1;
         }
         if last > self.last_key {
-            return wrong(
+            return fail(
                 "a key is greater than the recorded last key",
                 self.last_key.map_or(0, |key| key.main),
                 0,
             );
         }
         if records != self.records {
-            return wrong("the record count in memory is wrong", self.records, records);
+            return fail("the record count in memory is wrong", self.records, records);
         }
         let mut rows = 0;
         for table in (0..Table::COUNT).map(Table) {
@@ -109,61 +109,61 @@ impl Tree {
             for row in Rows::new(self.view(), table, Key::MIN) {
                 let key = row?.0;
                 if last.is_some_and(|last| key <= last) {
-                    return wrong("table rows in memory are out of order", 0, key.main);
+                    return fail("table rows in memory are out of order", 0, key.main);
                 }
                 last = Some(key);
                 rows += 1;
             }
         }
         if rows != self.rows {
-            return wrong("the table row count in memory is wrong", self.rows, rows);
+            return fail("the table row count in memory is wrong", self.rows, rows);
         }
         Ok(())
     }
 }
 
-/// Visits the nodes of one checkpoint by their bytes on disk.
-struct Walk<'p> {
+/// Checks one checkpoint. It reads the file, not the nodes in memory.
+struct Verifier<'p> {
     pages: &'p Pages,
     /// One bit for each block that was visited.
-    reached: Vec<u64>,
+    reachable: Vec<u64>,
     /// The last key that was visited.
     last: Option<Key>,
-    seen: Verified,
+    report: VerifyReport,
 }
 
-impl<'p> Walk<'p> {
-    fn new(pages: &'p Pages) -> Walk<'p> {
+impl<'p> Verifier<'p> {
+    fn new(pages: &'p Pages) -> Verifier<'p> {
         let words = (pages.blocks() as usize).div_ceil(64);
-        Walk { pages, reached: vec![0; words], last: None, seen: Verified::default() }
+        Verifier { pages, reachable: vec![0; words], last: None, report: VerifyReport::default() }
     }
 
-    fn reach(&mut self, run: Run) -> Result<(), Error> {
+    fn mark_reachable(&mut self, run: Run) -> Result<(), Error> {
         for block in run.block..run.end() {
             let (word, mask) = (block as usize / 64, 1 << (block % 64));
-            match self.reached.get_mut(word) {
+            match self.reachable.get_mut(word) {
                 Some(word) if *word & mask == 0 => *word |= mask,
-                _ => return self.wrong(block, "a block is referenced twice", 1, 2),
+                _ => return self.fail(block, "a block is referenced twice", 1, 2),
             }
         }
-        self.seen.bytes += run.bytes();
+        self.report.bytes += run.bytes();
         Ok(())
     }
 
     fn load(&mut self, pointer: Pointer) -> Result<Vec<u8>, Error> {
         let bytes = self.pages.load(pointer)?;
-        self.reach(pointer.run())?;
-        self.seen.nodes += 1;
+        self.mark_reachable(pointer.run())?;
+        self.report.nodes += 1;
         Ok(bytes)
     }
 
     /// Checks that keys ascend and are between the separators around them.
-    fn pass(&mut self, block: u32, key: Key, high: Option<Key>) -> Result<(), Error> {
+    fn check_key_order(&mut self, block: u32, key: Key, high: Option<Key>) -> Result<(), Error> {
         if self.last.is_some_and(|last| key <= last) {
-            return self.wrong(block, "keys are out of order", 0, key.main);
+            return self.fail(block, "keys are out of order", 0, key.main);
         }
         if let Some(high) = high.filter(|high| key >= *high) {
-            return self.wrong(
+            return self.fail(
                 block,
                 "a key is not less than the separator key of the next node",
                 high.main,
@@ -184,13 +184,13 @@ impl<'p> Walk<'p> {
         for (first, pointer) in recent {
             self.history_leaf(*pointer, *first, highs.next().filter(|high| *high < Key::MAX))?;
         }
-        self.leaf_totals(commit)?;
+        self.check_leaf_totals(commit)?;
         if let Some(open) = commit.open {
             self.history_leaf(open, self.last.and_then(Key::next).unwrap_or(Key::MIN), None)?;
         }
         if self.last > commit.last_key {
             let expected = commit.last_key.map_or(0, |key| key.main);
-            return self.wrong(
+            return self.fail(
                 0,
                 "a key is greater than the recorded last key",
                 expected,
@@ -210,7 +210,7 @@ impl<'p> Walk<'p> {
         let bytes = self.load(pointer)?;
         let inner = InnerView::parse(&bytes, pointer.block, self.pages)?;
         self.check_inner(inner, pointer.block, level, low)?;
-        self.seen.depth = self.seen.depth.max(u64::from(inner.level()));
+        self.report.depth = self.report.depth.max(u64::from(inner.level()));
         for index in 0..inner.count() {
             let low = inner.key(index);
             let next = (index + 1 < inner.count()).then(|| inner.key(index + 1)).or(high);
@@ -232,24 +232,24 @@ impl<'p> Walk<'p> {
         let bytes = self.load(pointer)?;
         let leaf = LeafView::parse(&bytes, pointer.block, self.pages)?;
         if self.last.is_some_and(|last| last >= low) {
-            return self.wrong(pointer.block, "leaves are not in key order", 0, low.main);
+            return self.fail(pointer.block, "leaves are not in key order", 0, low.main);
         }
-        self.seen.leaves += 1;
-        self.seen.leaf_bytes += pointer.run().bytes();
-        self.seen.filled_bytes += leaf.encoded_len() as u64;
+        self.report.leaves += 1;
+        self.report.leaf_bytes += pointer.run().bytes();
+        self.report.filled_bytes += leaf.encoded_len() as u64;
         for index in 0..leaf.count() {
             let record = leaf.record(index, self.pages)?;
             if record.key < low {
-                return self.wrong(
+                return self.fail(
                     pointer.block,
                     "a key is less than the lower bound of its leaf",
                     low.main,
                     record.key.main,
                 );
             }
-            self.pass(pointer.block, record.key, high)?;
+            self.check_key_order(pointer.block, record.key, high)?;
             self.extent(record.value)?;
-            self.seen.records += 1;
+            self.report.records += 1;
         }
         Ok(())
     }
@@ -273,16 +273,16 @@ impl<'p> Walk<'p> {
             for index in 0..rows.count() {
                 let (key, value) = rows.row(index, self.pages)?;
                 if let Some((_, low, _)) = parent.filter(|(_, low, _)| key < *low) {
-                    return self.wrong(
+                    return self.fail(
                         block,
                         "a key is less than the lower bound of its leaf",
                         low.main,
                         key.main,
                     );
                 }
-                self.pass(block, key, high)?;
+                self.check_key_order(block, key, high)?;
                 self.extent(value)?;
-                self.seen.rows += 1;
+                self.report.rows += 1;
             }
             return Ok(());
         }
@@ -309,7 +309,7 @@ impl<'p> Walk<'p> {
         low: Option<Key>,
     ) -> Result<(), Error> {
         if let Some(level) = level.filter(|level| *level != inner.level()) {
-            return self.wrong(
+            return self.fail(
                 block,
                 "an inner node has the wrong level",
                 u64::from(level),
@@ -317,7 +317,7 @@ impl<'p> Walk<'p> {
             );
         }
         if let Some(low) = low.filter(|low| *low != inner.key(0)) {
-            return self.wrong(
+            return self.fail(
                 block,
                 "an inner node's first key differs from the separator key in its parent",
                 low.main,
@@ -326,7 +326,7 @@ impl<'p> Walk<'p> {
         }
         for index in 1..inner.count() {
             if inner.key(index) <= inner.key(index - 1) {
-                return self.wrong(
+                return self.fail(
                     block,
                     "separator keys are out of order",
                     0,
@@ -340,20 +340,20 @@ impl<'p> Walk<'p> {
     fn extent(&mut self, value: Value<'_>) -> Result<(), Error> {
         if let Value::Disk { pointer, .. } = value {
             self.pages.check(pointer)?;
-            self.reach(pointer.run())?;
-            self.seen.extents += 1;
+            self.mark_reachable(pointer.run())?;
+            self.report.extents += 1;
         }
         Ok(())
     }
 
     /// Compares the visited leaves with the totals in the commit record.
-    fn leaf_totals(&self, commit: &Commit) -> Result<(), Error> {
-        let Verified { leaves, leaf_bytes, filled_bytes, .. } = self.seen;
+    fn check_leaf_totals(&self, commit: &Commit) -> Result<(), Error> {
+        let VerifyReport { leaves, leaf_bytes, filled_bytes, .. } = self.report;
         let found = [leaves, leaf_bytes / BLOCK_BYTES as u64, filled_bytes];
         let LeafTotals { count, blocks, bytes } = commit.leaves;
         for (expected, found) in [count, blocks, bytes].into_iter().zip(found) {
             if expected != found {
-                return self.wrong(
+                return self.fail(
                     0,
                     "the leaf count or total leaf size differs from the commit record",
                     expected,
@@ -364,47 +364,47 @@ impl<'p> Walk<'p> {
         Ok(())
     }
 
-    fn counts(&self, commit: &Commit) -> Result<(), Error> {
-        if self.seen.records != commit.records {
-            return self.wrong(
+    fn check_counts(&self, commit: &Commit) -> Result<(), Error> {
+        if self.report.records != commit.records {
+            return self.fail(
                 0,
                 "the record count differs from the commit record",
                 commit.records,
-                self.seen.records,
+                self.report.records,
             );
         }
-        if self.seen.rows != commit.rows {
-            return self.wrong(
+        if self.report.rows != commit.rows {
+            return self.fail(
                 0,
                 "the table row count differs from the commit record",
                 commit.rows,
-                self.seen.rows,
+                self.report.rows,
             );
         }
         Ok(())
     }
 
     /// Compares the visited blocks with the allocation map.
-    fn map(&mut self, commit: &Commit) -> Result<(), Error> {
+    fn check_allocation_map(&mut self, commit: &Commit) -> Result<(), Error> {
         let mut words = Vec::new();
         for &(block, crc) in &commit.map {
             let pointer = Pointer { block, blocks: 1, crc };
             let bytes = self.pages.load(pointer)?;
-            self.reach(pointer.run())?;
+            self.mark_reachable(pointer.run())?;
             words.extend(bytes.chunks_exact(8).filter_map(|word| u64_at(word, 0)));
         }
         for block in 0..(words.len() * 64) as u32 {
             let used = bit_of(&words, block);
-            let reached = bit_of(&self.reached, block);
-            if used != reached {
+            let reachable = bit_of(&self.reachable, block);
+            if used != reachable {
                 let what = "the allocation map disagrees with the blocks actually in use";
-                return self.wrong(block, what, u64::from(reached), u64::from(used));
+                return self.fail(block, what, u64::from(reachable), u64::from(used));
             }
         }
         Ok(())
     }
 
-    fn wrong<T>(
+    fn fail<T>(
         &self,
         block: u32,
         what: &'static str,

@@ -8,18 +8,18 @@
 //! 3. the *open* leaf, to which records are being appended;
 //! 4. the records that the writer has appended but not yet made visible to readers.
 
+use crate::append_only_vec::AppendOnlyVec;
 use crate::format::ROW_BYTES_MAX;
 use crate::inner::{Child, DiskInner, InnerView, level_of};
 use crate::leaf::{self, DiskLeaf, LeafView, MemLeaf, RawRecord, Segment, Value};
 use crate::link::Link;
 use crate::pages::{Pages, ReadScope};
 use crate::rows::RowsView;
-use crate::shelf::Shelf;
 use crate::{Error, Key, Table};
 
 /// A closed leaf that no inner node lists.
 #[derive(Clone, Debug)]
-pub(crate) struct Recent {
+pub(crate) struct RecentLeaf {
     /// The first key of the leaf.
     pub(crate) first: Key,
     /// [`Link::Leaf`] or [`Link::Disk`].
@@ -27,12 +27,12 @@ pub(crate) struct Recent {
 }
 
 /// The closed leaves that no inner node lists.
-pub(crate) type RecentLeaves = Shelf<Recent, 20>;
+pub(crate) type RecentLeaves = AppendOnlyVec<RecentLeaf, 20>;
 
 /// The roots of all tables.
 pub(crate) type TableRoots = [Link; Table::COUNT as usize];
 
-/// The parts of a state, borrowed from its owner.
+/// One state of all trees, borrowed from the writer or from a pin.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub(crate) pages: &'a Pages,
@@ -49,7 +49,7 @@ pub(crate) struct View<'a> {
 
 /// A leaf of the history, with the separators around it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LeafPlace<'a> {
+pub(crate) struct BoundedLeaf<'a> {
     pub(crate) leaf: LeafView<'a>,
     /// The separator of this leaf. All keys in the leaf are at least this.
     pub(crate) low: Key,
@@ -68,7 +68,7 @@ pub(crate) enum Seek {
 
 /// A child of a tree, with the separators around it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct BoundedChild<'a> {
     pub(crate) child: Child<'a>,
     pub(crate) low: Key,
     pub(crate) high: Option<Key>,
@@ -83,34 +83,34 @@ impl<'a> View<'a> {
                 return Ok(Some(pending.record(index)));
             }
         }
-        if let Some(record) = self.record_at_hand(key) {
+        if let Some(record) = self.record_fast_path(key) {
             return Ok(Some(record));
         }
-        let Some(place) = self.leaf(Seek::At(key))? else { return Ok(None) };
-        let index = place.leaf.lower_bound(key, self.pages)?;
-        if index == place.leaf.count() {
+        let Some(bounded) = self.leaf(Seek::At(key))? else { return Ok(None) };
+        let index = bounded.leaf.lower_bound(key, self.pages)?;
+        if index == bounded.leaf.count() {
             return Ok(None);
         }
-        let record = place.leaf.record(index, self.pages)?;
+        let record = bounded.leaf.record(index, self.pages)?;
         Ok((record.key == key).then_some(record))
     }
 
-    /// The record, if it is on disk and all pages on the way to it were verified. That is the
-    /// usual case, and this short way takes half the time. `None` says nothing: the general way
-    /// finds the record elsewhere, or finds out what is wrong.
-    fn record_at_hand(self, key: Key) -> Option<RawRecord<'a>> {
+    /// Looks up a record in the usual case, in which all nodes on its path are on disk, cached and
+    /// verified. This takes half the time of the general lookup. `None` does not mean that the
+    /// record is absent: the caller must fall back to that lookup, which also reports corruption.
+    fn record_fast_path(self, key: Key) -> Option<RawRecord<'a>> {
         let Link::Disk(root) = *self.base else { return None };
-        if self.first_above_base().is_some_and(|first| first <= key) {
+        if self.first_unindexed_key().is_some_and(|first| first <= key) {
             return None;
         }
         let verified = self.pages.verified(self.scope);
         let mut node = DiskInner::parse(verified(root)?)?;
         let mut mains = node.mains();
         loop {
-            let (child, below) = node.child_with(key, mains)?;
+            let (child, below) = node.find_child(key, mains)?;
             let bytes = verified(child)?;
             if node.level == 1 {
-                leaf::read_ahead(bytes, key.main, below.start?..below.end.unwrap_or(u64::MAX));
+                leaf::prefetch_record(bytes, key.main, below.start?..below.end.unwrap_or(u64::MAX));
                 return DiskLeaf::parse(bytes, child.block)?.find(key);
             }
             // Levels strictly decrease, so this terminates even in a corrupt file.
@@ -119,15 +119,15 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The first key that is in no leaf below the inner nodes.
-    fn first_above_base(self) -> Option<Key> {
+    /// The first key of the recent and open leaves, which the inner nodes do not list.
+    fn first_unindexed_key(self) -> Option<Key> {
         let recent = self.recent.iter(self.recent_len.min(1)).next().map(|recent| recent.first);
         recent
             .or_else(|| self.open.filter(|(_, segments)| *segments > 0).map(|(leaf, _)| leaf.first))
     }
 
     /// Finds a leaf of the history by its separator. `None` if there is none.
-    pub(crate) fn leaf(self, seek: Seek) -> Result<Option<LeafPlace<'a>>, Error> {
+    pub(crate) fn leaf(self, seek: Seek) -> Result<Option<BoundedLeaf<'a>>, Error> {
         let open = self.open.filter(|(_, segments)| *segments > 0);
         let open_first = open.map(|(leaf, _)| leaf.first);
         let is_at = |first: Key| match seek {
@@ -137,8 +137,8 @@ impl<'a> View<'a> {
         if let Some((leaf, segments)) = open
             && is_at(leaf.first)
         {
-            let place = LeafPlace { leaf: leaf.view_of(segments), low: leaf.first, high: None };
-            return Ok(Some(place));
+            let bounded = BoundedLeaf { leaf: leaf.view_of(segments), low: leaf.first, high: None };
+            return Ok(Some(bounded));
         }
         let recent_first = self.recent.iter(self.recent_len.min(1)).next().map(|r| r.first);
         if recent_first.is_some_and(is_at) {
@@ -150,15 +150,15 @@ impl<'a> View<'a> {
             if let (Seek::At(key), Some(pointer)) = (seek, found.child.on_disk()) {
                 let high = found.high.map_or(u64::MAX, |high| high.main);
                 let bytes = self.pages.read(pointer, self.scope)?;
-                leaf::read_ahead(bytes, key.main, found.low.main..high);
+                leaf::prefetch_record(bytes, key.main, found.low.main..high);
             }
             let leaf = self.leaf_of(found.child)?;
-            return Ok(Some(LeafPlace { leaf, low: found.low, high: found.high.or(next) }));
+            return Ok(Some(BoundedLeaf { leaf, low: found.low, high: found.high.or(next) }));
         }
         match seek {
             Seek::Before(_) => Ok(None),
             Seek::At(_) if recent_first.is_some() => self.recent_leaf(0, open_first).map(Some),
-            Seek::At(_) => Ok(open.map(|(leaf, segments)| LeafPlace {
+            Seek::At(_) => Ok(open.map(|(leaf, segments)| BoundedLeaf {
                 leaf: leaf.view_of(segments),
                 low: leaf.first,
                 high: None,
@@ -166,12 +166,12 @@ impl<'a> View<'a> {
         }
     }
 
-    fn recent_leaf(self, index: usize, open: Option<Key>) -> Result<LeafPlace<'a>, Error> {
+    fn recent_leaf(self, index: usize, open: Option<Key>) -> Result<BoundedLeaf<'a>, Error> {
         let get = |index| if index < self.recent_len { self.recent.get(index) } else { None };
-        let recent: &Recent = get(index).expect("the index from the search is in bounds");
+        let recent: &RecentLeaf = get(index).expect("the index from the search is in bounds");
         let leaf = self.leaf_of(Child::Link(&recent.link))?;
         let high = get(index + 1).map(|next| next.first).or(open);
-        Ok(LeafPlace { leaf, low: recent.first, high })
+        Ok(BoundedLeaf { leaf, low: recent.first, high })
     }
 
     /// The history leaf that a link points to.
@@ -199,7 +199,7 @@ impl<'a> View<'a> {
         let found = if level > 0 {
             descend(Child::Link(root), Seek::At(key), self.pages, self.scope)?
         } else {
-            Some(Found { child: Child::Link(root), low: Key::MIN, high: None })
+            Some(BoundedChild { child: Child::Link(root), low: Key::MIN, high: None })
         };
         let Some(found) = found else { return Ok(None) };
         let rows = match (found.child, found.child.on_disk()) {
@@ -256,12 +256,12 @@ pub(crate) fn descend<'a>(
     seek: Seek,
     pages: &'a Pages,
     scope: ReadScope<'a>,
-) -> Result<Option<Found<'a>>, Error> {
+) -> Result<Option<BoundedChild<'a>>, Error> {
     let Some(Parent { node, index, high }) = descend_to_parent(root, seek, pages, scope)? else {
         return Ok(None);
     };
     let high = if index + 1 < node.count() { Some(node.key(index + 1)) } else { high };
-    Ok(Some(Found { child: node.child(index), low: node.key(index), high }))
+    Ok(Some(BoundedChild { child: node.child(index), low: node.key(index), high }))
 }
 
 /// An inner node of level 1.
@@ -287,7 +287,7 @@ pub(crate) fn descend_to_parent<'a>(
     let mut node = root.inner(None, pages, scope)?;
     let mut high = None;
     loop {
-        let Some(index) = choose(node, seek) else { return Ok(None) };
+        let Some(index) = child_index(node, seek) else { return Ok(None) };
         if node.level() == 1 {
             return Ok(Some(Parent { node, index, high }));
         }
@@ -300,7 +300,7 @@ pub(crate) fn descend_to_parent<'a>(
 
 /// The child to which to descend. With `Before`, `None` is possible only in the root, because the
 /// separator of a lower node equals that of its first child.
-fn choose(node: InnerView<'_>, seek: Seek) -> Option<usize> {
+fn child_index(node: InnerView<'_>, seek: Seek) -> Option<usize> {
     match seek {
         Seek::At(key) => Some(node.position(key)),
         Seek::Before(key) => node.before(key),

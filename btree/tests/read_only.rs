@@ -25,36 +25,36 @@ fn value_of(main: u64) -> Vec<u8> {
     (0..len).map(|i| (main as usize * 31 + i) as u8).collect()
 }
 
-fn checkpoint(tree: &mut Tree, note: &[u8]) {
-    if let Some(frozen) = tree.checkpoint(note).unwrap() {
+fn checkpoint(tree: &mut Tree, metadata: &[u8]) {
+    if let Some(frozen) = tree.checkpoint(metadata).unwrap() {
         let written = frozen.write().unwrap();
-        tree.checkpointed(written);
+        tree.finish_checkpoint(written);
     }
 }
 
 /// Appends records, removes nine of ten of them, and writes two checkpoints, so that blocks are
-/// freed and reused as fast as possible. A row and the note hold the last key.
+/// freed and reused as fast as possible. A row and the metadata hold the last key.
 fn round(tree: &mut Tree, records: u64) {
     let mut main = tree.last_key().map_or(0, |key| key.main);
     for _ in 0..records {
         main += 1;
         tree.append(Key::new(main, 0, 0), &main.to_le_bytes(), &value_of(main)).unwrap();
     }
-    tree.put(Table(0), COUNTER, &main.to_le_bytes()).unwrap();
+    tree.put_row(Table(0), COUNTER, &main.to_le_bytes()).unwrap();
     checkpoint(tree, &main.to_le_bytes());
     let mut next = Some(Key::MIN);
     while let Some(from) = next {
         let Some(sweep) = tree.plan_sweep(from, 1 << 20) else { break };
         let swept = sweep.run(&mut |key, _| key.main.is_multiple_of(10)).unwrap();
         next = swept.next();
-        tree.adopt(swept).unwrap();
+        tree.apply_sweep(swept).unwrap();
     }
     checkpoint(tree, &main.to_le_bytes());
 }
 
 /// Reads everything in a state. Returns the last key.
 fn walk(tree: &ReadOnly) -> u64 {
-    let last = u64::from_le_bytes(tree.note().try_into().unwrap());
+    let last = u64::from_le_bytes(tree.checkpoint_metadata().try_into().unwrap());
     let pin = tree.pin();
     let row = pin.row(Table(0), COUNTER).unwrap().unwrap();
     assert_eq!(u64::from_le_bytes(row.try_into().unwrap()), last);
@@ -134,8 +134,8 @@ fn another_stores_file_and_a_missing_file_are_rejected() {
     drop(Tree::create(disk.clone(), path, options()).unwrap());
     let mut other = options();
     other.owner = [8; 16];
-    let refused = ReadOnly::open(disk, path, other).unwrap_err();
-    assert!(matches!(refused, OpenError::Owner { .. }), "{refused}");
+    let rejected = ReadOnly::open(disk, path, other).unwrap_err();
+    assert!(matches!(rejected, OpenError::Owner { .. }), "{rejected}");
 }
 
 const PATH_VARIABLE: &str = "REVD_BTREE_READ_ONLY_PATH";

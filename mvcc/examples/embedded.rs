@@ -55,7 +55,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     store.compact(done.revision.0)??;
     store.publish();
     let start = Instant::now();
-    while let Some(next) = store.upkeep(start.elapsed(), 1 << 20, b"everything so far")? {
+    while let Some(next) = store.maintain(start.elapsed(), 1 << 20, b"everything so far")? {
         std::thread::sleep(next.saturating_sub(start.elapsed()));
     }
     let past = view.get_at("fruit/b", done.revision.0 - 1);

@@ -125,7 +125,7 @@ pub(crate) fn range_element_len(kv: KeyValueRef<'_>) -> usize {
     1 + varint_len(len as u64) + len
 }
 
-/// Appends `kv` as one element of `repeated KeyValue kvs = 2` of a `RangeResponse`.
+/// Appends `kv` as one element of `repeated KeyValue kvs = 2` of etcd's `RangeResponse`.
 pub fn encode_range_element(kv: KeyValueRef<'_>, out: &mut Vec<u8>) {
     encode_element(RANGE_KVS_FIELD, kv, out);
 }

@@ -4,8 +4,8 @@
 //! * [`Rejected`]: the store's state does not allow the request. Every replica returns the same
 //!   result, and nothing was changed.
 //! * [`Fatal`]: storage has failed or is corrupt, and the store must not be written again. The
-//!   exceptions are the errors for which [`Fatal::is_refusal`] is true: they change nothing, and
-//!   the store remains usable.
+//!   exceptions are the errors for which [`Fatal::is_recoverable`] is true: they change nothing,
+//!   and the store remains usable.
 
 use std::path::PathBuf;
 
@@ -88,8 +88,8 @@ pub enum Rejected {
     /// advance.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// Changes replayed from another store do not come after this store's revision, or are
-    /// inconsistent.
+    /// A replicated batch is out of order (its changes do not come after this store's revision), or
+    /// is inconsistent.
     #[error("replayed changes are invalid or do not come after this store's revision")]
     OutOfPlace,
 }
@@ -111,7 +111,7 @@ impl Rejected {
     }
 }
 
-/// A storage error. Unless [`Fatal::is_refusal`] is true, memory and disk may no longer agree.
+/// A storage error. Unless [`Fatal::is_recoverable`] is true, memory and disk may no longer agree.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Fatal {
@@ -199,7 +199,7 @@ impl Fatal {
     /// Whether the operation was rejected before it changed anything, so that the store remains
     /// usable.
     #[must_use]
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_recoverable(&self) -> bool {
         matches!(
             self,
             Self::Full { .. }
@@ -217,19 +217,19 @@ impl Fatal {
         matches!(self, Self::Tree(revd_btree::Error::NotCached))
     }
 
-    /// Whether the disk has failed to return stored data: it is corrupt ([`Fatal::is_damage`]) or
-    /// truncated, or the device has reported a read error, which may be temporary.
+    /// Whether the disk has failed to return stored data: it is corrupt ([`Fatal::is_corruption`])
+    /// or truncated, or the device has reported a read error, which may be temporary.
     #[must_use]
     pub fn is_unreadable(&self) -> bool {
         match self {
             Self::Tree(revd_btree::Error::Disk(error)) => error.is_unreadable(),
-            other => other.is_damage(),
+            other => other.is_corruption(),
         }
     }
 
     /// Whether the data on disk is corrupt. Retrying does not help: the store must be replaced.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         match self {
             Self::Tree(error) => matches!(error, revd_btree::Error::Corrupt(_)),
             Self::MissingRecord { .. } | Self::BadRecord { .. } | Self::BadRow { .. } => true,
@@ -258,9 +258,9 @@ impl Fatal {
         }
     }
 
-    /// Creates the error for a corrupt row in the owner's tables (8 to 15).
+    /// Creates the error for a corrupt row in the application's tables (8 to 15).
     #[must_use]
-    pub fn damaged(reason: String) -> Self {
+    pub fn corrupt_row(reason: String) -> Self {
         Self::BadRow { reason }
     }
 }
@@ -275,7 +275,7 @@ pub enum ReadError {
     /// Storage has failed.
     #[error(transparent)]
     Fatal(#[from] Fatal),
-    /// The caller cancelled the read ([`View::until`](crate::View::until)).
+    /// The caller cancelled the read ([`View::cancellable`](crate::View::cancellable)).
     #[error("the read was abandoned")]
     Abandoned,
 }
@@ -312,13 +312,13 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// As [`Fatal::is_damage`].
+    /// As [`Fatal::is_corruption`].
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         match self {
             Self::Tree(error) => matches!(error, revd_btree::OpenError::Corrupt(_)),
             Self::Version { .. } => false,
-            Self::Rebuild(fatal) => fatal.is_damage(),
+            Self::Rebuild(fatal) => fatal.is_corruption(),
         }
     }
 }

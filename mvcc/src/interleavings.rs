@@ -76,17 +76,17 @@ fn put_both(store: &mut Store, number: i64) {
 
 fn checkpoint(store: &mut Store) {
     if let Some(checkpoint) = store.checkpoint(b"").unwrap() {
-        store.checkpointed(checkpoint.write().unwrap());
+        store.finish_checkpoint(checkpoint.write().unwrap());
     }
 }
 
 /// Runs all sweeps, and returns the number of removed records.
 fn sweep_all(store: &mut Store) -> u64 {
     let mut removed = 0;
-    while let Some(job) = store.sweep() {
+    while let Some(job) = store.plan_sweep() {
         let done = job.run().unwrap();
         removed += done.removed();
-        store.swept(done).unwrap();
+        store.apply_sweep(done).unwrap();
         store.publish();
     }
     removed

@@ -42,7 +42,7 @@ impl Interval {
         // The end is the prefix with its last byte incremented. Trailing 0xff bytes cannot be
         // incremented, and are dropped first.
         let Some(last) = start.iter().rposition(|byte| *byte < u8::MAX) else {
-            return Self::from_on(start);
+            return Self::starting_at(start);
         };
         let mut end = start[..=last].to_vec();
         end[last] += 1;
@@ -51,7 +51,7 @@ impl Interval {
 
     /// This key and all after it.
     #[must_use]
-    pub fn from_on(key: impl Into<Bytes>) -> Self {
+    pub fn starting_at(key: impl Into<Bytes>) -> Self {
         let key = key.into();
         // Keys are never empty, and requests reject an empty key.
         let start = if key.is_empty() { Bytes::from_static(FROM_KEY) } else { key };
@@ -61,7 +61,7 @@ impl Interval {
     /// The keys in `[first, end)`.
     #[must_use]
     pub fn between(first: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
-        let (Self { start, .. }, end) = (Self::from_on(first), end.into());
+        let (Self { start, .. }, end) = (Self::starting_at(first), end.into());
         // No key sorts before these two ends, and both have a special meaning in a request.
         if end.is_empty() || end == FROM_KEY {
             return Self { start: Bytes::from_static(b"\x01"), end: Bytes::from_static(b"\x01") };
@@ -72,7 +72,7 @@ impl Interval {
     /// All keys.
     #[must_use]
     pub fn all() -> Self {
-        Self::from_on("")
+        Self::starting_at("")
     }
 
     /// The `key` and the `range_end` of a request for these keys.

@@ -55,18 +55,18 @@ impl Lease {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Granted {
+struct LeaseEntry {
     lease: Lease,
     /// The short number from `LeaseNumbers`. Index entries hold it instead of the 64-bit id.
     number: u32,
 }
 
-impl Plain for Granted {}
+impl Plain for LeaseEntry {}
 
 /// All leases of a store at one moment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseTable {
-    granted: Map<Vec<Granted>>,
+    granted: Map<Vec<LeaseEntry>>,
     attached: Map<Vec<()>>,
 }
 
@@ -74,23 +74,23 @@ pub(crate) struct LeaseTable {
 /// for its lease.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseNumbers {
-    names: Vec<LeaseId>,
+    ids: Vec<LeaseId>,
     free: Vec<u32>,
 }
 
 impl LeaseNumbers {
     /// The lease with this number; `None` for number 0.
-    pub(crate) fn name(&self, number: u32) -> Option<LeaseId> {
-        number.checked_sub(1).map(|at| self.names[at as usize])
+    pub(crate) fn id(&self, number: u32) -> Option<LeaseId> {
+        number.checked_sub(1).map(|at| self.ids[at as usize])
     }
 
     fn assign(&mut self, id: LeaseId) -> u32 {
         if let Some(number) = self.free.pop() {
-            self.names[number as usize - 1] = id;
+            self.ids[number as usize - 1] = id;
             return number;
         }
-        self.names.push(id);
-        u32::try_from(self.names.len()).expect("fewer than 2^32 leases fit in memory")
+        self.ids.push(id);
+        u32::try_from(self.ids.len()).expect("fewer than 2^32 leases fit in memory")
     }
 }
 
@@ -98,7 +98,7 @@ fn sortable(id: LeaseId) -> [u8; 8] {
     (id.0 as u64 ^ 1 << 63).to_be_bytes()
 }
 
-fn unsortable(key: &[u8]) -> LeaseId {
+fn from_sortable(key: &[u8]) -> LeaseId {
     let bytes = key.try_into().expect("an encoded lease id is 8 bytes long");
     LeaseId((u64::from_be_bytes(bytes) ^ 1 << 63) as i64)
 }
@@ -120,7 +120,7 @@ impl LeaseTable {
 
     /// All leases, in ascending order of ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LeaseId, Lease)> {
-        self.granted.range(b"", None).map(|(key, granted)| (unsortable(key), granted.lease))
+        self.granted.range(b"", None).map(|(key, granted)| (from_sortable(key), granted.lease))
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -172,7 +172,7 @@ impl LeaseTable {
 
     pub(crate) fn grant(&mut self, numbers: &mut LeaseNumbers, id: LeaseId, lease: Lease) {
         let number = numbers.assign(id);
-        let is_new = self.granted.insert(&sortable(id), Granted { lease, number });
+        let is_new = self.granted.insert(&sortable(id), LeaseEntry { lease, number });
         assert!(is_new, "lease {id} granted twice");
     }
 
@@ -236,11 +236,11 @@ mod tests {
         assert_eq!(attached(&leases, i64::MAX), [put(5, 3), put(7, 3)]);
         assert_eq!(attached(&leases, 12), [], "there is no such lease");
         let number = leases.number(LeaseId(-3));
-        assert_eq!(numbers.name(number), Some(LeaseId(-3)));
+        assert_eq!(numbers.id(number), Some(LeaseId(-3)));
         leases.remove(&mut numbers, LeaseId(-3));
         leases.grant(&mut numbers, LeaseId(9), Lease::new(1));
         assert_eq!(leases.number(LeaseId(9)), number, "numbers are used again");
-        assert_eq!(numbers.name(0), None);
+        assert_eq!(numbers.id(0), None);
         leases.assert_invariants();
     }
 

@@ -7,13 +7,13 @@
 //! requests have the same effect on every replica.
 //!
 //! A [`Store`] is the only writer. [`Store::publish`] makes its writes visible to readers, and
-//! [`Store::checkpoint`] makes them durable. Until a write is in a checkpoint, the application that
-//! uses the store (its *owner*) must keep the write in a write-ahead log. Each checkpoint stores a
-//! *note*: opaque metadata from the owner, such as its log position. A [`View`] reads the published
-//! state on any thread and never waits for the writer. A [`Hub`] creates watch streams, which
-//! deliver every change from a given revision on, once and in order. [`Store::compact`] raises the
-//! *compaction floor*, the oldest readable revision (etcd's compact revision), and background jobs
-//! called *sweeps* then remove the compacted records.
+//! [`Store::checkpoint`] makes them durable. Until a write is in a checkpoint, the application must
+//! keep it in a write-ahead log. Each checkpoint stores opaque metadata from the application, such
+//! as its log position. A [`View`] reads the published state on any thread and never waits for the
+//! writer. A [`Hub`] creates watch streams, which deliver every change from a given revision on,
+//! once and in order. [`Store::compact`] raises the *compaction floor*, the oldest readable
+//! revision (etcd's compact revision), and background jobs called *sweeps* then remove the
+//! compacted records.
 //!
 //! ```
 //! # use std::{path::Path, sync::Arc};
@@ -24,7 +24,7 @@
 //! let mut store = Store::create(disk, Path::new("tree"), Options::new([7; 16]), b"")?;
 //! let view = store.view();
 //!
-//! let done = store.put(&Put::new("fruit", "pear"))??;
+//! let response = store.put(&Put::new("fruit", "pear"))??;
 //! assert!(view.get("fruit")?.is_none(), "not published yet");
 //! store.publish();
 //! assert_eq!(view.get("fruit")?.expect("it was put").value, "pear");
@@ -35,10 +35,10 @@
 //! for record in view.scan(&Range::new(Interval::prefix("fr")))? {
 //!     assert_eq!(record?.value, "plum");
 //! }
-//! assert_eq!(view.get_at("fruit", done.revision)?.expect("it is kept").value, "pear");
+//! assert_eq!(view.get_at("fruit", response.revision)?.expect("it is kept").value, "pear");
 //!
 //! if let Some(checkpoint) = store.checkpoint(b"applied: 1")? {
-//!     store.checkpointed(checkpoint.write()?);
+//!     store.finish_checkpoint(checkpoint.write()?);
 //! }
 //! # Ok(())
 //! # }
@@ -47,8 +47,8 @@
 //! Writes return two nested results. The inner error, [`Rejected`], is the store's response to the
 //! request, and nothing was changed. One such response is [`Invalid`]: the request is malformed,
 //! which each request type's `check` method detects without a store. The outer error, [`Fatal`],
-//! makes the store unusable unless [`Fatal::is_refusal`] is true. In that case nothing was changed,
-//! for example because the disk is full.
+//! makes the store unusable unless [`Fatal::is_recoverable`] is true. In that case nothing was
+//! changed, for example because the disk is full.
 
 // Requests and responses.
 mod compat;
@@ -82,8 +82,12 @@ mod watch;
 mod interleavings;
 
 #[doc(hidden)]
-#[allow(deprecated, reason = "re-exports a former name")]
-pub use compat::Rest;
+#[allow(deprecated, reason = "re-exports former names")]
+pub use compat::{
+    Compactions, Deleted, Fill, Growth, Hashed, Imported, LeaseRepeated, OWNER_TABLES, OpDone,
+    Opened, PutDone, Ranged, Repeat, Rest, Retained, Retired, ScrubAt, Scrubbed, SweepDone,
+    TxnDone, Written,
+};
 pub use encode::{encode_event, encode_key_value, encode_range_element, event_len, key_value_len};
 pub use error::{Fatal, Invalid, OpenError, ReadError, Rejected};
 pub use events::{Change, Event};
@@ -95,18 +99,18 @@ pub use options::Options;
 pub use planted::{Bug, with_bug};
 pub use record::RECORD_BYTES_MAX;
 pub use request::{Compare, DeleteRange, Op, Operand, Put, Range, SortOrder, SortTarget, Txn};
-pub use response::{Deleted, OpDone, PutDone, Ranged, TxnDone};
-pub use revd_btree::{Growth, Key, ScrubAt, Scrubbed, Table};
+pub use response::{DeleteRangeResponse, OpResponse, PutResponse, RangeResponse, TxnResponse};
+pub use revd_btree::{Key, ScrubPosition, ScrubProgress, SpaceEstimate, Table};
 pub use scrub::ScrubJob;
 pub use snapshot::{
-    ChunkError, Compactions, EditRow, Export, ExportError, Fill, Import, ImportError, Imported,
-    SNAPSHOT_HEADER_BYTES, SnapshotPosition, Version, snapshot_chunk_len,
+    BulkLoader, ChunkError, CompactionProgress, EditRow, Export, ExportError, Import, ImportError,
+    ImportedSnapshot, SNAPSHOT_HEADER_BYTES, SnapshotPosition, Version, snapshot_chunk_len,
 };
 pub use store::{
-    Checkpoint, LeaseRepeated, OWNER_TABLES, Opened, Repeat, Retained, Retired, Stats, Store,
-    SweepDone, SweepJob, Written,
+    Checkpoint, CheckpointResult, FIRST_APPLICATION_TABLE, LeaseChange, OpenReport, ReplacedStore,
+    ReplicatedBatch, RetainedHistory, Stats, Store, SweepJob, SweepJobResult,
 };
-pub use view::{DeferredReads, Hashed, Prefetch, Prefetched, ReadCost, RemainingRecords, View};
+pub use view::{DeferredReads, KvHash, Prefetch, PrefetchResult, ReadCost, RemainingRecords, View};
 pub use watch::{
     Hub, HubStats, NO_WATCHER, QueueBudget, Watch, WatchOptions, WatchOptionsError, WatchResponse,
     WatchStream,

@@ -4,7 +4,7 @@
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// The identity of the store. Opening a file with a different identity fails.
+    /// The store ID. Opening a file that was created with another ID fails.
     pub owner: [u8; 16],
     /// Address space to reserve for the tree, which limits the size of its file. Unused address
     /// space costs nothing. Default: 64 GiB.
@@ -48,10 +48,10 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The default settings for a store with this identity.
+    /// The default settings for the store with this ID.
     #[must_use]
-    pub fn new(owner: [u8; 16]) -> Self {
-        Self { owner, ..Self::default() }
+    pub fn new(store_id: [u8; 16]) -> Self {
+        Self { owner: store_id, ..Self::default() }
     }
 
     pub(crate) fn tree(&self) -> revd_btree::Options {

@@ -14,7 +14,7 @@ use crate::request::{DeleteRange, Op};
 /// Checks one branch of the outermost transaction.
 pub(crate) fn check(ops: &[Op]) -> Result<(), Invalid> {
     if ops.iter().any(|op| matches!(op, Op::Txn(_))) {
-        return footprint(ops).map(drop);
+        return write_set(ops).map(drop);
     }
     // Fast path: nearly all transactions are flat, and this is many times faster for them. That
     // matters because both the API layer and the store run the check.
@@ -27,20 +27,20 @@ pub(crate) fn check(ops: &[Op]) -> Result<(), Invalid> {
         }
     }
     puts.sort_unstable();
-    let is_twice = puts.windows(2).any(|pair| pair[0] == pair[1]);
-    let clashes = is_twice || puts.iter().any(|key| deletes.contain(key));
-    if clashes { Err(Invalid::DuplicateKey) } else { Ok(()) }
+    let has_duplicate = puts.windows(2).any(|pair| pair[0] == pair[1]);
+    let conflicts = has_duplicate || puts.iter().any(|key| deletes.contain(key));
+    if conflicts { Err(Invalid::DuplicateKey) } else { Ok(()) }
 }
 
 /// All keys that a list of operations may put or delete, in any branch.
 #[derive(Default)]
-struct Footprint<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Intervals<'a>,
 }
 
-fn footprint(ops: &[Op]) -> Result<Footprint<'_>, Invalid> {
-    let mut all = Footprint::default();
+fn write_set(ops: &[Op]) -> Result<WriteSet<'_>, Invalid> {
+    let mut all = WriteSet::default();
     for op in ops {
         if let Op::DeleteRange(delete) = op {
             all.deletes.add(delete);
@@ -48,12 +48,12 @@ fn footprint(ops: &[Op]) -> Result<Footprint<'_>, Invalid> {
     }
     for op in ops {
         if let Op::Txn(txn) = op {
-            all.join_nested(footprint(&txn.success)?, footprint(&txn.failure)?)?;
+            all.join_nested(write_set(&txn.success)?, write_set(&txn.failure)?)?;
         }
     }
     for op in ops {
         if let Op::Put(put) = op {
-            if all.clashes(&put.key) {
+            if all.conflicts(&put.key) {
                 return Err(Invalid::DuplicateKey);
             }
             all.puts.insert(&put.key);
@@ -62,16 +62,16 @@ fn footprint(ops: &[Op]) -> Result<Footprint<'_>, Invalid> {
     Ok(all)
 }
 
-impl<'a> Footprint<'a> {
-    fn clashes(&self, key: &[u8]) -> bool {
+impl<'a> WriteSet<'a> {
+    fn conflicts(&self, key: &[u8]) -> bool {
         self.puts.contains(key) || self.deletes.contain(key)
     }
 
     /// Adds both branches of a nested transaction. Only one of them will run, so they do not
     /// conflict with each other. Their deletions count only against later operations in the list.
     fn join_nested(&mut self, success: Self, failure: Self) -> Result<(), Invalid> {
-        let clash = success.puts.iter().chain(&failure.puts).any(|key| self.clashes(key));
-        if clash {
+        let has_conflict = success.puts.iter().chain(&failure.puts).any(|key| self.conflicts(key));
+        if has_conflict {
             return Err(Invalid::DuplicateKey);
         }
         self.puts.extend(success.puts);
@@ -171,7 +171,7 @@ mod tests {
             Put::new("b", "").into(),
             DeleteRange::new("a").into(),
             DeleteRange::new(Interval::between("a", "b")).into(),
-            DeleteRange::new(Interval::from_on("a")).into(),
+            DeleteRange::new(Interval::starting_at("a")).into(),
             DeleteRange::new(Interval::between("b", "a")).into(),
             Range::new("a").into(),
         ];
@@ -179,7 +179,7 @@ mod tests {
         for number in 0..known.len().pow(4) {
             let digit = |position| known[number / known.len().pow(position) % known.len()].clone();
             let ops: Vec<Op> = (0..4).map(digit).collect();
-            assert_eq!(check(&ops), footprint(&ops).map(drop), "{ops:?}");
+            assert_eq!(check(&ops), write_set(&ops).map(drop), "{ops:?}");
             rejected += usize::from(check(&ops).is_err());
         }
         assert!(rejected > 1000, "{rejected}");

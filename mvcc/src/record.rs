@@ -6,9 +6,9 @@
 //! and keys-only reads do not touch large values:
 //!
 //! ```text
-//! head of a put       := flags:u8  age:varint  version:varint  lease:zigzag  name
-//! head of a tombstone := flags:u8  name
-//! name                := key                      if flags = 0
+//! head of a put       := flags:u8  age:varint  version:varint  lease:zigzag  key_field
+//! head of a tombstone := flags:u8  key_field
+//! key_field           := key                      if flags = 0
 //!                      | key length:varint        if flags = 1
 //! ```
 //!
@@ -63,7 +63,7 @@ pub(crate) fn pos(key: Key) -> Result<RecordPos, Fatal> {
 /// A decoded head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head<'a> {
-    pub(crate) name: Name<'a>,
+    pub(crate) key_location: KeyLocation<'a>,
     pub(crate) create: u64,
     pub(crate) version: u64,
     pub(crate) lease: i64,
@@ -71,7 +71,7 @@ pub(crate) struct Head<'a> {
 
 /// Where the key of a record is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Name<'a> {
+pub(crate) enum KeyLocation<'a> {
     InHead(&'a [u8]),
     /// The key is the first part of the value; this is its length.
     InValue(usize),
@@ -133,23 +133,23 @@ fn try_decode_head(pos: RecordPos, head: &[u8]) -> Option<Head<'_>> {
             return None;
         }
     }
-    let name = match flags {
-        KEY_IN_HEAD => Name::InHead(rest),
-        KEY_IN_VALUE => Name::InValue(usize::try_from(take_varint(&mut rest)?).ok()?),
+    let key_location = match flags {
+        KEY_IN_HEAD => KeyLocation::InHead(rest),
+        KEY_IN_VALUE => KeyLocation::InValue(usize::try_from(take_varint(&mut rest)?).ok()?),
         _ => return None,
     };
-    Some(Head { name, create, version, lease })
+    Some(Head { key_location, create, version, lease })
 }
 
 /// The key and the value of a record.
 pub(crate) fn key_and_value<'a>(
     record: &Record<'a>,
-    name: Name<'a>,
+    key_location: KeyLocation<'a>,
 ) -> Result<(&'a [u8], &'a [u8]), Fatal> {
     let value = record.value()?;
-    match name {
-        Name::InHead(key) => Ok((key, value)),
-        Name::InValue(len) => value.split_at_checked(len).ok_or(Fatal::BadRecord {
+    match key_location {
+        KeyLocation::InHead(key) => Ok((key, value)),
+        KeyLocation::InValue(len) => value.split_at_checked(len).ok_or(Fatal::BadRecord {
             main: record.key.main,
             sub: record.key.sub,
             reason: "its key length exceeds the stored data",
@@ -161,7 +161,7 @@ pub(crate) fn key_and_value<'a>(
 pub(crate) fn key_value<'a>(record: &Record<'a>) -> Result<KeyValueRef<'a>, Fatal> {
     let pos = pos(record.key)?;
     let head = decode_head(pos, record.head)?;
-    let (key, value) = key_and_value(record, head.name)?;
+    let (key, value) = key_and_value(record, head.key_location)?;
     Ok(KeyValueRef {
         key,
         create_revision: head.create as i64,
@@ -174,9 +174,9 @@ pub(crate) fn key_value<'a>(record: &Record<'a>) -> Result<KeyValueRef<'a>, Fata
 
 /// The key of a record. Only a very long key needs the value.
 pub(crate) fn user_key<'a>(record: &Record<'a>) -> Result<&'a [u8], Fatal> {
-    match decode_head(pos(record.key)?, record.head)?.name {
-        Name::InHead(key) => Ok(key),
-        name @ Name::InValue(_) => Ok(key_and_value(record, name)?.0),
+    match decode_head(pos(record.key)?, record.head)?.key_location {
+        KeyLocation::InHead(key) => Ok(key),
+        key_location @ KeyLocation::InValue(_) => Ok(key_and_value(record, key_location)?.0),
     }
 }
 
@@ -184,7 +184,8 @@ pub(crate) fn user_key<'a>(record: &Record<'a>) -> Result<&'a [u8], Fatal> {
 /// record `last`. Returns its (main, sub), or the reason why it is invalid.
 pub(crate) fn check_external(
     last: (u64, u64),
-    (is_put, sub): (bool, u64),
+    is_put: bool,
+    sub: u64,
     kv: KeyValueRef<'_>,
 ) -> Result<(u64, u64), &'static str> {
     let KeyValueRef { key, create_revision, mod_revision, version, value, .. } = kv;
@@ -212,11 +213,13 @@ pub(crate) fn check(key: Key, head: &[u8], value: &[u8]) -> Result<(), &'static 
         _ => "it cannot be read",
     };
     let head = pos(key).and_then(|pos| decode_head(pos, head)).map_err(reason)?;
-    match head.name {
-        Name::InHead([]) => Err("its key is empty"),
-        Name::InValue(0) => Err("its key is empty"),
-        Name::InValue(len) if len > value.len() => Err("its key length exceeds the stored data"),
-        Name::InHead(_) | Name::InValue(_) => Ok(()),
+    match head.key_location {
+        KeyLocation::InHead([]) => Err("its key is empty"),
+        KeyLocation::InValue(0) => Err("its key is empty"),
+        KeyLocation::InValue(len) if len > value.len() => {
+            Err("its key length exceeds the stored data")
+        }
+        KeyLocation::InHead(_) | KeyLocation::InValue(_) => Ok(()),
     }
 }
 
@@ -244,7 +247,7 @@ impl<'a> Records<'a> {
         }
         let record = self.record(key, pos)?;
         let kv = key_value(&record)?;
-        check_name(pos, kv.key == key)?;
+        check_key(pos, kv.key == key)?;
         Ok(kv)
     }
 
@@ -282,8 +285,8 @@ impl<'a> Records<'a> {
         }
         let record = self.record(key, pos)?;
         let head = decode_head(pos, record.head)?;
-        if let Name::InHead(name) = head.name {
-            check_name(pos, name == key)?;
+        if let KeyLocation::InHead(stored_key) = head.key_location {
+            check_key(pos, stored_key == key)?;
         }
         Ok(Meta { create: head.create, version: head.version, lease: head.lease })
     }
@@ -292,7 +295,9 @@ impl<'a> Records<'a> {
     pub(crate) fn load_cached(&self, key: &[u8], pos: RecordPos) -> Option<KeyValueRef<'_>> {
         match self.pending(pos) {
             Some(change) => Some(change.kv.as_ref()),
-            None => key_value(&self.pin.get_cached(tree_key(pos))?).ok().filter(|kv| kv.key == key),
+            None => {
+                key_value(&self.pin.cached_record(tree_key(pos))?).ok().filter(|kv| kv.key == key)
+            }
         }
     }
 
@@ -307,7 +312,7 @@ impl<'a> Records<'a> {
     }
 
     fn record(&self, key: &[u8], pos: RecordPos) -> Result<Record<'_>, Fatal> {
-        self.pin.get(tree_key(pos))?.ok_or_else(|| Fatal::MissingRecord {
+        self.pin.record(tree_key(pos))?.ok_or_else(|| Fatal::MissingRecord {
             key: Bytes::copy_from_slice(key),
             main: pos.main,
             sub: pos.sub(),
@@ -323,7 +328,7 @@ pub(crate) struct Meta {
     pub(crate) lease: i64,
 }
 
-fn check_name(pos: RecordPos, is_same: bool) -> Result<(), Fatal> {
+fn check_key(pos: RecordPos, is_same: bool) -> Result<(), Fatal> {
     let reason = "its key differs from the one in the index";
     let bad = Fatal::BadRecord { main: pos.main, sub: pos.sub(), reason };
     if is_same { Ok(()) } else { Err(bad) }
@@ -348,12 +353,16 @@ mod tests {
                 let mut bytes = Vec::new();
                 let is_long = encode_head(true, kv, &mut bytes);
                 let head = decode_head(RecordPos::new(900, 3, false), &bytes).unwrap();
-                let name = if is_long { Name::InValue(key.len()) } else { Name::InHead(&key) };
+                let key_location = if is_long {
+                    KeyLocation::InValue(key.len())
+                } else {
+                    KeyLocation::InHead(&key)
+                };
                 assert_eq!(is_long, key.len() > HEAD_KEY_MAX);
-                assert_eq!(head, Head { name, create: 5, version: 77, lease });
+                assert_eq!(head, Head { key_location, create: 5, version: 77, lease });
                 encode_head(false, kv, &mut bytes);
                 let head = decode_head(RecordPos::new(900, 3, true), &bytes).unwrap();
-                assert_eq!(head, Head { name, create: 0, version: 0, lease: 0 });
+                assert_eq!(head, Head { key_location, create: 0, version: 0, lease: 0 });
             }
         }
     }

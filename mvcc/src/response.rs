@@ -7,8 +7,8 @@ use crate::key_value::{KeyValue, Revision};
 
 /// The response to a [`Range`](crate::Range).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ranged {
-    /// The records, encoded as `repeated KeyValue kvs = 2` of a `RangeResponse`.
+pub struct RangeResponse {
+    /// The records, encoded as `repeated KeyValue kvs = 2` of etcd's `RangeResponse`.
     pub kvs: Bytes,
     /// The number of records in `kvs`.
     pub returned: usize,
@@ -20,7 +20,7 @@ pub struct Ranged {
     pub revision: Revision,
 }
 
-impl Ranged {
+impl RangeResponse {
     /// Decodes the records in `kvs` lazily. They share its memory, so copy any that you keep for
     /// long.
     pub fn records(&self) -> impl Iterator<Item = KeyValue> + use<> {
@@ -31,7 +31,7 @@ impl Ranged {
 
 /// The response to a [`Put`](crate::Put).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PutDone {
+pub struct PutResponse {
     /// The revision of the put.
     pub revision: Revision,
     /// The previous version, if it was requested and there was one.
@@ -40,7 +40,7 @@ pub struct PutDone {
 
 /// The response to a [`DeleteRange`](crate::DeleteRange).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Deleted {
+pub struct DeleteRangeResponse {
     /// The revision of the deletion. If nothing was deleted, the store's revision.
     pub revision: Revision,
     /// The number of deleted keys.
@@ -51,25 +51,25 @@ pub struct Deleted {
 
 /// The response to a [`Txn`](crate::Txn).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TxnDone {
+pub struct TxnResponse {
     /// The revision of the transaction, or the store's revision if it changed nothing. 0 in a
     /// nested response.
     pub revision: Revision,
     /// Whether all conditions held, so that the `success` operations ran.
     pub succeeded: bool,
     /// One response for each operation of the branch that ran.
-    pub responses: Vec<OpDone>,
+    pub responses: Vec<OpResponse>,
 }
 
 /// The response to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OpDone {
+pub enum OpResponse {
     /// The response to a range.
-    Range(Ranged),
+    Range(RangeResponse),
     /// The response to a put.
-    Put(PutDone),
+    Put(PutResponse),
     /// The response to a deletion.
-    Deleted(Deleted),
+    Deleted(DeleteRangeResponse),
     /// The response to a nested transaction.
-    Txn(TxnDone),
+    Txn(TxnResponse),
 }

@@ -9,19 +9,19 @@ use crate::format::{
     BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BatchHeader, BatchKind, ENTRY_BYTES_MAX, FOOTER_BYTES,
     FRAME_HEADER_BYTES, Footer, FrameHeader, chained, padded,
 };
+use crate::scanner::BatchBoundary;
 use crate::segment::Segment;
-use crate::walk::Joint;
 
 /// The longest write. It bounds the memory for a batch: a longer batch takes several writes.
-const PIECE_BYTES: usize = 2 << 20;
-const _: () = assert!(PIECE_BYTES.is_multiple_of(BLOCK));
+const CHUNK_BYTES: usize = 2 << 20;
+const _: () = assert!(CHUNK_BYTES.is_multiple_of(BLOCK));
 
 /// The size of a huge page. Buffers of this size use one, which makes long writes faster.
 pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// The longest batch that is written synchronously, which some hardware does in one step. For
 /// longer ones a write and then a sync are faster.
-const SYNCHRONOUS_MAX: usize = 64 << 10;
+const SYNCHRONOUS_BYTES_MAX: usize = 64 << 10;
 
 /// The number of consecutive short batches after which the writer frees its huge page.
 const SHORT_BATCHES_MAX: u64 = 1024;
@@ -39,29 +39,30 @@ impl<T: AsRef<[u8]>> Payload for T {
     }
 }
 
-/// The end of the log, and the only writer there.
+/// Appends batches to the active segment. A log has exactly one.
 #[derive(Debug)]
 pub(crate) struct Writer {
     pub(crate) segment: Arc<Segment>,
-    pub(crate) joint: Joint,
+    /// The end of the log.
+    pub(crate) boundary: BatchBoundary,
     /// Reused for every batch.
     buffer: Buffer,
-    /// The number of batches since the last one that was longer than [`SYNCHRONOUS_MAX`].
+    /// The number of batches since the last one that was longer than [`SYNCHRONOUS_BYTES_MAX`].
     short_batches: u64,
     /// The entries of a group, from when the leader takes them until they are written.
-    pub(crate) gathered: Gathered,
+    pub(crate) group: GroupBuffer,
     /// True after a failed write: it is unknown what is on the disk.
     pub(crate) poisoned: bool,
 }
 
 impl Writer {
-    pub(crate) fn new(segment: Arc<Segment>, joint: Joint) -> Writer {
+    pub(crate) fn new(segment: Arc<Segment>, boundary: BatchBoundary) -> Writer {
         Writer {
             segment,
-            joint,
+            boundary,
             buffer: Buffer::new(),
             short_batches: 0,
-            gathered: Gathered::default(),
+            group: GroupBuffer::default(),
             poisoned: false,
         }
     }
@@ -70,7 +71,7 @@ impl Writer {
     pub(crate) fn switch_to(&mut self, segment: &Arc<Segment>) {
         self.segment.close();
         self.segment = Arc::clone(segment);
-        self.joint = segment.start();
+        self.boundary = segment.start();
     }
 
     /// Writes one batch at the end of the log, where the caller has reserved space for it. The
@@ -91,18 +92,18 @@ impl Writer {
         let header = self.header(kind, first, entries.len() as u32, bytes);
         let salt = self.segment.salt();
         self.prepare_buffer(header.padded());
-        let (file, offset) = (self.segment.newest_file(), self.joint.offset);
-        let mut pieces = Pieces { file: &*file, offset, buffer: &mut self.buffer, writes: 0 };
+        let (file, offset) = (self.segment.newest_file(), self.boundary.offset);
+        let mut chunks = ChunkWriter { file: &*file, offset, buffer: &mut self.buffer, writes: 0 };
         let (encoded, mut chain) = header.encode(salt);
-        pieces.push(&encoded)?;
+        chunks.push(&encoded)?;
         for (entry, index) in entries.iter().zip(first..) {
-            chain = pieces.push_frame(index, entry.parts(), chain)?;
+            chain = chunks.push_frame(index, entry.parts(), chain)?;
         }
         let padding = (header.padded() - header.bytes) as usize - FOOTER_BYTES;
-        pieces.push(&[0; BLOCK][..padding])?;
-        pieces.push(&footer(&header).encode(salt))?;
-        pieces.push(&[0; BLOCK][..self.segment.clearance(offset + header.padded())])?;
-        let writes = pieces.finish()?;
+        chunks.push(&[0; BLOCK][..padding])?;
+        chunks.push(&footer(&header).encode(salt))?;
+        chunks.push(&[0; BLOCK][..self.segment.trailing_zero_bytes(offset + header.padded())])?;
+        let writes = chunks.finish()?;
         self.advance(&header, chain);
         Ok((header, writes))
     }
@@ -111,27 +112,27 @@ impl Writer {
     /// page, which is resident as a whole.
     fn prepare_buffer(&mut self, bytes: u64) {
         self.buffer.clear();
-        if bytes > SYNCHRONOUS_MAX as u64 {
+        if bytes > SYNCHRONOUS_BYTES_MAX as u64 {
             self.short_batches = 0;
             self.buffer.reserve(buffer_bytes(self.segment.capacity()));
             return;
         }
         self.short_batches += 1;
         if self.short_batches == SHORT_BATCHES_MAX {
-            self.buffer.clear_and_shrink(SYNCHRONOUS_MAX);
+            self.buffer.clear_and_shrink(SYNCHRONOUS_BYTES_MAX);
         }
         self.buffer.reserve(bytes as usize);
     }
 
-    /// Writes the gathered entries as one batch, with one write; else as [`Writer::write`].
-    pub(crate) fn write_gathered(&mut self) -> Result<(BatchHeader, u64), DiskError> {
-        let (count, bytes) = (self.gathered.count, self.gathered.bytes());
-        let header = self.header(BatchKind::Entries, self.joint.next, count, bytes);
-        let offset = self.joint.offset;
-        let zeros_after = self.segment.clearance(offset + header.padded());
-        let chain = self.gathered.seal(&header, self.segment.salt(), zeros_after);
+    /// As [`Writer::write`], for the entries of a group commit. They take a single write.
+    pub(crate) fn write_group(&mut self) -> Result<(BatchHeader, u64), DiskError> {
+        let (count, bytes) = (self.group.count, self.group.bytes());
+        let header = self.header(BatchKind::Entries, self.boundary.next, count, bytes);
+        let offset = self.boundary.offset;
+        let zeros_after = self.segment.trailing_zero_bytes(offset + header.padded());
+        let chain = self.group.seal(&header, self.segment.salt(), zeros_after);
         let file = self.segment.newest_file();
-        let writes = write_durably(&*file, &self.gathered.buffer, offset)?;
+        let writes = write_durably(&*file, &self.group.buffer, offset)?;
         self.advance(&header, chain);
         Ok((header, writes))
     }
@@ -140,7 +141,7 @@ impl Writer {
     /// last entry, so that the batch is complete. But the append returns an error, so the batch
     /// must not be in the log after a crash.
     pub(crate) fn erase_failed_batch(&self) -> Result<(), DiskError> {
-        let (file, offset) = (self.segment.newest_file(), self.joint.offset);
+        let (file, offset) = (self.segment.newest_file(), self.boundary.offset);
         let mut header = [0; BATCH_HEADER_BYTES];
         file.read_at(&mut header, offset)?;
         match BatchHeader::decode(&header, self.segment.salt()) {
@@ -150,7 +151,7 @@ impl Writer {
     }
 
     fn header(&self, kind: BatchKind, first: u64, count: u32, bytes: u64) -> BatchHeader {
-        let Joint { offset, batch, chain, .. } = self.joint;
+        let BatchBoundary { offset, batch, chain, .. } = self.boundary;
         let header = BatchHeader { kind, batch, first, bytes, count, chain };
         assert!(
             offset + header.padded() <= self.segment.capacity(),
@@ -164,8 +165,8 @@ impl Writer {
             BatchKind::Entries => header.next_index(),
             BatchKind::Truncation => header.first,
         };
-        let offset = self.joint.offset + header.padded();
-        self.joint = Joint { offset, batch: header.batch + 1, chain, next };
+        let offset = self.boundary.offset + header.padded();
+        self.boundary = BatchBoundary { offset, batch: header.batch + 1, chain, next };
     }
 }
 
@@ -173,7 +174,7 @@ fn footer(header: &BatchHeader) -> Footer {
     Footer { blocks: (header.padded() / BLOCK as u64) as u32, batch: header.batch }
 }
 
-/// The size of the write buffer: one piece, but not more than a segment of `capacity` holds.
+/// The size of the write buffer: one chunk, but not more than a segment of `capacity` holds.
 pub(crate) fn buffer_bytes(capacity: u64) -> usize {
     usize::try_from(capacity).unwrap_or(HUGE_PAGE_BYTES).min(HUGE_PAGE_BYTES)
 }
@@ -202,7 +203,7 @@ pub(crate) fn batch_bytes<T: Payload>(entries: &[T]) -> Result<u64, Error> {
 
 /// Writes whole blocks, which are durable on return. Returns the number of writes.
 fn write_durably(file: &dyn File, bytes: &[u8], offset: u64) -> Result<u64, DiskError> {
-    if file.is_direct() && bytes.len() <= SYNCHRONOUS_MAX {
+    if file.is_direct() && bytes.len() <= SYNCHRONOUS_BYTES_MAX {
         file.write_at(bytes, offset)?;
     } else {
         file.write_unsynced_at(bytes, offset)?;
@@ -211,18 +212,18 @@ fn write_durably(file: &dyn File, bytes: &[u8], offset: u64) -> Result<u64, Disk
     Ok(1)
 }
 
-/// Collects bytes, and writes them in pieces of whole blocks.
-struct Pieces<'a> {
+/// Writes a batch in chunks of whole blocks, so that a large batch needs no large buffer.
+struct ChunkWriter<'a> {
     file: &'a dyn File,
     offset: u64,
     buffer: &'a mut Buffer,
     writes: u64,
 }
 
-impl Pieces<'_> {
+impl ChunkWriter<'_> {
     fn push(&mut self, mut bytes: &[u8]) -> Result<(), DiskError> {
-        while bytes.len() > PIECE_BYTES - self.buffer.len() {
-            let (now, later) = bytes.split_at(PIECE_BYTES - self.buffer.len());
+        while bytes.len() > CHUNK_BYTES - self.buffer.len() {
+            let (now, later) = bytes.split_at(CHUNK_BYTES - self.buffer.len());
             self.buffer.extend_from_slice(now);
             self.file.write_unsynced_at(self.buffer, self.offset)?;
             self.offset += self.buffer.len() as u64;
@@ -246,7 +247,7 @@ impl Pieces<'_> {
         sum.update(back);
         let checksum = chained(sum.finalize(), chain);
         let header = FrameHeader::encode(index, front.len() + back.len(), checksum);
-        if header.len() + front.len() <= PIECE_BYTES - self.buffer.len() {
+        if header.len() + front.len() <= CHUNK_BYTES - self.buffer.len() {
             self.buffer.extend_from_slices(&header, front);
         } else {
             self.push(&header)?;
@@ -256,7 +257,7 @@ impl Pieces<'_> {
         Ok(checksum)
     }
 
-    /// Writes the rest and makes all pieces durable. Returns the number of writes.
+    /// Writes the rest and makes all chunks durable. Returns the number of writes.
     fn finish(self) -> Result<u64, DiskError> {
         if self.writes == 0 {
             return write_durably(self.file, self.buffer, self.offset);
@@ -285,16 +286,16 @@ impl Digest {
 /// The entries of a group, in the buffer from which they are written. The number and the offset of
 /// their batch are not known yet, so the frame headers are still empty.
 #[derive(Debug, Default)]
-pub(crate) struct Gathered {
+pub(crate) struct GroupBuffer {
     /// Space for the batch header, followed by the frames.
     buffer: Buffer,
     /// One for each frame. Reading them from the frames, which other cores wrote, would make
-    /// [`Gathered::seal`] wait for one cache miss after another while the disk is idle.
+    /// [`GroupBuffer::seal`] wait for one cache miss after another while the disk is idle.
     digests: Vec<Digest>,
     pub(crate) count: u32,
 }
 
-impl Gathered {
+impl GroupBuffer {
     /// Drops all entries and keeps the memory.
     pub(crate) fn clear(&mut self) {
         self.buffer.clear();

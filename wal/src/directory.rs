@@ -18,7 +18,7 @@ pub(crate) struct Directory {
 
 impl Directory {
     /// Creates the directory if it does not exist, and locks it.
-    pub(crate) fn claim(disk: Arc<dyn Disk>, dir: &Path) -> Result<Arc<Directory>, DiskError> {
+    pub(crate) fn lock(disk: Arc<dyn Disk>, dir: &Path) -> Result<Arc<Directory>, DiskError> {
         let dir = disk.absolute(dir)?;
         disk.create_dir(&dir)?;
         let lock = disk.lock(&dir)?;

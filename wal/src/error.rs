@@ -27,17 +27,17 @@ pub enum OpenError {
         /// The directory.
         dir: PathBuf,
     },
-    /// The log belongs to another store.
+    /// Store ID mismatch: the log belongs to another store.
     #[error(
         "{} belongs to a different store: expected store ID {expected:02x?}, found {found:02x?}",
         path.display()
     )]
     Foreign {
-        /// The segment with the other owner.
+        /// The segment with the other store ID.
         path: PathBuf,
-        /// The store in the options.
+        /// The store ID in the options.
         expected: [u8; 16],
-        /// The store in the header of the segment.
+        /// The store ID in the segment header.
         found: [u8; 16],
     },
     /// The log was written by another version of this crate.

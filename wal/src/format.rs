@@ -31,8 +31,8 @@ pub(crate) const SEGMENT_HEADER_BYTES: u64 = BLOCK as u64;
 const MAGIC_AT: usize = 0;
 const VERSION_AT: usize = MAGIC_AT + 8;
 const HEADER_CHECKSUM_AT: usize = VERSION_AT + 4;
-const OWNER_AT: usize = HEADER_CHECKSUM_AT + 4;
-const SEQUENCE_AT: usize = OWNER_AT + 16;
+const STORE_ID_AT: usize = HEADER_CHECKSUM_AT + 4;
+const SEQUENCE_AT: usize = STORE_ID_AT + 16;
 const SALT_AT: usize = SEQUENCE_AT + 8;
 const FIRST_INDEX_AT: usize = SALT_AT + 8;
 const FIRST_BATCH_AT: usize = FIRST_INDEX_AT + 8;
@@ -44,13 +44,13 @@ pub(crate) const SEGMENT_HEADER_USED: usize = WRITTEN_AT + 8;
 const _: () = assert!(SEGMENT_HEADER_USED == 88);
 
 const ORIGIN: u32 = 1;
-const STALE: u32 = 2;
+const RECYCLED: u32 = 2;
 const ENTRIES_BEFORE: u32 = 4;
 
 /// The header of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    pub(crate) owner: [u8; 16],
+    pub(crate) store_id: [u8; 16],
     pub(crate) sequence: u64,
     /// The checksum of every batch header includes this number, and through the chain so does the
     /// checksum of every frame.
@@ -63,10 +63,11 @@ pub(crate) struct SegmentHeader {
     pub(crate) capacity: u64,
     /// The last checksum of the previous segment.
     pub(crate) first_chain: u32,
-    /// True if nothing in earlier segments belongs to the log.
+    /// True for an *origin*: the first segment of a new or reset log. Earlier segments are
+    /// obsolete.
     pub(crate) origin: bool,
     /// True if the file was recycled, so that old bytes may follow the end of the log.
-    pub(crate) stale: bool,
+    pub(crate) recycled: bool,
     /// True if the previous segment holds only entries and no truncation. Then the two headers
     /// determine its index range.
     pub(crate) entries_before: bool,
@@ -76,23 +77,26 @@ pub(crate) struct SegmentHeader {
 
 /// The reason why the first block of a file is not a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HeaderFault {
+pub(crate) enum HeaderError {
     Magic { found: u64 },
     Version { found: u32 },
     Checksum { expected: u32, found: u32 },
     Flags { found: u32 },
-    Number { what: &'static str, most: u64, found: u64 },
+    Number { what: &'static str, max: u64, found: u64 },
 }
 
 impl SegmentHeader {
     /// Writes the header to the start of a zeroed block.
     pub(crate) fn encode(&self, block: &mut [u8]) {
-        let flags =
-            [(self.origin, ORIGIN), (self.stale, STALE), (self.entries_before, ENTRIES_BEFORE)];
+        let flags = [
+            (self.origin, ORIGIN),
+            (self.recycled, RECYCLED),
+            (self.entries_before, ENTRIES_BEFORE),
+        ];
         let flags = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum::<u32>();
         put(block, MAGIC_AT, &MAGIC);
         put(block, VERSION_AT, &VERSION.to_le_bytes());
-        put(block, OWNER_AT, &self.owner);
+        put(block, STORE_ID_AT, &self.store_id);
         put(block, SEQUENCE_AT, &self.sequence.to_le_bytes());
         put(block, SALT_AT, &self.salt.to_le_bytes());
         put(block, FIRST_INDEX_AT, &self.first_index.to_le_bytes());
@@ -106,29 +110,29 @@ impl SegmentHeader {
     }
 
     /// Reads the header from the first [`SEGMENT_HEADER_USED`] bytes of a file.
-    pub(crate) fn decode(block: &[u8; SEGMENT_HEADER_USED]) -> Result<Self, HeaderFault> {
+    pub(crate) fn decode(block: &[u8; SEGMENT_HEADER_USED]) -> Result<Self, HeaderError> {
         if block[MAGIC_AT..VERSION_AT] != MAGIC {
-            return Err(HeaderFault::Magic { found: u64_at(block, MAGIC_AT) });
+            return Err(HeaderError::Magic { found: u64_at(block, MAGIC_AT) });
         }
         // The checksum is checked before the version, and is computed in the same way in all
         // versions. So a flipped bit never looks like another version.
         let (expected, found) = (segment_checksum(block), u32_at(block, HEADER_CHECKSUM_AT));
         if expected != found {
-            return Err(HeaderFault::Checksum { expected, found });
+            return Err(HeaderError::Checksum { expected, found });
         }
         let version = u32_at(block, VERSION_AT);
         if version != VERSION {
-            return Err(HeaderFault::Version { found: version });
+            return Err(HeaderError::Version { found: version });
         }
         let flags = u32_at(block, FLAGS_AT);
-        let contradicts = ORIGIN | ENTRIES_BEFORE;
-        if flags & !(contradicts | STALE) != 0 || flags & contradicts == contradicts {
-            return Err(HeaderFault::Flags { found: flags });
+        let exclusive = ORIGIN | ENTRIES_BEFORE;
+        if flags & !(exclusive | RECYCLED) != 0 || flags & exclusive == exclusive {
+            return Err(HeaderError::Flags { found: flags });
         }
-        let mut owner = [0; 16];
-        owner.copy_from_slice(&block[OWNER_AT..SEQUENCE_AT]);
+        let mut store_id = [0; 16];
+        store_id.copy_from_slice(&block[STORE_ID_AT..SEQUENCE_AT]);
         let header = SegmentHeader {
-            owner,
+            store_id,
             sequence: u64_at(block, SEQUENCE_AT),
             salt: u64_at(block, SALT_AT),
             first_index: u64_at(block, FIRST_INDEX_AT),
@@ -136,7 +140,7 @@ impl SegmentHeader {
             capacity: u64_at(block, CAPACITY_AT),
             first_chain: u32_at(block, FIRST_CHAIN_AT),
             origin: flags & ORIGIN != 0,
-            stale: flags & STALE != 0,
+            recycled: flags & RECYCLED != 0,
             entries_before: flags & ENTRIES_BEFORE != 0,
             written: u64_at(block, WRITTEN_AT),
         };
@@ -145,7 +149,7 @@ impl SegmentHeader {
     }
 
     /// Checks the ranges of the numbers. A valid checksum does not prove that they are plausible.
-    fn check_numbers(&self) -> Result<(), HeaderFault> {
+    fn check_numbers(&self) -> Result<(), HeaderError> {
         let counted = [
             ("segment sequence number", self.sequence),
             ("first index", self.first_index),
@@ -153,12 +157,12 @@ impl SegmentHeader {
         ];
         for (what, found) in counted {
             if found == 0 || found > COUNT_MAX {
-                return Err(HeaderFault::Number { what, most: COUNT_MAX, found });
+                return Err(HeaderError::Number { what, max: COUNT_MAX, found });
             }
         }
-        let (found, least) = (self.capacity, SEGMENT_HEADER_BYTES + BLOCK as u64);
-        if found < least || found > NUMBER_MAX || !found.is_multiple_of(BLOCK as u64) {
-            return Err(HeaderFault::Number { what: "capacity", most: NUMBER_MAX, found });
+        let (found, min) = (self.capacity, SEGMENT_HEADER_BYTES + BLOCK as u64);
+        if found < min || found > NUMBER_MAX || !found.is_multiple_of(BLOCK as u64) {
+            return Err(HeaderError::Number { what: "capacity", max: NUMBER_MAX, found });
         }
         Ok(())
     }
@@ -167,7 +171,7 @@ impl SegmentHeader {
 fn segment_checksum(block: &[u8]) -> u32 {
     let mut hasher = Hasher::new();
     hasher.update(&block[..HEADER_CHECKSUM_AT]);
-    hasher.update(&block[OWNER_AT..SEGMENT_HEADER_USED]);
+    hasher.update(&block[STORE_ID_AT..SEGMENT_HEADER_USED]);
     hasher.finalize()
 }
 
@@ -253,10 +257,10 @@ impl BatchHeader {
     /// True if the batch is long enough for its frames, and no number is so large that it might
     /// overflow.
     fn is_plausible(&self) -> bool {
-        let least = BATCH_HEADER_BYTES as u64 + u64::from(self.count) * FRAME_HEADER_BYTES as u64;
+        let min = BATCH_HEADER_BYTES as u64 + u64::from(self.count) * FRAME_HEADER_BYTES as u64;
         let counted = match self.kind {
-            BatchKind::Entries => self.count > 0 && self.bytes >= least,
-            BatchKind::Truncation => self.count == 0 && self.bytes == least,
+            BatchKind::Entries => self.count > 0 && self.bytes >= min,
+            BatchKind::Truncation => self.count == 0 && self.bytes == min,
         };
         counted
             && self.bytes <= BATCH_BYTES_MAX
@@ -280,26 +284,26 @@ pub(crate) fn padded(bytes: u64) -> u64 {
     (bytes + FOOTER_BYTES as u64).next_multiple_of(BLOCK as u64)
 }
 
-/// The greatest space at the end of a segment that only truncations may use.
-const KEPT_BYTES_MAX: u64 = 16 * BLOCK as u64;
+/// The upper limit of [`truncation_reserve`].
+const TRUNCATION_RESERVE_BYTES_MAX: u64 = 16 * BLOCK as u64;
 
-/// The space at the end of a segment that only truncations may use: a thousandth of `capacity`, but
-/// at least one block and at most [`KEPT_BYTES_MAX`]. On a full disk no other segment can be
-/// started, and removing a suffix must still be possible.
-pub(crate) fn kept_bytes(capacity: u64) -> u64 {
+/// The space at the end of a segment that only truncations may use: 0.1% of `capacity`, but at
+/// least one block and at most [`TRUNCATION_RESERVE_BYTES_MAX`]. On a full disk no other segment
+/// can be started, and removing a suffix must still be possible.
+pub(crate) fn truncation_reserve(capacity: u64) -> u64 {
     let block = BLOCK as u64;
-    (capacity >> 10).next_multiple_of(block).clamp(block, KEPT_BYTES_MAX)
+    (capacity >> 10).next_multiple_of(block).clamp(block, TRUNCATION_RESERVE_BYTES_MAX)
 }
 
 /// The bytes that batches of entries can take after the offset `end` in a segment.
 pub(crate) fn entry_space(capacity: u64, end: u64) -> u64 {
-    capacity.saturating_sub(end + kept_bytes(capacity))
+    capacity.saturating_sub(end + truncation_reserve(capacity))
 }
 
 /// The length of a segment made for a single batch of `bytes`.
 pub(crate) fn capacity_for(bytes: u64) -> u64 {
-    let least = SEGMENT_HEADER_BYTES + padded(bytes);
-    least + kept_bytes(least + KEPT_BYTES_MAX)
+    let min = SEGMENT_HEADER_BYTES + padded(bytes);
+    min + truncation_reserve(min + TRUNCATION_RESERVE_BYTES_MAX)
 }
 
 fn batch_checksum(bytes: &[u8; BATCH_HEADER_BYTES], salt: u64) -> u32 {
@@ -316,7 +320,7 @@ pub(crate) const FOOTER_BYTES: usize = FOOTER_BATCH_AT + 8;
 const _: () = assert!(FOOTER_BYTES == 16);
 
 /// The last bytes of a batch, at the end of its last block. If the block with the header is
-/// damaged, the footer still proves that there was a batch.
+/// corrupt, the footer still proves that there was a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Footer {
     /// The number of blocks that the batch takes.
@@ -338,8 +342,8 @@ impl Footer {
     /// Decodes a footer that was written with `salt`. `None` for any other bytes.
     pub(crate) fn decode(bytes: &[u8; FOOTER_BYTES], salt: u64) -> Option<Footer> {
         let (blocks, batch) = (u32_at(bytes, BLOCKS_AT), u64_at(bytes, FOOTER_BATCH_AT));
-        let right = || u32_at(bytes, FOOTER_CHECKSUM_AT) == footer_checksum(bytes, salt);
-        (blocks > 0 && batch <= COUNT_MAX && right()).then_some(Footer { blocks, batch })
+        let is_valid = || u32_at(bytes, FOOTER_CHECKSUM_AT) == footer_checksum(bytes, salt);
+        (blocks > 0 && batch <= COUNT_MAX && is_valid()).then_some(Footer { blocks, batch })
     }
 }
 
@@ -424,15 +428,15 @@ mod tests {
     proptest! {
         #[test]
         fn segment_headers_are_read_as_written(
-            owner: [u8; 16], counted in prop::array::uniform3(1..=NUMBER_MAX), salt: u64,
-            capacity in 2..1_u64 << 40, written: u64, first_chain: u32, origin: bool, stale: bool,
-            entries_before: bool,
+            store_id: [u8; 16], counted in prop::array::uniform3(1..=NUMBER_MAX), salt: u64,
+            capacity in 2..1_u64 << 40, written: u64, first_chain: u32, origin: bool,
+            recycled: bool, entries_before: bool,
         ) {
             let [sequence, first_index, first_batch] = counted;
             let capacity = capacity * BLOCK as u64;
             let header = SegmentHeader {
-                owner, sequence, salt, first_index, first_batch, capacity, first_chain, origin,
-                stale, entries_before: entries_before && !origin, written,
+                store_id, sequence, salt, first_index, first_batch, capacity, first_chain, origin,
+                recycled, entries_before: entries_before && !origin, written,
             };
             let mut block = [0; SEGMENT_HEADER_USED];
             header.encode(&mut block);
@@ -455,7 +459,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_are_no_header(block: [[u8; 22]; 4], salt: u64) {
+        fn arbitrary_bytes_are_rejected_as_headers(block: [[u8; 22]; 4], salt: u64) {
             let mut bytes = [0; SEGMENT_HEADER_USED];
             bytes.copy_from_slice(block.as_flattened());
             prop_assert!(SegmentHeader::decode(&bytes).is_err());
@@ -466,9 +470,9 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_of_a_segment_header_is_damage_and_no_other_version() {
+    fn a_flipped_bit_in_a_segment_header_is_never_an_unknown_version() {
         let header = SegmentHeader {
-            owner: [7; 16],
+            store_id: [7; 16],
             sequence: 1,
             salt: 2,
             first_index: 3,
@@ -476,30 +480,30 @@ mod tests {
             capacity: 8192,
             first_chain: 6,
             origin: true,
-            stale: false,
+            recycled: false,
             entries_before: false,
             written: 7,
         };
         let mut block = [0; SEGMENT_HEADER_USED];
         header.encode(&mut block);
         for bit in 0..SEGMENT_HEADER_USED * 8 {
-            let mut damaged = block;
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            let fault = SegmentHeader::decode(&damaged).expect_err("a flipped bit was accepted");
-            assert!(!matches!(fault, HeaderFault::Version { .. }), "bit {bit}: {fault:?}");
+            let mut corrupt = block;
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            let error = SegmentHeader::decode(&corrupt).expect_err("a flipped bit was accepted");
+            assert!(!matches!(error, HeaderError::Version { .. }), "bit {bit}: {error:?}");
         }
         put(&mut block, VERSION_AT, &2_u32.to_le_bytes());
         let checksum = segment_checksum(&block);
         put(&mut block, HEADER_CHECKSUM_AT, &checksum.to_le_bytes());
-        assert_eq!(SegmentHeader::decode(&block), Err(HeaderFault::Version { found: 2 }));
+        assert_eq!(SegmentHeader::decode(&block), Err(HeaderError::Version { found: 2 }));
     }
 
     #[test]
     fn a_segment_sized_for_a_batch_also_fits_truncations() {
         for bytes in (1..4096).chain((4096..BATCH_BYTES_MAX).step_by(999_983)) {
             let capacity = capacity_for(bytes);
-            let room = capacity - SEGMENT_HEADER_BYTES - kept_bytes(capacity);
-            assert!(padded(bytes) <= room && capacity.is_multiple_of(BLOCK as u64), "{bytes}");
+            let available = capacity - SEGMENT_HEADER_BYTES - truncation_reserve(capacity);
+            assert!(padded(bytes) <= available && capacity.is_multiple_of(BLOCK as u64), "{bytes}");
         }
     }
 

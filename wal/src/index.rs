@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::format::{BatchHeader, BatchKind};
+use crate::scanner::BatchBoundary;
 use crate::segment::Segment;
-use crate::walk::Joint;
 
-/// A position where reading can start. From here entries follow in order, up to the index of the
+/// A position where a reader can start. From here entries follow in order, up to the index of the
 /// next point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Point {
+pub(crate) struct SeekPoint {
     pub(crate) index: u64,
     pub(crate) sequence: u64,
     /// The offset of the batch that begins with entry `index`.
@@ -20,7 +20,7 @@ pub(crate) struct Point {
 /// The distance between points. A reader skips at most this many bytes, and one batch, before it
 /// finds an entry. The index takes 24 bytes of memory for each 16 KiB of log. A segment that was
 /// not read since the log was opened has a point only at its start.
-const POINT_SPACING: u64 = 16 << 10;
+const POINT_SPACING_BYTES: u64 = 16 << 10;
 
 /// A sparse index of the log.
 ///
@@ -34,37 +34,37 @@ const POINT_SPACING: u64 = 16 << 10;
 pub(crate) struct Index {
     /// The log appends to the last segment.
     pub(crate) segments: VecDeque<Arc<Segment>>,
-    points: Points,
+    points: SeekPoints,
     /// The index of the next entry.
     pub(crate) next: u64,
     /// What was appended since the log was opened.
-    pub(crate) appended: Appended,
+    pub(crate) appended: WriteCounters,
 }
 
 /// Points in ascending order.
 #[derive(Debug, Default)]
-pub(crate) struct Points {
-    rising: VecDeque<Point>,
+pub(crate) struct SeekPoints {
+    sorted: VecDeque<SeekPoint>,
     /// True if the last batch was a truncation.
     truncated: bool,
 }
 
-impl Points {
+impl SeekPoints {
     /// Records a batch at `offset` in the segment `sequence`.
     pub(crate) fn record(&mut self, header: &BatchHeader, sequence: u64, offset: u64) {
         match header.kind {
             BatchKind::Entries => {
-                let near = |last: &Point| {
-                    last.sequence == sequence && offset - last.offset < POINT_SPACING
+                let near = |last: &SeekPoint| {
+                    last.sequence == sequence && offset - last.offset < POINT_SPACING_BYTES
                 };
-                if self.truncated || !self.rising.back().is_some_and(near) {
-                    self.rising.push_back(Point { index: header.first, sequence, offset });
+                if self.truncated || !self.sorted.back().is_some_and(near) {
+                    self.sorted.push_back(SeekPoint { index: header.first, sequence, offset });
                 }
                 self.truncated = false;
             }
             BatchKind::Truncation => {
-                let kept = self.rising.partition_point(|point| point.index < header.first);
-                self.rising.truncate(kept);
+                let kept = self.sorted.partition_point(|point| point.index < header.first);
+                self.sorted.truncate(kept);
                 self.truncated = true;
             }
         }
@@ -73,7 +73,7 @@ impl Points {
 
 /// Counters of what was appended.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Appended {
+pub(crate) struct WriteCounters {
     pub(crate) zeroed_bytes: u64,
     pub(crate) batches: u64,
     pub(crate) entries: u64,
@@ -85,12 +85,12 @@ impl Index {
     /// An index of these segments. It has no points until their batches are recorded.
     pub(crate) fn new(segments: VecDeque<Arc<Segment>>) -> Index {
         let next = segments.front().expect("a WAL has at least one segment").start().next;
-        Index { segments, points: Points::default(), next, appended: Appended::default() }
+        Index { segments, points: SeekPoints::default(), next, appended: WriteCounters::default() }
     }
 
     /// The index of the first entry, or of the next one if there is none.
     pub(crate) fn first(&self) -> u64 {
-        self.points.rising.front().map_or(self.next, |point| point.index)
+        self.points.sorted.front().map_or(self.next, |point| point.index)
     }
 
     pub(crate) fn active(&self) -> &Arc<Segment> {
@@ -112,8 +112,8 @@ impl Index {
             fits || *age == 0
         });
         let oldest = kept.last().map_or(0, |(_, segment)| segment.sequence());
-        let at = self.points.rising.partition_point(|point| point.sequence < oldest);
-        self.points.rising.get(at).map_or(self.next, |point| point.index)
+        let at = self.points.sorted.partition_point(|point| point.sequence < oldest);
+        self.points.sorted.get(at).map_or(self.next, |point| point.index)
     }
 
     /// Records a durable batch at `offset` in the segment `sequence`.
@@ -128,10 +128,10 @@ impl Index {
     /// Records a sealed segment that was not read: it holds the entries up to `next`, and no
     /// truncation.
     pub(crate) fn record_unread(&mut self, segment: &Segment, next: u64) {
-        let Joint { offset, next: index, .. } = segment.start();
+        let BatchBoundary { offset, next: index, .. } = segment.start();
         if index < next {
-            let point = Point { index, sequence: segment.sequence(), offset };
-            self.points.rising.push_back(point);
+            let point = SeekPoint { index, sequence: segment.sequence(), offset };
+            self.points.sorted.push_back(point);
             self.points.truncated = false;
         }
         self.next = next;
@@ -140,7 +140,7 @@ impl Index {
     /// The segment with entry `index`, and its successor, if the segment was not read yet and the
     /// entry is not its first one.
     pub(crate) fn unread(&self, index: u64) -> Option<(Arc<Segment>, Arc<Segment>)> {
-        let points = &self.points.rising;
+        let points = &self.points.sorted;
         let after = points.partition_point(|point| point.index <= index);
         let point = points.get(after.checked_sub(1)?)?;
         let oldest = self.segments.front()?.sequence();
@@ -152,8 +152,8 @@ impl Index {
 
     /// Replaces the points of a segment by `points`, except those of entries that the log no longer
     /// has.
-    pub(crate) fn refine(&mut self, sequence: u64, points: Points) {
-        let all = &mut self.points.rising;
+    pub(crate) fn replace_points(&mut self, sequence: u64, points: SeekPoints) {
+        let all = &mut self.points.sorted;
         let from = all.partition_point(|point| point.sequence < sequence);
         let to = all.partition_point(|point| point.sequence <= sequence);
         if from == to {
@@ -162,7 +162,7 @@ impl Index {
         let later = all.split_off(to);
         all.truncate(from);
         let end = later.front().map_or(self.next, |point| point.index);
-        all.extend(points.rising.into_iter().filter(|point| point.index < end));
+        all.extend(points.sorted.into_iter().filter(|point| point.index < end));
         all.extend(later);
     }
 
@@ -172,7 +172,7 @@ impl Index {
             return None;
         }
         let oldest = self.segments.front()?.sequence();
-        let points = &mut self.points.rising;
+        let points = &mut self.points.sorted;
         let kept = points.partition_point(|point| point.sequence <= oldest);
         let first_after = points.get(kept).map_or(self.next, |point| point.index);
         if first_after > before {
@@ -187,18 +187,19 @@ impl Index {
         self.segments.push_back(segment);
     }
 
-    /// Replaces all segments by an origin, and returns them.
+    /// Replaces all segments by the first one of a reset log, and returns the old ones.
     pub(crate) fn restart(&mut self, origin: Arc<Segment>) -> VecDeque<Arc<Segment>> {
-        self.points = Points::default();
+        self.points = SeekPoints::default();
         self.next = origin.start().next;
         std::mem::replace(&mut self.segments, VecDeque::from([origin]))
     }
 
     /// The segments and points that a reader of the entries from `first` on needs.
-    pub(crate) fn from(&self, first: u64) -> (VecDeque<Arc<Segment>>, VecDeque<Point>) {
-        let points = &self.points.rising;
+    pub(crate) fn read_plan(&self, first: u64) -> (VecDeque<Arc<Segment>>, VecDeque<SeekPoint>) {
+        let points = &self.points.sorted;
         let after = points.partition_point(|point| point.index <= first);
-        let points: VecDeque<Point> = points.range(after.saturating_sub(1)..).copied().collect();
+        let points: VecDeque<SeekPoint> =
+            points.range(after.saturating_sub(1)..).copied().collect();
         let active = self.active().sequence();
         let oldest = points.front().map_or(active, |point| point.sequence);
         let segments = self.segments.iter().filter(|segment| segment.sequence() >= oldest);

@@ -6,7 +6,7 @@ use revd_disk::{Access, Disk};
 
 use crate::error::OpenError;
 use crate::format::{BatchHeader, BatchKind};
-use crate::recover::{End, Listing, walk_newest, walk_sealed};
+use crate::recover::{End, Listing, scan_newest, scan_sealed};
 use crate::segment::Segment;
 
 /// A part of a log, as [`inspect`] reports it.
@@ -19,7 +19,7 @@ pub enum Part {
         path: PathBuf,
         /// The sequence number of the segment.
         sequence: u64,
-        /// The store that the segment belongs to.
+        /// The store ID.
         owner: [u8; 16],
         /// The length of the file when it was allocated.
         capacity: u64,
@@ -64,11 +64,11 @@ pub fn inspect(disk: &dyn Disk, dir: &Path, visit: &mut dyn FnMut(Part)) -> Resu
     for (segment, successor) in listing.segments.iter().zip(listing.segments.iter().skip(1)) {
         visit(segment_part(segment));
         let visit = &mut |header: &_, offset| visit(batch_part(header, offset));
-        walk_sealed(disk, segment, successor, visit)?;
+        scan_sealed(disk, segment, successor, visit)?;
     }
     visit(segment_part(newest));
     let visit = &mut |header: &_, offset| visit(batch_part(header, offset));
-    let (_, end) = walk_newest(disk, newest, visit)?;
+    let (_, end) = scan_newest(disk, newest, visit)?;
     Ok(end)
 }
 
@@ -76,7 +76,7 @@ fn segment_part(segment: &Segment) -> Part {
     Part::Segment {
         path: segment.path().to_owned(),
         sequence: segment.sequence(),
-        owner: segment.owner(),
+        owner: segment.store_id(),
         capacity: segment.capacity(),
         next: segment.start().next,
         origin: segment.is_origin(),

@@ -1,9 +1,9 @@
 //! A segmented, checksummed write-ahead log of opaque entries.
 //!
 //! Entries have consecutive indexes. [`Wal::append`] makes entries durable before it returns.
-//! [`Wal::truncate_suffix`] removes the newest entries, [`Wal::release_prefix`] the oldest, and
-//! [`Wal::reset`] all. After a crash, [`Wal::open`] finds everything that was acknowledged. A call
-//! that the crash interrupted has taken effect completely or not at all.
+//! [`Wal::truncate_suffix`] removes the newest entries, [`Wal::release_segments_before`] the
+//! oldest, and [`Wal::reset`] all. After a crash, [`Wal::open`] finds everything that was
+//! acknowledged. A call that the crash interrupted has taken effect completely or not at all.
 //!
 //! The crate does not interpret entries and has no notion of terms, votes or replicas. It starts no
 //! threads and reads no clock. It accesses files only through [`revd_disk`], so that its tests can
@@ -49,12 +49,13 @@
 //!
 //! # Reading order
 //!
-//! `format` (the encoding), `walk` (validation of batches), `wal` (the public API), then `append`,
-//! `pool` (preallocation and recycling of segment files), `recover`, `index` and `replay`.
+//! `format` (the encoding), `scanner` (validation of batches), `wal` (the public API), then
+//! `append`, `pool` (preallocation and recycling of segment files), `recover`, `index` and
+//! `replay`.
 
 mod format;
-mod walk;
-mod window;
+mod reader;
+mod scanner;
 
 mod append;
 mod directory;
@@ -72,10 +73,14 @@ mod recover;
 mod replay;
 mod sealed;
 
+mod compat;
 mod error;
 mod options;
 
 pub use append::Payload;
+#[doc(hidden)]
+#[allow(deprecated, reason = "re-exports former names")]
+pub use compat::Verified;
 pub use error::{Corruption, Error, OpenError};
 pub use format::{BATCH_BYTES_MAX, BatchKind, ENTRY_BYTES_MAX};
 pub use inspect::{Part, inspect};
@@ -87,7 +92,7 @@ pub use replay::Replay;
 /// The disks that a log can be on, and their errors.
 pub use revd_disk as disk;
 pub use stats::{BytesWritten, Stats};
-pub use wal::{Verified, Wal};
+pub use wal::{VerifyReport, Wal};
 
 /// Compiles the examples of the README.
 #[cfg(doctest)]

@@ -16,8 +16,8 @@ pub struct Options {
     /// little disk space. The same limits apply as to `segment_bytes`. Default: `None`, which means
     /// `segment_bytes`.
     pub first_segment_bytes: Option<u64>,
-    /// The identity of the store that the log belongs to. [`Wal::open`](crate::Wal::open) rejects
-    /// the log of another store, which detects mixed-up directories. Default: zeros.
+    /// The store ID. [`Wal::open`](crate::Wal::open) rejects a log that was created with another
+    /// ID, which detects mixed-up directories. Default: zeros.
     pub owner: [u8; 16],
     /// The seed of the segments' salts, ideally random. A salt distinguishes the batches of a
     /// segment from stale ones in a recycled file. Default: 0.
@@ -27,13 +27,13 @@ pub struct Options {
     pub first_index: u64,
     /// The number of released segments that are kept for reuse. Others are removed. Default: 2.
     pub spares_max: usize,
-    /// The number of spare files, up to `spares_max`, that [`Wal::upkeep`](crate::Wal::upkeep)
-    /// keeps allocated once 1/8 of the first segment is used. They cost no writes, and upkeep
+    /// The number of spare files, up to `spares_max`, that [`Wal::maintain`](crate::Wal::maintain)
+    /// keeps allocated once 1/8 of the first segment is used. They cost no writes, and maintenance
     /// reports a full disk while the log still has space. Default: 0.
     pub spares_min: usize,
-    /// The number of bytes past the end of the log that [`Wal::upkeep`](crate::Wal::upkeep) fills
-    /// with zeros, continuing into the next segment. Default: 8 MiB, roughly 100 ms of appending at
-    /// full speed.
+    /// The number of bytes past the end of the log that [`Wal::maintain`](crate::Wal::maintain)
+    /// fills with zeros, continuing into the next segment. Default: 8 MiB, roughly 100 ms of
+    /// appending at full speed.
     pub fill_ahead_bytes: u64,
 }
 
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_are_valid_and_nonsense_is_not() {
+    fn defaults_are_valid_and_out_of_range_values_are_rejected() {
         let options = Options::default();
         assert_eq!(options.validate(), Ok(()));
         for segment_bytes in [0, 4096, 12288, 16385, u64::MAX - 4095] {

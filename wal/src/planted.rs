@@ -13,7 +13,7 @@
 )]
 #[non_exhaustive]
 pub enum Bug {
-    /// An append writes at the end of the log while upkeep writes zeros there.
+    /// An append writes at the end of the log while maintenance writes zeros there.
     TakeRoomBesideZeros,
     /// The file of a released segment is reused while a reader still reads it.
     ReuseWhileRead,

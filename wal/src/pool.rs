@@ -12,12 +12,12 @@ use crate::directory::Directory;
 use crate::format::{SEGMENT_HEADER_BYTES, SegmentHeader, capacity_for, entry_space};
 use crate::options::Options;
 use crate::planted::{Bug, Planted};
+use crate::scanner::BatchBoundary;
 use crate::segment::{Segment, segment_name, spare_name};
-use crate::walk::Joint;
 
-/// The number of zeros that one step of upkeep writes. An append that has caught up with the zeros
-/// waits for at most one such step.
-const FILL_STEP: u64 = 1 << 20;
+/// The bytes that one maintenance step zero-fills. An append that reaches the end of the
+/// zero-filled range waits for at most one such step.
+const ZERO_FILL_STEP_BYTES: u64 = 1 << 20;
 
 /// Prepares the files of new segments, and recycles or removes those of released ones.
 ///
@@ -50,14 +50,14 @@ pub(crate) struct Spare {
     /// The file system has written blocks up to this offset.
     pub(crate) filled: u64,
     /// True if the file may hold bytes of an earlier use.
-    pub(crate) stale: bool,
+    pub(crate) recycled: bool,
 }
 
 /// What precedes a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Before {
-    /// Nothing that belongs to the log: the segment is an origin.
-    Void,
+pub(crate) enum Predecessor {
+    /// Nothing that belongs to the log, which is new or was reset.
+    None,
     /// A segment with entries and no truncation.
     Entries,
     /// A segment with a truncation.
@@ -69,7 +69,7 @@ pub(crate) enum Before {
 pub(crate) struct BeginError {
     pub(crate) error: DiskError,
     /// True if the disk is full or a file could not be opened, and the log is as it was before.
-    pub(crate) harmless: bool,
+    pub(crate) is_log_usable: bool,
 }
 
 impl Pool {
@@ -99,27 +99,28 @@ impl Pool {
     pub(crate) fn begin(
         &mut self,
         sequence: u64,
-        joint: Joint,
-        before: Before,
+        boundary: BatchBoundary,
+        before: Predecessor,
         bytes: u64,
     ) -> Result<Arc<Segment>, BeginError> {
         // A reset uses a spare if there is one, because that also works on a full disk.
-        let capacity = if before == Before::Void && self.spares.is_empty() {
+        let capacity = if before == Predecessor::None && self.spares.is_empty() {
             self.options.origin_bytes()
         } else {
             self.options.segment_bytes.max(capacity_for(bytes))
         };
         let (header, spare) = self
-            .prepare(sequence, joint, before, capacity)
-            .map_err(|error| BeginError { harmless: is_harmless(&error), error })?;
+            .prepare(sequence, boundary, before, capacity)
+            .map_err(|error| BeginError { is_log_usable: leaves_log_usable(&error), error })?;
         let path = self.directory.dir.join(segment_name(sequence));
         if let Err(error) = self.directory.disk.rename(&spare.path, &path) {
-            let harmless = error.is_full();
+            let is_log_usable = error.is_full();
             self.put_back(spare);
-            return Err(BeginError { harmless, error });
+            return Err(BeginError { is_log_usable, error });
         }
         // Until the rest has succeeded, it is unknown whether the name would survive a crash.
-        self.install(path, header, spare).map_err(|error| BeginError { error, harmless: false })
+        self.install(path, header, spare)
+            .map_err(|error| BeginError { error, is_log_usable: false })
     }
 
     fn install(
@@ -141,8 +142,8 @@ impl Pool {
     fn prepare(
         &mut self,
         sequence: u64,
-        joint: Joint,
-        before: Before,
+        boundary: BatchBoundary,
+        before: Predecessor,
         capacity: u64,
     ) -> Result<(SegmentHeader, Spare), DiskError> {
         let position = self.spares.iter().position(|spare| spare.capacity == capacity);
@@ -153,20 +154,20 @@ impl Pool {
             None => self.create(capacity)?,
         };
         let header = SegmentHeader {
-            owner: self.options.owner,
+            store_id: self.options.owner,
             sequence,
-            salt: self.draw_salt(sequence, &spare)?,
-            first_index: joint.next,
-            first_batch: joint.batch,
+            salt: self.new_salt(sequence, &spare)?,
+            first_index: boundary.next,
+            first_batch: boundary.batch,
             capacity,
-            first_chain: joint.chain,
-            origin: before == Before::Void,
-            stale: spare.stale,
-            entries_before: before == Before::Entries,
+            first_chain: boundary.chain,
+            origin: before == Predecessor::None,
+            recycled: spare.recycled,
+            entries_before: before == Predecessor::Entries,
             written: spare.filled,
         };
         // In a recycled file, a block of zeros after the header shows that there is no batch yet.
-        let mut block = Buffer::zeroed(if spare.stale { 2 * BLOCK } else { BLOCK });
+        let mut block = Buffer::zeroed(if spare.recycled { 2 * BLOCK } else { BLOCK });
         header.encode(&mut block);
         let is_new = position.is_none();
         let written = if spare.file.is_direct() && !is_new {
@@ -203,9 +204,9 @@ impl Pool {
 
     /// Computes a salt that no batch in the file has. It depends on the file's first block, so it
     /// is new even if the caller's seed is always the same.
-    fn draw_salt(&self, sequence: u64, spare: &Spare) -> Result<u64, DiskError> {
+    fn new_salt(&self, sequence: u64, spare: &Spare) -> Result<u64, DiskError> {
         let mut old = [0; BLOCK];
-        if spare.stale {
+        if spare.recycled {
             spare.file.read_at(&mut old, 0)?;
         }
         let old = u64::from(crc32fast::hash(&old));
@@ -223,10 +224,10 @@ impl Pool {
             let _ = self.directory.disk.remove(&path);
             return Err(error);
         }
-        Ok(Spare { path, file, capacity, filled: 0, stale: false })
+        Ok(Spare { path, file, capacity, filled: 0, recycled: false })
     }
 
-    /// Takes over segments that have left the log. Their files are disposed of in this order.
+    /// Queues segments that have left the log. Their files are reclaimed in this order.
     pub(crate) fn retire(&mut self, segments: impl IntoIterator<Item = Arc<Segment>>) {
         self.retired.extend(segments);
     }
@@ -234,22 +235,22 @@ impl Pool {
     /// Recycles or removes the file of the oldest retired segment. Returns false if there is none,
     /// or if a reader still holds it: a reader may open the file at any time, so the file has to
     /// keep its name.
-    pub(crate) fn dispose_one(&mut self) -> Result<bool, DiskError> {
+    pub(crate) fn reclaim_one(&mut self) -> Result<bool, DiskError> {
         let Some(mut segment) = self.retired.pop_front() else {
             return Ok(false);
         };
         let wanted = self.spares.len() < self.options.spares_max
             && segment.capacity() == self.options.segment_bytes;
-        let disposed = match Arc::get_mut(&mut segment) {
-            Some(unread) if wanted => self.recycle(unread).map(|()| true),
-            Some(unread) => self.remove(unread).map(|()| true),
+        let reclaimed = match Arc::get_mut(&mut segment) {
+            Some(unshared) if wanted => self.recycle(unshared).map(|()| true),
+            Some(unshared) => self.remove(unshared).map(|()| true),
             None if self.planted.is(Bug::ReuseWhileRead) => self.recycle(&segment).map(|()| true),
             None => Ok(false),
         };
-        if !matches!(disposed, Ok(true)) {
+        if !matches!(reclaimed, Ok(true)) {
             self.retired.push_front(segment);
         }
-        disposed
+        reclaimed
     }
 
     /// Turns a segment that has no readers into a spare.
@@ -267,7 +268,7 @@ impl Pool {
         self.directory.disk.sync_dir(&self.directory.dir)?;
         let file = self.directory.disk.open(&path, Open::existing(Access::Direct))?;
         let (capacity, filled) = (segment.capacity(), segment.filled());
-        self.spares.push_front(Spare { path, file, capacity, filled, stale: true });
+        self.spares.push_front(Spare { path, file, capacity, filled, recycled: true });
         Ok(())
     }
 
@@ -284,7 +285,7 @@ impl Pool {
     /// segment when the current one is nearly full. Returns false if nothing was due.
     ///
     /// The zeros only make appends faster. Correctness does not depend on them.
-    pub(crate) fn fill_one(&mut self, active: &Segment) -> Result<bool, DiskError> {
+    pub(crate) fn prepare_step(&mut self, active: &Segment) -> Result<bool, DiskError> {
         // This comes first, so that a full disk is found even if the zeros never catch up.
         let is_new = active.is_origin() && active.end() < self.options.origin_bytes() / 8;
         if !is_new && self.spares.len() < self.options.spares_min.min(self.options.spares_max) {
@@ -293,7 +294,7 @@ impl Pool {
         let wanted = active.end().saturating_add(self.options.fill_ahead_bytes);
         if active.filled() < wanted.min(active.capacity()) {
             let from = active.filled();
-            let filled = self.fill(&active.newest_file(), from, active.capacity())?;
+            let filled = self.zero_fill(&active.newest_file(), from, active.capacity())?;
             assert!(
                 active.filled() == from || !self.planted.is_asserting(),
                 "an append wrote at offset {from} while a background step was zero-filling it"
@@ -312,7 +313,7 @@ impl Pool {
             return Ok(false);
         }
         let (file, from, capacity) = (Arc::clone(&spare.file), spare.filled, spare.capacity);
-        match self.fill(&file, from, capacity) {
+        match self.zero_fill(&file, from, capacity) {
             Ok(filled) => {
                 self.spares[0].filled = filled;
                 Ok(true)
@@ -346,8 +347,13 @@ impl Pool {
         Ok(())
     }
 
-    fn fill(&mut self, file: &Arc<dyn File>, from: u64, capacity: u64) -> Result<u64, DiskError> {
-        let len = FILL_STEP.min(capacity - from) as usize;
+    fn zero_fill(
+        &mut self,
+        file: &Arc<dyn File>,
+        from: u64,
+        capacity: u64,
+    ) -> Result<u64, DiskError> {
+        let len = ZERO_FILL_STEP_BYTES.min(capacity - from) as usize;
         if self.zeros.len() < len {
             self.zeros = zeros(len);
         }
@@ -361,12 +367,12 @@ impl Pool {
 }
 
 /// True if an error that comes before the rename to a segment leaves the log as it was.
-fn is_harmless(error: &DiskError) -> bool {
+fn leaves_log_usable(error: &DiskError) -> bool {
     error.is_full() || error.operation() == Operation::Open
 }
 
-/// True if a file can still be used after a failed write. A write that finds the disk full has
-/// changed nothing that counts. A sync that finds the disk full has lost data.
+/// Whether a file can still be used after an error. A write that fails on a full disk has changed
+/// no acknowledged data. A sync that fails on a full disk has lost data.
 pub(crate) fn leaves_file_usable(error: &DiskError) -> bool {
     error.is_full() && error.operation() == Operation::Write
 }
@@ -374,7 +380,7 @@ pub(crate) fn leaves_file_usable(error: &DiskError) -> bool {
 /// At least `len` zeros. For a whole step the buffer is a mapping of its own. It takes no memory,
 /// because the kernel backs pages that are never written with its shared zero page.
 fn zeros(len: usize) -> Buffer {
-    Buffer::zeroed(if len as u64 == FILL_STEP { HUGE_PAGE_BYTES } else { len })
+    Buffer::zeroed(if len as u64 == ZERO_FILL_STEP_BYTES { HUGE_PAGE_BYTES } else { len })
 }
 
 /// Spreads a number over all bits (the finalizer of SplitMix64).

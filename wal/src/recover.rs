@@ -15,9 +15,9 @@ use crate::format::{
 };
 use crate::index::Index;
 use crate::options::Options;
-use crate::pool::{Before, Pool, Spare};
-use crate::segment::{Name, Segment, corruption, segment_name, spare_name};
-use crate::walk::{Found, Joint, Tail, Walk, WalkError};
+use crate::pool::{Pool, Predecessor, Spare};
+use crate::scanner::{BatchBoundary, NextBatch, ScanError, Scanner, Tail};
+use crate::segment::{FileName, Segment, corruption, segment_name, spare_name};
 
 /// The state of a log when it was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub enum End {
 pub(crate) struct Recovered {
     pub(crate) directory: Arc<Directory>,
     pub(crate) index: Index,
-    pub(crate) joint: Joint,
+    pub(crate) boundary: BatchBoundary,
     pub(crate) pool: Pool,
     pub(crate) recovery: Recovery,
 }
@@ -70,8 +70,8 @@ pub(crate) struct Recovered {
 pub(crate) struct Listing {
     /// The log's segments, ascending without a gap.
     pub(crate) segments: VecDeque<Arc<Segment>>,
-    /// Segments before the log's origin, which do not belong to the log.
-    void: Vec<PathBuf>,
+    /// Segments from before the last reset, which no longer belong to the log.
+    obsolete: Vec<PathBuf>,
     spares: Vec<u64>,
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn recover(
     options: Options,
 ) -> Result<Recovered, OpenError> {
     options.validate()?;
-    let directory = Directory::claim(disk, dir)?;
+    let directory = Directory::lock(disk, dir)?;
     let (disk, dir) = (&*directory.disk, &directory.dir);
     // If an earlier process was killed, names may be visible that are not durable.
     disk.sync_dir(dir)?;
@@ -95,85 +95,85 @@ pub(crate) fn recover(
     let mut successors = listing.segments.iter().skip(1);
     for (segment, successor) in listing.segments.iter().zip(&mut successors) {
         if successor.has_entries_before() {
-            check_entries(segment, successor)?;
+            check_unread_segment(segment, successor)?;
             segment.set_unread();
             index.record_unread(segment, successor.start().next);
         } else {
-            walk_sealed(disk, segment, successor, &mut |header, offset| {
+            scan_sealed(disk, segment, successor, &mut |header, offset| {
                 index.record(header, segment.sequence(), offset);
             })?;
             segment.set_verified();
         }
     }
     let (active, mut last) = (Arc::clone(index.active()), 0..0);
-    let (joint, end) = walk_newest(disk, &active, &mut |header, offset| {
+    let (boundary, end) = scan_newest(disk, &active, &mut |header, offset| {
         index.record(header, active.sequence(), offset);
         last = offset..offset + header.padded();
     })?;
     if last.end == active.end() {
-        write_again(&*active.newest_file(), last)?;
+        rewrite_last_batch(&*active.newest_file(), last)?;
     }
     // The bytes that were just read may be in the page cache only, too.
     active.newest_file().sync_data()?;
-    let pool = collect_pool(Arc::clone(&directory), options, &listing)?;
+    let pool = recover_pool(Arc::clone(&directory), options, &listing)?;
     let segments = listing.segments.len();
     let (first, last) = (index.first(), index.next - 1);
-    let batches = joint.batch - listing.segments[0].start().batch;
+    let batches = boundary.batch - listing.segments[0].start().batch;
     let recovery = Recovery { first, last, end, segments, batches, created: false };
-    Ok(Recovered { directory, index, joint, pool, recovery })
+    Ok(Recovered { directory, index, boundary, pool, recovery })
 }
 
 /// A function that gets each batch header of a segment, with the offset of the batch.
 pub(crate) type Visit<'v> = &'v mut dyn FnMut(&BatchHeader, u64);
 
-/// Walks over all complete batches of a segment. Returns what follows them.
-fn walk_over(walk: &mut Walk<'_>, visit: Visit<'_>) -> Result<Found, WalkError> {
+/// Scans all complete batches of a segment. Returns what follows them.
+fn scan_batches(scanner: &mut Scanner<'_>, visit: Visit<'_>) -> Result<NextBatch, ScanError> {
     loop {
-        let offset = walk.joint.offset;
-        match walk.step()? {
-            Found::Batch(header) => visit(&header, offset),
+        let offset = scanner.boundary.offset;
+        match scanner.step()? {
+            NextBatch::Batch(header) => visit(&header, offset),
             end => return Ok(end),
         }
     }
 }
 
-/// Walks over a sealed segment, and checks that it ends where its successor says.
-pub(crate) fn walk_sealed(
+/// Scans a sealed segment, and checks that its end matches its successor's header.
+pub(crate) fn scan_sealed(
     disk: &dyn Disk,
     segment: &Segment,
     successor: &Segment,
     visit: Visit<'_>,
-) -> Result<(), WalkError> {
-    let mut walk = Walk::new(segment, disk)?;
-    walk_over(&mut walk, visit)?;
-    walk.check_seal(successor)?;
-    segment.set_end(walk.joint.offset);
-    segment.set_filled(walk.joint.offset);
+) -> Result<(), ScanError> {
+    let mut scanner = Scanner::new(segment, disk)?;
+    scan_batches(&mut scanner, visit)?;
+    scanner.check_successor(successor)?;
+    segment.set_end(scanner.boundary.offset);
+    segment.set_filled(scanner.boundary.offset);
     Ok(())
 }
 
-/// Walks over the newest segment, and decides how the log ends.
-pub(crate) fn walk_newest(
+/// Scans the newest segment, and decides how the log ends.
+pub(crate) fn scan_newest(
     disk: &dyn Disk,
     segment: &Segment,
     visit: Visit<'_>,
-) -> Result<(Joint, End), WalkError> {
-    let mut walk = Walk::new(segment, disk)?;
-    let found = walk_over(&mut walk, visit)?;
-    let offset = walk.joint.offset;
+) -> Result<(BatchBoundary, End), ScanError> {
+    let mut scanner = Scanner::new(segment, disk)?;
+    let found = scan_batches(&mut scanner, visit)?;
+    let offset = scanner.boundary.offset;
     segment.set_end(offset);
     segment.set_filled(offset);
-    let end = match walk.tail(found)? {
+    let end = match scanner.tail(found)? {
         Tail::Clean => End::Clean,
         Tail::Torn(bytes) => End::Torn { segment: segment.path().to_owned(), offset, bytes },
     };
     segment.set_verified();
-    Ok((walk.joint, end))
+    Ok((scanner.boundary, end))
 }
 
 /// Checks a segment that was not read and holds only entries. Its header and that of its successor
 /// must be consistent: each batch has at least one entry and takes at least one block.
-fn check_entries(segment: &Segment, successor: &Segment) -> Result<(), Corruption> {
+fn check_unread_segment(segment: &Segment, successor: &Segment) -> Result<(), Corruption> {
     let (start, end) = (segment.start(), successor.start());
     let entries = end.next.checked_sub(start.next);
     let batches = end.batch.checked_sub(start.batch);
@@ -195,20 +195,20 @@ fn check_entries(segment: &Segment, successor: &Segment) -> Result<(), Corruptio
 }
 
 impl Listing {
-    /// Lists the files of a log, and reads the headers of its segments. Segments before the origin
-    /// are void. The newest segment is opened with the access `newest`, and stays open.
+    /// Lists the files of a log, and reads the segment headers back to the last reset. The newest
+    /// segment is opened with the access `newest`, and stays open.
     pub(crate) fn read(
         disk: &dyn Disk,
         dir: &Path,
         newest: Access,
-        owner: Option<[u8; 16]>,
+        store_id: Option<[u8; 16]>,
     ) -> Result<Listing, OpenError> {
         let mut listing = Listing::default();
         let mut sequences = Vec::new();
         for name in disk.list(dir)? {
-            match Name::parse(&name) {
-                Some(Name::Segment(sequence)) => sequences.push(sequence),
-                Some(Name::Spare(number)) => listing.spares.push(number),
+            match FileName::parse(&name) {
+                Some(FileName::Segment(sequence)) => sequences.push(sequence),
+                Some(FileName::Spare(number)) => listing.spares.push(number),
                 None => {}
             }
         }
@@ -217,7 +217,7 @@ impl Listing {
             let path = dir.join(segment_name(sequence));
             let newer = listing.segments.front();
             if newer.is_some_and(|newer| newer.is_origin()) {
-                listing.void.push(path);
+                listing.obsolete.push(path);
                 continue;
             }
             if let Some(newer) = newer.filter(|newer| newer.sequence() != sequence + 1) {
@@ -227,7 +227,7 @@ impl Listing {
             }
             let is_newest = newer.is_none();
             let access = if is_newest { newest } else { Access::Read };
-            let segment = Segment::open(disk, path, sequence, access, owner)?;
+            let segment = Segment::open(disk, path, sequence, access, store_id)?;
             if !is_newest {
                 segment.close();
             }
@@ -238,43 +238,43 @@ impl Listing {
 }
 
 /// The longest batch that one synchronous write makes durable. A longer batch is written, perhaps
-/// in several pieces, and then synced.
-const ONE_WRITE_MAX: u64 = 64 << 10;
+/// in several chunks, and then synced.
+const SYNCHRONOUS_BYTES_MAX: u64 = 64 << 10;
 
 /// The number of bytes of the last batch that are in memory at once.
-const PIECE_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// Writes the last batch of the log again, byte for byte. An earlier process may have failed to
 /// sync it. The page cache may still show such a batch, and a later sync would not write it.
 ///
-/// A batch that was written with one direct write is on the medium, and is not written again.
-fn write_again(file: &dyn File, batch: Range<u64>) -> Result<(), DiskError> {
-    if file.is_direct() && batch.end - batch.start <= ONE_WRITE_MAX {
+/// A batch that took one synchronous direct write is already durable, and is skipped.
+fn rewrite_last_batch(file: &dyn File, batch: Range<u64>) -> Result<(), DiskError> {
+    if file.is_direct() && batch.end - batch.start <= SYNCHRONOUS_BYTES_MAX {
         return Ok(());
     }
-    for at in batch.clone().step_by(PIECE_BYTES as usize) {
-        let mut piece = Buffer::zeroed(PIECE_BYTES.min(batch.end - at) as usize);
-        file.read_exact_at(&mut piece, at)?;
-        file.write_at(&piece, at)?;
+    for at in batch.clone().step_by(CHUNK_BYTES as usize) {
+        let mut chunk = Buffer::zeroed(CHUNK_BYTES.min(batch.end - at) as usize);
+        file.read_exact_at(&mut chunk, at)?;
+        file.write_at(&chunk, at)?;
     }
     Ok(())
 }
 
-/// Creates a log whose first segment is an origin.
+/// Creates an empty log.
 fn create(
     directory: Arc<Directory>,
     options: Options,
     listing: Listing,
 ) -> Result<Recovered, OpenError> {
     let next = options.first_index;
-    let mut pool = collect_pool(Arc::clone(&directory), options, &listing)?;
-    let start = Joint { offset: 0, batch: 1, chain: 0, next };
-    let segment = pool.begin(1, start, Before::Void, 0).map_err(|failure| failure.error)?;
-    let joint = segment.start();
+    let mut pool = recover_pool(Arc::clone(&directory), options, &listing)?;
+    let start = BatchBoundary { offset: 0, batch: 1, chain: 0, next };
+    let segment = pool.begin(1, start, Predecessor::None, 0).map_err(|failure| failure.error)?;
+    let boundary = segment.start();
     let index = Index::new(VecDeque::from([segment]));
     let (first, last, end) = (next, next - 1, End::Clean);
     let recovery = Recovery { first, last, end, segments: 1, batches: 0, created: true };
-    Ok(Recovered { directory, index, joint, pool, recovery })
+    Ok(Recovered { directory, index, boundary, pool, recovery })
 }
 
 /// Whether a spare was a segment, so that its blocks were probably written. A wrong result only
@@ -284,19 +284,19 @@ fn was_segment(file: &dyn File) -> bool {
     file.read_at(&mut block, 0).is_ok() && SegmentHeader::decode(&block).is_ok()
 }
 
-/// Keeps the spare files that can be used, and removes all other files that do not belong to the
-/// log. If a crash undoes the removal of a spare, the next open repeats it. Void segments have to
-/// be gone durably before the origin is released, because only the origin shows that they are void.
-fn collect_pool(
+/// Keeps the usable spare files, and removes all other files that do not belong to the log. If a
+/// crash undoes the removal of a spare, the next open repeats it. The removal of obsolete segments
+/// must be durable before the origin is released, because only its header marks them as obsolete.
+fn recover_pool(
     directory: Arc<Directory>,
     options: Options,
     listing: &Listing,
 ) -> Result<Pool, DiskError> {
     let (disk, dir) = (&*directory.disk, &directory.dir);
-    for path in &listing.void {
+    for path in &listing.obsolete {
         disk.remove(path)?;
     }
-    if !listing.void.is_empty() {
+    if !listing.obsolete.is_empty() {
         disk.sync_dir(dir)?;
     }
     let mut spares = VecDeque::new();
@@ -307,10 +307,10 @@ fn collect_pool(
         let is_ours = number <= NUMBER_MAX;
         if is_ours && spares.len() < options.spares_max && file.len()? == capacity {
             if was_segment(&*file) {
-                spares.push_front(Spare { path, file, capacity, filled: capacity, stale: true });
+                spares.push_front(Spare { path, file, capacity, filled: capacity, recycled: true });
             } else {
                 // It is unknown what the file holds, and how many of its blocks were ever written.
-                spares.push_back(Spare { path, file, capacity, filled: 0, stale: true });
+                spares.push_back(Spare { path, file, capacity, filled: 0, recycled: true });
             }
         } else {
             disk.remove(&path)?;

@@ -8,11 +8,11 @@ use revd_disk::{Disk, Error as DiskError};
 use crate::directory::Directory;
 use crate::error::{Corruption, Error};
 use crate::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, FRAME_HEADER_BYTES, padded};
-use crate::index::Point;
-use crate::sealed::Sealed;
+use crate::index::SeekPoint;
+use crate::reader::BufferedReader;
+use crate::scanner::{check_frame, frame_len};
+use crate::sealed::MappedSegment;
 use crate::segment::Segment;
-use crate::walk::{check_frame, frame_len};
-use crate::window::Window;
 
 /// The entries of a log starting at an index, as they were when the replay was created.
 ///
@@ -26,13 +26,13 @@ pub struct Replay {
     /// The segments that are not completely read.
     segments: VecDeque<Arc<Segment>>,
     /// The points after the current one, in order.
-    points: VecDeque<Point>,
+    points: VecDeque<SeekPoint>,
     source: Source,
     /// The sequence of the segment that `source` reads.
-    entered: u64,
-    how: ReadOptions,
+    source_sequence: u64,
+    read_options: ReadOptions,
     /// The position of the next frame.
-    place: Position,
+    position: Position,
     /// The index of the entry to return next. Entries before it are read and skipped.
     wanted: u64,
     /// The index after the last entry.
@@ -43,16 +43,16 @@ pub struct Replay {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReadOptions {
     /// The number of bytes per read, in a segment that is not mapped.
-    pub(crate) window: usize,
+    pub(crate) buffer_bytes: usize,
     /// True if sealed segments may be mapped, which pays off if many entries are read.
     pub(crate) mapped: bool,
 }
 
-/// The bytes of a segment, read in a window or mapped.
+/// The bytes of a segment, read through a buffer or a mapping.
 #[derive(Debug)]
 enum Source {
-    Window(Window),
-    Sealed(Sealed),
+    Buffered(BufferedReader),
+    Mapped(MappedSegment),
 }
 
 impl Source {
@@ -61,43 +61,43 @@ impl Source {
     fn open(
         segment: &Arc<Segment>,
         disk: &dyn Disk,
-        how: ReadOptions,
+        read_options: ReadOptions,
         is_sealed: bool,
     ) -> Result<Source, DiskError> {
         // A segment that was not read since the log was opened is not mapped, so that a failing
-        // medium causes an error and not a signal.
-        if how.mapped && is_sealed && segment.is_verified() {
+        // disk causes an error and not a signal.
+        if read_options.mapped && is_sealed && segment.is_verified() {
             // A segment that cannot be mapped can still be read.
-            if let Ok(sealed) = Sealed::map(Arc::clone(segment), disk) {
-                return Ok(Source::Sealed(sealed));
+            if let Ok(sealed) = MappedSegment::map(Arc::clone(segment), disk) {
+                return Ok(Source::Mapped(sealed));
             }
         }
-        Ok(Source::Window(Window::new(segment.file(disk)?, how.window)))
+        Ok(Source::Buffered(BufferedReader::new(segment.file(disk)?, read_options.buffer_bytes)))
     }
 
     /// The `len` bytes at `offset`, or fewer if the segment ends before.
     fn bytes(&mut self, offset: u64, len: usize) -> Result<&[u8], DiskError> {
         match self {
-            Source::Window(window) => window.bytes(offset, len),
-            Source::Sealed(sealed) => Ok(sealed.bytes(offset, len)),
+            Source::Buffered(reader) => reader.bytes(offset, len),
+            Source::Mapped(sealed) => Ok(sealed.bytes(offset, len)),
         }
     }
 
-    /// The frame at `place`, if there is one.
-    fn frame(&mut self, place: &Position) -> Result<Option<&[u8]>, DiskError> {
-        let Position { offset, index, end, .. } = *place;
-        let room = end - offset;
+    /// The frame at `position`, if there is one.
+    fn frame(&mut self, position: &Position) -> Result<Option<&[u8]>, DiskError> {
+        let Position { offset, index, end, .. } = *position;
+        let bytes_left = end - offset;
         match self {
-            Source::Window(window) => {
-                let header = window.bytes(offset, FRAME_HEADER_BYTES)?;
-                let Some(len) = frame_len(header, index, room) else {
+            Source::Buffered(reader) => {
+                let header = reader.bytes(offset, FRAME_HEADER_BYTES)?;
+                let Some(len) = frame_len(header, index, bytes_left) else {
                     return Ok(None);
                 };
-                let frame = window.bytes(offset, len)?;
+                let frame = reader.bytes(offset, len)?;
                 Ok((frame.len() == len).then_some(frame))
             }
-            Source::Sealed(sealed) => {
-                let rest = sealed.bytes(offset, usize::try_from(room).unwrap_or(usize::MAX));
+            Source::Mapped(sealed) => {
+                let rest = sealed.bytes(offset, usize::try_from(bytes_left).unwrap_or(usize::MAX));
                 Ok(frame_len(rest, index, rest.len() as u64).map(|len| &rest[..len]))
             }
         }
@@ -115,14 +115,14 @@ struct Position {
     /// The number of the batch; 0 before the first one.
     number: u64,
     /// The last checksum before the batch, according to its header.
-    before: u32,
+    previous_chain: u32,
     /// The offset of the end of the batch.
     end: u64,
     /// The last checksum before this position.
     chain: u32,
     /// The index of the next point. Entries from that index on are read from that point, not from
     /// here.
-    until: u64,
+    next_point_index: u64,
 }
 
 impl Position {
@@ -150,15 +150,25 @@ impl Replay {
     pub(crate) fn new(
         directory: Arc<Directory>,
         segments: VecDeque<Arc<Segment>>,
-        points: VecDeque<Point>,
+        points: VecDeque<SeekPoint>,
         first: u64,
         end: u64,
-        how: ReadOptions,
+        read_options: ReadOptions,
     ) -> Result<Replay, DiskError> {
         let segment = segments.front().expect("a WAL has at least one segment");
-        let source = Source::open(segment, &*directory.disk, how, segments.len() > 1)?;
-        let (entered, place) = (segment.sequence(), Position::default());
-        Ok(Replay { directory, segments, points, source, entered, how, place, wanted: first, end })
+        let source = Source::open(segment, &*directory.disk, read_options, segments.len() > 1)?;
+        let (source_sequence, position) = (segment.sequence(), Position::default());
+        Ok(Replay {
+            directory,
+            segments,
+            points,
+            source,
+            source_sequence,
+            read_options,
+            position,
+            wanted: first,
+            end,
+        })
     }
 
     /// Returns the next entry with its index, without copying it; `None` after the last one.
@@ -173,8 +183,8 @@ impl Replay {
         let index = self.wanted;
         self.wanted = self.end;
         self.seek(index)?;
-        let frame = self.source.frame(&self.place)?;
-        let entry = self.place.read_and_advance(&self.segments[0], frame)?;
+        let frame = self.source.frame(&self.position)?;
+        let entry = self.position.read_and_advance(&self.segments[0], frame)?;
         self.wanted = index + 1;
         Ok(Some((index, entry)))
     }
@@ -185,79 +195,83 @@ impl Replay {
             return Ok(None);
         }
         self.seek(self.wanted)?;
-        let frame = self.source.frame(&self.place)?;
+        let frame = self.source.frame(&self.position)?;
         Ok(frame.map(|frame| frame.len() - FRAME_HEADER_BYTES))
     }
 
     /// Moves to the frame of entry `index`.
     fn seek(&mut self, index: u64) -> Result<(), Error> {
         loop {
-            if self.place.index == self.place.until || self.place.offset == self.place.end {
+            if self.position.index == self.position.next_point_index
+                || self.position.offset == self.position.end
+            {
                 self.enter()?;
             }
-            if self.place.index == index {
+            if self.position.index == index {
                 return Ok(());
             }
             // Entries before that one are checked too, because its checksum depends on theirs.
-            let frame = self.source.frame(&self.place)?;
-            self.place.read_and_advance(&self.segments[0], frame)?;
+            let frame = self.source.frame(&self.position)?;
+            self.position.read_and_advance(&self.segments[0], frame)?;
         }
     }
 
     /// Moves to the next batch: the one after the current batch, or the one at the next point.
     fn enter(&mut self) -> Result<(), Error> {
-        let Position { index, batch, number, end, chain, until, offset, .. } = self.place;
-        if index != until {
+        let Position { index, batch, number, end, chain, next_point_index, offset, .. } =
+            self.position;
+        if index != next_point_index {
             self.enter_batch(batch + padded(end - batch), index)?;
-            return self.check_past(Some((number, chain)), number + 1);
+            return self.check_continuity(Some((number, chain)), number + 1);
         }
         // The last checksum of a batch is known only if the batch was read to its end.
-        let past = (number > 0 && offset == end).then_some((number, chain));
+        let previous = (number > 0 && offset == end).then_some((number, chain));
         let Some(point) = self.points.pop_front() else {
             return Err(self.corruption(batch, "batch with entry", index).into());
         };
         self.enter_segment(point.sequence)?;
-        self.place.until = self.points.front().map_or(u64::MAX, |point| point.index);
+        self.position.next_point_index = self.points.front().map_or(u64::MAX, |point| point.index);
         self.enter_batch(point.offset, point.index)?;
         let start = self.segments[0].start();
         if point.offset == start.offset {
-            self.check_past(Some((start.batch - 1, start.chain)), start.batch)?;
+            self.check_continuity(Some((start.batch - 1, start.chain)), start.batch)?;
         }
-        self.check_past(past, self.place.number)
+        self.check_continuity(previous, self.position.number)
     }
 
-    /// Checks that the batch just entered has the number `number`. `past` is the number and the
+    /// Checks that the batch just entered has the number `number`. `previous` is the number and the
     /// last checksum of the batch that was read before. If that is the previous batch, the new one
     /// must continue from its checksum.
     ///
     /// Batches that were written or verified since the log was opened always pass. For all others
     /// this check is the verification.
-    fn check_past(&self, past: Option<(u64, u32)>, number: u64) -> Result<(), Error> {
-        let Position { batch, number: found, before, .. } = self.place;
+    fn check_continuity(&self, previous: Option<(u64, u32)>, number: u64) -> Result<(), Error> {
+        let Position { batch, number: found, previous_chain, .. } = self.position;
         let corruption = |what, expected, found| {
             Err(self.segments[0].corruption(batch, what, expected, found).into())
         };
         if found != number {
             return corruption("batch number", number, found);
         }
-        match past {
-            Some((last, chain)) if last + 1 == found && chain != before => {
-                corruption("chained checksum", u64::from(chain), u64::from(before))
+        match previous {
+            Some((last, chain)) if last + 1 == found && chain != previous_chain => {
+                corruption("chained checksum", u64::from(chain), u64::from(previous_chain))
             }
             _ => Ok(()),
         }
     }
 
     fn enter_segment(&mut self, sequence: u64) -> Result<(), DiskError> {
-        if self.entered == sequence {
+        if self.source_sequence == sequence {
             return Ok(());
         }
-        self.entered = sequence;
+        self.source_sequence = sequence;
         while self.segments[0].sequence() < sequence {
             self.segments.pop_front();
         }
         let is_sealed = self.segments.len() > 1;
-        self.source = Source::open(&self.segments[0], &*self.directory.disk, self.how, is_sealed)?;
+        self.source =
+            Source::open(&self.segments[0], &*self.directory.disk, self.read_options, is_sealed)?;
         Ok(())
     }
 
@@ -269,8 +283,18 @@ impl Replay {
             Some((header, chain)) if header.kind == BatchKind::Entries && header.first == index => {
                 let (batch, end) = (offset, offset + header.bytes);
                 let offset = offset + BATCH_HEADER_BYTES as u64;
-                let (number, before, until) = (header.batch, header.chain, self.place.until);
-                self.place = Position { index, offset, batch, number, before, end, chain, until };
+                let (number, previous_chain, next_point_index) =
+                    (header.batch, header.chain, self.position.next_point_index);
+                self.position = Position {
+                    index,
+                    offset,
+                    batch,
+                    number,
+                    previous_chain,
+                    end,
+                    chain,
+                    next_point_index,
+                };
                 Ok(())
             }
             Some((header, _)) => {

@@ -11,7 +11,7 @@
 //!   when it seals it, so the writer never holds a sealed segment.
 //! - Zeros are written only past the end of the newest segment, under the lock of the segment file
 //!   pool. Sealing takes the same lock.
-//! - A file is reused only after it has become a [`Spare`](crate::pool::Spare). `Pool::dispose_one`
+//! - A file is reused only after it has become a [`Spare`](crate::pool::Spare). `Pool::reclaim_one`
 //!   turns a segment into a spare only if `Arc::get_mut` has shown that no other `Arc` exists. No
 //!   new `Arc` can be created, because the segment has left the log. Files are removed by the same
 //!   rule.
@@ -29,7 +29,7 @@ use crate::segment::Segment;
 
 /// A sealed segment, mapped into memory.
 #[derive(Debug)]
-pub(crate) struct Sealed {
+pub(crate) struct MappedSegment {
     /// Keeps the file from being used again.
     _segment: Arc<Segment>,
     mapping: Mapping,
@@ -37,12 +37,12 @@ pub(crate) struct Sealed {
     end: u64,
 }
 
-impl Sealed {
+impl MappedSegment {
     /// Maps a segment. The caller must know that the segment is sealed.
-    pub(crate) fn map(segment: Arc<Segment>, disk: &dyn Disk) -> Result<Sealed, Error> {
+    pub(crate) fn map(segment: Arc<Segment>, disk: &dyn Disk) -> Result<MappedSegment, Error> {
         let end = segment.end();
         let mapping = segment.file(disk)?.map(end)?;
-        Ok(Sealed { _segment: segment, mapping, end })
+        Ok(MappedSegment { _segment: segment, mapping, end })
     }
 
     /// The `len` bytes at `offset`, or fewer if the segment ends before.

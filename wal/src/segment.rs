@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use revd_disk::{Access, BLOCK, Disk, Error as DiskError, File, Open};
 
 use crate::error::{Corruption, OpenError};
-use crate::format::{HeaderFault, MAGIC, SEGMENT_HEADER_BYTES, SEGMENT_HEADER_USED, SegmentHeader};
-use crate::walk::Joint;
+use crate::format::{HeaderError, MAGIC, SEGMENT_HEADER_BYTES, SEGMENT_HEADER_USED, SegmentHeader};
+use crate::scanner::BatchBoundary;
 
 /// A segment file whose header is durable.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ pub(crate) struct Segment {
     /// being appended. Raised only under the lock of the pool.
     filled: AtomicU64,
     /// True if non-zero bytes may follow the end of the log, such as an unacknowledged batch.
-    littered: AtomicBool,
+    has_dirty_tail: AtomicBool,
     /// True if all batches were read and found valid, or were written, since the log was opened.
     verified: AtomicBool,
     /// True if one of the batches is a truncation.
@@ -45,31 +45,32 @@ impl Segment {
             header,
             end: AtomicU64::new(SEGMENT_HEADER_BYTES),
             filled: AtomicU64::new(filled.max(SEGMENT_HEADER_BYTES)),
-            littered: AtomicBool::new(false),
+            has_dirty_tail: AtomicBool::new(false),
             verified: AtomicBool::new(true),
             truncated: AtomicBool::new(false),
         }
     }
 
-    /// Opens a segment. Checks that its header has the sequence of its name, and the given owner.
+    /// Opens a segment. Checks that its header has the sequence number of its name, and the store
+    /// ID.
     pub(crate) fn open(
         disk: &dyn Disk,
         path: PathBuf,
         sequence: u64,
         access: Access,
-        owner: Option<[u8; 16]>,
+        store_id: Option<[u8; 16]>,
     ) -> Result<Segment, OpenError> {
         let file = disk.open(&path, Open::existing(access))?;
         let mut block = [0; SEGMENT_HEADER_USED];
         // If the file is too short, the rest of `block` stays zero, which is not a valid header.
         file.read_at(&mut block, 0)?;
-        let header = SegmentHeader::decode(&block).map_err(|fault| header_error(&path, fault))?;
+        let header = SegmentHeader::decode(&block).map_err(|error| header_error(&path, error))?;
         if header.sequence != sequence {
             let what = "segment sequence number";
             return Err(corruption(&path, 0, what, sequence, header.sequence).into());
         }
-        if let Some(expected) = owner.filter(|owner| *owner != header.owner) {
-            return Err(OpenError::Foreign { path, expected, found: header.owner });
+        if let Some(expected) = store_id.filter(|store_id| *store_id != header.store_id) {
+            return Err(OpenError::Foreign { path, expected, found: header.store_id });
         }
         // The length was durable before the file was renamed, so no crash explains a shorter file.
         let len = file.len()?;
@@ -105,8 +106,8 @@ impl Segment {
         self.header.sequence
     }
 
-    pub(crate) fn owner(&self) -> [u8; 16] {
-        self.header.owner
+    pub(crate) fn store_id(&self) -> [u8; 16] {
+        self.header.store_id
     }
 
     pub(crate) fn salt(&self) -> u64 {
@@ -123,7 +124,7 @@ impl Segment {
 
     /// True if the file may hold bytes of an earlier use.
     pub(crate) fn is_recycled(&self) -> bool {
-        self.header.stale
+        self.header.recycled
     }
 
     /// True if the previous segment holds only entries and no truncation.
@@ -157,8 +158,8 @@ impl Segment {
     }
 
     /// Records that non-zero bytes may follow the end of the log.
-    pub(crate) fn set_littered(&self) {
-        self.littered.store(true, Ordering::Relaxed);
+    pub(crate) fn mark_dirty_tail(&self) {
+        self.has_dirty_tail.store(true, Ordering::Relaxed);
     }
 
     /// The number of zeros that must follow a batch that ends at `end`. Without them, old bytes in
@@ -166,14 +167,14 @@ impl Segment {
     ///
     /// A recycled file gets none, because they would double the bytes written for small batches.
     /// Recovery expects old bytes there.
-    pub(crate) fn clearance(&self, end: u64) -> usize {
-        let littered = self.littered.load(Ordering::Relaxed) && !self.is_recycled();
-        if littered && end < self.header.capacity { BLOCK } else { 0 }
+    pub(crate) fn trailing_zero_bytes(&self, end: u64) -> usize {
+        let has_dirty_tail = self.has_dirty_tail.load(Ordering::Relaxed) && !self.is_recycled();
+        if has_dirty_tail && end < self.header.capacity { BLOCK } else { 0 }
     }
 
     /// The state before the first batch.
-    pub(crate) fn start(&self) -> Joint {
-        Joint {
+    pub(crate) fn start(&self) -> BatchBoundary {
+        BatchBoundary {
             offset: SEGMENT_HEADER_BYTES,
             batch: self.header.first_batch,
             chain: self.header.first_chain,
@@ -194,7 +195,7 @@ impl Segment {
     }
 
     /// Raises the offset up to which the file system has written blocks. The caller must hold the
-    /// lock of the pool, or be the only one that knows the segment.
+    /// pool's lock, or have exclusive access to the segment.
     pub(crate) fn set_filled(&self, filled: u64) {
         self.filled.fetch_max(filled, Ordering::AcqRel);
     }
@@ -222,17 +223,17 @@ pub(crate) fn corruption(
 
 /// The error for an invalid header. A file becomes a segment only when its header is durable, so no
 /// crash explains an invalid one.
-fn header_error(path: &Path, fault: HeaderFault) -> OpenError {
-    let (what, expected, found) = match fault {
-        HeaderFault::Version { found } => {
+fn header_error(path: &Path, error: HeaderError) -> OpenError {
+    let (what, expected, found) = match error {
+        HeaderError::Version { found } => {
             return OpenError::Version { path: path.to_owned(), found };
         }
-        HeaderFault::Magic { found } => ("segment magic number", u64::from_le_bytes(MAGIC), found),
-        HeaderFault::Checksum { expected, found } => {
+        HeaderError::Magic { found } => ("segment magic number", u64::from_le_bytes(MAGIC), found),
+        HeaderError::Checksum { expected, found } => {
             ("segment header checksum", u64::from(expected), u64::from(found))
         }
-        HeaderFault::Flags { found } => ("segment header flags", 0, u64::from(found)),
-        HeaderFault::Number { what, most, found } => (what, most, found),
+        HeaderError::Flags { found } => ("segment header flags", 0, u64::from(found)),
+        HeaderError::Number { what, max, found } => (what, max, found),
     };
     corruption(path, 0, what, expected, found).into()
 }
@@ -249,14 +250,14 @@ pub(crate) fn spare_name(number: u64) -> String {
 
 /// A file in the directory of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Name {
+pub(crate) enum FileName {
     Segment(u64),
     Spare(u64),
 }
 
-impl Name {
+impl FileName {
     /// Parses a name that this crate gives. `None` for any other name.
-    pub(crate) fn parse(name: &str) -> Option<Name> {
+    pub(crate) fn parse(name: &str) -> Option<FileName> {
         let (number, kind) = name.split_once('.')?;
         let digits = |c: u8| c.is_ascii_digit() || (b'a'..=b'f').contains(&c);
         if number.len() != 16 || !number.bytes().all(digits) {
@@ -264,8 +265,8 @@ impl Name {
         }
         let number = u64::from_str_radix(number, 16).ok()?;
         match kind {
-            "wal" => Some(Name::Segment(number)),
-            "spare" => Some(Name::Spare(number)),
+            "wal" => Some(FileName::Segment(number)),
+            "spare" => Some(FileName::Spare(number)),
             _ => None,
         }
     }
@@ -278,11 +279,11 @@ mod tests {
     #[test]
     fn file_names_are_parsed_as_given() {
         for number in [0, 1, 0xabc_def0, u64::MAX] {
-            assert_eq!(Name::parse(&segment_name(number)), Some(Name::Segment(number)));
-            assert_eq!(Name::parse(&spare_name(number)), Some(Name::Spare(number)));
+            assert_eq!(FileName::parse(&segment_name(number)), Some(FileName::Segment(number)));
+            assert_eq!(FileName::parse(&spare_name(number)), Some(FileName::Spare(number)));
         }
         for other in ["", "1.wal", "000000000000000A.wal", "+00000000000000a.wal", "lock"] {
-            assert_eq!(Name::parse(other), None, "{other}");
+            assert_eq!(FileName::parse(other), None, "{other}");
         }
     }
 }

@@ -13,7 +13,8 @@ pub struct Stats {
     /// The part of this space that is written. A segment that was sealed before the log was opened
     /// counts with its full length until it is read.
     pub used_bytes: u64,
-    /// The bytes past the end of the log, in its newest segment, that upkeep has filled with zeros.
+    /// The bytes past the end of the log, in its newest segment, that maintenance has filled with
+    /// zeros.
     pub filled_ahead_bytes: u64,
     /// The number of batches appended since the log was opened, truncations included.
     pub appended_batches: u64,
@@ -34,6 +35,6 @@ pub struct Stats {
 pub struct BytesWritten {
     /// The bytes of all batches, in whole blocks of 4096.
     pub batches: u64,
-    /// The bytes of new files that upkeep has filled with zeros. Recycled files need none.
+    /// The bytes of new files that maintenance has filled with zeros. Recycled files need none.
     pub zeros: u64,
 }

@@ -9,21 +9,21 @@ use revd_disk::{Disk, Error as DiskError, Real};
 use crate::append::{Payload, Writer, batch_bytes, buffer_bytes};
 use crate::directory::Directory;
 use crate::error::{Error, OpenError};
-use crate::format::{BatchHeader, BatchKind, NUMBER_MAX, entry_space, kept_bytes, padded};
-use crate::group::{Groups, Role};
-use crate::index::{Index, Points};
+use crate::format::{BatchHeader, BatchKind, NUMBER_MAX, entry_space, padded, truncation_reserve};
+use crate::group::{GroupCommit, Role};
+use crate::index::{Index, SeekPoints};
 use crate::options::Options;
 use crate::planted::{Bug, Planted};
-use crate::pool::{Before, BeginError, Pool, leaves_file_usable};
-use crate::recover::{Recovered, Recovery, recover, walk_sealed};
+use crate::pool::{BeginError, Pool, Predecessor, leaves_file_usable};
+use crate::recover::{Recovered, Recovery, recover, scan_sealed};
 use crate::replay::{ReadOptions, Replay};
+use crate::scanner::{BatchBoundary, NextBatch, Scanner};
 use crate::stats::{BytesWritten, Stats};
-use crate::walk::{Found, Joint, Walk};
 
 /// A write-ahead log in a directory of its own.
 ///
 /// All calls take `&self` and may come from several threads. Appends, truncations and resets run
-/// one after another. Reads, releases and upkeep run at the same time as these.
+/// one after another. Reads, releases and maintenance run at the same time as these.
 ///
 /// # Invariants
 ///
@@ -35,20 +35,21 @@ pub struct Wal {
     directory: Arc<Directory>,
     /// The entries of concurrent [`Wal::push`] calls, which wait to be written together. Its lock
     /// is taken on its own, or while `writer` is locked.
-    groups: Groups,
+    group_commit: GroupCommit,
     /// Locked while a batch is written. Taken before all other locks.
     writer: Mutex<Writer>,
-    /// Locked while a file is prepared, filled with zeros, or disposed of. An append takes this
-    /// lock only if it needs a new segment or has caught up with the zeros. Taken before `index`.
+    /// Locked while a file is prepared, zero-filled or reclaimed. An append takes this lock only if
+    /// it needs a new segment or has reached the end of the zero-filled range. Taken before
+    /// `index`.
     pool: Mutex<Pool>,
     /// Locked only briefly.
     index: Mutex<Index>,
     planted: Planted,
 }
 
-/// How to read all entries, and how to read a few.
-const REPLAY: ReadOptions = ReadOptions { window: 256 << 10, mapped: true };
-const READ: ReadOptions = ReadOptions { window: 64 << 10, mapped: false };
+/// A replay reads many entries, so a large buffer and mappings pay off. A read returns only a few.
+const REPLAY: ReadOptions = ReadOptions { buffer_bytes: 256 << 10, mapped: true };
+const READ: ReadOptions = ReadOptions { buffer_bytes: 64 << 10, mapped: false };
 
 impl Wal {
     /// Opens or creates the log in `dir` on the real disk, with the default [`Options`].
@@ -88,20 +89,20 @@ impl Wal {
     ///
     /// # Errors
     ///
-    /// [`OpenError::Corrupt`] if durable bytes are damaged; nothing is cut off then.
-    /// [`OpenError::Disk`] also if the log is open already ([`revd_disk::Error::is_locked`]); the
+    /// [`OpenError::Corrupt`] if durable data is corrupt; nothing is truncated then.
+    /// [`OpenError::Disk`] also if the log is already open ([`revd_disk::Error::is_locked`]); the
     /// error names the process.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
         options: Options,
     ) -> Result<(Wal, Recovery), OpenError> {
-        let room = buffer_bytes(options.segment_bytes);
-        let Recovered { directory, index, joint, pool, recovery } = recover(disk, dir, options)?;
-        let writer = Writer::new(Arc::clone(index.active()), joint);
+        let group_capacity = buffer_bytes(options.segment_bytes);
+        let Recovered { directory, index, boundary, pool, recovery } = recover(disk, dir, options)?;
+        let writer = Writer::new(Arc::clone(index.active()), boundary);
         let wal = Wal {
             directory,
-            groups: Groups::new(room),
+            group_commit: GroupCommit::new(group_capacity),
             writer: Mutex::new(writer),
             pool: Mutex::new(pool),
             index: Mutex::new(index),
@@ -133,7 +134,7 @@ impl Wal {
     /// See [`Error`]. After [`Error::is_full`] nothing was appended, and the log can still be used.
     pub fn append<T: Payload>(&self, first: u64, entries: &[T]) -> Result<(), Error> {
         let mut writer = self.writer()?;
-        let expected = writer.joint.next;
+        let expected = writer.boundary.next;
         if first != expected {
             return Err(Error::OutOfOrder { expected, found: first });
         }
@@ -161,21 +162,21 @@ impl Wal {
             return Ok(self.bounds().1 + 1);
         }
         let bytes = batch_bytes(entries)?;
-        if !Groups::takes(bytes) {
+        if !GroupCommit::accepts(bytes) {
             let mut writer = self.writer()?;
-            let first = writer.joint.next;
+            let first = writer.boundary.next;
             self.write(&mut writer, BatchKind::Entries, first, entries, bytes)?;
             return Ok(first);
         }
-        match self.groups.join(entries, bytes) {
-            Role::Follower { ticket, position } => Ok(ticket.wait()? + position),
+        match self.group_commit.join(entries, bytes) {
+            Role::Follower { completion, position } => Ok(completion.wait()? + position),
             Role::Leader => {
                 // More callers join the group while this one waits for the writer.
                 let mut writer = self.writer.lock();
-                let ticket = self.groups.take(&mut writer.gathered);
+                let completion = self.group_commit.take(&mut writer.group);
                 let written = self.write_group(&mut writer);
                 drop(writer);
-                ticket.tell(&written);
+                completion.complete(&written);
                 written
             }
         }
@@ -207,8 +208,8 @@ impl Wal {
         self.write(&mut writer, BatchKind::Truncation, from, none, bytes)
     }
 
-    /// Releases entries before `before`, but only whole segments: some entries before `before` may
-    /// stay.
+    /// Removes the oldest segments whose entries all have an index below `before`. Earlier entries
+    /// in the same segment as entry `before` stay, and so does the newest segment.
     ///
     /// The files of released segments are recycled or removed in order, as soon as they have no
     /// readers. If the log is reopened before that, some of these entries reappear.
@@ -216,15 +217,15 @@ impl Wal {
     /// # Errors
     ///
     /// If a file cannot be recycled or removed. The entries are released regardless. The next call
-    /// of this function or of [`Wal::upkeep`] retries.
-    pub fn release_prefix(&self, before: u64) -> Result<(), Error> {
+    /// of this function or of [`Wal::maintain`] retries.
+    pub fn release_segments_before(&self, before: u64) -> Result<(), Error> {
         let mut pool = self.pool.lock();
         let mut index = self.index.lock();
         while let Some(segment) = index.release_oldest(before) {
             pool.retire([segment]);
         }
         drop(index);
-        while pool.dispose_one()? {
+        while pool.reclaim_one()? {
             // Each file takes a sync, and an append that needs a segment must not wait for all.
             MutexGuard::bump(&mut pool);
         }
@@ -259,15 +260,15 @@ impl Wal {
         if next == 0 || next > NUMBER_MAX {
             return Err(Error::OutOfOrder { expected: next.clamp(1, NUMBER_MAX), found: next });
         }
-        let joint = Joint { offset: 0, chain: 0, next, ..writer.joint };
+        let boundary = BatchBoundary { offset: 0, chain: 0, next, ..writer.boundary };
         let mut pool = self.pool.lock();
         let sequence = writer.segment.sequence() + 1;
-        let begun = pool.begin(sequence, joint, Before::Void, 0);
+        let begun = pool.begin(sequence, boundary, Predecessor::None, 0);
         let origin = begun.map_err(|failure| begin_error(&mut writer, failure))?;
         writer.switch_to(&origin);
-        let void = self.index.lock().restart(origin);
-        // The old segments are void now, so upkeep or the next open may remove their files.
-        pool.retire(void);
+        let obsolete = self.index.lock().restart(origin);
+        // The old segments are obsolete, so maintenance or the next open may remove their files.
+        pool.retire(obsolete);
         Ok(())
     }
 
@@ -280,9 +281,9 @@ impl Wal {
     /// # Errors
     ///
     /// [`Error::Missing`] if some of the entries are not in the log. [`Error::Corrupt`] if durable
-    /// bytes are damaged.
+    /// bytes are corrupt.
     pub fn read(&self, first: u64, last: u64, max_bytes: usize) -> Result<Vec<Vec<u8>>, Error> {
-        self.locate(first)?;
+        self.index_segment_of(first)?;
         let mut replay = self.replay_range(first, Some(last), READ)?;
         let (mut entries, mut bytes) = (Vec::new(), 0_usize);
         while let Some(len) = replay.peek()? {
@@ -308,10 +309,10 @@ impl Wal {
         self.replay_range(first, None, REPLAY)
     }
 
-    /// Does one bounded step of the background work that makes later appends fast: fills a piece of
-    /// the log with zeros, prepares the next segment, or disposes of a released one. Returns true
-    /// if there was something to do, in which case the caller should call again. Returns false if
-    /// nothing is due until more is appended or released.
+    /// Does one bounded step of the background work that makes later appends fast: zero-fills
+    /// blocks past the end of the log, prepares the next segment, or reclaims a released one.
+    /// Returns true if there was something to do, in which case the caller should call again.
+    /// Returns false if nothing is due until more is appended or released.
     ///
     /// Call this from a background thread. An append waits for at most one such step, and only if
     /// the step prepares the very blocks that the append needs.
@@ -321,13 +322,13 @@ impl Wal {
     /// If a disk operation fails. The log is unchanged, and the next call retries. After any error
     /// other than a full disk, the file that was being filled is poisoned. If the log appends to
     /// this file, the log is poisoned too.
-    pub fn upkeep(&self) -> Result<bool, Error> {
+    pub fn maintain(&self) -> Result<bool, Error> {
         let mut pool = self.pool.lock();
         let active = Arc::clone(self.index.lock().active());
-        if pool.dispose_one()? {
+        if pool.reclaim_one()? {
             return Ok(true);
         }
-        let filled = pool.fill_one(&active);
+        let filled = pool.prepare_step(&active);
         self.index.lock().appended.zeroed_bytes = pool.zeroed_bytes;
         match filled {
             // The file that the log appends to is poisoned. The caller must not see "disk full",
@@ -348,37 +349,39 @@ impl Wal {
     /// # Errors
     ///
     /// [`Error::Corrupt`] for the first corruption found.
-    pub fn verify(&self) -> Result<Verified, Error> {
+    pub fn verify(&self) -> Result<VerifyReport, Error> {
         let index = self.index.lock();
         let segments = index.segments.clone();
         let end = index.active().end();
         drop(index);
-        let mut verified = Verified { segments: segments.len(), ..Verified::default() };
+        let mut verified = VerifyReport { segments: segments.len(), ..VerifyReport::default() };
         for (position, segment) in segments.iter().enumerate() {
-            let mut walk = Walk::new(segment, &*self.directory.disk)?;
+            let mut scanner = Scanner::new(segment, &*self.directory.disk)?;
             let successor = segments.get(position + 1);
-            let goes_on = |joint: &Joint| match successor {
-                Some(successor) => joint.batch < successor.start().batch,
-                None => joint.offset < end,
+            let has_more = |boundary: &BatchBoundary| match successor {
+                Some(successor) => boundary.batch < successor.start().batch,
+                None => boundary.offset < end,
             };
-            while goes_on(&walk.joint) {
-                let offset = walk.joint.offset;
-                let Found::Batch(header) = walk.step()? else {
-                    return Err(segment.corruption(offset, "batch", walk.joint.batch, 0).into());
+            while has_more(&scanner.boundary) {
+                let offset = scanner.boundary.offset;
+                let NextBatch::Batch(header) = scanner.step()? else {
+                    return Err(segment
+                        .corruption(offset, "batch", scanner.boundary.batch, 0)
+                        .into());
                 };
                 verified.batches += 1;
                 verified.entries += u64::from(header.count);
                 verified.bytes += header.padded();
             }
             if let Some(successor) = successor {
-                walk.check_seal(successor)?;
+                scanner.check_successor(successor)?;
             }
         }
         Ok(verified)
     }
 
     /// The bytes written since the log was opened. Unlike [`Wal::stats`], this does not wait for a
-    /// step of upkeep.
+    /// step of maintenance.
     #[must_use]
     pub fn bytes_written(&self) -> BytesWritten {
         let appended = self.index.lock().appended;
@@ -421,49 +424,49 @@ impl Wal {
         bytes: u64,
     ) -> Result<(), Error> {
         self.ensure_space(writer, kind, bytes)?;
-        let offset = writer.joint.offset;
+        let offset = writer.boundary.offset;
         let written = writer.write(kind, first, entries, bytes);
-        self.settle(writer, offset, written)
+        self.finish_write(writer, offset, written)
     }
 
-    /// Writes the group in `writer.gathered` as one batch. Returns the index of its first entry.
+    /// Writes the group in `writer.group` as one batch. Returns the index of its first entry.
     fn write_group(&self, writer: &mut Writer) -> Result<u64, Error> {
         if writer.poisoned {
             return Err(Error::Poisoned);
         }
-        let first = writer.joint.next;
-        let bytes = writer.gathered.bytes();
+        let first = writer.boundary.next;
+        let bytes = writer.group.bytes();
         self.ensure_space(writer, BatchKind::Entries, bytes)?;
-        let offset = writer.joint.offset;
-        let written = writer.write_gathered();
-        self.settle(writer, offset, written)?;
+        let offset = writer.boundary.offset;
+        let written = writer.write_group();
+        self.finish_write(writer, offset, written)?;
         Ok(first)
     }
 
-    /// Makes sure that a batch of `bytes` fits after the end of the log, and that upkeep writes no
-    /// zeros there.
+    /// Makes sure that a batch of `bytes` fits after the end of the log, and that maintenance
+    /// writes no zeros there.
     fn ensure_space(&self, writer: &mut Writer, kind: BatchKind, bytes: u64) -> Result<(), Error> {
         let capacity = writer.segment.capacity();
-        let kept = match kind {
-            BatchKind::Entries => kept_bytes(capacity),
+        let reserved = match kind {
+            BatchKind::Entries => truncation_reserve(capacity),
             BatchKind::Truncation => 0,
         };
-        if writer.joint.offset + padded(bytes) + kept > capacity {
+        if writer.boundary.offset + padded(bytes) + reserved > capacity {
             self.roll(writer, bytes)?;
         }
-        let end = writer.joint.offset + padded(bytes);
-        let end = end + writer.segment.clearance(end) as u64;
-        // From now on upkeep writes zeros only after `end`.
+        let end = writer.boundary.offset + padded(bytes);
+        let end = end + writer.segment.trailing_zero_bytes(end) as u64;
+        // From now on maintenance writes zeros only after `end`.
         if end > writer.segment.filled() {
-            let is_asked = !self.planted.is(Bug::TakeRoomBesideZeros);
-            let _pool = is_asked.then(|| self.pool.lock());
+            let takes_lock = !self.planted.is(Bug::TakeRoomBesideZeros);
+            let _pool = takes_lock.then(|| self.pool.lock());
             writer.segment.set_filled(end);
         }
         Ok(())
     }
 
     /// Makes a durable batch visible to readers, or handles the error of a failed write.
-    fn settle(
+    fn finish_write(
         &self,
         writer: &mut Writer,
         offset: u64,
@@ -475,10 +478,10 @@ impl Wal {
                 Ok(())
             }
             Err(error) if leaves_file_usable(&error) => {
-                writer.segment.set_littered();
+                writer.segment.mark_dirty_tail();
                 match writer.erase_failed_batch() {
                     Ok(()) => Err(error.into()),
-                    Err(worse) => Err(poison(writer, worse)),
+                    Err(erase_error) => Err(poison(writer, erase_error)),
                 }
             }
             Err(error) => Err(poison(writer, error)),
@@ -488,9 +491,12 @@ impl Wal {
     /// Continues the log in a new segment, which has space for a batch of `bytes`.
     fn roll(&self, writer: &mut Writer, bytes: u64) -> Result<(), Error> {
         let mut pool = self.pool.lock();
-        let before =
-            if writer.segment.is_truncated() { Before::Truncations } else { Before::Entries };
-        let begun = pool.begin(writer.segment.sequence() + 1, writer.joint, before, bytes);
+        let before = if writer.segment.is_truncated() {
+            Predecessor::Truncations
+        } else {
+            Predecessor::Entries
+        };
+        let begun = pool.begin(writer.segment.sequence() + 1, writer.boundary, before, bytes);
         let segment = begun.map_err(|failure| begin_error(writer, failure))?;
         writer.switch_to(&segment);
         self.index.lock().push(segment);
@@ -506,24 +512,24 @@ impl Wal {
         if header.kind == BatchKind::Truncation {
             writer.segment.set_truncated();
         }
-        writer.segment.set_end(writer.joint.offset);
+        writer.segment.set_end(writer.boundary.offset);
         index.record(header, writer.segment.sequence(), offset);
     }
 
     /// Reads the whole segment that holds entry `first`, unless it was read since the log was
     /// opened. The index then has many points in this segment, so that a read can start near its
     /// first entry.
-    fn locate(&self, first: u64) -> Result<(), Error> {
+    fn index_segment_of(&self, first: u64) -> Result<(), Error> {
         let unread = self.index.lock().unread(first);
         let Some((segment, successor)) = unread else {
             return Ok(());
         };
-        let mut points = Points::default();
+        let mut points = SeekPoints::default();
         let sequence = segment.sequence();
-        walk_sealed(&*self.directory.disk, &segment, &successor, &mut |header, offset| {
+        scan_sealed(&*self.directory.disk, &segment, &successor, &mut |header, offset| {
             points.record(header, sequence, offset);
         })?;
-        self.index.lock().refine(sequence, points);
+        self.index.lock().replace_points(sequence, points);
         segment.set_verified();
         Ok(())
     }
@@ -532,7 +538,7 @@ impl Wal {
         &self,
         first: u64,
         last: Option<u64>,
-        how: ReadOptions,
+        read_options: ReadOptions,
     ) -> Result<Replay, Error> {
         let index = self.index.lock();
         let (from, next) = (index.first(), index.next);
@@ -541,16 +547,16 @@ impl Wal {
             let found = if first < from || first > next { first } else { end - 1 };
             return Err(Error::Missing { found, first: from, last: next - 1 });
         }
-        let (segments, points) = index.from(first);
+        let (segments, points) = index.read_plan(first);
         drop(index);
         let directory = Arc::clone(&self.directory);
-        Ok(Replay::new(directory, segments, points, first, end, how)?)
+        Ok(Replay::new(directory, segments, points, first, end, read_options)?)
     }
 }
 
 /// If a segment could not be begun, the log is poisoned unless nothing was changed.
 fn begin_error(writer: &mut Writer, failure: BeginError) -> Error {
-    if failure.harmless { failure.error.into() } else { poison(writer, failure.error) }
+    if failure.is_log_usable { failure.error.into() } else { poison(writer, failure.error) }
 }
 
 /// Makes all further changes fail. Never returns "disk full", which would mean that the log is
@@ -563,7 +569,7 @@ fn poison(writer: &mut Writer, error: DiskError) -> Error {
 /// The result of [`Wal::verify`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Verified {
+pub struct VerifyReport {
     /// The number of segments.
     pub segments: usize,
     /// The number of batches, truncations included.

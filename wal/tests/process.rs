@@ -28,20 +28,20 @@ fn open_real(dir: &Path) -> (Wal, Recovery) {
 }
 
 /// The error of opening a log that is open already.
-fn refused(disk: Arc<dyn Disk>, dir: &Path) -> DiskError {
+fn rejected(disk: Arc<dyn Disk>, dir: &Path) -> DiskError {
     match open(disk, dir) {
         Err(OpenError::Disk(error)) if error.is_locked() => error,
         other => panic!("{other:?}"),
     }
 }
 
-fn folder() -> tempfile::TempDir {
+fn directory() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
 #[test]
 fn a_log_stays_in_its_directory_when_the_process_leaves_it() {
-    let base = folder();
+    let base = directory();
     std::fs::create_dir_all(base.path().join("elsewhere/log")).unwrap();
     std::env::set_current_dir(base.path()).unwrap();
     let (wal, _) = open_real(Path::new("log"));
@@ -60,7 +60,7 @@ fn a_log_stays_in_its_directory_when_the_process_leaves_it() {
 fn old_segments_need_no_open_file() {
     let limits = Rlimit { current: Some(FILES_MAX), ..getrlimit(Resource::Nofile) };
     setrlimit(Resource::Nofile, limits).unwrap();
-    let dir = folder();
+    let dir = directory();
     let (wal, _) = open_real(dir.path());
     let entries = FILES_MAX * 2;
     for _ in 0..entries {
@@ -78,23 +78,23 @@ fn old_segments_need_no_open_file() {
     assert_eq!(recovery.last, entries);
     read_all(&wal);
     inspect(&Real::new(), dir.path(), &mut |_| {}).unwrap();
-    wal.release_prefix(entries).unwrap();
+    wal.release_segments_before(entries).unwrap();
     wal.push(&["goes on"]).unwrap();
 }
 
 #[test]
 fn a_log_can_be_open_only_once() {
-    let (dir, sim) = (folder(), Sim::new(1));
+    let (dir, sim) = (directory(), Sim::new(1));
     for disk in [Arc::new(Real::new()) as Arc<dyn Disk>, Arc::new(sim.clone())] {
         let (wal, _) = open(Arc::clone(&disk), dir.path()).unwrap();
         wal.push(&["one"]).unwrap();
-        let error = refused(Arc::clone(&disk), dir.path());
+        let error = rejected(Arc::clone(&disk), dir.path());
         assert_eq!(error.holder(), Some(std::process::id()), "{error}");
         inspect(&*disk, dir.path(), &mut |_| {}).unwrap();
         let replay = wal.replay(1).unwrap();
         drop(wal);
         // A second log would reuse the files that the replay reads.
-        refused(Arc::clone(&disk), dir.path());
+        rejected(Arc::clone(&disk), dir.path());
         assert_eq!(replay.count(), 1);
         assert_eq!(open(disk, dir.path()).unwrap().1.last, 1);
     }
@@ -115,7 +115,7 @@ fn a_log_is_locked_until_its_process_is_killed() {
         std::io::stdin().read_line(&mut String::new()).unwrap();
         return;
     }
-    let dir = folder();
+    let dir = directory();
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", TEST, "--nocapture"])
         .env(DIR, dir.path())
@@ -125,7 +125,7 @@ fn a_log_is_locked_until_its_process_is_killed() {
         .unwrap();
     let mut said = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(said.any(|line| line.unwrap().contains("open")), "the process never opened the log");
-    let error = refused(Arc::new(Real::new()), dir.path());
+    let error = rejected(Arc::new(Real::new()), dir.path());
     assert_eq!(error.holder(), Some(child.id()), "{error}");
     child.kill().unwrap();
     child.wait().unwrap();

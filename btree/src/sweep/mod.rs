@@ -14,17 +14,17 @@ mod plan;
 use std::sync::Arc;
 
 use crate::format::{LEAF_BYTES, LeafTotals, Run, blocks_of};
-use crate::history::{HistoryEdit, warm};
+use crate::history::{HistoryEdit, preload_inner_nodes};
 use crate::inner::{Child, Replacement};
-use crate::leaf::{Extent, Fill, LeafView, MemLeaf, RawRecord, Segment, Value};
+use crate::leaf::{Extent, LeafSize, LeafView, MemLeaf, RawRecord, Segment, Value};
 use crate::link::Link;
 use crate::pages::{Epoch, Pages};
 use crate::{Error, Key, Tree};
 
-/// A leaf of at most this many bytes is joined with its neighbour, if both fit into one leaf.
+/// A leaf of at most this many bytes is merged with its neighbour, if both fit into one leaf.
 const SMALL_LEAF_BYTES: usize = LEAF_BYTES / 4 * 3;
 
-/// A bounded run of leaves to sweep; see [`Tree::plan_sweep`].
+/// A job that removes records from a bounded range of leaves; see [`Tree::plan_sweep`].
 #[derive(Debug)]
 #[must_use = "no records are removed until `Sweep::run` is called"]
 pub struct Sweep {
@@ -35,21 +35,21 @@ pub struct Sweep {
     next: Option<Key>,
     end: Key,
     /// The error that prevented the leaves from being listed.
-    failed: Option<Error>,
+    planning_error: Option<Error>,
     /// The inner nodes above the leaves.
     base: Link,
-    /// While this is held, the blocks of the leaves and inner nodes are not reused: see the pin
-    /// rule.
+    /// Keeps the blocks of the leaves and inner nodes from being reused: see the pin rule in
+    /// [`pages`](crate::pages).
     epoch: Arc<Epoch>,
 }
 
-/// New leaves that will replace the swept ones. Hand them to [`Tree::adopt`].
+/// The new leaves that a [`Sweep`] has built. Pass them to [`Tree::apply_sweep`].
 #[derive(Debug)]
-#[must_use = "no records are removed until this is passed to `Tree::adopt`"]
-pub struct Swept {
+#[must_use = "no records are removed until this is passed to `Tree::apply_sweep`"]
+pub struct SweepResult {
     old: Replacement,
     new: Replacement,
-    dropped: Vec<Dropped>,
+    dropped: Vec<RemovedExtent>,
     before: LeafTotals,
     after: LeafTotals,
     next: Option<Key>,
@@ -59,7 +59,7 @@ pub struct Swept {
 
 /// The extent of a removed record.
 #[derive(Debug)]
-enum Dropped {
+enum RemovedExtent {
     Memory(Arc<Extent>),
     Disk(Run),
 }
@@ -77,7 +77,7 @@ impl Tree {
     /// - [`Error::Poisoned`].
     /// - [`Error::Corrupt`] or [`Error::Disk`]: inner nodes cannot be read. The tree is then
     ///   poisoned.
-    pub fn adopt(&mut self, swept: Swept) -> Result<(), Error> {
+    pub fn apply_sweep(&mut self, swept: SweepResult) -> Result<(), Error> {
         self.check_usable()?;
         let Some(&(low, _)) = swept.old.first() else { return Ok(()) };
         let mut edit = HistoryEdit {
@@ -111,8 +111,8 @@ impl Tree {
         let retired = edit.changes.retired.len();
         replaced.iter().for_each(|link| edit.changes.retire(link));
         edit.changes.retired.extend(swept.dropped.iter().filter_map(|dropped| match dropped {
-            Dropped::Memory(extent) => extent.home.run(),
-            Dropped::Disk(run) => Some(*run),
+            RemovedExtent::Memory(extent) => extent.location.run(),
+            RemovedExtent::Disk(run) => Some(*run),
         }));
         self.dirty.swept_blocks +=
             edit.changes.retired[retired..].iter().map(|run| u64::from(run.blocks)).sum::<u64>();
@@ -125,7 +125,7 @@ impl Tree {
         // A corrupt file may hold a wrong record count, which only `verify` detects.
         self.records = self.records.saturating_sub(swept.removed);
         self.leaves.replace(swept.before, swept.after);
-        self.touch();
+        self.mark_changed();
         Ok(())
     }
 }
@@ -137,8 +137,8 @@ impl Sweep {
         (self.leaves[0].0, self.end)
     }
 
-    /// Leaves out the leaves that begin at or after `end`. Two leaves always stay if there are two,
-    /// because a sweep joins leaves that have become small.
+    /// Excludes the leaves that begin at or after `end`, but keeps the first two, so that the sweep
+    /// can still merge small leaves.
     pub fn before(mut self, end: Key) -> Self {
         let kept = self.leaves.partition_point(|(first, _)| *first < end).max(2);
         if let Some(&(next, _)) = self.leaves.get(kept) {
@@ -149,20 +149,20 @@ impl Sweep {
     }
 
     /// Reads the leaves, and copies the records for which `keep` returns true into new leaves.
-    /// `keep` gets key and head. Long values are not read: their extents stay in place or are
+    /// `keep` gets key and head. Large values are not read: their extents stay in place or are
     /// freed. Also reads the inner nodes that the writer will need next, so that the writer does
     /// not wait for the disk.
     ///
     /// # Errors
     ///
     /// [`Error::Corrupt`] or [`Error::Disk`] if a leaf cannot be read.
-    pub fn run(mut self, keep: &mut dyn FnMut(Key, &[u8]) -> bool) -> Result<Swept, Error> {
-        if let Some(error) = self.failed.take() {
+    pub fn run(mut self, keep: &mut dyn FnMut(Key, &[u8]) -> bool) -> Result<SweepResult, Error> {
+        if let Some(error) = self.planning_error.take() {
             return Err(error);
         }
         let on_disk = self.leaves.iter().filter_map(|(_, link)| Child::Link(link).on_disk());
         self.pages.prefetch(on_disk, self.epoch.scope());
-        let mut leaves = Leaves::default();
+        let mut leaves = LeafPacker::default();
         for (low, link) in &self.leaves {
             let bytes;
             let view = match link {
@@ -181,9 +181,15 @@ impl Sweep {
             return Err(self.pages.corrupt(0, "leaves are not in key order", next, 0));
         }
         leaves.finish();
-        warm(&self.base, self.leaves[0].0, self.next, &self.pages, self.epoch.scope());
+        preload_inner_nodes(
+            &self.base,
+            self.leaves[0].0,
+            self.next,
+            &self.pages,
+            self.epoch.scope(),
+        );
         let last = leaves.last_partial.filter(|_| self.next.is_some());
-        Ok(Swept {
+        Ok(SweepResult {
             old: self.leaves,
             new: leaves.done,
             dropped: leaves.dropped,
@@ -196,7 +202,7 @@ impl Sweep {
     }
 }
 
-impl Swept {
+impl SweepResult {
     /// The key from which to plan the next sweep. `None` if there was no closed leaf after these.
     /// The key may be within this range, because the next sweep continues to fill a new leaf that
     /// is not full.
@@ -224,25 +230,25 @@ impl Swept {
     }
 }
 
-/// New leaves, filled with the records to keep.
+/// Packs the records that a sweep keeps into new leaves.
 #[derive(Default)]
-struct Leaves {
+struct LeafPacker {
     done: Replacement,
-    filling: Option<(Fill, Segment)>,
-    /// The old leaf, as long as the leaf being filled is equal to it.
+    filling: Option<(LeafSize, Segment)>,
+    /// The old leaf, while the leaf being filled has exactly its records. Reusing it saves a write.
     unchanged: Option<(Key, Link)>,
     /// The first key of the last leaf, if that leaf is small.
     last_partial: Option<Key>,
     /// The key of the last record read.
     last: Option<Key>,
-    dropped: Vec<Dropped>,
+    dropped: Vec<RemovedExtent>,
     before: LeafTotals,
     after: LeafTotals,
     kept: u64,
     removed: u64,
 }
 
-impl Leaves {
+impl LeafPacker {
     /// Adds the records to keep from an old leaf.
     fn add(
         &mut self,
@@ -276,14 +282,16 @@ impl Leaves {
             self.removed += 1;
             match record.value {
                 Value::Inline(_) => {}
-                Value::Memory(extent) => self.dropped.push(Dropped::Memory(extent.clone())),
-                Value::Disk { pointer, .. } => self.dropped.push(Dropped::Disk(pointer.run())),
+                Value::Memory(extent) => self.dropped.push(RemovedExtent::Memory(extent.clone())),
+                Value::Disk { pointer, .. } => {
+                    self.dropped.push(RemovedExtent::Disk(pointer.run()))
+                }
             }
         }
         self.kept += kept.len() as u64;
         self.before.add(view.encoded_len());
-        let is_whole = kept.len() == view.count();
-        if is_whole && view.encoded_len() > SMALL_LEAF_BYTES {
+        let keeps_all = kept.len() == view.count();
+        if keeps_all && view.encoded_len() > SMALL_LEAF_BYTES {
             self.finish();
             self.after.add(view.encoded_len());
             self.done.push((low, link.clone()));
@@ -292,38 +300,38 @@ impl Leaves {
         }
         let Some(last) = kept.last() else { return Ok(()) };
         let bytes = kept.iter().map(RawRecord::encoded_len).sum();
-        let fits = self.filling.as_ref().is_some_and(|(fill, _)| fill.has_space(last.key, bytes));
-        if !fits && (is_whole || self.unchanged.is_some()) {
+        let fits = self.filling.as_ref().is_some_and(|(size, _)| size.has_space(last.key, bytes));
+        if !fits && (keeps_all || self.unchanged.is_some()) {
             self.finish();
         }
         let begins = self.filling.is_none();
         for record in &kept {
             self.push(record);
         }
-        self.unchanged = (begins && is_whole).then(|| (low, link.clone()));
+        self.unchanged = (begins && keeps_all).then(|| (low, link.clone()));
         Ok(())
     }
 
     fn push(&mut self, record: &RawRecord<'_>) {
         let len = record.encoded_len();
-        if self.filling.as_ref().is_some_and(|(fill, _)| !fill.has_space(record.key, len)) {
+        if self.filling.as_ref().is_some_and(|(size, _)| !size.has_space(record.key, len)) {
             self.finish();
         }
-        let (fill, segment) =
-            self.filling.get_or_insert_with(|| (Fill::new(record.key), Segment::default()));
-        fill.add(len);
+        let (size, segment) =
+            self.filling.get_or_insert_with(|| (LeafSize::new(record.key), Segment::default()));
+        size.add(len);
         segment.push(record);
         self.unchanged = None;
     }
 
     /// Closes the leaf that is being filled.
     fn finish(&mut self) {
-        let Some((fill, segment)) = self.filling.take() else { return };
-        self.after.add(fill.bytes);
-        self.last_partial = (fill.bytes <= SMALL_LEAF_BYTES).then_some(fill.first);
+        let Some((size, segment)) = self.filling.take() else { return };
+        self.after.add(size.bytes);
+        self.last_partial = (size.bytes <= SMALL_LEAF_BYTES).then_some(size.first);
         let new = self.unchanged.take();
         self.done.push(
-            new.unwrap_or_else(|| (fill.first, Link::Leaf(MemLeaf::closed(fill.first, segment)))),
+            new.unwrap_or_else(|| (size.first, Link::Leaf(MemLeaf::closed(size.first, segment)))),
         );
     }
 }

@@ -22,20 +22,20 @@ impl Tree {
     /// waits for the disk, once for each level.
     pub fn plan_sweep(&mut self, from: Key, max_bytes: usize) -> Option<Sweep> {
         let mut planned = self.leaves_from(from, max_bytes);
-        // When a sweep reaches leaves that no inner node lists yet, they are put below the inner
-        // nodes.
+        // A sweep replaces only leaves that the inner nodes list, so add the recent leaves once it
+        // reaches them.
         if self.recent.len() > 0 && matches!(planned, Ok((_, None))) {
-            planned = self.fold_recent().and_then(|()| self.leaves_from(from, max_bytes));
+            planned = self.index_recent_leaves().and_then(|()| self.leaves_from(from, max_bytes));
         }
         let open = self.open.as_ref().map(|open| open.leaf.first);
-        let ((leaves, next), failed) = match planned {
+        let ((leaves, next), planning_error) = match planned {
             Ok(planned) => (planned, None),
             Err(error) => ((vec![(from, Link::Empty)], None), Some(error)),
         };
         if leaves.is_empty() || open.is_some_and(|open| open <= from) {
             return None;
         }
-        Some(Sweep { failed, ..self.sweep_of(leaves, next) })
+        Some(Sweep { planning_error, ..self.sweep_of(leaves, next) })
     }
 
     /// Plans sweeps of only those leaves that overlap `ranges`, and of their small neighbours. So
@@ -44,7 +44,7 @@ impl Tree {
     ///
     /// The sweeps are in ascending order, and do not overlap. They take leaves of about `max_bytes`
     /// in total, so ranges may remain after the [`Sweep::range`] of the last one. There is at least
-    /// one sweep if the ranges hold any record. After they are adopted, each new leaf and its
+    /// one sweep if the ranges hold any record. After they are applied, each new leaf and its
     /// neighbour together hold more than 12 KiB.
     ///
     /// # Errors
@@ -65,7 +65,7 @@ impl Tree {
         {
             self.close_leaf();
         }
-        self.fold_recent()?;
+        self.index_recent_leaves()?;
         let (mut sweeps, mut budget) = (Vec::new(), max_bytes.max(1));
         while budget > 0
             && let Some(sweep) = self.plan_adjacent(&mut ranges, &mut budget)?
@@ -116,7 +116,7 @@ impl Tree {
         let open = self.open.as_ref().map(|open| open.leaf.first);
         let end = next.or(open).or(self.last_key.and_then(Key::next)).unwrap_or(Key::MAX);
         let (pages, base, epoch) = (self.pages.clone(), self.base.clone(), self.epoch.clone());
-        Sweep { pages, leaves, next, end, failed: None, base, epoch }
+        Sweep { pages, leaves, next, end, planning_error: None, base, epoch }
     }
 
     /// The leaves below the inner nodes, from the one that holds `from` on.

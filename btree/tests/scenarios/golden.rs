@@ -33,22 +33,27 @@ fn make(path: &Path) {
     for main in 1..=260u64 {
         tree.append(Key::new(main * main, main % 3, 1), b"head", &value(main)).unwrap();
         if main == 120 {
-            tree.checkpoint(b"").unwrap().unwrap().write().map(|w| tree.checkpointed(w)).unwrap();
+            tree.checkpoint(b"")
+                .unwrap()
+                .unwrap()
+                .write()
+                .map(|w| tree.finish_checkpoint(w))
+                .unwrap();
         }
         if main == 150 {
             let sweep = tree.plan_sweep(Key::MIN, 1 << 20).unwrap();
             let swept = sweep.run(&mut |key, _| key.sub != 2).unwrap();
-            tree.adopt(swept).unwrap();
+            tree.apply_sweep(swept).unwrap();
         }
     }
     for row in 0..50 {
         let len = if row == 9 { 1500 } else { 80 };
-        tree.put(Table(1), Key::new(row, 0, 0), &vec![row as u8; len]).unwrap();
+        tree.put_row(Table(1), Key::new(row, 0, 0), &vec![row as u8; len]).unwrap();
     }
-    tree.put(Table(8), Key::new(7, 7, 7), b"a row").unwrap();
-    tree.delete(Table(1), Key::new(3, 0, 0)).unwrap();
+    tree.put_row(Table(8), Key::new(7, 7, 7), b"a row").unwrap();
+    tree.delete_row(Table(1), Key::new(3, 0, 0)).unwrap();
     let written = tree.checkpoint(b"the note").unwrap().unwrap().write().unwrap();
-    tree.checkpointed(written);
+    tree.finish_checkpoint(written);
 }
 
 fn trimmed(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -73,14 +78,14 @@ fn the_format_has_not_changed() {
 }
 
 #[test]
-fn the_golden_file_is_read_as_it_was_meant() {
+fn the_golden_file_has_the_expected_contents() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("tree");
     std::fs::copy(golden(), &path).unwrap();
     let (tree, opened) = Tree::open(Arc::new(Real::new()), &path, options()).unwrap();
     assert!(!opened.fell_back);
     assert_eq!(opened.sequence, 3);
-    assert_eq!(tree.note(), b"the note");
+    assert_eq!(tree.checkpoint_metadata(), b"the note");
     let verified = tree.verify().unwrap();
     assert_eq!((verified.rows, verified.extents), (50, 2));
     let reader = tree.reader();

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod golden;
+mod locking;
 mod pins;
 mod readahead;
 mod surplus;
-mod twice;

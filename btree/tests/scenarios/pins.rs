@@ -37,49 +37,49 @@ fn work(tree: &mut Tree) {
     for main in first..first + BATCH {
         tree.append(Key::new(main, 0, 0), b"", &value_of(main)).unwrap();
     }
-    tree.put(Table(0), COUNTER, &first.to_le_bytes()).unwrap();
+    tree.put_row(Table(0), COUNTER, &first.to_le_bytes()).unwrap();
     if let Some(sweep) = tree.plan_sweep(Key::MIN, 1 << 20) {
         let swept = sweep.run(&mut |key, _| (key.main + first).is_multiple_of(3)).unwrap();
-        tree.adopt(swept).unwrap();
+        tree.apply_sweep(swept).unwrap();
     }
-    for note in [first, first + 1] {
-        if let Some(checkpoint) = tree.checkpoint(&note.to_le_bytes()).unwrap() {
+    for metadata in [first, first + 1] {
+        if let Some(checkpoint) = tree.checkpoint(&metadata.to_le_bytes()).unwrap() {
             let written = checkpoint.write().unwrap();
-            tree.checkpointed(written);
+            tree.finish_checkpoint(written);
         }
     }
 }
 
 /// Borrows values under a pin, with their keys.
-fn lend<'a>(pin: &'a Pin<'_>) -> Vec<(u64, &'a [u8])> {
+fn borrow_values<'a>(pin: &'a Pin<'_>) -> Vec<(u64, &'a [u8])> {
     let records = pin.history(Key::MIN).map(|record| record.unwrap());
-    let lent = records.map(|record| (record.key.main, record.value().unwrap()));
-    let mut lent: Vec<(u64, &[u8])> = lent.collect();
+    let borrowed = records.map(|record| (record.key.main, record.value().unwrap()));
+    let mut borrowed: Vec<(u64, &[u8])> = borrowed.collect();
     if let Some(row) = pin.row(Table(0), COUNTER).unwrap() {
-        lent.push((0, row));
+        borrowed.push((0, row));
     }
-    lent
+    borrowed
 }
 
-fn check(lent: &[(u64, &[u8])]) {
-    for (main, bytes) in lent.iter().filter(|(main, _)| *main > 0) {
+fn check(borrowed: &[(u64, &[u8])]) {
+    for (main, bytes) in borrowed.iter().filter(|(main, _)| *main > 0) {
         assert!(*bytes == value_of(*main), "value of {main}");
     }
 }
 
 /// Pins a state, changes the tree, and checks the borrowed values. Does so recursively.
-fn nest(tree: &mut Tree, depth: u64) {
+fn check_nested_pins(tree: &mut Tree, depth: u64) {
     let reader = tree.reader();
     let pin = reader.pin();
-    let lent = lend(&pin);
-    assert!(lent.len() > 1, "nothing was borrowed");
+    let borrowed = borrow_values(&pin);
+    assert!(borrowed.len() > 1, "nothing was borrowed");
     work(tree);
     if depth > 0 {
-        nest(tree, depth - 1);
+        check_nested_pins(tree, depth - 1);
     }
-    check(&lent);
+    check(&borrowed);
     work(tree);
-    check(&lent);
+    check(&borrowed);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn blocks_of_borrowed_values_are_not_reused() {
     let mut tree = create();
     work(&mut tree);
     for round in 0..ROUNDS {
-        nest(&mut tree, if cfg!(miri) { 0 } else { round % 4 + 1 });
+        check_nested_pins(&mut tree, if cfg!(miri) { 0 } else { round % 4 + 1 });
     }
     tree.verify().unwrap();
     println!("{:?}", tree.stats());
@@ -103,9 +103,9 @@ fn blocks_that_other_threads_borrow_are_not_reused() {
             scope.spawn(move || {
                 for _ in 0..ROUNDS * 2 {
                     let pin = reader.pin();
-                    let lent = lend(&pin);
+                    let borrowed = borrow_values(&pin);
                     std::thread::yield_now();
-                    check(&lent);
+                    check(&borrowed);
                 }
             });
         }
@@ -119,7 +119,9 @@ fn blocks_that_other_threads_borrow_are_not_reused() {
 fn planted_reuse_is_found() {
     let mut tree = create();
     work(&mut tree);
-    let run = || revd_btree::with_bug(revd_btree::Bug::ReuseWhileRead, || nest(&mut tree, 4));
+    let run = || {
+        revd_btree::with_bug(revd_btree::Bug::ReuseWhileRead, || check_nested_pins(&mut tree, 4))
+    };
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).is_err();
     assert!(found, "no borrowed value shows the reused blocks");
 }

@@ -28,7 +28,7 @@ fn create() -> (Arc<Sim>, Tree) {
 fn fill(tree: &mut Tree) {
     for _ in 0..40 {
         append(tree, 500);
-        settle(tree);
+        drain_checkpoints(tree);
     }
 }
 
@@ -43,54 +43,54 @@ fn append(tree: &mut Tree, records: u64) {
 fn sweep(tree: &mut Tree) {
     let sweep = tree.plan_sweep(Key::MIN, usize::MAX).unwrap();
     let swept = sweep.run(&mut |_, _| false).unwrap();
-    tree.adopt(swept).unwrap();
+    tree.apply_sweep(swept).unwrap();
 }
 
 /// Writes one checkpoint. Returns false if there is nothing to write.
 fn checkpoint(tree: &mut Tree) -> bool {
     let checkpoint = tree.checkpoint(b"").unwrap();
-    checkpoint.map(|checkpoint| tree.checkpointed(checkpoint.write().unwrap())).is_some()
+    checkpoint.map(|checkpoint| tree.finish_checkpoint(checkpoint.write().unwrap())).is_some()
 }
 
 /// Writes checkpoints until there is nothing left to write. Returns their number.
-fn settle(tree: &mut Tree) -> usize {
+fn drain_checkpoints(tree: &mut Tree) -> usize {
     let written = (0..50).take_while(|_| checkpoint(tree)).count();
     assert!(written < 50, "checkpoints without end: {:?}", tree.stats());
     written
 }
 
 /// Removes everything while `keep` makes the tree keep its blocks. Then `free` releases them.
-fn give_back<K>(keep: impl FnOnce(&Arc<Sim>, &Tree) -> K, free: impl FnOnce(&Sim, K)) {
+fn return_space<K>(keep: impl FnOnce(&Arc<Sim>, &Tree) -> K, free: impl FnOnce(&Sim, K)) {
     let (disk, mut tree) = create();
     let full = disk.allocated();
     let kept = keep(&disk, &tree);
     sweep(&mut tree);
-    assert_eq!(settle(&mut tree), 1, "only the sweep has changed something");
+    assert_eq!(drain_checkpoints(&mut tree), 1, "only the sweep has changed something");
     append(&mut tree, 1);
-    assert_eq!(settle(&mut tree), 1, "only the record has changed something");
+    assert_eq!(drain_checkpoints(&mut tree), 1, "only the record has changed something");
     assert!(disk.allocated() >= full, "space was returned too early");
     free(&disk, kept);
     assert!(checkpoint(&mut tree), "there is space to return");
     assert!(disk.allocated() < full / 2, "{} of {full} bytes are left", disk.allocated());
-    settle(&mut tree);
+    drain_checkpoints(&mut tree);
     tree.verify().unwrap();
 }
 
 #[test]
 fn space_that_a_pin_needs_is_returned_after_the_pin() {
-    give_back(|_, tree| tree.reader().hold(), |_, pin| drop(pin));
+    return_space(|_, tree| tree.reader().pin_owned(), |_, pin| drop(pin));
 }
 
 #[test]
 fn space_that_another_process_reads_is_returned_later() {
     let open = |disk: &Arc<Sim>| ReadOnly::open(disk.clone(), Path::new(PATH), options()).unwrap();
-    give_back(|disk, _| open(disk), |_, reader| drop(reader));
+    return_space(|disk, _| open(disk), |_, reader| drop(reader));
 }
 
 #[test]
 fn without_marks_no_space_is_returned_and_checkpoints_end() {
     let fault = Fault::new(Operation::Mark, Effect::Io).forever();
-    give_back(|disk, _| disk.inject(fault), |disk, ()| disk.heal());
+    return_space(|disk, _| disk.inject(fault), |disk, ()| disk.heal());
 }
 
 #[test]
@@ -99,11 +99,11 @@ fn no_checkpoint_is_made_only_for_holes_that_cannot_be_punched() {
     disk.inject(Fault::new(Operation::PunchHole, Effect::Io).forever());
     sweep(&mut tree);
     // The first attempt shows that holes cannot be punched.
-    settle(&mut tree);
+    drain_checkpoints(&mut tree);
     for _ in 0..3 {
         fill(&mut tree);
         sweep(&mut tree);
-        assert_eq!(settle(&mut tree), 1, "only the sweep has changed something");
+        assert_eq!(drain_checkpoints(&mut tree), 1, "only the sweep has changed something");
     }
     // Checkpoints that are necessary anyway still try to punch holes.
     disk.heal();
@@ -112,7 +112,7 @@ fn no_checkpoint_is_made_only_for_holes_that_cannot_be_punched() {
     sweep(&mut tree);
     for _ in 0..3 {
         append(&mut tree, 1);
-        settle(&mut tree);
+        drain_checkpoints(&mut tree);
     }
     assert!(disk.allocated() < full / 2, "{} of {full} bytes are left", disk.allocated());
 }

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 
 use revd_btree::{
-    Checkpoint, Key, Options, Pin, Reader, ScrubAt, Sweep, Swept, Table, Tree, Written,
+    Checkpoint, CheckpointResult, Key, Options, Pin, Reader, ScrubPosition, Sweep, SweepResult,
+    Table, Tree,
 };
 use revd_disk::Real;
 
@@ -47,7 +48,7 @@ fn read(reader: &Reader, stop: &AtomicBool) -> u64 {
                 expected = Some(main + 1);
             }
         }
-        let latest = pin.get(Key::new(last, 0, 0)).unwrap();
+        let latest = pin.record(Key::new(last, 0, 0)).unwrap();
         assert_eq!(latest.is_some(), last > 0);
         let again = pin.history(Key::new(from, 0, 0)).take(300).map(|r| r.unwrap().key.main);
         let first = pin.history(Key::new(from, 0, 0)).take(300).map(|r| r.unwrap().key.main);
@@ -85,14 +86,14 @@ fn hold(reader: &Reader, stop: &AtomicBool) {
 
 /// Scrubs the tree again and again.
 fn scrub(reader: &Reader, stop: &AtomicBool) {
-    let mut at = ScrubAt::default();
+    let mut at = ScrubPosition::default();
     while !stop.load(Ordering::Relaxed) {
         at = reader.pin().scrub(at, 1 << 20).unwrap().next.unwrap_or_default();
     }
 }
 
 /// Runs sweeps that keep all records above a floor, and 10% of the others.
-fn run_sweeps(planned: &mpsc::Receiver<(Sweep, u64)>, done: &mpsc::Sender<Swept>) {
+fn run_sweeps(planned: &mpsc::Receiver<(Sweep, u64)>, done: &mpsc::Sender<SweepResult>) {
     for (sweep, floor) in planned {
         let keep = |key: Key| key.main > floor || key.main.is_multiple_of(10);
         // The writer may have stopped.
@@ -100,20 +101,23 @@ fn run_sweeps(planned: &mpsc::Receiver<(Sweep, u64)>, done: &mpsc::Sender<Swept>
     }
 }
 
-fn write_checkpoints(frozen: &mpsc::Receiver<Checkpoint>, written: &mpsc::Sender<Written>) {
+fn write_checkpoints(
+    frozen: &mpsc::Receiver<Checkpoint>,
+    written: &mpsc::Sender<CheckpointResult>,
+) {
     for checkpoint in frozen {
         written.send(checkpoint.write().unwrap()).unwrap();
     }
 }
 
 #[test]
-fn readers_see_whole_publications_while_background_work_runs() {
+fn publishing_is_atomic_while_background_work_runs() {
     run(Real::new(), RECORDS);
 }
 
 /// As on systems other than Linux.
 #[test]
-fn readers_see_whole_publications_the_plain_way() {
+fn publishing_is_atomic_without_linux_calls() {
     run(Real::plain(), RECORDS / 10);
 }
 
@@ -143,8 +147,8 @@ fn run(disk: Real, records: u64) {
         let (done, written) = mpsc::channel();
         scope.spawn(move || write_checkpoints(&frozen, &done));
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let mut sweeps = Sweeps { to_sweep, swept, is_out: false, next: None, floor: 0 };
-            write(&mut tree, records, (&to_disk, &written), &mut sweeps);
+            let mut sweeps = Sweeps { to_sweep, swept, is_in_flight: false, next: None, floor: 0 };
+            write(&mut tree, records, &to_disk, &written, &mut sweeps);
         }));
         drop(to_disk);
         stop.store(true, Ordering::Relaxed);
@@ -153,7 +157,7 @@ fn run(disk: Real, records: u64) {
     // There are no pins any more, so all surplus space can be returned.
     while let Some(checkpoint) = tree.checkpoint(b"the end").unwrap() {
         let done = checkpoint.write().unwrap();
-        tree.checkpointed(done);
+        tree.finish_checkpoint(done);
     }
     println!("{} views, {:?}", views.lock().unwrap(), tree.stats());
     tree.verify().unwrap();
@@ -166,27 +170,27 @@ fn run(disk: Real, records: u64) {
 /// The sweeps as the writer sees them.
 struct Sweeps {
     to_sweep: mpsc::Sender<(Sweep, u64)>,
-    swept: mpsc::Receiver<Swept>,
-    is_out: bool,
+    swept: mpsc::Receiver<SweepResult>,
+    is_in_flight: bool,
     next: Option<Key>,
     floor: u64,
 }
 
 impl Sweeps {
-    fn go_on(&mut self, tree: &mut Tree, main: u64) {
+    fn poll(&mut self, tree: &mut Tree, main: u64) {
         if let Ok(swept) = self.swept.try_recv() {
             self.next = swept.next();
-            tree.adopt(swept).unwrap();
-            self.is_out = false;
+            tree.apply_sweep(swept).unwrap();
+            self.is_in_flight = false;
         }
-        if self.is_out || !main.is_multiple_of(800) {
+        if self.is_in_flight || !main.is_multiple_of(800) {
             return;
         }
         self.floor = self.floor.max(main / 2);
-        tree.put(Table(0), Key::new(2, 0, 0), &self.floor.to_le_bytes()).unwrap();
+        tree.put_row(Table(0), Key::new(2, 0, 0), &self.floor.to_le_bytes()).unwrap();
         if let Some(sweep) = tree.plan_sweep(self.next.unwrap_or(Key::MIN), 1 << 20) {
             self.to_sweep.send((sweep, self.floor)).unwrap();
-            self.is_out = true;
+            self.is_in_flight = true;
         }
     }
 }
@@ -194,27 +198,28 @@ impl Sweeps {
 fn write(
     tree: &mut Tree,
     records: u64,
-    (frozen, written): (&mpsc::Sender<Checkpoint>, &mpsc::Receiver<Written>),
+    frozen: &mpsc::Sender<Checkpoint>,
+    written: &mpsc::Receiver<CheckpointResult>,
     sweeps: &mut Sweeps,
 ) {
     for main in 1..=records {
         tree.append(Key::new(main, 0, 0), &main.to_le_bytes(), &value_of(main)).unwrap();
         // A checkpoint publishes, too, so the row must be up to date before a checkpoint.
         if main % 7 == 0 || main % 500 == 0 || main == records {
-            tree.put(Table(0), COUNTER, &main.to_le_bytes()).unwrap();
+            tree.put_row(Table(0), COUNTER, &main.to_le_bytes()).unwrap();
             tree.publish();
         }
         if let Ok(done) = written.try_recv() {
-            tree.checkpointed(done);
+            tree.finish_checkpoint(done);
         }
         if main % 500 == 0
             && let Ok(Some(checkpoint)) = tree.checkpoint(&main.to_le_bytes())
         {
             frozen.send(checkpoint).unwrap();
         }
-        sweeps.go_on(tree, main);
+        sweeps.poll(tree, main);
     }
     if let Ok(done) = written.recv_timeout(std::time::Duration::from_secs(10)) {
-        tree.checkpointed(done);
+        tree.finish_checkpoint(done);
     }
 }

@@ -1,8 +1,8 @@
 //! Crash tests. They run random workloads on a simulated disk, and for each operation that modifies
 //! the disk, test a power cut during that operation. They cut it again during the recovery, and
 //! during the recovery from that second crash. The reopened file must hold exactly one checkpoint's
-//! data and application metadata (the *note*): either the last acknowledged checkpoint, or the one
-//! that was being written.
+//! data and application metadata: either the last acknowledged checkpoint, or the one that was
+//! being written.
 //!
 //! After some of these crashes, the file is also opened and used on a disk with random faults: I/O
 //! errors, torn and short writes, a full disk, killed processes and further power failures.
@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use revd_btree::{Error, Key, OpenError, Opened, Tree};
+use revd_btree::{Error, Key, OpenError, OpenReport, Tree};
 use revd_disk::{Chances, Disk, Operation, Sim};
 use revd_sim::runs::{self, All, Seeds};
 
@@ -38,7 +38,7 @@ enum Phase {
     /// Any change by a checkpoint that includes the result of a sweep.
     Sweep,
     /// The file grows, or holes are filled, during a checkpoint or between two.
-    Growth,
+    SpaceEstimate,
     Punch,
     /// Opening a file after a power failure or a killed process.
     Recovery,
@@ -52,7 +52,7 @@ const PHASES: [Phase; 9] = [
     Phase::Root,
     Phase::Sync,
     Phase::Sweep,
-    Phase::Growth,
+    Phase::SpaceEstimate,
     Phase::Punch,
     Phase::Recovery,
     Phase::SecondRecovery,
@@ -62,7 +62,7 @@ impl Phase {
     fn of(moment: &Moment, creating: bool, sweeping: bool) -> Phase {
         match (moment.operation, moment.purpose) {
             _ if creating => Phase::Create,
-            (Operation::Allocate, _) => Phase::Growth,
+            (Operation::Allocate, _) => Phase::SpaceEstimate,
             (Operation::PunchHole, _) => Phase::Punch,
             _ if sweeping => Phase::Sweep,
             (Operation::Sync, _) => Phase::Sync,
@@ -74,12 +74,12 @@ impl Phase {
     /// How many sets of surviving writes to try for each change.
     fn subsets(self, kind: Kind) -> u64 {
         match (self, kind) {
-            (Phase::Growth, _) => 40,
+            (Phase::SpaceEstimate, _) => 40,
             (Phase::Create | Phase::Punch, _) => 20,
             (Phase::Recovery, _) => 3,
             (Phase::SecondRecovery, _) => 2,
             (_, Kind::Small) => 12,
-            (_, Kind::Roomy) => 2,
+            (_, Kind::Large) => 2,
         }
     }
 }
@@ -100,7 +100,7 @@ struct Points {
     salt: u64,
     phases: BTreeMap<Phase, u64>,
     fell_back: u64,
-    among_faults: Faults,
+    with_faults: Faults,
 }
 
 impl AddAssign for Points {
@@ -109,10 +109,10 @@ impl AddAssign for Points {
             *self.phases.entry(phase).or_default() += count;
         }
         self.fell_back += other.fell_back;
-        let (faults, more) = (&mut self.among_faults, other.among_faults);
+        let (faults, more) = (&mut self.with_faults, other.with_faults);
         faults.lives += more.lives;
         faults.not_opened += more.not_opened;
-        faults.refused += more.refused;
+        faults.rejected += more.rejected;
         faults.poisoned += more.poisoned;
     }
 }
@@ -183,9 +183,9 @@ impl Points {
         depth: u32,
     ) {
         let slots = RootSlots::read(&disk);
-        let mut chance = Rng(!point);
-        if chance.one_in(16) {
-            self.among_faults.live(disk.fork(), expected, &mut chance);
+        let mut fault_rng = Rng(!point);
+        if fault_rng.one_in(16) {
+            self.with_faults.recover(disk.fork(), expected, &mut fault_rng);
         }
         let watched = Watched::new(disk);
         // Rare, because watching copies the disk at each change.
@@ -199,8 +199,9 @@ impl Points {
         let (tree, opened) = opened.unwrap();
         slots.unwrap().check_fall_back(&opened);
         tree.verify().unwrap();
-        let found = expected.states.iter().find(|state| state.note == tree.note());
-        let found = *found.expect("the note of the last checkpoint or of the one in flight");
+        let found =
+            expected.states.iter().find(|state| state.metadata == tree.checkpoint_metadata());
+        let found = *found.expect("the metadata of the last checkpoint or of the one in flight");
         found.read_all(&tree.reader()).unwrap();
         self.fell_back += u64::from(opened.fell_back);
         let phase = if depth == 0 { Phase::Recovery } else { Phase::SecondRecovery };
@@ -212,7 +213,7 @@ impl Points {
             }
         }
         if rng.one_in(10) {
-            go_on(Run::resume(tree, found, rng.next()), &watched.sim, rng);
+            check_after_more_writes(Run::resume(tree, found, rng.next()), &watched.sim, rng);
         }
     }
 }
@@ -221,7 +222,7 @@ fn mix(a: u64, b: u64) -> u64 {
     Rng(a.rotate_left(17) ^ b).next()
 }
 
-fn open(disk: &Watched) -> Result<(Tree, Opened), OpenError> {
+fn open(disk: &Watched) -> Result<(Tree, OpenReport), OpenError> {
     Tree::open(Arc::new(disk.clone()), Path::new(PATH), options())
 }
 
@@ -229,7 +230,7 @@ fn is_missing<T>(opened: &Result<T, OpenError>) -> bool {
     matches!(opened, Err(OpenError::Disk(error)) if error.is_not_found())
 }
 
-fn open_unwatched(disk: &Sim) -> Result<(Tree, Opened), OpenError> {
+fn open_unwatched(disk: &Sim) -> Result<(Tree, OpenReport), OpenError> {
     Tree::open(Arc::new(disk.clone()), Path::new(PATH), options())
 }
 
@@ -249,7 +250,7 @@ impl RootSlots {
 
     /// A fall-back must be reported exactly if a root slot leads to a newer checkpoint than was
     /// found, or cannot be read.
-    fn check_fall_back(&self, opened: &Opened) {
+    fn check_fall_back(&self, opened: &OpenReport) {
         let newest = self.newest.expect("a root slot");
         let is_broken = self.slots.contains(&None)
             || self.slots.iter().flatten().any(|(sequence, leads)| !leads && *sequence != newest);
@@ -260,7 +261,7 @@ impl RootSlots {
 }
 
 /// Continues with a recovered tree, lets the power fail between two changes, and checks again.
-fn go_on(mut run: Run, disk: &Sim, rng: &mut Rng) {
+fn check_after_more_writes(mut run: Run, disk: &Sim, rng: &mut Rng) {
     for _ in 0..8 {
         run.step().unwrap();
     }
@@ -269,13 +270,13 @@ fn go_on(mut run: Run, disk: &Sim, rng: &mut Rng) {
     disk.crash(rng.next());
     let (tree, _) = Tree::open(Arc::new(disk.clone()), Path::new(PATH), options()).unwrap();
     tree.verify().unwrap();
-    assert_eq!(tree.note(), durable.note);
+    assert_eq!(tree.checkpoint_metadata(), durable.metadata);
     durable.read_all(&tree.reader()).unwrap();
 }
 
-/// The rate of each fault per million operations. Silent faults are missing here; the damage tests
-/// cover them.
-const CHANCES: Chances = Chances {
+/// The rate of each fault per million operations. Silent faults are missing here; the corruption
+/// tests cover them.
+const FAULT_RATES: Chances = Chances {
     read_error: 3_000,
     write_error: 5_000,
     sync_error: 20_000,
@@ -294,16 +295,16 @@ const CHANCES: Chances = Chances {
 struct Faults {
     lives: u64,
     not_opened: u64,
-    refused: u64,
+    rejected: u64,
     poisoned: u64,
 }
 
 impl Faults {
     /// Opens a file after a power failure on a disk with random faults, with as many attempts as
     /// necessary. Then works until that fails, too, and checks the file on a healthy disk.
-    fn live(&mut self, disk: Sim, expected: Expected<'_>, rng: &mut Rng) {
+    fn recover(&mut self, disk: Sim, expected: Expected<'_>, rng: &mut Rng) {
         self.lives += 1;
-        disk.fail_by_chance(rng.next(), CHANCES);
+        disk.fail_by_chance(rng.next(), FAULT_RATES);
         for _ in 0..3 {
             match open_unwatched(&disk) {
                 opened if expected.may_be_missing && is_missing(&opened) => return,
@@ -319,8 +320,9 @@ impl Faults {
     }
 
     fn work(&mut self, tree: Tree, disk: &Sim, expected: Expected<'_>, rng: &mut Rng) {
-        let found = expected.states.iter().find(|state| state.note == tree.note());
-        let found = found.expect("the note of the last checkpoint or of the one in flight");
+        let found =
+            expected.states.iter().find(|state| state.metadata == tree.checkpoint_metadata());
+        let found = found.expect("the metadata of the last checkpoint or of the one in flight");
         let mut run = Run::resume(tree, found, rng.next());
         for _ in 0..40 {
             match run.step() {
@@ -329,7 +331,7 @@ impl Faults {
                     self.poisoned += 1;
                     break;
                 }
-                Err(Error::Disk(_) | Error::Full { .. }) => self.refused += 1,
+                Err(Error::Disk(_) | Error::Full { .. }) => self.rejected += 1,
                 Err(error) => panic!("{error}"),
             }
         }
@@ -352,7 +354,7 @@ fn end_process(disk: &Sim, rng: &mut Rng) {
 }
 
 fn check_one_of(tree: &Tree, states: &[&Model]) {
-    let found = states.iter().find(|state| state.note == tree.note());
+    let found = states.iter().find(|state| state.metadata == tree.checkpoint_metadata());
     found.expect("a state that was durable or in flight").read_all(&tree.reader()).unwrap();
     tree.verify().unwrap();
 }
@@ -364,7 +366,7 @@ enum Kind {
     #[default]
     Small,
     /// Long values, and sweeps that remove almost everything, so the file grows and shrinks.
-    Roomy,
+    Large,
 }
 
 /// A workload on a watched disk. The writer continues while checkpoints are written.
@@ -398,40 +400,40 @@ impl Workload<'_> {
     fn step(&mut self, mut run: Run, number: u64) -> Run {
         match (self.kind, self.rng.below(12), number % 12) {
             (Kind::Small, 0..3, _) => run.begin_checkpoint().unwrap(),
-            (Kind::Small, 3..7, _) => return self.write_amid(run),
+            (Kind::Small, 3..7, _) => return self.write_interleaved(run),
             (Kind::Small, 7, _) => {
                 run.sweep();
-                run.adopt().unwrap();
+                run.apply_sweep().unwrap();
             }
             (Kind::Small, ..) => run.step().unwrap(),
-            (Kind::Roomy, chance, phase) => {
+            (Kind::Large, roll, phase) => {
                 match phase {
-                    0..8 => append_long(&mut run, 380_000).unwrap(),
+                    0..8 => append_large(&mut run, 380_000).unwrap(),
                     8 => sweep_most(&mut run),
-                    _ if chance < 3 => run.step().unwrap(),
+                    _ if roll < 3 => run.step().unwrap(),
                     _ => {}
                 }
                 run.begin_checkpoint().unwrap();
-                return self.write_amid(run);
+                return self.write_interleaved(run);
             }
         }
         run
     }
 
-    /// Writes the outstanding checkpoint while the writer appends. The file may grow between any
-    /// two writes of the checkpoint.
-    fn write_amid(&mut self, mut run: Run) -> Run {
+    /// Writes the pending checkpoint while the writer appends. The file may grow between any two
+    /// writes of the checkpoint.
+    fn write_interleaved(&mut self, mut run: Run) -> Run {
         let Some(frozen) = run.take_frozen() else { return run };
         let cell = Arc::new(Mutex::new(Some(run)));
-        if self.kind == Kind::Roomy || self.rng.one_in(3) {
+        if self.kind == Kind::Large || self.rng.one_in(3) {
             let (shared, kind) = (cell.clone(), self.kind);
             self.watched.between(Some(Box::new(move || {
                 let mut run = shared.lock().unwrap();
                 let run = run.as_mut().unwrap();
                 match kind {
                     Kind::Small => run.append().unwrap(),
-                    Kind::Roomy if run.rng.one_in(2) => append_long(run, 80_000).unwrap(),
-                    Kind::Roomy => run.put().unwrap(),
+                    Kind::Large if run.rng.one_in(2) => append_large(run, 80_000).unwrap(),
+                    Kind::Large => run.put().unwrap(),
                 }
             })));
         }
@@ -445,7 +447,7 @@ impl Workload<'_> {
     /// Checks all moments of a step. The state `before` was durable when the step began.
     fn explore(&mut self, before: &Model, run: &Run) {
         let (mut slot, mut synced) = (false, false);
-        let is_new = run.durable.note != before.note;
+        let is_new = run.durable.metadata != before.metadata;
         for moment in self.watched.take() {
             let is_root = moment.operation == Operation::Write && moment.purpose == Purpose::Root;
             slot |= is_root;
@@ -462,8 +464,8 @@ impl Workload<'_> {
     }
 }
 
-/// Appends long values of `bytes` bytes in total.
-fn append_long(run: &mut Run, bytes: u64) -> Result<(), Error> {
+/// Appends large values of `bytes` bytes in total.
+fn append_large(run: &mut Run, bytes: u64) -> Result<(), Error> {
     let mut left = bytes;
     while left > 0 {
         run.next += 1;
@@ -484,15 +486,15 @@ fn sweep_most(run: &mut Run) {
     let Some(sweep) = run.tree.plan_sweep(Key::MIN, 1 << 30) else { return };
     let (start, end) = sweep.range();
     let swept = sweep.run(&mut |key, _| key.main % 10 == 0).unwrap();
-    // Another sweep may have replaced these leaves, and then this one cannot be adopted.
-    if run.tree.adopt(swept).is_ok() {
+    // Another sweep may have replaced these leaves, and then this one cannot be applied.
+    if run.tree.apply_sweep(swept).is_ok() {
         run.live.records.retain(|key, _| !(start..end).contains(key) || key.main % 10 == 0);
         run.adopted = true;
     }
 }
 
 fn workload(seed: u64) -> Points {
-    let kind = if seed.is_multiple_of(16) { Kind::Roomy } else { Kind::Small };
+    let kind = if seed.is_multiple_of(16) { Kind::Large } else { Kind::Small };
     let mut points = Points { kind, salt: seed, ..Points::default() };
     let sim = Sim::new(seed);
     sim.create_dir(Path::new("/data")).unwrap();
@@ -506,7 +508,7 @@ fn report(points: &Points, seeds: u64, since: Instant) {
     let all: u64 = points.phases.values().sum();
     println!("{all} points of {seeds} workloads in {:.1} s", since.elapsed().as_secs_f64());
     println!("{} of them found a broken newer checkpoint and fell back", points.fell_back);
-    println!("on disks that fail by chance: {:?}", points.among_faults);
+    println!("on disks with random faults: {:?}", points.with_faults);
     for phase in PHASES {
         println!("{:>8} {phase:?}", points.phases.get(&phase).copied().unwrap_or(0));
     }
@@ -523,8 +525,8 @@ fn a_crash_at_any_moment_leaves_one_of_two_states() {
     }
     let all: u64 = points.phases.values().sum();
     assert!(all >= 60_000 / one_in, "only {all} points");
-    let Faults { not_opened, refused, poisoned, .. } = points.among_faults;
-    assert!(not_opened.min(refused).min(poisoned) >= 20 / one_in, "{:?}", points.among_faults);
+    let Faults { not_opened, rejected, poisoned, .. } = points.with_faults;
+    assert!(not_opened.min(rejected).min(poisoned) >= 20 / one_in, "{:?}", points.with_faults);
     for phase in PHASES {
         let points = points.phases.get(&phase).copied().unwrap_or(0);
         assert!(points >= 1_000 / one_in, "only {points} points in {phase:?}");

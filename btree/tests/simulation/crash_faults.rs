@@ -99,8 +99,8 @@ impl Tally {
         self.poisoned += 1;
         let key = Key::new(u64::MAX, 0, 0);
         assert!(matches!(run.tree.append(key, b"", b""), Err(Error::Poisoned)));
-        assert!(matches!(run.tree.put(Table(0), key, b""), Err(Error::Poisoned)));
-        assert!(matches!(run.tree.delete(Table(0), key), Err(Error::Poisoned)));
+        assert!(matches!(run.tree.put_row(Table(0), key, b""), Err(Error::Poisoned)));
+        assert!(matches!(run.tree.delete_row(Table(0), key), Err(Error::Poisoned)));
         assert!(matches!(run.tree.checkpoint(b""), Err(Error::Poisoned)));
     }
 
@@ -118,7 +118,7 @@ impl Tally {
         }
         disk.heal();
         let (tree, _) = opened.unwrap();
-        let found = states.iter().find(|state| state.note == tree.note());
+        let found = states.iter().find(|state| state.metadata == tree.checkpoint_metadata());
         found.expect("a state that is durable").read_all(&tree.reader()).unwrap();
         tree.verify().unwrap();
     }
@@ -164,7 +164,7 @@ fn an_error_at_any_operation_loses_nothing() {
 }
 
 #[test]
-fn errors_by_chance_lose_nothing() {
+fn random_io_errors_lose_nothing() {
     let mut tally = Tally::default();
     for seed in seeds(150) {
         println!("SEED={seed}");
@@ -190,14 +190,14 @@ fn errors_by_chance_lose_nothing() {
 /// Any operation may fail at any time, also during the recovery after a power failure, and again
 /// later.
 #[test]
-fn a_disk_that_fails_now_and_then_loses_nothing() {
+fn intermittent_disk_failures_lose_nothing() {
     let mut tally = Tally::default();
     for seed in seeds(200) {
         println!("SEED={seed}");
         let (disk, mut rng) = (disk(seed), Rng(!seed));
         // The rate is between almost never and one operation in a hundred.
         let often = 1u32 << rng.below(7);
-        let chances = Chances {
+        let rates = Chances {
             read_error: 30 * often,
             write_error: 60 * often,
             sync_error: 150 * often,
@@ -206,7 +206,7 @@ fn a_disk_that_fails_now_and_then_loses_nothing() {
             slow: 1_000,
             ..Chances::default()
         };
-        disk.fail_by_chance(seed, chances);
+        disk.fail_by_chance(seed, rates);
         tally.run(&disk, seed, 150);
     }
     println!("{tally:?}");
@@ -221,7 +221,7 @@ fn after_a_failed_sync(seed: u64, checked: &mut u64) {
     let sim = disk(seed);
     let tree = Tree::create(Arc::new(sim.clone()), Path::new(PATH), options()).unwrap();
     let mut run = Run::new(tree, seed);
-    while run.durable.note.is_empty() || run.in_flight.is_none() {
+    while run.durable.metadata.is_empty() || run.in_flight.is_none() {
         run.step().unwrap();
     }
     sim.inject(Fault::new(Operation::Sync, Effect::Io));
@@ -231,7 +231,7 @@ fn after_a_failed_sync(seed: u64, checked: &mut u64) {
     sim.kill();
     let watched = Watched::new(sim);
     let (tree, _) = Tree::open(Arc::new(watched.clone()), Path::new(PATH), options()).unwrap();
-    let found = states.iter().find(|state| state.note == tree.note()).unwrap();
+    let found = states.iter().find(|state| state.metadata == tree.checkpoint_metadata()).unwrap();
     // Until the open returns, either state may be found again.
     for moment in watched.take() {
         check_survivors(&moment.disk, &states.each_ref(), seed, checked);
@@ -252,7 +252,7 @@ fn check_survivors(disk: &Sim, states: &[&Model], seed: u64, checked: &mut u64) 
         disk.recover(seed << 8 | subset);
         let opened = Tree::open(Arc::new(disk), Path::new(PATH), options());
         let (tree, _) = opened.unwrap_or_else(|error| panic!("subset {subset}: {error}"));
-        let found = states.iter().find(|state| state.note == tree.note());
+        let found = states.iter().find(|state| state.metadata == tree.checkpoint_metadata());
         found.expect("a state that was found before").read_all(&tree.reader()).unwrap();
         tree.verify().unwrap();
         *checked += 1;
@@ -260,7 +260,7 @@ fn check_survivors(disk: &Sim, states: &[&Model], seed: u64, checked: &mut u64) 
 }
 
 #[test]
-fn what_a_failed_sync_dropped_is_not_taken_for_durable_later() {
+fn data_lost_by_a_failed_sync_is_never_treated_as_durable() {
     let mut checked = 0;
     for seed in seeds(40 / revd_sim::sample(4)) {
         println!("SEED={seed}");
@@ -271,7 +271,7 @@ fn what_a_failed_sync_dropped_is_not_taken_for_durable_later() {
 
 /// As above, but the sync fails while the file is created.
 #[test]
-fn a_failed_sync_of_the_creation_leaves_no_broken_file() {
+fn a_failed_sync_during_creation_leaves_no_corrupt_file() {
     for seed in seeds(60) {
         for (nth, operation) in
             [(0, Operation::Sync), (1, Operation::Sync), (0, Operation::SyncDir)]

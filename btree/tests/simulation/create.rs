@@ -11,7 +11,7 @@ use crate::support::{PATH, TABLES, options};
 
 /// No other test in this binary may depend on the current directory, because this one changes it.
 #[test]
-fn a_plain_file_name_is_one_in_the_current_directory() {
+fn a_bare_file_name_is_relative_to_the_current_directory() {
     let folder = tempfile::tempdir().unwrap();
     std::env::set_current_dir(folder.path()).unwrap();
     let (disk, path) = (Arc::new(Real::new()), Path::new("store"));
@@ -23,7 +23,7 @@ fn a_plain_file_name_is_one_in_the_current_directory() {
 }
 
 #[test]
-fn a_file_that_could_not_be_made_is_not_there() {
+fn a_failed_creation_leaves_no_file() {
     let operations = [
         Operation::Open,
         Operation::Lock,
@@ -56,21 +56,21 @@ fn a_file_that_could_not_be_made_is_not_there() {
 }
 
 #[test]
-fn what_a_file_begins_with_is_in_its_first_checkpoint() {
+fn the_initial_contents_are_in_the_first_checkpoint() {
     let disk = Arc::new(Sim::new(1));
     disk.create_dir(Path::new("/data")).unwrap();
     let (path, key) = (Path::new(PATH), Key::new(1, 0, 0));
-    let tree = Tree::create_filled(disk.clone(), path, options(), |tree| {
-        tree.put(TABLES[0], key, b"row")?;
+    let tree = Tree::create_with(disk.clone(), path, options(), |tree| {
+        tree.put_row(TABLES[0], key, b"row")?;
         tree.append(key, b"head", &[7; 9_000])?;
         Ok(b"note".to_vec())
     });
     tree.unwrap().verify().unwrap();
     let (tree, opened) = Tree::open(disk.clone(), path, options()).unwrap();
-    assert_eq!((opened.sequence, tree.note()), (1, &b"note"[..]));
-    assert_eq!(tree.get(TABLES[0], key).unwrap().as_deref(), Some(&b"row"[..]));
+    assert_eq!((opened.sequence, tree.checkpoint_metadata()), (1, &b"note"[..]));
+    assert_eq!(tree.row(TABLES[0], key).unwrap().as_deref(), Some(&b"row"[..]));
     assert_eq!(tree.record(key).unwrap().unwrap().value().unwrap(), [7; 9_000]);
-    let long = Tree::create_filled(disk.clone(), Path::new("/data/b"), options(), |_| {
+    let long = Tree::create_with(disk.clone(), Path::new("/data/b"), options(), |_| {
         Ok(vec![0; 64 * 1024 + 1])
     });
     assert!(long.is_err() && !disk.exists(Path::new("/data/b")).unwrap());

@@ -23,7 +23,7 @@ fn the_next_checkpoint_completes_a_dropped_one() {
     assert!(matches!(tree.checkpoint(b"early"), Err(Error::CheckpointPending)));
     drop(first);
     let second = tree.checkpoint(b"second").unwrap().unwrap();
-    assert_eq!((tree.note(), tree.sequence()), (&b"first"[..], 2));
+    assert_eq!((tree.checkpoint_metadata(), tree.sequence()), (&b"first"[..], 2));
     // This time the result is dropped after the write.
     let written = second.write().unwrap();
     assert!(matches!(tree.checkpoint(b"early"), Err(Error::CheckpointPending)));
@@ -31,18 +31,18 @@ fn the_next_checkpoint_completes_a_dropped_one() {
     assert!(tree.checkpoint(b"second").unwrap().is_none(), "it is durable");
     append(&mut tree, 3);
     let third = tree.checkpoint(b"third").unwrap().unwrap();
-    tree.checkpointed(third.write().unwrap());
+    tree.finish_checkpoint(third.write().unwrap());
     tree.verify().unwrap();
     // The third checkpoint is never written, so the file does not change.
     append(&mut tree, 4);
     let fourth = tree.checkpoint(b"fourth").unwrap().unwrap();
     drop((tree, fourth));
     let (tree, opened) = Tree::open(disk, Path::new(PATH), options()).unwrap();
-    assert_eq!((opened.sequence, tree.note()), (4, &b"third"[..]));
+    assert_eq!((opened.sequence, tree.checkpoint_metadata()), (4, &b"third"[..]));
     assert_eq!(tree.reader().pin().history(Key::MIN).count(), 3);
 }
 
-/// Drops the outstanding checkpoint, if there is one, before or after it is written.
+/// Drops the pending checkpoint, if there is one, before or after it is written.
 fn drop_checkpoint(run: &mut Run) -> bool {
     let Some(frozen) = run.take_frozen() else { return false };
     if run.rng.one_in(2) {

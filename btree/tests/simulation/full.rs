@@ -63,11 +63,11 @@ fn checkpoint(run: &mut Run) -> bool {
 }
 
 /// Deletes rows and removes most of the history.
-fn make_room(run: &mut Run) {
+fn free_space(run: &mut Run) {
     for table in TABLES {
         for row in 0..300 {
             let key = Key::new(row, 0, 0);
-            let removed = run.tree.delete(table, key).unwrap();
+            let removed = run.tree.delete_row(table, key).unwrap();
             assert_eq!(removed, run.live.rows.remove(&(table.0, key)).is_some());
         }
     }
@@ -76,7 +76,7 @@ fn make_room(run: &mut Run) {
         let (start, end) = sweep.range();
         let swept = sweep.run(&mut |key, _| key.main % 10 == 0).unwrap();
         from = swept.next().filter(|next| *next > start);
-        run.tree.adopt(swept).unwrap();
+        run.tree.apply_sweep(swept).unwrap();
         run.live.records.retain(|key, _| !(start..end).contains(key) || key.main % 10 == 0);
         assert!(checkpoint(run), "a sweep cannot be made durable on a full disk");
     }
@@ -101,12 +101,12 @@ fn fill_and_recover(capacity: u64, reserve: u64, seed: u64) {
     let _ = run.put();
     assert!(fill(&mut run, 1 << 20), "{capacity} bytes were never reported as full");
     // Small changes may still succeed for a short time.
-    let is_refused = |run: &mut Run| matches!(run.put(), Err(Error::Full { .. }));
-    assert!((0..100).any(|_| is_refused(&mut run)), "{capacity} bytes are never full for rows");
+    let is_rejected = |run: &mut Run| matches!(run.put(), Err(Error::Full { .. }));
+    assert!((0..100).any(|_| is_rejected(&mut run)), "{capacity} bytes are never full for rows");
     if reserve > 0 {
         assert!(checkpoint(&mut run), "no space for a checkpoint in spite of the reserve");
         run.check();
-        make_room(&mut run);
+        free_space(&mut run);
     } else if !checkpoint(&mut run) {
         disk.heal();
         assert!(checkpoint(&mut run), "no checkpoint although there is space");
@@ -158,14 +158,14 @@ fn full_at(operation: Operation, nth: u64, times: u64, seed: u64) -> bool {
     };
     assert!(disk.operations() > created);
     let mut run = Run::new(tree, seed);
-    let mut refused = 0;
+    let mut rejected = 0;
     let mut states: Vec<Model> = Vec::new();
     for _ in 0..80 {
         match run.step() {
             Ok(()) => {}
             // A rejected call changes nothing, but the step may have made other calls before.
-            Err(Error::Full { .. }) => refused += 1,
-            Err(Error::Disk(error)) if error.is_full() => refused += 1,
+            Err(Error::Full { .. }) => rejected += 1,
+            Err(Error::Disk(error)) if error.is_full() => rejected += 1,
             Err(Error::Poisoned) => break,
             Err(error) => panic!("{error}"),
         }
@@ -175,10 +175,10 @@ fn full_at(operation: Operation, nth: u64, times: u64, seed: u64) -> bool {
     disk.heal();
     drop(run);
     let (tree, opened) = Tree::open(Arc::new(disk), Path::new(PATH), options()).unwrap();
-    let found = states.iter().find(|state| state.note == tree.note());
+    let found = states.iter().find(|state| state.metadata == tree.checkpoint_metadata());
     found.unwrap_or_else(|| panic!("{opened:?}")).read_all(&tree.reader()).unwrap();
     tree.verify().unwrap();
-    refused > 0
+    rejected > 0
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_checkpoint_that_finds_no_space_is_written_by_the_next_one() {
             Ok(frozen) => {
                 let written = frozen.unwrap().write();
                 assert_eq!(matches!(written, Err(Error::Full { .. })), main == 1, "{written:?}");
-                written.into_iter().for_each(|written| tree.checkpointed(written));
+                written.into_iter().for_each(|written| tree.finish_checkpoint(written));
             }
             // The first one is still not written.
             Err(error) => assert!(matches!(error, Error::Full { .. }) && main == 2, "{error}"),
@@ -220,7 +220,7 @@ fn a_checkpoint_that_finds_no_space_is_written_by_the_next_one() {
     drop(tree);
     let (tree, opened) = Tree::open(Arc::new(disk), Path::new(PATH), options()).unwrap();
     assert!(!opened.fell_back);
-    assert_eq!(tree.note(), [3]);
+    assert_eq!(tree.checkpoint_metadata(), [3]);
     tree.verify().unwrap();
     assert_eq!(tree.reader().pin().history(Key::MIN).count(), 3);
 }

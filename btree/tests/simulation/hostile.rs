@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 use crate::support::Rng;
-use crate::support::forge::{Specimen, TARGETS, Target, exercise, forge, seed};
+use crate::support::forge::{Fixture, TARGETS, Target, exercise, forge, seed};
 
 fn corpus(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(name)
@@ -20,25 +20,25 @@ fn try_one(target: Target, data: &[u8]) -> Option<bool> {
 }
 
 #[test]
-fn the_specimen_has_a_place_for_each_target() {
-    let specimen = Specimen::get();
-    assert!(exercise(&specimen.bytes));
+fn the_fixture_has_a_structure_for_each_fuzz_target() {
+    let fixture = Fixture::get();
+    assert!(exercise(&fixture.bytes));
     for (target, name) in TARGETS {
         if !matches!(target, Target::File | Target::Mutated) {
-            let places = specimen.places(target);
-            assert!(!places.is_empty(), "no {name} in the specimen");
+            let places = fixture.places(target);
+            assert!(!places.is_empty(), "no {name} in the fixture");
             for place in 0..places.len() {
-                assert!(forge(target, &seed(target, place)) == specimen.bytes, "{name} {place}");
+                assert!(forge(target, &seed(target, place)) == fixture.bytes, "{name} {place}");
             }
         }
     }
-    assert!(forge(Target::File, &seed(Target::File, 0)) == specimen.bytes);
-    assert!(forge(Target::Mutated, &seed(Target::Mutated, 0)) == specimen.bytes);
+    assert!(forge(Target::File, &seed(Target::File, 0)) == fixture.bytes);
+    assert!(forge(Target::Mutated, &seed(Target::Mutated, 0)) == fixture.bytes);
 }
 
 /// With `UPDATE_CORPUS=1`, also writes some new inputs for each target.
 #[test]
-fn the_corpus_panics_nowhere() {
+fn the_corpus_causes_no_panic() {
     let mut files = 0;
     for (target, name) in TARGETS {
         let folder = corpus(name);
@@ -46,7 +46,7 @@ fn the_corpus_panics_nowhere() {
             std::fs::create_dir_all(&folder).unwrap();
             let many = match target {
                 Target::File | Target::Mutated => 1,
-                _ => Specimen::get().places(target).len().min(3),
+                _ => Fixture::get().places(target).len().min(3),
             };
             for place in 0..many {
                 std::fs::write(folder.join(format!("intact-{place}")), seed(target, place))
@@ -68,7 +68,7 @@ fn the_corpus_panics_nowhere() {
 fn mutate(target: Target, rng: &mut Rng) -> Vec<u8> {
     let places = match target {
         Target::File | Target::Mutated => 1,
-        _ => Specimen::get().places(target).len() as u64,
+        _ => Fixture::get().places(target).len() as u64,
     };
     let mut data = seed(target, rng.below(places) as usize);
     let edits = 1 + rng.below(4);
@@ -116,11 +116,11 @@ fn from_seeds(targets: &[Target]) {
 }
 
 #[test]
-fn forged_fixed_places_and_files_panic_nowhere() {
+fn forged_metadata_blocks_and_files_cause_no_panic() {
     from_seeds(&[Target::Header, Target::Slot, Target::Commit, Target::MapPage, Target::File]);
 }
 
 #[test]
-fn forged_nodes_panic_nowhere() {
+fn forged_nodes_cause_no_panic() {
     from_seeds(&[Target::Leaf, Target::Rows, Target::Inner, Target::Cell, Target::Mutated]);
 }

@@ -4,10 +4,10 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
 mod concurrent;
+mod corruption;
 mod crash;
 mod crash_faults;
 mod create;
-mod damage;
 mod dropped;
 mod full;
 mod hostile;

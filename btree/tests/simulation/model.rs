@@ -43,7 +43,7 @@ fn random_workloads_agree_with_the_model() {
 }
 
 #[test]
-fn a_pin_sees_the_same_whatever_happens_later() {
+fn a_pin_is_isolated_from_later_changes() {
     let disk = disk(7);
     let tree = Tree::create(disk, Path::new(PATH), options()).unwrap();
     let mut run = Run::new(tree, 7);
@@ -76,7 +76,7 @@ fn rejected_calls_change_nothing() {
         Err(Error::TooLarge { .. })
     ));
     let long = vec![0; (16 << 20) + 1];
-    assert!(matches!(tree.put(Table(0), next, &long), Err(Error::TooLarge { .. })));
+    assert!(matches!(tree.put_row(Table(0), next, &long), Err(Error::TooLarge { .. })));
     assert!(matches!(tree.checkpoint(&[0; 65_537]), Err(Error::TooLarge { .. })));
     assert_eq!(tree.stats().records, 1);
     let path = Path::new(PATH);
@@ -89,27 +89,27 @@ fn rejected_calls_change_nothing() {
 }
 
 #[test]
-fn the_largest_things_fit() {
+fn data_of_the_maximum_sizes_is_stored() {
     let disk = disk(2);
     let mut tree = Tree::create(disk.clone(), Path::new(PATH), options()).unwrap();
     let value: Vec<u8> = (0..64u32 << 20).map(|i| (i / 4096) as u8).collect();
     let (key, head) = (Key::new(u64::MAX, u64::MAX, 255), vec![7; 65_536]);
     tree.append(Key::MIN, b"", b"first").unwrap();
     tree.append(key, &head, &value).unwrap();
-    tree.put(Table(3), Key::MAX, &value[..16 << 20]).unwrap();
-    let note = vec![9; 65_536];
-    let mut checkpoint = tree.checkpoint(&note).unwrap().unwrap();
+    tree.put_row(Table(3), Key::MAX, &value[..16 << 20]).unwrap();
+    let metadata = vec![9; 65_536];
+    let mut checkpoint = tree.checkpoint(&metadata).unwrap().unwrap();
     checkpoint.keep_cached();
     let written = checkpoint.write().unwrap();
-    tree.checkpointed(written);
-    assert!(tree.checkpoint(&note).unwrap().is_none(), "nothing has changed");
+    tree.finish_checkpoint(written);
+    assert!(tree.checkpoint(&metadata).unwrap().is_none(), "nothing has changed");
     drop(tree);
     let (tree, _) = Tree::open(disk, Path::new(PATH), options()).unwrap();
     tree.verify().unwrap();
-    assert_eq!(tree.note(), note);
+    assert_eq!(tree.checkpoint_metadata(), metadata);
     let reader = tree.reader();
     let pin = reader.pin();
-    let record = pin.get(key).unwrap().unwrap();
+    let record = pin.record(key).unwrap().unwrap();
     assert!(record.head == head && record.value().unwrap() == value);
     assert!(pin.row(Table(3), Key::MAX).unwrap().unwrap() == &value[..16 << 20]);
 }
@@ -121,7 +121,7 @@ fn swept_space_is_reused_and_returned() {
     let checkpoint = |tree: &mut Tree| {
         while let Some(checkpoint) = tree.checkpoint(b"").unwrap() {
             let written = checkpoint.write().unwrap();
-            tree.checkpointed(written);
+            tree.finish_checkpoint(written);
         }
     };
     for main in 0..100_000 {
@@ -137,7 +137,7 @@ fn swept_space_is_reused_and_returned() {
         let Some(sweep) = tree.plan_sweep(from, 1 << 20) else { break };
         let swept = sweep.run(&mut |key, _| key.main % 10 == 0).unwrap();
         next = swept.next();
-        tree.adopt(swept).unwrap();
+        tree.apply_sweep(swept).unwrap();
         checkpoint(&mut tree);
     }
     checkpoint(&mut tree);
@@ -164,20 +164,20 @@ fn a_full_disk_rejects_growth_and_recovers() {
     let mut tree = Tree::create(disk.clone(), Path::new(PATH), options()).unwrap();
     disk.set_capacity(8 << 20);
     let mut main = 0;
-    let refused = loop {
+    let rejected = loop {
         main += 1;
         if let Err(error) = tree.append(Key::new(main, 0, 0), b"", &[1; 1000]) {
             break error;
         }
         if main % 100 == 0 {
             let written = tree.checkpoint(b"").unwrap().unwrap().write().unwrap();
-            tree.checkpointed(written);
+            tree.finish_checkpoint(written);
         }
     };
-    assert!(matches!(refused, Error::Full { .. }), "{refused}");
+    assert!(matches!(rejected, Error::Full { .. }), "{rejected}");
     assert!(main > 5000, "{main}");
-    assert!(matches!(tree.put(Table(0), Key::MIN, b"row"), Err(Error::Full { .. })));
-    assert!(!tree.delete(Table(0), Key::MIN).unwrap());
+    assert!(matches!(tree.put_row(Table(0), Key::MIN, b"row"), Err(Error::Full { .. })));
+    assert!(!tree.delete_row(Table(0), Key::MIN).unwrap());
     // Changes that free space may use the reserve until it is empty, and so may their checkpoints.
     let mut from_reserve = 0;
     while from_reserve < 100 {
@@ -197,11 +197,11 @@ fn a_full_disk_rejects_growth_and_recovers() {
         let Some(sweep) = tree.plan_sweep(from, 64 << 10) else { break };
         let swept = sweep.run(&mut |key, _| key.main % 100 == 0).unwrap();
         next = swept.next();
-        tree.adopt(swept).unwrap();
+        tree.apply_sweep(swept).unwrap();
         for _ in 0..2 {
             if let Some(checkpoint) = tree.checkpoint(b"swept").unwrap() {
                 let written = checkpoint.write().unwrap();
-                tree.checkpointed(written);
+                tree.finish_checkpoint(written);
             }
         }
     }
@@ -209,7 +209,7 @@ fn a_full_disk_rejects_growth_and_recovers() {
         tree.append(Key::new(main, 0, 0), b"", &[1; 1000]).unwrap();
     }
     let written = tree.checkpoint(b"").unwrap().unwrap().write().unwrap();
-    tree.checkpointed(written);
+    tree.finish_checkpoint(written);
     tree.verify().unwrap();
 }
 
@@ -234,7 +234,7 @@ fn a_failed_checkpoint_poisons_the_tree_and_loses_nothing_durable() {
     let (durable, in_flight) = (run.durable.clone(), run.in_flight.clone().unwrap());
     drop(run);
     let (tree, _) = Tree::open(disk, Path::new(PATH), options()).unwrap();
-    let wanted = if tree.note() == durable.note { durable } else { in_flight };
+    let wanted = if tree.checkpoint_metadata() == durable.metadata { durable } else { in_flight };
     wanted.check(&tree.reader().pin(), &mut support::Rng(1));
 }
 
@@ -246,7 +246,7 @@ fn small_checkpoints_leave_no_gaps() {
         tree.append(Key::new(main, 0, 0), b"a key of 16 byte", &[main as u8; 300]).unwrap();
         if main % 5 == 0 {
             let written = tree.checkpoint(b"note").unwrap().unwrap().write().unwrap();
-            tree.checkpointed(written);
+            tree.finish_checkpoint(written);
         }
     }
     let verified = tree.verify().unwrap();
@@ -270,24 +270,24 @@ fn a_table_of_many_levels_agrees_with_the_model() {
             let limit = if rng.one_in(20) { 1_000 } else { 60 };
             let len = rng.below(limit) as usize;
             let value = rng.bytes(len);
-            tree.put(Table(2), key, &value).unwrap();
+            tree.put_row(Table(2), key, &value).unwrap();
             model.insert(key, value);
         } else {
             let near = model.range(key..).next().or(model.iter().next()).map(|(key, _)| *key);
-            let removed = tree.delete(Table(2), near.unwrap_or(key)).unwrap();
+            let removed = tree.delete_row(Table(2), near.unwrap_or(key)).unwrap();
             assert_eq!(removed, near.is_some_and(|near| model.remove(&near).is_some()));
         }
         if round % 4_000 == 0
             && let Some(checkpoint) = tree.checkpoint(b"").unwrap()
         {
             let written = checkpoint.write().unwrap();
-            tree.checkpointed(written);
+            tree.finish_checkpoint(written);
         }
         if round % 15_000 == 0 {
             tree.publish();
             tree.verify().unwrap();
             let (reader, mut wanted) = (tree.reader(), model.iter());
-            for row in reader.pin().table(Table(2), Key::MIN) {
+            for row in reader.pin().rows(Table(2), Key::MIN) {
                 let (key, value) = row.unwrap();
                 assert_eq!(wanted.next(), Some((&key, &value.into())));
             }

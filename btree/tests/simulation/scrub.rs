@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use revd_btree::{Error, Key, Options, ScrubAt, Table, Tree};
+use revd_btree::{Error, Key, Options, ScrubPosition, Table, Tree};
 use revd_disk::{Disk, Sim};
 
 const PATH: &str = "/tree";
@@ -18,10 +18,10 @@ fn tree(disk: &Sim) -> Tree {
             let key = Key::new(1 + round * 60 + number, 0, 0);
             let len = if number % 20 == 0 { 30_000 } else { 300 };
             tree.append(key, b"head", &vec![number as u8; len]).unwrap();
-            tree.put(Table((number % 3) as u8), key, &[1; 200]).unwrap();
+            tree.put_row(Table((number % 3) as u8), key, &[1; 200]).unwrap();
         }
         let written = tree.checkpoint(b"note").unwrap().unwrap().write().unwrap();
-        tree.checkpointed(written);
+        tree.finish_checkpoint(written);
     }
     tree
 }
@@ -29,7 +29,7 @@ fn tree(disk: &Sim) -> Tree {
 /// Scrubs the whole tree. Returns the bytes read and the number of steps.
 fn scrub(tree: &Tree, max_bytes: u64) -> Result<(u64, u64), Error> {
     let reader = tree.reader();
-    let (mut at, mut bytes, mut steps) = (Some(ScrubAt::default()), 0, 0);
+    let (mut at, mut bytes, mut steps) = (Some(ScrubPosition::default()), 0, 0);
     while let Some(from) = at {
         let step = reader.pin().scrub(from, max_bytes)?;
         assert!(step.bytes < max_bytes + (256 << 10), "a step is bounded");
@@ -55,8 +55,8 @@ fn everything_is_read_in_bounded_steps() {
     assert!(bytes <= used.bytes && bytes + (256 << 10) > used.bytes, "{bytes} of {}", used.bytes);
 }
 
-/// Damages one block after the other, and counts in how many a scrub finds the damage.
-fn found_damage(disk: &Sim, tree: &Tree) -> u64 {
+/// Corrupts one block after the other, and counts in how many a scrub finds the corruption.
+fn count_detected(disk: &Sim, tree: &Tree) -> u64 {
     let blocks = disk.open(Path::new(PATH), revd_disk::Open::read()).unwrap().len().unwrap() / 4096;
     let mut found = 0;
     for block in 0..blocks {
@@ -76,28 +76,28 @@ fn found_damage(disk: &Sim, tree: &Tree) -> u64 {
 }
 
 #[test]
-fn rot_in_any_block_is_found_although_it_was_read_before() {
+fn bit_rot_is_found_in_blocks_that_were_verified_before() {
     let disk = Sim::new(2);
     let tree = tree(&disk);
     for record in tree.reader().pin().history(Key::MIN) {
         record.unwrap().value().unwrap();
     }
     let (all, _) = scrub(&tree, u64::MAX / 2).unwrap();
-    // The scrub must find the damage in each block that it reads. The other blocks are free or
+    // The scrub must find the corruption in each block that it reads. The other blocks are free or
     // belong to the roots.
-    assert_eq!(found_damage(&disk, &tree), all / 4096);
+    assert_eq!(count_detected(&disk, &tree), all / 4096);
     scrub(&tree, 1 << 20).unwrap();
 }
 
 #[test]
-fn rot_in_a_long_value_of_the_open_leaf_is_found() {
+fn bit_rot_in_a_large_value_of_the_open_leaf_is_found() {
     let disk = Sim::new(3);
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let mut tree = Tree::create(shared.clone(), Path::new(PATH), Options::new([7; 16])).unwrap();
     tree.append(Key::new(1, 0, 0), b"head", &[5; 7 * 4096]).unwrap();
     let written = tree.checkpoint(b"note").unwrap().unwrap().write().unwrap();
-    tree.checkpointed(written);
+    tree.finish_checkpoint(written);
     drop(tree);
     let (tree, _) = Tree::open(shared, Path::new(PATH), Options::new([7; 16])).unwrap();
-    assert_eq!(found_damage(&disk, &tree), 7);
+    assert_eq!(count_detected(&disk, &tree), 7);
 }

@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use revd_btree::{Key, Sweep, Swept};
+use revd_btree::{Key, Sweep, SweepResult};
 
 use crate::error::Fatal;
 use crate::planted::{Bug, planted};
 
-/// The most ranges in one job.
+/// The maximum number of ranges in one job.
 const JOB_RANGES_MAX: usize = 1024;
 
 /// Ranges of keys that hold only compacted records: each start with its end. They may overlap. They
-/// cover at most one step of a scan, plus the records that the store's owner retains.
+/// cover at most one step of a scan, plus the records that the application retains.
 #[derive(Debug, Default)]
 pub(crate) struct Garbage(BTreeMap<Key, Key>);
 
@@ -48,7 +48,7 @@ impl Garbage {
 }
 
 /// Runs sweeps that remove the records in `ranges`. Both are in ascending order.
-pub(crate) fn sweep(sweeps: Vec<Sweep>, ranges: &[Range<Key>]) -> Result<Vec<Swept>, Fatal> {
+pub(crate) fn sweep(sweeps: Vec<Sweep>, ranges: &[Range<Key>]) -> Result<Vec<SweepResult>, Fatal> {
     let skipped = usize::from(planted(Bug::TombstoneBeforePut) && ranges.len() > 1);
     let mut ranges = ranges.iter().skip(skipped).peekable();
     let mut keep = |key: Key, _: &[u8]| {

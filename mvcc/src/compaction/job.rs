@@ -3,19 +3,19 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use revd_btree::{Key, Sweep, Swept};
+use revd_btree::{Key, Sweep, SweepResult};
 
-use super::{Floor, IndexCursor, Scan, Scanned, find_compacted, garbage};
+use super::{Floor, IndexCursor, Scan, ScanResult, find_compacted, garbage};
 use crate::error::Fatal;
 use crate::index::RecordPos;
 use crate::view::{HashState, View};
 
 /// A bounded step of compaction, which any thread may run.
 #[derive(Debug)]
-#[must_use = "compaction is paused until the job is run and passed to `swept`, or dropped"]
+#[must_use = "compaction is paused until the job is run and passed to `apply_sweep`, or dropped"]
 pub struct SweepJob {
     pub(crate) in_flight: Arc<()>,
-    /// Or the error that prevented the step from being planned.
+    /// The step, or the error that prevented the writer from planning it.
     pub(crate) step: Box<Result<Step, Fatal>>,
     pub(crate) view: View,
 }
@@ -33,20 +33,20 @@ pub(crate) enum Step {
     Trim,
 }
 
-/// The result of a [`SweepJob`], for [`Store::swept`](crate::Store::swept).
+/// The result of a [`SweepJob`], for [`Store::apply_sweep`](crate::Store::apply_sweep).
 #[derive(Debug)]
-pub struct SweepDone {
+pub struct SweepJobResult {
     pub(crate) in_flight: Arc<()>,
-    pub(crate) done: Done,
+    pub(crate) done: StepResult,
 }
 
 #[derive(Debug)]
-pub(crate) enum Done {
+pub(crate) enum StepResult {
     /// Compacted records, and the state in which the pass continues.
     Find(Vec<RecordPos>, Phase),
-    Scan(Scanned),
+    Scan(ScanResult),
     Sweep {
-        swept: Vec<Swept>,
+        swept: Vec<SweepResult>,
         end: Key,
     },
     Trim,
@@ -66,34 +66,34 @@ impl SweepJob {
     ///
     /// # Errors
     /// [`Fatal`] if the tree cannot be read. The store must no longer be used.
-    pub fn run(self) -> Result<SweepDone, Fatal> {
+    pub fn run(self) -> Result<SweepJobResult, Fatal> {
         let done = match (*self.step)? {
             Step::Find(floor, from) => {
                 let keys = &self.view.snapshot().keys;
                 let (found, next) = find_compacted(keys, floor.revision as u64, &from);
                 let scan = || Phase::Scan(floor.start_hash(keys));
-                Done::Find(found, next.map_or_else(scan, Phase::Find))
+                StepResult::Find(found, next.map_or_else(scan, Phase::Find))
             }
             Step::Scan(scan) => {
                 let (snapshot, pin) = self.view.pinned();
-                Done::Scan(scan.run(&snapshot.keys, &pin)?)
+                StepResult::Scan(scan.run(&snapshot.keys, &pin)?)
             }
             Step::Sweep { sweeps, ranges, end } => {
-                Done::Sweep { swept: garbage::sweep(sweeps, &ranges)?, end }
+                StepResult::Sweep { swept: garbage::sweep(sweeps, &ranges)?, end }
             }
-            Step::Trim => Done::Trim,
+            Step::Trim => StepResult::Trim,
         };
-        Ok(SweepDone { in_flight: self.in_flight, done })
+        Ok(SweepJobResult { in_flight: self.in_flight, done })
     }
 }
 
-impl SweepDone {
+impl SweepJobResult {
     /// The number of records that this step removes.
     #[must_use]
     pub fn removed(&self) -> u64 {
         match &self.done {
-            Done::Sweep { swept, .. } => swept.iter().map(Swept::removed).sum(),
-            Done::Find(..) | Done::Scan(_) | Done::Trim => 0,
+            StepResult::Sweep { swept, .. } => swept.iter().map(SweepResult::removed).sum(),
+            StepResult::Find(..) | StepResult::Scan(_) | StepResult::Trim => 0,
         }
     }
 
@@ -101,9 +101,9 @@ impl SweepDone {
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
         match &self.done {
-            Done::Sweep { swept, .. } => swept.iter().map(Swept::bytes_read).sum(),
-            Done::Scan(scanned) => scanned.bytes_read,
-            Done::Find(..) | Done::Trim => 0,
+            StepResult::Sweep { swept, .. } => swept.iter().map(SweepResult::bytes_read).sum(),
+            StepResult::Scan(scanned) => scanned.bytes_read,
+            StepResult::Find(..) | StepResult::Trim => 0,
         }
     }
 }

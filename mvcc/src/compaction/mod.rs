@@ -22,29 +22,34 @@ mod spans;
 use bytes::Bytes;
 
 pub(crate) use garbage::Garbage;
-pub(crate) use job::{Done, Phase, Step};
-pub use job::{SweepDone, SweepJob};
-pub(crate) use scan::{Floor, Scan, Scanned};
+pub(crate) use job::{Phase, Step, StepResult};
+pub use job::{SweepJob, SweepJobResult};
+pub(crate) use scan::{Floor, Scan, ScanResult};
 pub(crate) use spans::Spans;
 
 use crate::index::{Entries, Map, RecordPos};
 
-/// The most keys and records that one step of the search visits.
+/// The maximum number of keys and records that one step of the search visits.
 const VISITS_MAX: usize = 4096;
 
-/// Where the search continues: a key, and the last record of it that was visited.
-pub(crate) type IndexCursor = (Bytes, Option<RecordPos>);
+/// Where the search of the index continues.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IndexCursor {
+    key: Bytes,
+    /// The last record of `key` that was visited.
+    after: Option<RecordPos>,
+}
 
 /// Returns some of the records that compaction at `floor` removes, sorted, and where to continue.
 pub(crate) fn find_compacted(
     keys: &Map<Entries>,
     floor: u64,
-    (from, after): &IndexCursor,
+    from: &IndexCursor,
 ) -> (Vec<RecordPos>, Option<IndexCursor>) {
     let (mut found, mut next, mut visited) = (Vec::new(), None, 0);
-    keys.visit_historical(from, &mut |key, entry| {
+    keys.visit_historical(&from.key, &mut |key, entry| {
         visited += 1;
-        let (after, survivor) = (after.filter(|_| key == from), entry.survivor(floor));
+        let (after, survivor) = (from.after.filter(|_| key == from.key), entry.survivor(floor));
         let before = found.len();
         let compacted = entry
             .since(after.map_or(0, |pos| pos.main))
@@ -52,7 +57,8 @@ pub(crate) fn find_compacted(
             .take_while(|pos| pos.main <= floor && Some(*pos) != survivor);
         found.extend(compacted.take(VISITS_MAX - visited - before));
         if visited + found.len() == VISITS_MAX {
-            next = Some((Bytes::copy_from_slice(key), found[before..].last().copied()));
+            let after = found[before..].last().copied();
+            next = Some(IndexCursor { key: Bytes::copy_from_slice(key), after });
         }
         next.is_none()
     });

@@ -47,7 +47,7 @@ pub(crate) struct Scan {
 
 /// The result of a [`Scan`].
 #[derive(Debug, Default)]
-pub(crate) struct Scanned {
+pub(crate) struct ScanResult {
     floor: i64,
     /// How many spans were scanned, and what is left of them.
     count: usize,
@@ -79,8 +79,8 @@ impl Scan {
         }
     }
 
-    pub(crate) fn run(self, keys: &Map<Entries>, pin: &Pin<'_>) -> Result<Scanned, Fatal> {
-        let mut done = Scanned { floor: self.floor, hash: self.hash, ..Scanned::default() };
+    pub(crate) fn run(self, keys: &Map<Entries>, pin: &Pin<'_>) -> Result<ScanResult, Fatal> {
+        let mut done = ScanResult { floor: self.floor, hash: self.hash, ..ScanResult::default() };
         let may_backfill = self.backfilled_bytes < BACKFILL_BYTES_MAX;
         let has_garbage = |span: &Span| span.is_stale || span.last.main as i64 > self.floor;
         let must_read = |span: &Span| has_garbage(span) || (span.is_unread && may_backfill);
@@ -115,7 +115,7 @@ impl Scan {
     }
 }
 
-impl Scanned {
+impl ScanResult {
     /// Stores the results. Returns true if the scan is complete.
     pub(crate) fn apply(self, spans: &mut Spans, garbage: &mut Garbage) -> bool {
         self.garbage.into_iter().for_each(|range| garbage.insert(range));

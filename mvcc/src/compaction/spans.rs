@@ -14,7 +14,7 @@ use crate::view::{hash_record, hashed_len};
 /// each span takes 48 bytes of memory.
 const SPAN_BYTES: u32 = 32 << 10;
 
-/// The most spans in one step of a scan. The writer copies them twice.
+/// The maximum number of spans in one step of a scan. The writer copies them twice.
 const STEP_SPANS_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug)]

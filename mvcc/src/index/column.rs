@@ -12,14 +12,14 @@ pub(crate) struct Weight {
     /// Keys that exist in the newest state.
     pub(crate) live: u64,
     /// All other records: older versions and tombstones.
-    pub(crate) spare: u64,
+    pub(crate) historical: u64,
 }
 
 impl Add for Weight {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
-        Self { live: self.live + other.live, spare: self.spare + other.spare }
+        Self { live: self.live + other.live, historical: self.historical + other.historical }
     }
 }
 
@@ -27,7 +27,7 @@ impl Sub for Weight {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {
-        Self { live: self.live - other.live, spare: self.spare - other.spare }
+        Self { live: self.live - other.live, historical: self.historical - other.historical }
     }
 }
 
@@ -60,29 +60,29 @@ pub(crate) trait Column: Clone + Default {
 
 /// A reference to an entry in its column.
 #[derive(Debug)]
-pub(crate) struct At<'a, C> {
+pub(crate) struct EntryRef<'a, C> {
     pub(super) column: &'a C,
     pub(super) at: usize,
 }
 
-impl<C> Clone for At<'_, C> {
+impl<C> Clone for EntryRef<'_, C> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<C> Copy for At<'_, C> {}
+impl<C> Copy for EntryRef<'_, C> {}
 
 /// A mutable reference to an entry in its column.
 #[derive(Debug)]
-pub(crate) struct AtMut<'a, C> {
+pub(crate) struct EntryMut<'a, C> {
     pub(super) column: &'a mut C,
     pub(super) at: usize,
 }
 
-impl<C: Column> AtMut<'_, C> {
-    pub(super) fn as_ref(&self) -> At<'_, C> {
-        At { column: self.column, at: self.at }
+impl<C: Column> EntryMut<'_, C> {
+    pub(super) fn as_ref(&self) -> EntryRef<'_, C> {
+        EntryRef { column: self.column, at: self.at }
     }
 
     /// Replaces this entry.
@@ -98,7 +98,7 @@ pub(crate) trait Plain: Clone {
 
     /// The weight of the entry.
     fn weight(&self) -> Weight {
-        Weight { live: 1, spare: 0 }
+        Weight { live: 1, historical: 0 }
     }
 }
 
@@ -144,7 +144,7 @@ impl<E: Plain> Column for Vec<E> {
     }
 }
 
-impl<E> Deref for At<'_, Vec<E>> {
+impl<E> Deref for EntryRef<'_, Vec<E>> {
     type Target = E;
 
     fn deref(&self) -> &E {
@@ -152,7 +152,7 @@ impl<E> Deref for At<'_, Vec<E>> {
     }
 }
 
-impl<E> Deref for AtMut<'_, Vec<E>> {
+impl<E> Deref for EntryMut<'_, Vec<E>> {
     type Target = E;
 
     fn deref(&self) -> &E {
@@ -160,7 +160,7 @@ impl<E> Deref for AtMut<'_, Vec<E>> {
     }
 }
 
-impl<E> DerefMut for AtMut<'_, Vec<E>> {
+impl<E> DerefMut for EntryMut<'_, Vec<E>> {
     fn deref_mut(&mut self) -> &mut E {
         &mut self.column[self.at]
     }

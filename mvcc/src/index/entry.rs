@@ -13,9 +13,9 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
-use super::column::{At, AtMut, Column, LEAF_MAX, Weight, insert_tight};
+use super::column::{Column, EntryMut, EntryRef, LEAF_MAX, Weight, insert_tight};
 use super::load::NewRecord;
-use super::older::{Generation, LongHistory, Older};
+use super::older::{Generation, LongHistory, OlderRecords};
 use super::position::{PackedPositions, RecordPos, WORDS};
 
 /// The maximum number of older records that a key keeps inline in its leaf. If every key in a leaf
@@ -27,46 +27,46 @@ const INLINE_RECORDS_MAX: usize = 12;
 pub(crate) struct Version {
     pub(crate) pos: RecordPos,
     /// Create revision and version; known only for the newest record.
-    pub(crate) known: Option<(u64, u64)>,
+    pub(crate) generation: Option<(u64, u64)>,
     /// False if the record is known to have no lease.
     pub(crate) may_be_leased: bool,
 }
 
 /// Whether a key still has records after compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trimmed {
+pub(crate) enum TrimResult {
     Kept,
-    Gone,
+    Removed,
 }
 
 /// The position and lease of a key's newest record. The fields are byte arrays, so that the
 /// discriminant of [`KeyEntry`] fits into the 16th byte instead of adding 8 more.
 #[derive(Clone, Copy, Debug)]
-struct Newest {
+struct NewestRecord {
     main: [u8; 7],
     sub_and_kind: [u8; 4],
     lease: [u8; 4],
 }
 
-impl Newest {
+impl NewestRecord {
     fn new(pos: RecordPos, lease: u32) -> Self {
-        let main = seven_bytes(pos.main);
+        let main = to_u56(pos.main);
         Self { main, sub_and_kind: pos.sub_and_kind.to_le_bytes(), lease: lease.to_le_bytes() }
     }
 
     fn pos(self) -> RecordPos {
         let sub_and_kind = u32::from_le_bytes(self.sub_and_kind);
-        RecordPos { main: number_of(self.main), sub_and_kind }
+        RecordPos { main: from_u56(self.main), sub_and_kind }
     }
 }
 
 /// A revision in seven bytes. All revisions are below [`RecordPos::MAIN_END`].
-fn seven_bytes(revision: u64) -> [u8; 7] {
+fn to_u56(revision: u64) -> [u8; 7] {
     let [bytes @ .., _zero] = revision.to_le_bytes();
     bytes
 }
 
-fn number_of(bytes: [u8; 7]) -> u64 {
+fn from_u56(bytes: [u8; 7]) -> u64 {
     let mut number = [0; 8];
     number[..7].copy_from_slice(&bytes);
     u64::from_le_bytes(number)
@@ -80,49 +80,49 @@ pub(crate) struct KeyEntry(Records);
 #[derive(Clone, Debug)]
 enum Records {
     /// The positions of the older records are in the leaf's shared list; `older` is their count.
-    Few {
-        newest: Newest,
+    Inline {
+        newest: NewestRecord,
         create: [u8; 7],
         version: [u8; 8],
         older: u8,
     },
-    Many {
-        newest: Newest,
-        past: Arc<LongHistory>,
+    OutOfLine {
+        newest: NewestRecord,
+        history: Arc<LongHistory>,
     },
 }
 
 impl KeyEntry {
     /// Creates the entry of a key whose only record is at `pos`.
     pub(crate) fn new(pos: RecordPos, create: u64, version: u64, lease: u32) -> Self {
-        Self::few(Newest::new(pos, lease), (create, version), 0)
+        Self::inline(NewestRecord::new(pos, lease), (create, version), 0)
     }
 
-    fn few(newest: Newest, (create, version): Generation, older: usize) -> Self {
-        let create = seven_bytes(create);
+    fn inline(newest: NewestRecord, (create, version): Generation, older: usize) -> Self {
+        let create = to_u56(create);
         let older = u8::try_from(older).expect("the inline record count is below 256");
-        Self(Records::Few { newest, create, version: version.to_le_bytes(), older })
+        Self(Records::Inline { newest, create, version: version.to_le_bytes(), older })
     }
 
-    fn newest(&self) -> Newest {
-        let (Records::Few { newest, .. } | Records::Many { newest, .. }) = &self.0;
+    fn newest(&self) -> NewestRecord {
+        let (Records::Inline { newest, .. } | Records::OutOfLine { newest, .. }) = &self.0;
         *newest
     }
 
     fn generation(&self) -> Generation {
         match &self.0 {
-            Records::Few { create, version, .. } => {
-                (number_of(*create), u64::from_le_bytes(*version))
+            Records::Inline { create, version, .. } => {
+                (from_u56(*create), u64::from_le_bytes(*version))
             }
-            Records::Many { past, .. } => past.generation,
+            Records::OutOfLine { history, .. } => history.generation,
         }
     }
 
     /// The number of this key's older records in the leaf's shared list.
     fn older_in_leaf(&self) -> usize {
         match &self.0 {
-            Records::Few { older, .. } => usize::from(*older),
-            Records::Many { .. } => 0,
+            Records::Inline { older, .. } => usize::from(*older),
+            Records::OutOfLine { .. } => 0,
         }
     }
 }
@@ -130,77 +130,77 @@ impl KeyEntry {
 /// The index entries of a leaf.
 #[derive(Debug, Default)]
 pub(crate) struct Entries {
-    known: Vec<KeyEntry>,
+    entries: Vec<KeyEntry>,
     /// The packed positions of older records, key by key, for all keys that keep them inline.
     older: Vec<u32>,
 }
 
 /// A reference to an index entry in its leaf.
-pub(crate) type Entry<'a> = At<'a, Entries>;
+pub(crate) type Entry<'a> = EntryRef<'a, Entries>;
 
 impl Clone for Entries {
     /// Reserves capacity for one more entry or record, because most clones are made to add one.
     fn clone(&self) -> Self {
-        let mut known = Vec::with_capacity(self.known.len() + 1);
-        known.extend_from_slice(&self.known);
+        let mut entries = Vec::with_capacity(self.entries.len() + 1);
+        entries.extend_from_slice(&self.entries);
         let mut older = Vec::new();
         if !self.older.is_empty() {
             older.reserve_exact(self.older.len() + WORDS);
             older.extend_from_slice(&self.older);
         }
-        Self { known, older }
+        Self { entries, older }
     }
 }
 
 impl Entries {
     /// The offset of an entry's older records in the shared list.
     fn begin(&self, at: usize) -> usize {
-        WORDS * self.known[..at].iter().map(KeyEntry::older_in_leaf).sum::<usize>()
+        WORDS * self.entries[..at].iter().map(KeyEntry::older_in_leaf).sum::<usize>()
     }
 
     pub(super) fn with_capacity(entries: usize) -> Self {
-        Self { known: Vec::with_capacity(entries), older: Vec::new() }
+        Self { entries: Vec::with_capacity(entries), older: Vec::new() }
     }
 
     /// Appends the entry of a key that sorts after all existing ones.
     pub(super) fn push_last(&mut self, entry: KeyEntry) {
-        self.known.push(entry);
+        self.entries.push(entry);
     }
 
     /// Prefetches all entries into the CPU cache in parallel. Two entries share a cache line.
     pub(super) fn prefetch(&self) {
-        for known in self.known.iter().step_by(2) {
-            black_box(known.older_in_leaf());
+        for entry in self.entries.iter().step_by(2) {
+            black_box(entry.older_in_leaf());
         }
     }
 
     pub(super) fn shrink_to_fit(&mut self) {
-        self.known.shrink_to_fit();
+        self.entries.shrink_to_fit();
         self.older.shrink_to_fit();
     }
 
     /// Replaces the whole entry of a key.
-    fn set(&mut self, at: usize, newest: Newest, generation: Generation, older: &[u32]) {
+    fn set(&mut self, at: usize, newest: NewestRecord, generation: Generation, older: &[u32]) {
         let begin = self.begin(at);
-        let end = begin + WORDS * self.known[at].older_in_leaf();
+        let end = begin + WORDS * self.entries[at].older_in_leaf();
         self.older.splice(begin..end, older.iter().copied());
-        self.known[at] = KeyEntry::few(newest, generation, older.len() / WORDS);
+        self.entries[at] = KeyEntry::inline(newest, generation, older.len() / WORDS);
         // Release excess capacity, which builds up as one key after another drops its records.
-        let spare = self.older.capacity() - self.older.len();
-        if spare > self.older.len() / 4 + INLINE_RECORDS_MAX * WORDS {
+        let excess = self.older.capacity() - self.older.len();
+        if excess > self.older.len() / 4 + INLINE_RECORDS_MAX * WORDS {
             self.older.shrink_to_fit();
         }
     }
 
     /// Adds a new newest record to a key whose older records are inline.
-    fn push(&mut self, at: usize, newest: Newest, generation: Generation) {
-        let (before, older) = (self.known[at].newest().pos(), self.known[at].older_in_leaf());
+    fn push(&mut self, at: usize, newest: NewestRecord, generation: Generation) {
+        let (before, older) = (self.entries[at].newest().pos(), self.entries[at].older_in_leaf());
         let end = self.begin(at) + WORDS * older;
         if self.older.capacity() - self.older.len() < WORDS {
             self.older.reserve_exact(4 * WORDS);
         }
         self.older.splice(end..end, before.pack());
-        self.known[at] = KeyEntry::few(newest, generation, older + 1);
+        self.entries[at] = KeyEntry::inline(newest, generation, older + 1);
     }
 }
 
@@ -210,20 +210,22 @@ impl Column for Entries {
     const LEN_MAX: usize = LEAF_MAX;
 
     fn len(&self) -> usize {
-        self.known.len()
+        self.entries.len()
     }
 
     fn weight(&self, at: usize) -> Weight {
-        let (older, version) = match &self.known[at].0 {
-            Records::Few { older, version, .. } => (usize::from(*older), *version),
-            Records::Many { past, .. } => (past.len(), past.generation.1.to_le_bytes()),
+        let (older, version) = match &self.entries[at].0 {
+            Records::Inline { older, version, .. } => (usize::from(*older), *version),
+            Records::OutOfLine { history, .. } => {
+                (history.len(), history.generation.1.to_le_bytes())
+            }
         };
         let is_live = version != [0; 8];
-        Weight { live: u64::from(is_live), spare: older as u64 + u64::from(!is_live) }
+        Weight { live: u64::from(is_live), historical: older as u64 + u64::from(!is_live) }
     }
 
     fn insert(&mut self, at: usize, entry: KeyEntry) {
-        insert_tight(&mut self.known, at, entry);
+        insert_tight(&mut self.entries, at, entry);
     }
 
     fn replace(&mut self, at: usize, entry: KeyEntry) {
@@ -232,50 +234,50 @@ impl Column for Entries {
 
     fn remove(&mut self, at: usize) {
         let begin = self.begin(at);
-        let end = begin + WORDS * self.known[at].older_in_leaf();
+        let end = begin + WORDS * self.entries[at].older_in_leaf();
         self.older.drain(begin..end);
-        self.known.remove(at);
+        self.entries.remove(at);
     }
 
     fn split_off(&mut self, at: usize) -> Self {
         let older = self.older.split_off(self.begin(at));
-        let known = self.known.split_off(at);
-        self.known.shrink_to_fit();
+        let entries = self.entries.split_off(at);
+        self.entries.shrink_to_fit();
         self.older.shrink_to_fit();
-        Self { known, older }
+        Self { entries, older }
     }
 
     fn append(&mut self, right: &Self) {
-        self.known.extend_from_slice(&right.known);
+        self.entries.extend_from_slice(&right.entries);
         self.older.extend_from_slice(&right.older);
     }
 }
 
-impl<'a> At<'a, Entries> {
-    fn known(self) -> &'a KeyEntry {
-        &self.column.known[self.at]
+impl<'a> EntryRef<'a, Entries> {
+    fn key_entry(self) -> &'a KeyEntry {
+        &self.column.entries[self.at]
     }
 
-    fn older(self) -> Older<'a> {
-        match &self.known().0 {
-            Records::Few { older: 0, .. } => Older::default(),
-            Records::Few { older, .. } => {
+    fn older(self) -> OlderRecords<'a> {
+        match &self.key_entry().0 {
+            Records::Inline { older: 0, .. } => OlderRecords::default(),
+            Records::Inline { older, .. } => {
                 let begin = self.column.begin(self.at);
                 let words = &self.column.older[begin..begin + WORDS * usize::from(*older)];
-                Older::few(PackedPositions(words))
+                OlderRecords::inline(PackedPositions(words))
             }
-            Records::Many { past, .. } => past.older(),
+            Records::OutOfLine { history, .. } => history.older(),
         }
     }
 
     /// The position of the newest record.
     pub(crate) fn pos(self) -> RecordPos {
-        self.known().newest().pos()
+        self.key_entry().newest().pos()
     }
 
     /// The short number of the key's lease; 0 for none.
     pub(crate) fn lease(self) -> u32 {
-        u32::from_le_bytes(self.known().newest().lease)
+        u32::from_le_bytes(self.key_entry().newest().lease)
     }
 
     /// True if the newest record is not a tombstone.
@@ -285,18 +287,18 @@ impl<'a> At<'a, Entries> {
 
     /// Create revision and version of the newest record; zeros for a tombstone.
     pub(crate) fn generation(self) -> Generation {
-        self.known().generation()
+        self.key_entry().generation()
     }
 
     /// The newest record up to `revision`, which may be a tombstone.
     pub(crate) fn at(self, revision: u64) -> Option<Version> {
         let pos = self.pos();
         if pos.main <= revision {
-            let (known, may_be_leased) = (Some(self.generation()), self.lease() != 0);
-            return Some(Version { pos, known, may_be_leased });
+            let (generation, may_be_leased) = (Some(self.generation()), self.lease() != 0);
+            return Some(Version { pos, generation, may_be_leased });
         }
         let pos = self.older().at(revision)?;
-        Some(Version { pos, known: None, may_be_leased: true })
+        Some(Version { pos, generation: None, may_be_leased: true })
     }
 
     /// The record that is visible at `revision`: the newest one up to there, unless it is a
@@ -311,7 +313,7 @@ impl<'a> At<'a, Entries> {
         match self.since(revision).take_while(is_before).last() {
             None => self.visible_at(revision - 1),
             Some(pos) if pos.is_tombstone() => None,
-            Some(pos) => Some(Version { pos, known: None, may_be_leased: true }),
+            Some(pos) => Some(Version { pos, generation: None, may_be_leased: true }),
         }
     }
 
@@ -337,14 +339,14 @@ impl<'a> At<'a, Entries> {
         (!newest.is_tombstone() || newest.main == floor).then_some(newest)
     }
 
-    /// True if [`AtMut::trim`] would remove a record.
+    /// True if [`EntryMut::trim`] would remove a record.
     pub(crate) fn has_droppable(self, floor: u64) -> bool {
         let oldest = self.older().oldest().unwrap_or(self.pos());
         oldest.main <= floor && self.survivor(floor) != Some(oldest)
     }
 }
 
-impl AtMut<'_, Entries> {
+impl EntryMut<'_, Entries> {
     /// The lease number and position of the newest record.
     pub(crate) fn attachment(&self) -> (u32, RecordPos) {
         (self.as_ref().lease(), self.as_ref().pos())
@@ -377,7 +379,7 @@ impl AtMut<'_, Entries> {
     ) {
         let before = self.as_ref().pos();
         assert!(before < pos, "record {pos:?} is not newer than {before:?}");
-        let (newest, generation) = (Newest::new(pos, lease), (create, version));
+        let (newest, generation) = (NewestRecord::new(pos, lease), (create, version));
         if is_at_most(pos.main, floor) {
             self.column.set(self.at, newest, generation, &[]);
             return;
@@ -386,51 +388,51 @@ impl AtMut<'_, Entries> {
             self.column.set(self.at, newest, generation, &before.pack());
             return;
         }
-        let older = match &mut self.column.known[self.at].0 {
-            Records::Many { newest: present, past } => {
-                let past = Arc::make_mut(past);
-                past.push(before);
-                past.generation = generation;
+        let older = match &mut self.column.entries[self.at].0 {
+            Records::OutOfLine { newest: present, history } => {
+                let history = Arc::make_mut(history);
+                history.push(before);
+                history.generation = generation;
                 *present = newest;
                 return;
             }
-            Records::Few { older, .. } => usize::from(*older),
+            Records::Inline { older, .. } => usize::from(*older),
         };
         if older < INLINE_RECORDS_MAX {
             self.column.push(self.at, newest, generation);
         } else {
             let positions = self.as_ref().older().iter().chain([before]);
-            let past = Arc::new(LongHistory::new(generation, positions));
+            let history = Arc::new(LongHistory::new(generation, positions));
             self.column.set(self.at, newest, generation, &[]);
-            self.column.known[self.at] = KeyEntry(Records::Many { newest, past });
+            self.column.entries[self.at] = KeyEntry(Records::OutOfLine { newest, history });
         }
     }
 
     /// Removes the records that are compacted at `floor`. Returns whether any record is left.
-    pub(crate) fn trim(&mut self, floor: u64) -> Trimmed {
+    pub(crate) fn trim(&mut self, floor: u64) -> TrimResult {
         let entry = self.as_ref();
         let Some(base) = entry.at(floor).map(|version| version.pos) else {
-            return Trimmed::Kept;
+            return TrimResult::Kept;
         };
         let keep_base = entry.survivor(floor).is_some();
-        let (newest, generation) = (entry.known().newest(), entry.generation());
+        let (newest, generation) = (entry.key_entry().newest(), entry.generation());
         if base == entry.pos() {
             self.column.set(self.at, newest, generation, &[]);
-            return if keep_base { Trimmed::Kept } else { Trimmed::Gone };
+            return if keep_base { TrimResult::Kept } else { TrimResult::Removed };
         }
-        if let Records::Many { past, .. } = &entry.known().0 {
-            let past = past.after(base, keep_base);
-            if past.len() > INLINE_RECORDS_MAX {
-                let past = Arc::new(past);
-                self.column.known[self.at] = KeyEntry(Records::Many { newest, past });
-                return Trimmed::Kept;
+        if let Records::OutOfLine { history, .. } = &entry.key_entry().0 {
+            let history = history.after(base, keep_base);
+            if history.len() > INLINE_RECORDS_MAX {
+                let history = Arc::new(history);
+                self.column.entries[self.at] = KeyEntry(Records::OutOfLine { newest, history });
+                return TrimResult::Kept;
             }
         }
         let is_kept = |pos: &RecordPos| *pos > base || (*pos == base && keep_base);
         let kept: Vec<u32> =
             entry.older().iter().filter(is_kept).flat_map(RecordPos::pack).collect();
         self.column.set(self.at, newest, generation, &kept);
-        Trimmed::Kept
+        TrimResult::Kept
     }
 }
 
@@ -456,7 +458,7 @@ mod tests {
             let mut leaf = Self(entries);
             for at in [0, 2] {
                 for main in 1_000_000..1_000_003 {
-                    AtMut { column: &mut leaf.0, at }.put(put(main), 0, -1);
+                    EntryMut { column: &mut leaf.0, at }.put(put(main), 0, -1);
                 }
             }
             leaf
@@ -464,14 +466,14 @@ mod tests {
 
         fn entry(&self) -> Entry<'_> {
             for at in [0, 2] {
-                let mains = At { column: &self.0, at }.since(1_000_000).map(|pos| pos.main);
+                let mains = EntryRef { column: &self.0, at }.since(1_000_000).map(|pos| pos.main);
                 assert!(mains.eq(1_000_000..1_000_003), "a neighbour has changed");
             }
-            At { column: &self.0, at: 1 }
+            EntryRef { column: &self.0, at: 1 }
         }
 
-        fn change(&mut self) -> AtMut<'_, Entries> {
-            AtMut { column: &mut self.0, at: 1 }
+        fn change(&mut self) -> EntryMut<'_, Entries> {
+            EntryMut { column: &mut self.0, at: 1 }
         }
 
         fn weight(&self) -> Weight {
@@ -521,9 +523,9 @@ mod tests {
             let found: Vec<_> = entry.since(revision).map(|pos| pos.main).collect();
             assert_eq!(found.iter().collect::<Vec<_>>(), expected);
         }
-        let Records::Many { past, .. } = &entry.known().0 else { panic!("{entry:?}") };
-        assert!(past.runs() < 10, "{} runs", past.runs());
-        assert_eq!(leaf.weight(), Weight { live: 1, spare: mains.len() as u64 - 1 });
+        let Records::OutOfLine { history, .. } = &entry.key_entry().0 else { panic!("{entry:?}") };
+        assert!(history.runs() < 10, "{} runs", history.runs());
+        assert_eq!(leaf.weight(), Weight { live: 1, historical: mains.len() as u64 - 1 });
     }
 
     #[test]
@@ -541,7 +543,7 @@ mod tests {
             let droppable = leaf.entry().has_droppable(floor);
             let before = leaf.weight();
             let outcome = leaf.change().trim(floor);
-            assert_eq!(outcome, Trimmed::Kept, "floor {floor}: the newest is a put");
+            assert_eq!(outcome, TrimResult::Kept, "floor {floor}: the newest is a put");
             assert_eq!(droppable, before != leaf.weight(), "floor {floor}");
             assert!(!leaf.entry().has_droppable(floor), "floor {floor}");
             for revision in floor..62 {
@@ -558,10 +560,10 @@ mod tests {
         let mut leaf = Leaf::new(put(2));
         leaf.change().delete(tombstone(5), -1);
         let mut at = leaf.clone();
-        assert_eq!(at.change().trim(5), Trimmed::Kept);
+        assert_eq!(at.change().trim(5), TrimResult::Kept);
         assert_eq!(at.entry().since(0).collect::<Vec<_>>(), [tombstone(5)]);
         assert!(at.entry().has_droppable(6));
-        assert_eq!(at.change().trim(6), Trimmed::Gone);
-        assert_eq!(leaf.change().trim(6), Trimmed::Gone);
+        assert_eq!(at.change().trim(6), TrimResult::Removed);
+        assert_eq!(leaf.change().trim(6), TrimResult::Removed);
     }
 }

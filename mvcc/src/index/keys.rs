@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn keys_of_equal_length_behave_like_others() {
         let mut state = 1_u64;
-        let mut drawn = |bound: u64| {
+        let mut random = |bound: u64| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 33) as usize % bound as usize
         };
@@ -307,28 +307,28 @@ mod tests {
         for others in [0, 1, 20, 100] {
             let (mut keys, mut model) = (Keys::default(), Vec::<Vec<u8>>::new());
             for _ in 0..2_000 {
-                match drawn(5) {
+                match random(5) {
                     0 if !model.is_empty() => {
-                        let at = drawn(model.len() as u64);
+                        let at = random(model.len() as u64);
                         keys.remove(at);
                         model.remove(at);
                     }
                     1 if model.len() > 40 => {
-                        let at = drawn(model.len() as u64 + 1);
+                        let at = random(model.len() as u64 + 1);
                         let (mut right, cut) = (keys.split_off(at), model.split_off(at));
                         assert!((0..cut.len()).all(|at| right.get(at) == cut[at]));
-                        if drawn(2) == 0 {
+                        if random(2) == 0 {
                             std::mem::swap(&mut keys, &mut right);
                             model = cut;
-                        } else if drawn(2) == 0 {
+                        } else if random(2) == 0 {
                             keys.append(&right);
                             model.extend(cut);
                         }
                     }
                     _ => {
-                        let len = if drawn(100) < others { drawn(4) } else { 2 };
-                        let key: Vec<u8> = (0..len).map(|_| drawn(256) as u8).collect();
-                        let at = drawn(model.len() as u64 + 1);
+                        let len = if random(100) < others { random(4) } else { 2 };
+                        let key: Vec<u8> = (0..len).map(|_| random(256) as u8).collect();
+                        let at = random(model.len() as u64 + 1);
                         keys.insert(at, &key);
                         model.insert(at, key);
                     }

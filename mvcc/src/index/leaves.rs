@@ -7,8 +7,8 @@
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
-use super::column::{AtMut, Column};
-use super::entry::{Entries, Entry, KeyEntry, Trimmed};
+use super::column::{Column, EntryMut};
+use super::entry::{Entries, Entry, KeyEntry, TrimResult};
 use super::keys::{Keys, common_len};
 use super::load::{NewRecord, Omitted, word};
 use super::map::{LEAF_BYTES_MAX, Leaf, Map};
@@ -63,7 +63,7 @@ impl Leaves {
     /// Removes the last key's records that are compacted at `floor`, and the key itself if it has
     /// none left.
     fn trim(&mut self, floor: u64) {
-        if self.last_key().is_some() && self.last_entry().trim(floor) == Trimmed::Gone {
+        if self.last_key().is_some() && self.last_entry().trim(floor) == TrimResult::Removed {
             let leaf = self.0.last_mut().expect("the list has a key, so it has a leaf");
             let at = leaf.keys.len() - 1;
             leaf.keys.remove(at);
@@ -71,9 +71,9 @@ impl Leaves {
         }
     }
 
-    fn last_entry(&mut self) -> AtMut<'_, Entries> {
+    fn last_entry(&mut self) -> EntryMut<'_, Entries> {
         let leaf = self.0.last_mut().expect("the caller checked that the list is not empty");
-        AtMut { at: leaf.entries.len() - 1, column: &mut leaf.entries }
+        EntryMut { at: leaf.entries.len() - 1, column: &mut leaf.entries }
     }
 
     /// Finishes the last leaf.

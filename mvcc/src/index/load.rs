@@ -194,9 +194,9 @@ pub(super) fn word(bytes: &[u8]) -> u128 {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::super::column::AtMut;
+    use super::super::column::EntryMut;
     use super::*;
-    use crate::index::{Entry, KeyEntry, Trimmed};
+    use crate::index::{Entry, KeyEntry, TrimResult};
 
     fn written(main: u64) -> NewRecord {
         NewRecord { pos: RecordPos::new(main, 0, false), create: main, version: 1, lease: 0 }
@@ -218,7 +218,7 @@ mod tests {
         assert_sorts(&[]);
         assert_sorts(&[vec![]]);
         let mut state = 1_u64;
-        let mut drawn = |bound: u64| {
+        let mut random = |bound: u64| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 33) % bound
         };
@@ -227,7 +227,7 @@ mod tests {
             for _ in 0..3_000 {
                 // Some keys have zeros, which look like the end of a key.
                 let mut key = b"prefix".to_vec();
-                key.extend((0..drawn(length)).map(|_| drawn(letters) as u8));
+                key.extend((0..random(length)).map(|_| random(letters) as u8));
                 keys.push(key);
             }
             assert_sorts(&keys);
@@ -257,10 +257,10 @@ mod tests {
         }
         let keys: Vec<_> = map.range(b"", None).map(|(key, _)| key.to_vec()).collect();
         for key in keys.iter().filter(|_| floor >= 0) {
-            let trim = |entry: Option<AtMut<'_, Entries>>| {
+            let trim = |entry: Option<EntryMut<'_, Entries>>| {
                 (None, entry.map(|mut entry| entry.trim(floor as u64)))
             };
-            if map.modify(key, trim) == Some(Trimmed::Gone) {
+            if map.modify(key, trim) == Some(TrimResult::Removed) {
                 map.remove(key);
             }
         }

@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use super::column::{At, AtMut, Column, Weight, insert_tight};
+use super::column::{Column, EntryMut, EntryRef, Weight, insert_tight};
 use super::keys::{Keys, common_len};
 
 /// The maximum size of the keys in a leaf with several entries. This keeps copies cheap when keys
@@ -124,13 +124,13 @@ impl<C: Column> Map<C> {
     }
 
     /// The entry of `key`.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<At<'_, C>> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<EntryRef<'_, C>> {
         let mut node = &*self.root;
         loop {
             match node {
                 Node::Leaf(leaf) => {
                     let at = leaf.keys.find(key).ok()?;
-                    return Some(At { column: &leaf.entries, at });
+                    return Some(EntryRef { column: &leaf.entries, at });
                 }
                 Node::Inner(inner) => node = &inner.children[inner.separators.not_above(key)],
             }
@@ -176,9 +176,9 @@ impl<C: Column> Map<C> {
     pub(crate) fn visit_historical(
         &self,
         start: &[u8],
-        visit: &mut dyn FnMut(&[u8], At<'_, C>) -> bool,
+        visit: &mut dyn FnMut(&[u8], EntryRef<'_, C>) -> bool,
     ) {
-        if self.weight.spare > 0 {
+        if self.weight.historical > 0 {
             visit_historical_in(&self.root, start, visit);
         }
     }
@@ -188,7 +188,7 @@ impl<C: Column> Map<C> {
     pub(crate) fn modify<R>(
         &mut self,
         key: &[u8],
-        change: impl FnOnce(Option<AtMut<'_, C>>) -> (Option<C::Entry>, R),
+        change: impl FnOnce(Option<EntryMut<'_, C>>) -> (Option<C::Entry>, R),
     ) -> R {
         let written = modify_in(&mut self.root, key, true, change);
         let total = self.weight - written.before + written.after;
@@ -242,7 +242,7 @@ fn modify_in<C: Column, R>(
     node: &mut Arc<Node<C>>,
     key: &[u8],
     is_rightmost: bool,
-    change: impl FnOnce(Option<AtMut<'_, C>>) -> (Option<C::Entry>, R),
+    change: impl FnOnce(Option<EntryMut<'_, C>>) -> (Option<C::Entry>, R),
 ) -> Effect<C, R> {
     match Arc::make_mut(node) {
         Node::Leaf(leaf) => leaf.modify(key, is_rightmost, change),
@@ -265,13 +265,13 @@ impl<C: Column> Leaf<C> {
         &mut self,
         key: &[u8],
         is_rightmost: bool,
-        change: impl FnOnce(Option<AtMut<'_, C>>) -> (Option<C::Entry>, R),
+        change: impl FnOnce(Option<EntryMut<'_, C>>) -> (Option<C::Entry>, R),
     ) -> Effect<C, R> {
         let none = Weight::default();
         match self.keys.find(key) {
             Ok(at) => {
                 let before = self.entries.weight(at);
-                let (_, result) = change(Some(AtMut { column: &mut self.entries, at }));
+                let (_, result) = change(Some(EntryMut { column: &mut self.entries, at }));
                 Effect { before, after: self.entries.weight(at), split: None, result }
             }
             Err(at) => {
@@ -433,18 +433,18 @@ fn remove_in<C: Column>(node: &mut Arc<Node<C>>, key: &[u8]) -> Weight {
 fn visit_historical_in<C: Column>(
     node: &Node<C>,
     start: &[u8],
-    visit: &mut dyn FnMut(&[u8], At<'_, C>) -> bool,
+    visit: &mut dyn FnMut(&[u8], EntryRef<'_, C>) -> bool,
 ) -> bool {
     match node {
         Node::Leaf(leaf) => {
             let from = leaf.keys.below(start);
             (from..leaf.entries.len())
-                .all(|at| visit(leaf.keys.get(at), At { column: &leaf.entries, at }))
+                .all(|at| visit(leaf.keys.get(at), EntryRef { column: &leaf.entries, at }))
         }
         Node::Inner(inner) => {
             let from = inner.separators.not_above(start);
             (from..inner.children.len())
-                .filter(|&at| inner.weights[at].spare > 0)
+                .filter(|&at| inner.weights[at].historical > 0)
                 .all(|at| visit_historical_in(&inner.children[at], start, visit))
         }
     }
@@ -545,7 +545,7 @@ impl<'a, C: Column> Cursor<'a, C> {
 }
 
 impl<'a, C: Column> Iterator for Cursor<'a, C> {
-    type Item = (&'a [u8], At<'a, C>);
+    type Item = (&'a [u8], EntryRef<'a, C>);
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -557,7 +557,7 @@ impl<'a, C: Column> Iterator for Cursor<'a, C> {
                     return None;
                 }
                 self.leaf = Some((leaf, at + 1));
-                return Some((key, At { column: &leaf.entries, at }));
+                return Some((key, EntryRef { column: &leaf.entries, at }));
             }
             self.leaf = self.next_leaf().map(|leaf| (leaf, 0));
         }

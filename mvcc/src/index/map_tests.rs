@@ -10,7 +10,7 @@ struct Number(u64);
 
 impl Plain for Number {
     fn weight(&self) -> Weight {
-        Weight { live: self.0 % 2, spare: self.0 / 2 % 3 }
+        Weight { live: self.0 % 2, historical: self.0 / 2 % 3 }
     }
 }
 
@@ -111,7 +111,7 @@ fn a_search_for_historical_records_skips_other_subtrees() {
     let (mut visited, mut found) = (0, Vec::new());
     map.visit_historical(b"", &mut |key, entry| {
         visited += 1;
-        if entry.weight().spare > 0 {
+        if entry.weight().historical > 0 {
             found.push(key.to_vec());
         }
         true

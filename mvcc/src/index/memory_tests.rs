@@ -48,11 +48,11 @@ fn bytes(keys: &[Vec<u8>], rounds: u64) -> u64 {
 #[test]
 #[ignore = "full tier: cargo xtask full"]
 fn keys_and_their_records_take_no_more_memory_than_promised() {
-    let drawn = keys();
-    let mut sorted = drawn.clone();
+    let random = keys();
+    let mut sorted = random.clone();
     sorted.sort();
     let a_key = |bytes: u64| bytes as f64 / KEYS as f64;
-    for (order, keys) in [("in order", &sorted), ("at random", &drawn)] {
+    for (order, keys) in [("in order", &sorted), ("at random", &random)] {
         let one = bytes(keys, 1);
         println!("{order}: {:.1} bytes a key", a_key(one));
         assert!(one <= KEY_MAX * KEYS, "{order}: {:.1} bytes a key", a_key(one));
@@ -89,10 +89,10 @@ fn leased_bytes(keys: &[Vec<u8>], leases: u32) -> u64 {
 
 #[test]
 fn keys_with_a_lease_take_no_more_memory_than_promised() {
-    let drawn = keys();
-    let mut sorted = drawn.clone();
+    let random = keys();
+    let mut sorted = random.clone();
     sorted.sort();
-    for (order, keys) in [("in order", &sorted), ("at random", &drawn)] {
+    for (order, keys) in [("in order", &sorted), ("at random", &random)] {
         for leases in [1, KEYS as u32 / 100, KEYS as u32] {
             let bytes = leased_bytes(keys, leases) as f64 / KEYS as f64;
             println!("{order}: {bytes:.1} bytes a key, {leases} leases");

@@ -35,7 +35,7 @@ mod recent;
 mod memory_tests;
 
 pub(crate) use column::Plain;
-pub(crate) use entry::{Entries, Entry, KeyEntry, Trimmed, Version};
+pub(crate) use entry::{Entries, Entry, KeyEntry, TrimResult, Version};
 pub(crate) use load::{IndexBuilder, NewRecord};
 pub(crate) use map::Map;
 pub(crate) use position::RecordPos;

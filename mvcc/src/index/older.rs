@@ -72,8 +72,8 @@ impl LongHistory {
         self.runs.push(run.into());
     }
 
-    pub(super) fn older(&self) -> Older<'_> {
-        Older { runs: &self.runs, tail: PackedPositions(&self.tail) }
+    pub(super) fn older(&self) -> OlderRecords<'_> {
+        OlderRecords { runs: &self.runs, tail: PackedPositions(&self.tail) }
     }
 
     /// The positions after `base`, and `base` itself if `keep_base` is true.
@@ -98,13 +98,13 @@ impl LongHistory {
 
 /// The older records of a key, wherever they are stored.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Older<'a> {
+pub(super) struct OlderRecords<'a> {
     runs: &'a [Arc<[u32]>],
     tail: PackedPositions<'a>,
 }
 
-impl<'a> Older<'a> {
-    pub(super) fn few(tail: PackedPositions<'a>) -> Self {
+impl<'a> OlderRecords<'a> {
+    pub(super) fn inline(tail: PackedPositions<'a>) -> Self {
         Self { runs: &[], tail }
     }
 

@@ -157,21 +157,21 @@ mod tests {
     fn growth_equals_that_of_a_plain_list() {
         let (mut recent, mut events) = (RecentChanges::since(9), Vec::new());
         let mut state = 1_u64;
-        let mut drawn = |bound: u64| {
+        let mut random = |bound: u64| {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 33) % bound
         };
         let mut kept = Vec::new();
         let mut main = 10;
         for step in 0..2_000 {
-            main += drawn(3);
-            let key = drawn(300).to_string().into_bytes();
-            let gain = if drawn(2) == 0 { 1 } else { -1 };
+            main += random(3);
+            let key = random(300).to_string().into_bytes();
+            let gain = if random(2) == 0 { 1 } else { -1 };
             recent.push(main, &key, gain);
             events.push((main, key, gain));
-            let (start, end) = (drawn(300).to_string(), drawn(300).to_string());
+            let (start, end) = (random(300).to_string(), random(300).to_string());
             let end = (step % 5 > 0).then_some(end.as_bytes());
-            let at = 9 + drawn(main - 8);
+            let at = 9 + random(main - 8);
             let found = recent.growth(at, start.as_bytes(), end);
             let wanted = expected(&events, at, start.as_bytes(), end);
             assert_eq!(found, Some(wanted), "step {step} at {at}: {start} to {end:?}");

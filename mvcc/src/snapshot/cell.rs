@@ -9,7 +9,7 @@ use revd_btree::{Key, Table};
 
 use crate::encode::{put_varint, take_varint, varint_len};
 use crate::record;
-use crate::store::{LEASES, OWNER_TABLES, is_lease_row};
+use crate::store::{FIRST_APPLICATION_TABLE, LEASES, is_lease_row};
 
 /// The table number used for the history. It sorts after all real tables.
 pub(super) const HISTORY: u8 = Table::COUNT;
@@ -23,9 +23,9 @@ pub(super) struct Cell<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// The tables in a snapshot, in order: the leases, then the owner's tables.
+/// The tables in a snapshot, in order: the leases, then the application's tables.
 pub(super) fn tables() -> impl Iterator<Item = Table> {
-    std::iter::once(LEASES).chain((OWNER_TABLES..Table::COUNT).map(Table))
+    std::iter::once(LEASES).chain((FIRST_APPLICATION_TABLE..Table::COUNT).map(Table))
 }
 
 impl<'a> Cell<'a> {

@@ -19,7 +19,7 @@
 use revd_btree::{HEAD_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::error::ChunkError;
-use super::fold;
+use super::extend_hash;
 
 const MAGIC: &[u8; 8] = b"revdsnap";
 pub(super) const FORMAT: u8 = 1;
@@ -30,14 +30,14 @@ const CHECKSUM_BYTES: usize = 4;
 pub(super) const BUDGET_MAX: usize = 64 << 20;
 /// The size of the largest cell: the largest value and head, plus the cell's own fields.
 const PAYLOAD_MAX: usize = VALUE_BYTES_MAX + HEAD_BYTES_MAX + 64;
-/// The maximum size of the owner's note. An import stores it, together with its progress, in the
-/// tree's size-limited checkpoint metadata.
-pub(super) const NOTE_MAX: usize = 60 << 10;
+/// The maximum size of the application's metadata. An import stores it, together with its progress,
+/// in the tree's size-limited checkpoint metadata.
+pub(super) const METADATA_BYTES_MAX: usize = 60 << 10;
 
 /// The kind of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The first chunk: revision, floor and note.
+    /// The first chunk: revision, floor and metadata.
     Opening,
     /// At least one cell.
     Cells,
@@ -62,13 +62,14 @@ pub(super) struct Chunk<'a> {
 }
 
 /// Allocates a chunk buffer, with the header zeroed and capacity for `payload` bytes.
-pub(super) fn blank(payload: usize) -> Vec<u8> {
+pub(super) fn new_buffer(payload: usize) -> Vec<u8> {
     let mut buffer = Vec::with_capacity(SNAPSHOT_HEADER_BYTES + payload + CHECKSUM_BYTES);
     buffer.resize(SNAPSHOT_HEADER_BYTES, 0);
     buffer
 }
 
-/// Fills in the header and checksum of a buffer from [`blank`], after the payload was appended.
+/// Fills in the header and checksum of a buffer from [`new_buffer`], after the payload was
+/// appended.
 pub(super) fn seal(mut buffer: Vec<u8>, kind: Kind, before: StreamPos) -> Vec<u8> {
     let payload = buffer.len() - SNAPSHOT_HEADER_BYTES;
     let len = u32::try_from(payload).expect("a payload is at most 65 MiB long");
@@ -140,38 +141,39 @@ impl<'a> Chunk<'a> {
     }
 }
 
-/// The payload of the first chunk: revision i64, compaction floor i64, and the owner's note.
+/// The payload of the first chunk: revision i64, compaction floor i64, and the application's
+/// metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Opening {
     pub(super) revision: i64,
     /// The compaction floor; -1 if the store was never compacted.
     pub(super) compacted: i64,
-    pub(super) note: Vec<u8>,
+    pub(super) metadata: Vec<u8>,
 }
 
 impl Opening {
     pub(super) fn encode(&self) -> Vec<u8> {
         let numbers = [self.revision.to_le_bytes(), self.compacted.to_le_bytes()];
-        [&numbers.concat()[..], &self.note].concat()
+        [&numbers.concat()[..], &self.metadata].concat()
     }
 
     /// Decodes the payload of the first chunk. The error says what is wrong.
     pub(super) fn decode(payload: &[u8]) -> Result<Self, &'static str> {
         let short = "the first chunk's payload is truncated";
         let (revision, rest) = payload.split_first_chunk().ok_or(short)?;
-        let (compacted, note) = rest.split_first_chunk().ok_or(short)?;
+        let (compacted, metadata) = rest.split_first_chunk().ok_or(short)?;
         let (revision, compacted) = (i64::from_le_bytes(*revision), i64::from_le_bytes(*compacted));
         if revision < 1 || compacted < -1 || compacted > revision {
             return Err("the first chunk has an invalid revision or compact revision");
         }
-        if note.len() > NOTE_MAX {
+        if metadata.len() > METADATA_BYTES_MAX {
             return Err("the application's snapshot metadata is too long");
         }
-        Ok(Self { revision, compacted, note: note.to_vec() })
+        Ok(Self { revision, compacted, metadata: metadata.to_vec() })
     }
 
     /// The snapshot id, which is also the initial value of the stream hash.
     pub(super) fn id(&self) -> u64 {
-        fold(0, &self.encode())
+        extend_hash(0, &self.encode())
     }
 }

@@ -16,10 +16,10 @@ pub enum ExportError {
     /// The store has reached its limit of concurrent exports.
     #[error("too many concurrent snapshot exports: the limit is {0}")]
     TooMany(usize),
-    /// The owner's note is too long for a snapshot.
+    /// The application's metadata is too long for a snapshot.
     #[error("snapshot metadata of {bytes} bytes exceeds the limit of {limit}")]
     NoteTooLong {
-        /// The length of the note.
+        /// The length of the metadata.
         bytes: usize,
         /// The maximum length.
         limit: usize,

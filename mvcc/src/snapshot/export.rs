@@ -5,16 +5,16 @@ use std::sync::Arc;
 use revd_btree::{Key, Pin, Record, Table};
 
 use super::cell::{Cell, HISTORY, tables};
-use super::chunk::{BUDGET_MAX, Kind, NOTE_MAX, Opening, StreamPos, blank, seal};
+use super::chunk::{BUDGET_MAX, Kind, METADATA_BYTES_MAX, Opening, StreamPos, new_buffer, seal};
 use super::error::ExportError;
-use super::floors::{EXPORTS_MAX, Floors, Hold};
-use super::fold;
+use super::extend_hash;
+use super::floors::{EXPORTS_MAX, ExportFloors, ExportGuard};
 use super::position::SnapshotPosition;
 use crate::error::Fatal;
 use crate::index::{Entries, Map};
 use crate::key_value::Revision;
 use crate::record;
-use crate::store::OWNER_TABLES;
+use crate::store::FIRST_APPLICATION_TABLE;
 use crate::view::View;
 
 /// The maximum number of records visited under one pin, so that the pin is released within
@@ -42,7 +42,7 @@ enum Next {
 #[must_use = "compacted records are not removed while this export exists"]
 pub struct Export {
     view: View,
-    hold: Hold,
+    hold: ExportGuard,
     opening: Opening,
     /// The index of the exported state, which determines the records at or below the floor that
     /// belong to the snapshot.
@@ -54,7 +54,7 @@ pub struct Export {
     hash: u64,
 }
 
-/// Rewrites one of the owner's rows for a snapshot, or omits it by returning `None`.
+/// Rewrites one of the application's rows for a snapshot, or omits it by returning `None`.
 pub type EditRow = fn(Table, Key, &[u8]) -> Option<Vec<u8>>;
 
 /// A chunk that is being built.
@@ -79,7 +79,7 @@ impl ChunkBuilder {
     fn push(&mut self, cell: &Cell<'_>) {
         let start = self.buffer.len();
         cell.encode(&mut self.buffer);
-        self.hash = fold(self.hash, &self.buffer[start..]);
+        self.hash = extend_hash(self.hash, &self.buffer[start..]);
         self.cells += 1;
     }
 }
@@ -88,24 +88,27 @@ impl Export {
     /// Exports the state of `view`, which must be the writer's newest state.
     pub(crate) fn begin(
         view: View,
-        floors: &Arc<Floors>,
-        note: &[u8],
+        floors: &Arc<ExportFloors>,
+        metadata: &[u8],
     ) -> Result<Self, ExportError> {
-        if note.len() > NOTE_MAX {
-            return Err(ExportError::NoteTooLong { bytes: note.len(), limit: NOTE_MAX });
+        if metadata.len() > METADATA_BYTES_MAX {
+            return Err(ExportError::NoteTooLong {
+                bytes: metadata.len(),
+                limit: METADATA_BYTES_MAX,
+            });
         }
         let snapshot = view.snapshot();
         let (revision, compacted) = (snapshot.revision, snapshot.compacted);
         let hold = floors.hold(compacted, view.hold()).ok_or(ExportError::TooMany(EXPORTS_MAX))?;
-        let opening = Opening { revision, compacted, note: note.to_vec() };
+        let opening = Opening { revision, compacted, metadata: metadata.to_vec() };
         let (keys, id) = (snapshot.keys.clone(), opening.id());
         let (edit, next) = (None, Next::Opening);
         Ok(Self { view, hold, opening, keys, edit, id, next, cells: 0, hash: id })
     }
 
-    /// Applies `edit` to the owner's rows in the stream. An exporter that resumes the stream must
-    /// use the same function.
-    pub fn editing(self, edit: EditRow) -> Self {
+    /// Applies `edit` to the application's rows in the stream. An exporter that resumes the stream
+    /// must use the same function.
+    pub fn with_row_editor(self, edit: EditRow) -> Self {
         Self { edit: Some(edit), ..self }
     }
 
@@ -147,7 +150,7 @@ impl Export {
         let before = StreamPos { id: self.id, cells: self.cells, hash: self.hash };
         let budget = budget.min(BUDGET_MAX);
         let mut chunk =
-            ChunkBuilder { buffer: blank(budget), budget, cells: self.cells, hash: self.hash };
+            ChunkBuilder { buffer: new_buffer(budget), budget, cells: self.cells, hash: self.hash };
         let mut next = self.next;
         let kind = match next {
             Next::Nothing => return Ok(None),
@@ -200,10 +203,10 @@ impl Export {
         let pin = self.tables()?;
         for table in tables().filter(|table| table.0 >= first) {
             let from = if table.0 == first { from } else { Key::MIN };
-            for row in pin.table(table, from) {
+            for row in pin.rows(table, from) {
                 let (key, mut value) = row.map_err(Fatal::from)?;
                 let edited;
-                if let Some(edit) = self.edit.filter(|_| table.0 >= OWNER_TABLES) {
+                if let Some(edit) = self.edit.filter(|_| table.0 >= FIRST_APPLICATION_TABLE) {
                     edited = edit(table, key, value);
                     let Some(edited) = &edited else { continue };
                     value = edited;

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use revd_btree::{Key, Table};
 use revd_disk::Disk;
 
+use super::bulk_loader::{BulkLoader, CompactionProgress};
 use super::cell::{Cell, HISTORY};
 use super::chunk::{Chunk, Kind, Opening, StreamPos};
 use super::error::{ChunkError, ImportError};
-use super::fill::{Compactions, Fill};
-use super::fold;
+use super::extend_hash;
 use super::position::SnapshotPosition;
-use super::staging::{self, Finished, StagingTree};
+use super::staging::{self, StagedFile, StagingTree};
 use crate::Options;
 use crate::key_value::Revision;
-use crate::store::describe_import;
+use crate::store::write_meta_rows;
 
 /// The prefix of an unfinished import's checkpoint metadata. The table, the position and the
 /// opening follow.
@@ -58,7 +58,7 @@ enum Stage {
 /// while let Some(chunk) = export.next_chunk(64 << 10)? {
 ///     import.push(&chunk)?;
 /// }
-/// assert_eq!(import.note(), Some(&b"my log up to entry 1"[..]));
+/// assert_eq!(import.metadata(), Some(&b"my log up to entry 1"[..]));
 /// import.finish(b"installed at entry 1")?.install()?;
 ///
 /// let (copy, _) = Store::open(disk, Path::new("new"), Options::new([8; 16]))?;
@@ -83,7 +83,8 @@ impl Import {
         let path = &*disk.absolute(path)?;
         let left = StagingTree::reopen(&disk, path, &options)?;
         let unfinished = left.and_then(|staging| {
-            Progress::decode(staging.tree.note()).map(|progress| (staging, Stage::Open(progress)))
+            Progress::decode(staging.tree.checkpoint_metadata())
+                .map(|progress| (staging, Stage::Open(progress)))
         });
         let (staging, stage) = match unfinished {
             Some(unfinished) => unfinished,
@@ -115,12 +116,12 @@ impl Import {
         }
     }
 
-    /// The owner's note in the snapshot; `None` before the first chunk.
+    /// The application's metadata in the snapshot; `None` before the first chunk.
     #[must_use]
-    pub fn note(&self) -> Option<&[u8]> {
+    pub fn metadata(&self) -> Option<&[u8]> {
         match &self.stage {
             Stage::Empty => None,
-            Stage::Open(progress) | Stage::Ended(progress) => Some(&progress.opening.note),
+            Stage::Open(progress) | Stage::Ended(progress) => Some(&progress.opening.metadata),
         }
     }
 
@@ -166,18 +167,18 @@ impl Import {
         Ok(())
     }
 
-    /// Converts the complete import into a [`Fill`], so that rows can be added before it is
+    /// Converts the complete import into a [`BulkLoader`], so that rows can be added before it is
     /// installed. Also returns its compaction progress.
     ///
     /// # Errors
     /// [`ImportError::Unfinished`] before the last chunk.
-    pub fn into_fill(self) -> Result<(Fill, Compactions), ImportError> {
+    pub fn into_bulk_loader(self) -> Result<(BulkLoader, CompactionProgress), ImportError> {
         match self.stage {
             Stage::Ended(progress) => {
                 let floor = Some(progress.opening.compacted).filter(|floor| *floor >= 0);
                 let last = (progress.key.main, progress.key.sub);
-                let compactions = Compactions { scheduled: floor, finished: floor };
-                Ok((Fill::resume_after(self.staging, last), compactions))
+                let compactions = CompactionProgress { scheduled: floor, finished: floor };
+                Ok((BulkLoader::resume_after(self.staging, last), compactions))
             }
             Stage::Open(progress) => {
                 Err(ImportError::Unfinished { cells: progress.stream_pos.cells })
@@ -186,11 +187,11 @@ impl Import {
         }
     }
 
-    /// Makes the imported store durable, with `note` as its checkpoint metadata.
+    /// Makes the imported store durable, with `metadata` as its checkpoint metadata.
     ///
     /// # Errors
     /// [`ImportError::Unfinished`] before the last chunk; [`ImportError::Write`].
-    pub fn finish(mut self, note: &[u8]) -> Result<Imported, ImportError> {
+    pub fn finish(mut self, metadata: &[u8]) -> Result<ImportedSnapshot, ImportError> {
         if self.has_failed {
             return Err(ImportError::Failed);
         }
@@ -202,10 +203,16 @@ impl Import {
             Stage::Empty => return Err(ImportError::Unfinished { cells: 0 }),
         };
         let Progress { opening: Opening { revision, compacted, .. }, stream_pos, .. } = *progress;
-        describe_import(&mut self.staging.tree, compacted, compacted)?;
-        self.staging.save(note)?;
+        write_meta_rows(&mut self.staging.tree, compacted, compacted)?;
+        self.staging.save(metadata)?;
         let file = self.staging.close();
-        Ok(Imported { file, revision, compacted, cells: stream_pos.cells, hash: stream_pos.hash })
+        Ok(ImportedSnapshot {
+            file,
+            revision,
+            compacted,
+            cells: stream_pos.cells,
+            hash: stream_pos.hash,
+        })
     }
 
     /// Writes the cells of a verified chunk.
@@ -215,10 +222,10 @@ impl Import {
             if cell.table == HISTORY {
                 self.staging.tree.append(cell.key, cell.head, cell.value)?;
             } else {
-                self.staging.tree.put(Table(cell.table), cell.key, cell.value)?;
+                self.staging.tree.put_row(Table(cell.table), cell.key, cell.value)?;
             }
         }
-        self.staging.wrote(len, || next.encode())?;
+        self.staging.record_write(len, || next.encode())?;
         self.stage = Stage::Open(next);
         Ok(())
     }
@@ -227,15 +234,15 @@ impl Import {
 /// A complete and durable snapshot that has not been installed yet.
 #[derive(Debug)]
 #[must_use = "the snapshot does not replace the store until it is installed"]
-pub struct Imported {
-    file: Finished,
+pub struct ImportedSnapshot {
+    file: StagedFile,
     revision: i64,
     compacted: i64,
     cells: u64,
     hash: u64,
 }
 
-impl Imported {
+impl ImportedSnapshot {
     /// The newest revision in the snapshot.
     #[must_use]
     pub fn revision(&self) -> Revision {
@@ -254,7 +261,7 @@ impl Imported {
         self.cells
     }
 
-    /// The hash of the stream. It is the same for all replicas with the same state and note.
+    /// The hash of the stream. It is the same for all replicas with the same state and metadata.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash
@@ -319,7 +326,8 @@ impl Progress {
                 return Err(malformed(number, "the record's key is out of order"));
             }
             (next.table, next.key) = (cell.table, cell.key);
-            next.stream_pos.hash = fold(next.stream_pos.hash, &start[..start.len() - rest.len()]);
+            next.stream_pos.hash =
+                extend_hash(next.stream_pos.hash, &start[..start.len() - rest.len()]);
             next.stream_pos.cells += 1;
         }
         Ok(next)
@@ -350,8 +358,8 @@ impl Progress {
 
     /// Decodes the progress from checkpoint metadata. `None` unless the import has reached the
     /// history.
-    fn decode(note: &[u8]) -> Option<Self> {
-        let (&table, rest) = note.strip_prefix(UNFINISHED)?.split_first()?;
+    fn decode(metadata: &[u8]) -> Option<Self> {
+        let (&table, rest) = metadata.strip_prefix(UNFINISHED)?.split_first()?;
         let (position, opening) = rest.split_at_checked(SnapshotPosition::BYTES)?;
         let SnapshotPosition { id, after, cells, hash } = SnapshotPosition::decode(position)?;
         let opening = Opening::decode(opening).ok()?;

@@ -14,11 +14,11 @@
 //! read, the store postpones removing them until the export ends, even if they are compacted
 //! meanwhile ([`Store::export`](crate::Store::export)).
 
+mod bulk_loader;
 mod cell;
 mod chunk;
 mod error;
 mod export;
-mod fill;
 mod floors;
 mod import;
 mod position;
@@ -27,17 +27,17 @@ mod staging;
 mod tests;
 mod walk;
 
+pub use bulk_loader::{BulkLoader, CompactionProgress};
 pub use chunk::{SNAPSHOT_HEADER_BYTES, snapshot_chunk_len};
 pub use error::{ChunkError, ExportError, ImportError};
 pub use export::{EditRow, Export};
-pub use fill::{Compactions, Fill};
-pub(crate) use floors::Floors;
-pub use import::{Import, Imported};
+pub(crate) use floors::ExportFloors;
+pub use import::{Import, ImportedSnapshot};
 pub use position::SnapshotPosition;
 pub use walk::Version;
 
 /// Extends the stream hash with one cell. The previous hash is the seed, so the result does not
 /// depend on how the stream is divided into chunks.
-fn fold(hash: u64, bytes: &[u8]) -> u64 {
+fn extend_hash(hash: u64, bytes: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(bytes, hash)
 }

@@ -29,7 +29,7 @@ impl StagingTree {
         options: &Options,
     ) -> Result<Self, ImportError> {
         clear(&*disk, path)?;
-        let tree = Tree::create(Arc::clone(&disk), &partial(path), options.tree());
+        let tree = Tree::create(Arc::clone(&disk), &staging_path(path), options.tree());
         Ok(Self::new(disk, path, tree.map_err(OpenError::from)?, options))
     }
 
@@ -39,7 +39,7 @@ impl StagingTree {
         path: &Path,
         options: &Options,
     ) -> Result<Option<Self>, ImportError> {
-        let file = partial(path);
+        let file = staging_path(path);
         if !disk.exists(&file)? {
             return Ok(None);
         }
@@ -55,46 +55,46 @@ impl StagingTree {
         Self { disk, target, tree, unsaved: 0, unsaved_max }
     }
 
-    /// Counts written bytes, and writes a checkpoint with `note` when they reach the limit.
-    pub(super) fn wrote(
+    /// Counts written bytes, and writes a checkpoint with `metadata` when they reach the limit.
+    pub(super) fn record_write(
         &mut self,
         bytes: usize,
-        note: impl FnOnce() -> Vec<u8>,
+        metadata: impl FnOnce() -> Vec<u8>,
     ) -> Result<(), ImportError> {
         self.unsaved += bytes;
         if self.unsaved >= self.unsaved_max {
-            self.save(&note())?;
+            self.save(&metadata())?;
             self.unsaved = 0;
         }
         Ok(())
     }
 
     /// Makes everything in the tree durable.
-    pub(super) fn save(&mut self, note: &[u8]) -> Result<(), ImportError> {
-        if let Some(checkpoint) = self.tree.checkpoint(note)? {
+    pub(super) fn save(&mut self, metadata: &[u8]) -> Result<(), ImportError> {
+        if let Some(checkpoint) = self.tree.checkpoint(metadata)? {
             let written = checkpoint.write()?;
-            self.tree.checkpointed(written);
+            self.tree.finish_checkpoint(written);
         }
         Ok(())
     }
 
     /// Closes the tree, ready to be installed.
-    pub(super) fn close(self) -> Finished {
-        Finished { disk: self.disk, target: self.target }
+    pub(super) fn close(self) -> StagedFile {
+        StagedFile { disk: self.disk, target: self.target }
     }
 }
 
 /// A complete and durable staging file.
 #[derive(Debug)]
-pub(super) struct Finished {
+pub(super) struct StagedFile {
     disk: Arc<dyn Disk>,
     target: PathBuf,
 }
 
-impl Finished {
+impl StagedFile {
     /// Renames it over the store's file, atomically and durably.
     pub(super) fn install(self) -> Result<(), ImportError> {
-        self.disk.rename(&partial(&self.target), &self.target)?;
+        self.disk.rename(&staging_path(&self.target), &self.target)?;
         self.disk.sync_dir(self.target.parent().unwrap_or(Path::new("")))?;
         Ok(())
     }
@@ -102,10 +102,10 @@ impl Finished {
 
 /// Removes the staging files of an import for a store at `path`.
 pub(super) fn clear(disk: &dyn Disk, path: &Path) -> Result<(), ImportError> {
-    let file = partial(path);
-    let mut unnamed = file.clone().into_os_string();
-    unnamed.push(".new");
-    for leftover in [file, PathBuf::from(unnamed)] {
+    let file = staging_path(path);
+    let mut temporary = file.clone().into_os_string();
+    temporary.push(".new");
+    for leftover in [file, PathBuf::from(temporary)] {
         if disk.exists(&leftover)? {
             disk.remove(&leftover)?;
         }
@@ -114,7 +114,7 @@ pub(super) fn clear(disk: &dyn Disk, path: &Path) -> Result<(), ImportError> {
 }
 
 /// The path of the staging file for a store at `path`.
-fn partial(path: &Path) -> PathBuf {
+fn staging_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".import");
     PathBuf::from(name)

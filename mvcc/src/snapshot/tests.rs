@@ -7,10 +7,10 @@ use revd_btree::Key;
 use revd_disk::Sim;
 
 use super::cell::{Cell, HISTORY};
-use super::chunk::{Chunk, Kind, Opening, StreamPos, blank, seal};
+use super::chunk::{Chunk, Kind, Opening, StreamPos, new_buffer, seal};
 use super::error::{ChunkError, ImportError};
 use super::import::Import;
-use super::{SNAPSHOT_HEADER_BYTES, fold};
+use super::{SNAPSHOT_HEADER_BYTES, extend_hash};
 use crate::{LeaseId, Options, Put, Store};
 
 fn options() -> Options {
@@ -24,13 +24,13 @@ fn begin(disk: &Sim) -> Import {
 }
 
 fn framed(payload: &[u8], kind: Kind, before: StreamPos) -> Vec<u8> {
-    let mut buffer = blank(payload.len());
+    let mut buffer = new_buffer(payload.len());
     buffer.extend_from_slice(payload);
     seal(buffer, kind, before)
 }
 
 fn opening(revision: i64, compacted: i64) -> (Vec<u8>, StreamPos) {
-    let opening = Opening { revision, compacted, note: Vec::new() };
+    let opening = Opening { revision, compacted, metadata: Vec::new() };
     let id = opening.id();
     let stream_pos = StreamPos { id, cells: 0, hash: id };
     (framed(&opening.encode(), Kind::Opening, stream_pos), stream_pos)
@@ -50,7 +50,7 @@ fn rejected(cells: &[Cell<'_>]) -> Option<&'static str> {
             Err(ImportError::Chunk(ChunkError::Malformed { what, .. })) => return Some(what),
             Err(other) => panic!("{other}"),
         }
-        stream_pos.hash = fold(stream_pos.hash, &bytes);
+        stream_pos.hash = extend_hash(stream_pos.hash, &bytes);
         stream_pos.cells += 1;
     }
     match import.push(&framed(&[], Kind::Closing, stream_pos)) {

@@ -11,7 +11,7 @@ use crate::encode::{encode_key_value, key_value_len_of};
 use crate::error::Fatal;
 use crate::key_value::{KeyValueRef, LeaseId};
 use crate::leases::Lease;
-use crate::record::{Name, decode_head, key_value, pos};
+use crate::record::{KeyLocation, decode_head, key_value, pos};
 use crate::store::LEASES;
 
 /// A history record: a version of a key, or its deletion.
@@ -42,10 +42,10 @@ impl Version<'_> {
     pub fn encoded_len(&self) -> Result<usize, Fatal> {
         let pos = pos(self.record.key)?;
         let head = decode_head(pos, self.record.head)?;
-        let (key, value) = match head.name {
-            Name::InHead(key) => (key.len(), self.record.value_len()),
+        let (key, value) = match head.key_location {
+            KeyLocation::InHead(key) => (key.len(), self.record.value_len()),
             // If the key length exceeds the stored bytes, `encode` reports the corruption.
-            Name::InValue(len) => (len, self.record.value_len().saturating_sub(len)),
+            KeyLocation::InValue(len) => (len, self.record.value_len().saturating_sub(len)),
         };
         let mod_revision = if pos.is_tombstone() { 0 } else { pos.main as i64 };
         let kv = KeyValueRef {
@@ -85,7 +85,7 @@ impl Export {
         take: &mut dyn FnMut(LeaseId, Lease) -> bool,
     ) -> Result<Option<LeaseId>, ExportError> {
         let from = Key { main: from.0 as u64, sub: 0, kind: 0 };
-        for row in self.tables()?.table(LEASES, from) {
+        for row in self.tables()?.rows(LEASES, from) {
             let (Key { main, sub, .. }, value) = row.map_err(Fatal::from)?;
             let reason = "it is not a valid lease";
             let lease = Lease::decode(value).ok_or(Fatal::BadRecord { main, sub, reason })?;
@@ -97,21 +97,20 @@ impl Export {
         Ok(None)
     }
 
-    /// The rows of one of the owner's tables.
+    /// The rows of one of the application's tables.
     ///
     /// # Errors
     /// As [`Export::leases`].
     ///
     /// # Panics
-    /// If `table` is not one of the owner's.
+    /// If `table` is not one of the application's.
     pub fn rows(&self, table: Table) -> Result<Vec<(Key, Vec<u8>)>, ExportError> {
         assert!(
             table != LEASES && tables().any(|owned| owned == table),
             "the table must be one of the application's tables (8 to 15)"
         );
         let pin = self.tables()?;
-        let rows =
-            pin.table(table, Key::MIN).map(|row| row.map(|(key, value)| (key, value.into())));
+        let rows = pin.rows(table, Key::MIN).map(|row| row.map(|(key, value)| (key, value.into())));
         Ok(rows.collect::<Result<_, _>>().map_err(Fatal::from)?)
     }
 

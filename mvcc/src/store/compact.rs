@@ -17,16 +17,18 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use revd_btree::{Growth, Key, Reserve};
+use revd_btree::{Key, Reserve, SpaceEstimate};
 
 use super::tables::{FINISHED_ROW, META, SCHEDULED_ROW};
 use super::{Outcome, Store};
-use crate::compaction::{Done, Floor, Garbage, Phase, Scan, Spans, Step, SweepDone, SweepJob};
+use crate::compaction::{
+    Floor, Garbage, IndexCursor, Phase, Scan, Spans, Step, StepResult, SweepJob, SweepJobResult,
+};
 use crate::error::{Fatal, Rejected};
-use crate::index::Trimmed;
+use crate::index::TrimResult;
 use crate::key_value::Revision;
 use crate::planted::{Bug, planted};
-use crate::view::{COMPACTION_HASHES_MAX, HashState, remember};
+use crate::view::{COMPACTION_HASHES_MAX, HashState, push_compaction_hash};
 
 /// The most that a sweep of one leaf adds to a checkpoint: three leaves, and the nodes above them.
 const SWEEP_BYTES_MIN: u64 = 128 << 10;
@@ -93,7 +95,7 @@ impl Compaction {
     fn start_pass(&mut self, limit: i64) {
         let skipped = (limit > self.finished).then_some(Floor { revision: limit, previous: None });
         let floor = self.waiting.pop_front_if(|floor| floor.revision <= limit).or(skipped);
-        self.pass = floor.map(|floor| (floor, Phase::Find((Bytes::new(), None))));
+        self.pass = floor.map(|floor| (floor, Phase::Find(IndexCursor::default())));
     }
 }
 
@@ -108,7 +110,7 @@ impl Store {
     /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
     /// [`Fatal`] the store must no longer be used.
     pub fn compact(&mut self, revision: i64) -> Outcome<Revision> {
-        self.guarded(|store| {
+        self.poison_on_error(|store| {
             if revision <= store.compaction.scheduled {
                 return Ok(Err(Rejected::Compacted));
             }
@@ -119,7 +121,7 @@ impl Store {
                 store.compaction.scheduled = revision;
             }
             let row = revision.to_le_bytes();
-            let put = store.tree.put_from_reserve(META, SCHEDULED_ROW, &row);
+            let put = store.tree.put_row_from_reserve(META, SCHEDULED_ROW, &row);
             put.map_err(Fatal::before_change)?;
             store.compaction.raise_floor(revision);
             store.is_changed = true;
@@ -146,7 +148,7 @@ impl Store {
 
     /// The revision of the last finished compaction; -1 if there was none.
     #[must_use]
-    pub fn finished(&self) -> i64 {
+    pub fn finished_compaction(&self) -> i64 {
         self.compaction.finished
     }
 
@@ -154,9 +156,9 @@ impl Store {
     /// before the floor is published, or while an export with a lower floor exists. On a full disk,
     /// there may be none until the next checkpoint.
     ///
-    /// Pass the job's result to [`Store::swept`]. Later checkpoints free the space. If the job or
-    /// its result is dropped, nothing changes, and the next call returns the same job.
-    pub fn sweep(&mut self) -> Option<SweepJob> {
+    /// Pass the job's result to [`Store::apply_sweep`]. Later checkpoints free the space. If the
+    /// job or its result is dropped, nothing changes, and the next call returns the same job.
+    pub fn plan_sweep(&mut self) -> Option<SweepJob> {
         if self.is_poisoned || self.is_sweeping() {
             return None;
         }
@@ -167,8 +169,8 @@ impl Store {
         Some(SweepJob { in_flight, step, view: self.view.clone() })
     }
 
-    /// Whether a job from [`Store::sweep`] is in flight: neither passed to [`Store::swept`] nor
-    /// dropped.
+    /// Whether a job from [`Store::plan_sweep`] is in flight: neither passed to
+    /// [`Store::apply_sweep`] nor dropped.
     #[must_use]
     pub fn is_sweeping(&self) -> bool {
         self.compaction.in_flight.strong_count() > 0
@@ -202,8 +204,9 @@ impl Store {
     fn sweep_budget(&mut self) -> Result<Option<usize>, Fatal> {
         let usual = (self.options.sweep_bytes as u64).min(self.tree.bytes_in_use());
         for budget in [usual, 0] {
-            let growth = Growth { bytes: 2 * budget + SWEEP_BYTES_MIN, ..Growth::default() };
-            match self.admit(growth, Reserve::None) {
+            let estimate =
+                SpaceEstimate { bytes: 2 * budget + SWEEP_BYTES_MIN, ..SpaceEstimate::default() };
+            match self.admit(estimate, Reserve::None) {
                 Err(Fatal::Full { .. }) => {}
                 admitted => return admitted.map(|()| Some(budget as usize)),
             }
@@ -212,37 +215,37 @@ impl Store {
         Ok((self.tree.dirty_bytes() == 0 && !self.is_checkpointing()).then_some(0))
     }
 
-    /// Applies a job's result: for example, adopts rewritten leaves, or trims part of the index.
+    /// Applies a job's result: for example, installs rewritten leaves, or trims part of the index.
     ///
     /// # Errors
     /// After a [`Fatal`] the store must no longer be used.
-    pub fn swept(&mut self, done: SweepDone) -> Result<(), Fatal> {
+    pub fn apply_sweep(&mut self, done: SweepJobResult) -> Result<(), Fatal> {
         let is_own = self.compaction.in_flight.ptr_eq(&Arc::downgrade(&done.in_flight));
         drop(done.in_flight);
-        self.guarded(|store| {
+        self.poison_on_error(|store| {
             if !is_own {
                 // The job belongs to a store that this one has replaced.
                 return Ok(());
             }
             let Compaction { pass, spans, garbage, .. } = &mut store.compaction;
             match (done.done, pass) {
-                (Done::Sweep { swept, end }, _) => {
-                    swept.into_iter().try_for_each(|swept| store.tree.adopt(swept))?;
+                (StepResult::Sweep { swept, end }, _) => {
+                    swept.into_iter().try_for_each(|swept| store.tree.apply_sweep(swept))?;
                     garbage.clear_before(end);
                     store.is_changed = true;
                 }
-                (Done::Find(found, next), Some((_, phase))) => {
+                (StepResult::Find(found, next), Some((_, phase))) => {
                     spans.mark_stale(&found);
                     *phase = next;
                 }
-                (Done::Scan(scanned), Some((_, phase))) => {
+                (StepResult::Scan(scanned), Some((_, phase))) => {
                     let hash = scanned.hash;
                     *phase = match scanned.apply(spans, garbage) {
                         true => Phase::Trim(hash, Bytes::new()),
                         false => Phase::Scan(hash),
                     };
                 }
-                (Done::Trim, Some((floor, Phase::Trim(hash, from)))) => {
+                (StepResult::Trim, Some((floor, Phase::Trim(hash, from)))) => {
                     let (floor, hash, from) = (*floor, *hash, from.clone());
                     match store.trim(floor.revision as u64, &from) {
                         Some(next) => {
@@ -275,9 +278,9 @@ impl Store {
         });
         for key in &droppable {
             let trimmed = self.keys.modify(key, |entry| {
-                (None, entry.map_or(Trimmed::Kept, |mut entry| entry.trim(floor)))
+                (None, entry.map_or(TrimResult::Kept, |mut entry| entry.trim(floor)))
             });
-            if trimmed == Trimmed::Gone {
+            if trimmed == TrimResult::Removed {
                 self.keys.remove(key);
             }
         }
@@ -286,14 +289,14 @@ impl Store {
     }
 
     fn finish_pass(&mut self, floor: i64, hash: Option<HashState>) -> Result<(), Fatal> {
-        match self.tree.put_from_reserve(META, FINISHED_ROW, &floor.to_le_bytes()) {
+        match self.tree.put_row_from_reserve(META, FINISHED_ROW, &floor.to_le_bytes()) {
             // Without the row, the next open starts a pass that finds nothing to remove.
             Ok(()) | Err(revd_btree::Error::Full { .. }) => {}
             Err(error) => return Err(error.into()),
         }
         (self.compaction.finished, self.compaction.pass) = (floor, None);
         if let Some(hash) = hash {
-            remember(&mut self.hashes, hash.hashed());
+            push_compaction_hash(&mut self.hashes, hash.hashed());
             self.is_changed = true;
         }
         Ok(())

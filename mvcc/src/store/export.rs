@@ -5,25 +5,25 @@ use crate::error::Fatal;
 use crate::snapshot::{Export, ExportError};
 
 impl Store {
-    /// Publishes, and starts exporting the published state as a snapshot. `note` is the owner's
-    /// metadata, such as its log position, of at most 60 KiB. The call is cheap, because chunks are
-    /// read later, on the thread that requests them.
+    /// Publishes, and starts exporting the published state as a snapshot. `metadata` is the
+    /// application's metadata, such as its log position, of at most 60 KiB. The call is cheap,
+    /// because chunks are read later, on the thread that requests them.
     ///
     /// While the export exists, compaction raises the floor as usual, but removes nothing above the
     /// export's floor. At most 16 exports can exist at once.
     ///
-    /// Revision, floor and note identify a snapshot. Use different notes for different states, and
-    /// the same note on replicas with the same state.
+    /// Revision, floor and metadata identify a snapshot. Use different metadata for different
+    /// states, and the same on replicas with the same state.
     ///
     /// # Errors
     /// [`ExportError::TooMany`]; [`ExportError::NoteTooLong`]; [`ExportError::Fatal`] if the store
     /// has failed earlier.
-    pub fn export(&mut self, note: &[u8]) -> Result<Export, ExportError> {
+    pub fn export(&mut self, metadata: &[u8]) -> Result<Export, ExportError> {
         if self.is_poisoned {
             return Err(Fatal::Poisoned.into());
         }
         self.publish();
-        Export::begin(self.view.clone(), &self.floors, note)
+        Export::begin(self.view.clone(), &self.floors, metadata)
     }
 
     /// The number of exports that hold back compaction.

@@ -1,7 +1,7 @@
 //! Granting and revoking leases, and recording their remaining TTL (etcd's lease checkpoints).
 
 use bytes::Bytes;
-use revd_btree::{Growth, Key, Reserve};
+use revd_btree::{Key, Reserve, SpaceEstimate};
 
 use super::tables::LEASES;
 use super::{Outcome, Store};
@@ -65,7 +65,7 @@ impl Store {
     /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer
     /// be used.
     pub fn grant(&mut self, id: LeaseId, ttl: i64) -> Outcome<()> {
-        self.guarded(|store| {
+        self.poison_on_error(|store| {
             if id.0 == 0 {
                 return Ok(Err(Rejected::LeaseNotFound));
             }
@@ -76,7 +76,7 @@ impl Store {
                 return Ok(Err(Rejected::LeaseExists));
             }
             let lease = Lease::new(ttl);
-            store.admit(Growth { records: 1, ..Growth::default() }, Reserve::Half)?;
+            store.admit(SpaceEstimate { records: 1, ..SpaceEstimate::default() }, Reserve::Half)?;
             store.add_lease(id, lease)?;
             Ok(Ok(()))
         })
@@ -89,8 +89,8 @@ impl Store {
     /// # Errors
     /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer be
     /// used.
-    pub fn set_remaining(&mut self, id: LeaseId, remaining: i64) -> Outcome<()> {
-        self.guarded(|store| {
+    pub fn set_remaining_ttl(&mut self, id: LeaseId, remaining: i64) -> Outcome<()> {
+        self.poison_on_error(|store| {
             let Some(mut lease) = store.leases.get(id) else {
                 return Ok(Err(Rejected::LeaseNotFound));
             };
@@ -100,8 +100,8 @@ impl Store {
         })
     }
 
-    /// Reserves the space that [`Store::set_remaining`] needs for these leases, so that a batch of
-    /// such calls made right afterwards cannot fail partway on a full disk. Unknown leases are
+    /// Reserves the space that [`Store::set_remaining_ttl`] needs for these leases, so that a batch
+    /// of such calls made right afterwards cannot fail partway on a full disk. Unknown leases are
     /// skipped.
     ///
     /// # Errors
@@ -110,7 +110,7 @@ impl Store {
     pub fn reserve_leases(&mut self, ids: impl IntoIterator<Item = LeaseId>) -> Result<(), Fatal> {
         // Rewriting a row unchanged copies exactly the pages that the update needs. An estimate
         // could exceed the reserve, and the update would then block the deletions queued after it.
-        self.guarded(|store| {
+        self.poison_on_error(|store| {
             ids.into_iter().try_for_each(|id| match store.leases.get(id) {
                 Some(lease) => store.put_lease(id, lease),
                 None => Ok(()),
@@ -127,22 +127,22 @@ impl Store {
     /// [`Fatal::Full`]: nothing was changed. After any other [`Fatal`] the store must no longer be
     /// used.
     pub fn revoke(&mut self, id: LeaseId) -> Outcome<Revision> {
-        self.guarded(|store| {
+        self.poison_on_error(|store| {
             if store.leases.get(id).is_none() {
                 return Ok(Err(Rejected::LeaseNotFound));
             }
             let keys = store.leases.keys(id);
             if planted(Bug::RevokeBeforeReserve) {
-                store.tree.delete(LEASES, row(id))?;
+                store.tree.delete_row(LEASES, row(id))?;
             }
             store.admit_tombstones(&keys)?;
-            let mut writing = store.begin();
+            let mut pending = store.begin();
             for key in &keys {
-                store.write_tombstone(&mut writing, key)?;
+                store.write_tombstone(&mut pending, key)?;
             }
             store.remove_lease(id)?;
-            store.finish(&writing);
-            Ok(Ok(writing.revision()))
+            store.finish(&pending);
+            Ok(Ok(pending.revision()))
         })
     }
 
@@ -163,14 +163,14 @@ impl Store {
 
     /// Removes a lease that has no keys any more.
     pub(super) fn remove_lease(&mut self, id: LeaseId) -> Result<(), Fatal> {
-        self.tree.delete(LEASES, row(id))?;
+        self.tree.delete_row(LEASES, row(id))?;
         self.leases.remove(&mut self.numbers, id);
         self.is_changed = true;
         Ok(())
     }
 
     fn put_lease(&mut self, id: LeaseId, lease: Lease) -> Result<(), Fatal> {
-        let put = self.tree.put_from_reserve(LEASES, row(id), &lease.encode());
+        let put = self.tree.put_row_from_reserve(LEASES, row(id), &lease.encode());
         put.map_err(Fatal::before_change)
     }
 }

@@ -10,53 +10,53 @@ use crate::error::Fatal;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Store {
-    /// Publishes, and makes all writes so far durable, with `note` as the checkpoint metadata. This
-    /// combines [`Store::checkpoint`], the checkpoint's `write` and [`Store::checkpointed`], and
-    /// blocks on the disk.
+    /// Publishes, and makes all writes so far durable, with `metadata` as the checkpoint metadata.
+    /// This combines [`Store::checkpoint`], the checkpoint's `write` and
+    /// [`Store::finish_checkpoint`], and blocks on the disk.
     ///
     /// # Errors
     /// As [`Store::checkpoint`]. If storage has failed, the store must no longer be used.
-    pub fn save(&mut self, note: &[u8]) -> Result<(), Fatal> {
-        if let Some(checkpoint) = self.checkpoint(note)? {
+    pub fn save(&mut self, metadata: &[u8]) -> Result<(), Fatal> {
+        if let Some(checkpoint) = self.checkpoint(metadata)? {
             let written = checkpoint.write().map_err(Fatal::before_change)?;
-            self.checkpointed(written);
+            self.finish_checkpoint(written);
         }
         Ok(())
     }
 
     /// Performs one bounded step of maintenance. It removes compacted records, reading up to about
-    /// `budget` bytes, and writes a checkpoint with `note` if the last one is at least 100 ms old.
-    /// Returns the time for the next call, or `None` if none is needed before the next write.
+    /// `budget` bytes, and writes a checkpoint with `metadata` if the last one is at least 100 ms
+    /// old. Returns the time for the next call, or `None` if none is needed before the next write.
     ///
     /// `now` may come from any monotonic clock. The call blocks on the disk. To avoid that, use
-    /// [`Store::sweep`] and [`Store::checkpoint`], whose jobs run on any thread.
+    /// [`Store::plan_sweep`] and [`Store::checkpoint`], whose jobs run on any thread.
     ///
     /// # Errors
     /// If [`Fatal::is_full`] is true, there is currently no space for a checkpoint. After any other
     /// [`Fatal`] the store must no longer be used.
-    pub fn upkeep(
+    pub fn maintain(
         &mut self,
         now: Duration,
         budget: usize,
-        note: &[u8],
+        metadata: &[u8],
     ) -> Result<Option<Duration>, Fatal> {
         let usual = std::mem::replace(&mut self.options.sweep_bytes, budget);
-        let job = self.sweep();
+        let job = self.plan_sweep();
         self.options.sweep_bytes = usual;
         let has_job = job.is_some();
         if let Some(job) = job {
             let done = job.run()?;
-            self.swept(done)?;
+            self.apply_sweep(done)?;
             self.publish();
         }
         let mut next = Some(self.checkpoint_at);
         if now >= self.checkpoint_at {
             self.checkpoint_at = now + CHECKPOINT_INTERVAL;
             // The next checkpoint may free the space that this one no longer needs.
-            next = match self.checkpoint(note) {
+            next = match self.checkpoint(metadata) {
                 Ok(Some(checkpoint)) => {
                     let written = checkpoint.write().map_err(Fatal::before_change)?;
-                    self.checkpointed(written);
+                    self.finish_checkpoint(written);
                     Some(self.checkpoint_at)
                 }
                 Ok(None) => None,

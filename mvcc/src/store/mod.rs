@@ -15,7 +15,7 @@
 //!    the key's other records. The B-tree may also have compacted records that have not been
 //!    removed yet.
 //! 4. The keys of a lease are the keys whose newest record names that lease.
-//! 5. After a [`Fatal`] for which [`Fatal::is_refusal`] is false, every further write returns
+//! 5. After a [`Fatal`] for which [`Fatal::is_recoverable`] is false, every further write returns
 //!    [`Fatal::Poisoned`], because the failed write may have been partly applied.
 
 mod compact;
@@ -24,23 +24,23 @@ mod lease;
 mod maintenance;
 mod open;
 mod reads;
-mod repeat;
 mod replace;
+mod replicate;
 mod retain;
 mod space;
 mod tables;
 mod txn;
 mod write;
 
-pub use crate::compaction::{SweepDone, SweepJob};
+pub use crate::compaction::{SweepJob, SweepJobResult};
 pub(crate) use lease::{is_lease_row, row as lease_row};
-pub use open::Opened;
-pub use repeat::{LeaseRepeated, Repeat};
-pub use replace::Retired;
-pub use retain::Retained;
-pub use revd_btree::{Checkpoint, Written};
-pub use tables::OWNER_TABLES;
-pub(crate) use tables::{LEASES, describe_import};
+pub use open::OpenReport;
+pub use replace::ReplacedStore;
+pub use replicate::{LeaseChange, ReplicatedBatch};
+pub use retain::RetainedHistory;
+pub use revd_btree::{Checkpoint, CheckpointResult};
+pub use tables::FIRST_APPLICATION_TABLE;
+pub(crate) use tables::{LEASES, write_meta_rows};
 
 use std::sync::Arc;
 
@@ -50,8 +50,8 @@ use crate::index::{Entries, Map, RecentChanges};
 use crate::key_value::Revision;
 use crate::leases::{LeaseNumbers, LeaseTable};
 use crate::record::Records;
-use crate::snapshot::Floors;
-use crate::view::{Hashed, PinSlot, Prefetch, Prefetched, ReadContext, Snapshot, View};
+use crate::snapshot::ExportFloors;
+use crate::view::{KvHash, PinSlot, Prefetch, PrefetchResult, ReadContext, Snapshot, View};
 use crate::watch::Hub;
 use compact::Compaction;
 
@@ -71,9 +71,9 @@ pub struct Store {
     is_changed: bool,
     compaction: Compaction,
     /// The hashes of the newest finished compactions, in ascending order.
-    hashes: Arc<[Hashed]>,
+    hashes: Arc<[KvHash]>,
     /// The floors of the exports, which hold back sweeps.
-    floors: Arc<Floors>,
+    floors: Arc<ExportFloors>,
     /// Sweeps keep all records above this revision.
     retained_after: i64,
     /// Replaced to cancel the readers of retained records.
@@ -81,12 +81,12 @@ pub struct Store {
     view: View,
     /// The slot that the next publish fills with a pin, for deferred reads.
     next_pin: Option<PinSlot>,
-    prefetched: Option<Prefetched>,
+    prefetched: Option<PrefetchResult>,
     hub: Hub,
     is_poisoned: bool,
     /// A buffer for encoding heads.
     head: Vec<u8>,
-    /// When [`Store::upkeep`] writes its next checkpoint.
+    /// When [`Store::maintain`] writes its next checkpoint.
     checkpoint_at: std::time::Duration,
     options: crate::Options,
 }
@@ -98,7 +98,7 @@ impl Drop for Store {
 }
 
 /// The outcome of a write: applied, rejected (identically on every replica), or failed.
-type Outcome<T> = Result<Result<T, Rejected>, Fatal>;
+pub(crate) type Outcome<T> = Result<Result<T, Rejected>, Fatal>;
 
 /// Statistics about a store.
 #[derive(Clone, Debug, Default)]
@@ -106,7 +106,7 @@ type Outcome<T> = Result<Result<T, Rejected>, Fatal>;
 pub struct Stats {
     /// Keys that exist.
     pub keys: u64,
-    /// Older versions and tombstones in the index.
+    /// The number of historical records in the index: older versions and tombstones.
     pub spare: u64,
     /// Leases that exist.
     pub leases: u64,
@@ -123,10 +123,10 @@ pub struct Stats {
 }
 
 impl Store {
-    /// The owner's metadata from the last checkpoint.
+    /// The application's metadata from the last checkpoint.
     #[must_use]
-    pub fn note(&self) -> &[u8] {
-        self.tree.note()
+    pub fn checkpoint_metadata(&self) -> &[u8] {
+        self.tree.checkpoint_metadata()
     }
 
     /// The revision after all writes so far, published or not.
@@ -165,7 +165,7 @@ impl Store {
         let weight = self.keys.weight();
         Stats {
             keys: weight.live,
-            spare: weight.spare,
+            spare: weight.historical,
             leases: self.leases.count(),
             revision: self.revision,
             compacted: self.compaction.scheduled,
@@ -184,7 +184,7 @@ impl Store {
         }
         // The revision can advance without a change, when a compaction from another store is
         // replayed.
-        let has_risen = self.revision > self.view.revision().0;
+        let has_advanced = self.revision > self.view.revision().0;
         let snapshot = Snapshot {
             keys: self.keys.clone(),
             recent: self.recent.clone(),
@@ -198,28 +198,29 @@ impl Store {
         self.compaction.published = self.compaction.scheduled;
         self.is_changed = false;
         let changes = std::mem::take(&mut self.pending);
-        if has_risen {
+        if has_advanced {
             self.hub.publish(&Batch { changes, revision: self.revision });
         }
     }
 
-    /// Publishes, and returns the published state as a [`Checkpoint`], with `note` as its metadata.
-    /// The checkpoint's `write` makes both durable atomically, on any thread. `None` if nothing has
-    /// changed since the last checkpoint.
+    /// Publishes, and returns the published state as a [`Checkpoint`], with `metadata` as its
+    /// metadata. The checkpoint's `write` makes both durable atomically, on any thread. `None` if
+    /// nothing has changed since the last checkpoint.
     ///
     /// # Errors
     /// [`Fatal::CheckpointPending`] until the last checkpoint's result was passed to
-    /// [`Store::checkpointed`]; [`Fatal::TooLarge`]; [`Fatal::Full`] if even the reserve is used
-    /// up. In these cases the store remains usable. Any other [`Fatal`] if the store has failed
-    /// earlier, or the tree fails.
-    pub fn checkpoint(&mut self, note: &[u8]) -> Result<Option<Checkpoint>, Fatal> {
-        self.guarded(|store| {
+    /// [`Store::finish_checkpoint`]; [`Fatal::TooLarge`]; [`Fatal::Full`] if even the reserve is
+    /// used up. In these cases the store remains usable. Any other [`Fatal`] if the store has
+    /// failed earlier, or the tree fails.
+    pub fn checkpoint(&mut self, metadata: &[u8]) -> Result<Option<Checkpoint>, Fatal> {
+        self.poison_on_error(|store| {
             store.publish();
-            store.tree.checkpoint(note).map_err(Fatal::before_change)
+            store.tree.checkpoint(metadata).map_err(Fatal::before_change)
         })
     }
 
-    /// Whether a checkpoint is in flight: neither passed to [`Store::checkpointed`] nor dropped.
+    /// Whether a checkpoint is in flight: neither passed to [`Store::finish_checkpoint`] nor
+    /// dropped.
     #[must_use]
     pub fn is_checkpointing(&self) -> bool {
         self.tree.is_checkpointing()
@@ -227,8 +228,8 @@ impl Store {
 
     /// Completes a checkpoint with the result of its `write`. If the write failed, drop the store
     /// instead: it must no longer be used.
-    pub fn checkpointed(&mut self, written: Written) {
-        self.tree.checkpointed(written);
+    pub fn finish_checkpoint(&mut self, written: CheckpointResult) {
+        self.tree.finish_checkpoint(written);
     }
 
     /// Verifies the whole tree, and then that the index agrees with it.
@@ -242,11 +243,11 @@ impl Store {
         self.keys.assert_invariants();
         self.leases.assert_invariants();
         self.tree.verify()?;
-        let reading = self.reading();
+        let context = self.read_context();
         for (key, entry) in self.keys.range(b"", None) {
             let floor = u64::try_from(self.compaction.scheduled).unwrap_or(0);
             for pos in entry.since(floor).chain(entry.survivor(floor)) {
-                let meta = reading.records.load_head(key, pos)?;
+                let meta = context.records.load_head(key, pos)?;
                 let is_newest = pos == entry.pos();
                 if is_newest && (meta.create, meta.version) != entry.generation() {
                     let reason = "its create revision or version differs from the index";
@@ -261,25 +262,25 @@ impl Store {
     #[must_use]
     pub fn is_cached(&self, prefetch: &Prefetch) -> bool {
         let records = Records::new(self.view.pin().may_wait(false), &self.pending);
-        let reading = ReadContext::new(&self.keys, &self.recent, records, self.revision);
+        let context = ReadContext::new(&self.keys, &self.recent, records, self.revision);
         // The write itself reports any other error.
-        !prefetch.load(&reading).is_err_and(|error| error.is_not_cached())
+        !prefetch.load(&context).is_err_and(|error| error.is_not_cached())
     }
 
     /// Takes the result of [`View::prefetch`] on a view of this store. The next transaction uses it
     /// if it is the prefetched one, and no key has changed since.
-    pub fn prefetched(&mut self, done: Prefetched) {
+    pub fn apply_prefetch(&mut self, done: PrefetchResult) {
         self.prefetched = Some(done);
     }
 
     /// The state as the writer sees it, with its unpublished writes.
-    fn reading(&self) -> ReadContext<'_> {
+    fn read_context(&self) -> ReadContext<'_> {
         let records = Records::new(self.view.pin(), &self.pending);
         ReadContext::new(&self.keys, &self.recent, records, self.revision)
     }
 
     /// Runs a write. An error poisons the store, unless it occurred before any change.
-    fn guarded<T>(
+    fn poison_on_error<T>(
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<T, Fatal>,
     ) -> Result<T, Fatal> {
@@ -287,7 +288,7 @@ impl Store {
             return Err(Fatal::Poisoned);
         }
         let done = write(self);
-        self.is_poisoned = done.as_ref().is_err_and(|fatal| !fatal.is_refusal());
+        self.is_poisoned = done.as_ref().is_err_and(|fatal| !fatal.is_recoverable());
         done
     }
 }

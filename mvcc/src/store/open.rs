@@ -11,7 +11,7 @@ use revd_btree::{Key, Tree};
 use revd_disk::{Disk, Real};
 
 use super::compact::Compaction;
-use super::space::LONG_BYTES;
+use super::space::INLINE_VALUE_BYTES_MAX;
 use super::tables::{FINISHED_ROW, FORMAT, FORMAT_ROW, LEASES, META, SCHEDULED_ROW};
 use super::{Store, lease};
 use crate::Options;
@@ -20,14 +20,14 @@ use crate::error::{Fatal, OpenError};
 use crate::index::{Entries, IndexBuilder, Map, NewRecord, RecentChanges};
 use crate::key_value::LeaseId;
 use crate::leases::{Lease, LeaseNumbers, LeaseTable};
-use crate::record::{self, Head, Name};
+use crate::record::{self, Head, KeyLocation};
 use crate::view::{Snapshot, View};
 use crate::watch::Hub;
 
 /// Information about how a store was opened.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Opened {
+pub struct OpenReport {
     /// The newest checkpoint was torn, so the one before it was opened.
     pub fell_back: bool,
     /// How many records were read to rebuild the index.
@@ -68,8 +68,8 @@ impl Store {
         Self::create(disk, &path, options, b"")
     }
 
-    /// Creates an empty store, with `note` as the metadata of its first checkpoint. The store is
-    /// durable on return. After a crash the file at `path` is either complete or absent.
+    /// Creates an empty store, with `metadata` as the metadata of its first checkpoint. The store
+    /// is durable on return. After a crash the file at `path` is either complete or absent.
     ///
     /// # Errors
     /// [`OpenError`] if the file exists or cannot be written. A failed call leaves no new file
@@ -78,11 +78,11 @@ impl Store {
         disk: Arc<dyn Disk>,
         path: &Path,
         options: Options,
-        note: &[u8],
+        metadata: &[u8],
     ) -> Result<Self, OpenError> {
-        let tree = Tree::create_filled(disk, path, options.tree(), |tree| {
-            tree.put(META, FORMAT_ROW, &[FORMAT])?;
-            Ok(note.to_vec())
+        let tree = Tree::create_with(disk, path, options.tree(), |tree| {
+            tree.put_row(META, FORMAT_ROW, &[FORMAT])?;
+            Ok(metadata.to_vec())
         })?;
         let snapshot = Snapshot { revision: 1, compacted: -1, ..Snapshot::default() };
         Ok(Self::assemble(tree, snapshot, LeaseNumbers::default(), Compaction::none(), options))
@@ -96,7 +96,7 @@ impl Store {
         disk: Arc<dyn Disk>,
         path: &Path,
         options: Options,
-    ) -> Result<(Self, Opened), OpenError> {
+    ) -> Result<(Self, OpenReport), OpenError> {
         let (tree, opened) = Tree::open(disk, path, options.tree())?;
         check_format(&tree)?;
         let scheduled = read_revision(&tree, SCHEDULED_ROW)?;
@@ -112,13 +112,13 @@ impl Store {
         // Compaction may have removed the newest records, but the revision must never decrease.
         let last = tree.last_key().map_or(0, |key| key.main as i64);
         let revision = last.max(1).max(scheduled).max(finished);
-        let has_garbage = records > keys.weight().live + keys.weight().spare;
+        let has_garbage = records > keys.weight().live + keys.weight().historical;
         let recent = RecentChanges::since(revision);
         let hashes = Arc::default();
         let snapshot = Snapshot { keys, recent, leases, revision, compacted: scheduled, hashes };
         let compaction = Compaction::resume(scheduled, finished, spans, has_garbage);
         let store = Self::assemble(tree, snapshot, numbers, compaction, options);
-        Ok((store, Opened { fell_back: opened.fell_back, records }))
+        Ok((store, OpenReport { fell_back: opened.fell_back, records }))
     }
 
     fn assemble(
@@ -158,24 +158,24 @@ impl Store {
 /// The format row has passed the tree's checksums, so an unknown value means a newer version, not
 /// corruption.
 fn check_format(tree: &Tree) -> Result<(), OpenError> {
-    match tree.get(META, FORMAT_ROW)?.as_deref() {
+    match tree.row(META, FORMAT_ROW)?.as_deref() {
         Some([FORMAT]) => Ok(()),
         Some([found, ..]) => {
             let file = tree.path().to_owned();
             Err(OpenError::Version { file, found: *found, known: FORMAT })
         }
         _ => {
-            Err(Fatal::damaged("the store's format version row is missing or empty".to_owned())
+            Err(Fatal::corrupt_row("the store's format version row is missing or empty".to_owned())
                 .into())
         }
     }
 }
 
 fn read_revision(tree: &Tree, row: Key) -> Result<i64, Fatal> {
-    let Some(value) = tree.get(META, row)? else { return Ok(-1) };
+    let Some(value) = tree.row(META, row)? else { return Ok(-1) };
     let bytes = value.try_into();
     bytes.map(i64::from_le_bytes).map_err(|value: Vec<u8>| {
-        Fatal::damaged(format!(
+        Fatal::corrupt_row(format!(
             "metadata row {}: expected an 8-byte revision, found {} bytes",
             row.main,
             value.len()
@@ -186,7 +186,7 @@ fn read_revision(tree: &Tree, row: Key) -> Result<i64, Fatal> {
 fn read_leases(tree: &Tree, numbers: &mut LeaseNumbers) -> Result<LeaseTable, Fatal> {
     let mut leases = LeaseTable::default();
     let mut bad = None;
-    tree.scan(LEASES, Key { main: 0, sub: 0, kind: 0 }, &mut |key, row| {
+    tree.scan_rows(LEASES, Key { main: 0, sub: 0, kind: 0 }, &mut |key, row| {
         let id = LeaseId(key.main as i64);
         let decoded = Lease::decode(row).filter(|_| key == lease::row(id));
         match decoded {
@@ -196,7 +196,7 @@ fn read_leases(tree: &Tree, numbers: &mut LeaseNumbers) -> Result<LeaseTable, Fa
         bad.is_none()
     })?;
     match bad {
-        Some(id) => Err(Fatal::damaged(format!("the row of lease {id} cannot be decoded"))),
+        Some(id) => Err(Fatal::corrupt_row(format!("the row of lease {id} cannot be decoded"))),
         None => Ok(leases),
     }
 }
@@ -216,13 +216,13 @@ fn read_keys(
     for stored in pin.history(Key { main: 0, sub: 0, kind: 0 }) {
         let stored = stored?;
         let pos = record::pos(stored.key)?;
-        let Head { name, create, version, lease } = record::decode_head(pos, stored.head)?;
-        let key = match name {
-            Name::InHead(key) => key,
-            Name::InValue(_) => record::key_and_value(&stored, name)?.0,
+        let Head { key_location, create, version, lease } = record::decode_head(pos, stored.head)?;
+        let key = match key_location {
+            KeyLocation::InHead(key) => key,
+            KeyLocation::InValue(_) => record::key_and_value(&stored, key_location)?.0,
         };
         let lease = if lease == 0 { 0 } else { leases.number(LeaseId(lease)) };
-        if stored.value_len() > LONG_BYTES {
+        if stored.value_len() > INLINE_VALUE_BYTES_MAX {
             spans.push_unread(pos, stored.head.len() + stored.value_len());
         } else {
             spans.push(pos, record::key_value(&stored)?);

@@ -8,7 +8,7 @@ use super::{Outcome, Store};
 use crate::error::Rejected;
 use crate::index::RecentChanges;
 use crate::request::Range;
-use crate::response::OpDone;
+use crate::response::OpResponse;
 use crate::view::{self, DeferredReads, Read, Scope, Snapshot, Source};
 
 /// The reads of the request being applied.
@@ -34,29 +34,29 @@ impl Reads {
 impl Store {
     /// Records a read for the current operation. A range at revision 0 sees this request's earlier
     /// writes; a range at an explicit revision does not.
-    pub(super) fn defer(&self, writing: &PendingRevision, reads: &mut Reads, range: Range) {
-        let (operation, at) = (reads.operation, view::revision_of(&range, writing.revision().0));
+    pub(super) fn defer(&self, pending: &PendingRevision, reads: &mut Reads, range: Range) {
+        let (operation, at) = (reads.operation, view::revision_of(&range, pending.revision().0));
         let source = if range.range_end.is_empty() {
             Source::Key(self.keys.get(&range.key).and_then(|entry| entry.visible_at(at)))
-        } else if writing.changes == 0 {
+        } else if pending.changes == 0 {
             let snapshot = reads.before.get_or_insert_with(|| self.index());
             Source::Index(Scope { snapshot: Arc::clone(snapshot), at, sub_end: None })
         } else {
-            return reads.later.push((operation, range, writing.changes));
+            return reads.later.push((operation, range, pending.changes));
         };
         reads.recorded.push(Read { operation, range, source });
     }
 
     /// Returns all reads of a finished request.
-    pub(super) fn recorded(&self, writing: &PendingRevision, reads: Reads) -> Vec<Read> {
+    pub(super) fn recorded(&self, pending: &PendingRevision, reads: Reads) -> Vec<Read> {
         let Reads { mut recorded, later, .. } = reads;
         if later.is_empty() {
             return recorded;
         }
         let snapshot = self.index();
         recorded.extend(later.into_iter().map(|(operation, range, changes)| {
-            let at = view::revision_of(&range, writing.main);
-            let sub_end = (range.revision <= 0 && changes < writing.changes).then_some(changes);
+            let at = view::revision_of(&range, pending.main);
+            let sub_end = (range.revision <= 0 && changes < pending.changes).then_some(changes);
             let scope = Scope { snapshot: Arc::clone(&snapshot), at, sub_end };
             Read { operation, range, source: Source::Index(scope) }
         }));
@@ -78,21 +78,23 @@ impl Store {
     }
 
     /// Runs a request's reads now, against the unpublished records, and returns its full response.
-    /// `wrap` and `unwrap` convert between the response and its variant of [`OpDone`].
+    /// `wrap` and `unwrap` convert between the response and its variant of [`OpResponse`].
     pub(super) fn complete<T>(
         &mut self,
         ran: Result<(T, Vec<Read>), Rejected>,
-        wrap: fn(T) -> OpDone,
-        unwrap: fn(OpDone) -> Option<T>,
+        wrap: fn(T) -> OpResponse,
+        unwrap: fn(OpResponse) -> Option<T>,
     ) -> Outcome<T> {
-        let (mut done, reads) = match ran {
-            Ok((done, reads)) => (wrap(done), reads),
+        let (mut response, reads) = match ran {
+            Ok((response, reads)) => (wrap(response), reads),
             Err(rejected) => return Ok(Err(rejected)),
         };
         if !reads.is_empty() {
-            self.guarded(|store| view::complete(&reads, &store.reading().records, &mut done))?;
+            self.poison_on_error(|store| {
+                view::complete(&reads, &store.read_context().records, &mut response)
+            })?;
         }
-        Ok(Ok(unwrap(done).expect("the response type matches the request type")))
+        Ok(Ok(unwrap(response).expect("the response type matches the request type")))
     }
 
     /// Pins the published tree for the deferred reads that are waiting for it.

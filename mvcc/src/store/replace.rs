@@ -6,7 +6,7 @@ use super::Store;
 /// A store that has been replaced. Dropping it takes time proportional to its number of keys, so
 /// drop it on a background thread.
 #[derive(Debug)]
-pub struct Retired {
+pub struct ReplacedStore {
     _store: Store,
 }
 
@@ -22,7 +22,7 @@ impl Store {
     ///
     /// # Panics
     /// If `other` is at an earlier revision than readers have seen.
-    pub fn replace(&mut self, other: Store) -> Retired {
+    pub fn replace(&mut self, other: Store) -> ReplacedStore {
         let (from, to) = (self.view.revision(), other.view.revision());
         assert!(from <= to, "cannot replace a store at revision {from} with an older one at {to}");
         // This must come before the view changes, so that an export that reads afterwards finds
@@ -34,6 +34,6 @@ impl Store {
         std::mem::swap(&mut self.hub, &mut old.hub);
         self.view.switch_to(&old.view);
         self.hub.reset(self.view.clone());
-        Retired { _store: old }
+        ReplacedStore { _store: old }
     }
 }

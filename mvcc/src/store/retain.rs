@@ -33,31 +33,31 @@ impl Store {
 
     /// Returns a reader of the published state, and of the retained history up to it.
     #[must_use]
-    pub fn retained(&self) -> Retained {
+    pub fn retained(&self) -> RetainedHistory {
         let valid = Arc::downgrade(&self.retained_readers);
-        Retained { view: self.view.clone(), snapshot: self.view.snapshot(), valid }
+        RetainedHistory { view: self.view.clone(), snapshot: self.view.snapshot(), valid }
     }
 
-    /// Makes all existing [`Retained`] readers fail. Call it before you stop retaining records that
-    /// one of them may still need.
+    /// Makes all existing [`RetainedHistory`] readers fail. Call it before you stop retaining
+    /// records that one of them may still need.
     pub fn cancel_retained(&mut self) {
         self.retained_readers = Arc::default();
     }
 }
 
-/// Reads records on any thread, whether or not they are compacted. The owner of the store must
-/// retain them ([`Store::retain_after`]), or else they may be missing from the result.
+/// Reads records on any thread, whether or not they are compacted. The application must retain them
+/// ([`Store::retain_after`]), or else they may be missing from the result.
 ///
 /// Its iterators end with [`ExportError::Released`] after [`Store::cancel_retained`], and with
 /// [`ExportError::Fatal`] if storage fails.
 #[derive(Clone, Debug)]
-pub struct Retained {
+pub struct RetainedHistory {
     view: View,
     snapshot: Arc<Snapshot>,
     valid: Weak<()>,
 }
 
-impl Retained {
+impl RetainedHistory {
     /// The leases, ordered by id.
     pub fn leases(&self) -> impl Iterator<Item = (LeaseId, Lease)> {
         self.snapshot.leases.iter()

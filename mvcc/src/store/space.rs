@@ -16,7 +16,7 @@
 //! reserve. Operations that free space can always proceed.
 
 use bytes::Bytes;
-use revd_btree::{Growth, Reserve};
+use revd_btree::{Reserve, SpaceEstimate};
 
 use super::Store;
 use super::tables::{FORMAT, FORMAT_ROW, META};
@@ -29,35 +29,44 @@ use crate::view::Branch;
 /// The maximum size of a record head, excluding the key.
 const HEAD_BYTES: usize = 40;
 /// The tree stores larger values in separate blocks.
-pub(super) const LONG_BYTES: usize = 4096;
+pub(super) const INLINE_VALUE_BYTES_MAX: usize = 4096;
 
 /// The size of a table page. Changing a row copies its page once per checkpoint.
 pub(super) const PAGE_BYTES: u64 = revd_disk::BLOCK as u64;
 
+/// What the selected branch of a transaction writes, including its nested branches.
+#[derive(Default)]
+struct BranchWrites {
+    puts: SpaceEstimate,
+    tombstones: SpaceEstimate,
+    /// The deleted ranges. They may overlap, so their tombstones are counted afterwards.
+    deletions: Vec<Interval>,
+}
+
 /// The space for one record.
-pub(super) fn record(key: usize, value: usize) -> Growth {
+pub(super) fn record_space(key: usize, value: usize) -> SpaceEstimate {
     let bytes = (HEAD_BYTES + key + value) as u64;
-    Growth { records: 1, bytes, long: u64::from(key + value > LONG_BYTES) }
+    SpaceEstimate { records: 1, bytes, long: u64::from(key + value > INLINE_VALUE_BYTES_MAX) }
 }
 
 impl Put {
     /// The disk space that the put needs. With `ignore_value`, the retained value is not included.
     #[must_use]
-    pub fn growth(&self) -> Growth {
-        record(self.key.len(), self.value.len())
+    pub fn space_estimate(&self) -> SpaceEstimate {
+        record_space(self.key.len(), self.value.len())
     }
 }
 
 impl Txn {
     /// The disk space that the transaction's puts need, in its larger branch.
     #[must_use]
-    pub fn growth(&self) -> Growth {
+    pub fn space_estimate(&self) -> SpaceEstimate {
         let branch = |ops: &[Op]| {
-            let mut sum = Growth::default();
+            let mut sum = SpaceEstimate::default();
             for op in ops {
                 match op {
-                    Op::Put(put) => sum.add(put.growth()),
-                    Op::Txn(txn) => sum.add(txn.growth()),
+                    Op::Put(put) => sum.add(put.space_estimate()),
+                    Op::Txn(txn) => sum.add(txn.space_estimate()),
                     _ => {}
                 }
             }
@@ -69,13 +78,14 @@ impl Txn {
 }
 
 impl Store {
-    /// Whether `growth` fits without using the reserve. If necessary, the store allocates the space
-    /// from the file system and keeps it, so that it is still available when the write is applied.
+    /// Whether `estimate` fits without using the reserve. If necessary, the store allocates the
+    /// space from the file system and keeps it, so that it is still available when the write is
+    /// applied.
     ///
     /// # Errors
     /// [`Fatal`] if the file system fails for another reason. The store must no longer be used.
-    pub fn has_space(&mut self, growth: Growth) -> Result<bool, Fatal> {
-        match self.guarded(|store| store.admit(growth, Reserve::Whole)) {
+    pub fn has_space(&mut self, estimate: SpaceEstimate) -> Result<bool, Fatal> {
+        match self.poison_on_error(|store| store.admit(estimate, Reserve::Whole)) {
             Ok(()) => Ok(true),
             Err(Fatal::Full { .. }) => Ok(false),
             Err(fatal) => Err(fatal),
@@ -107,27 +117,27 @@ impl Store {
     /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
     /// [`Fatal`] the store must no longer be used.
     pub fn touch(&mut self) -> Result<(), Fatal> {
-        self.guarded(|store| {
-            let put = store.tree.put_from_reserve(META, FORMAT_ROW, &[FORMAT]);
+        self.poison_on_error(|store| {
+            let put = store.tree.put_row_from_reserve(META, FORMAT_ROW, &[FORMAT]);
             put.map_err(Fatal::before_change)
         })
     }
 
-    pub(super) fn admit(&mut self, growth: Growth, reserve: Reserve) -> Result<(), Fatal> {
-        self.tree.admit(growth, reserve).map_err(Fatal::before_change)
+    pub(super) fn admit(&mut self, estimate: SpaceEstimate, reserve: Reserve) -> Result<(), Fatal> {
+        self.tree.admit(estimate, reserve).map_err(Fatal::before_change)
     }
 
     /// Reserves the space for a validated put.
     pub(super) fn admit_put(&mut self, put: &Put) -> Result<(), Fatal> {
-        let growth = self.growth_of(put)?;
-        self.admit(growth, Reserve::Half)
+        let estimate = self.estimate_put(put)?;
+        self.admit(estimate, Reserve::Half)
     }
 
     /// Reserves the space for all records of a validated branch.
     pub(super) fn admit_branch(&mut self, branch: &Branch<'_>) -> Result<(), Fatal> {
-        let (mut puts, mut tombstones) = (Growth::default(), Growth::default());
-        let mut deletions = Vec::new();
-        self.sum_branch(branch, (&mut puts, &mut tombstones), &mut deletions)?;
+        let mut writes = BranchWrites::default();
+        self.sum_branch(branch, &mut writes)?;
+        let BranchWrites { mut puts, mut tombstones, deletions } = writes;
         let longest = self.sum_deletions(deletions, &mut tombstones)?.max(puts.bytes);
         if puts.records + tombstones.records == 0 {
             return Ok(());
@@ -137,24 +147,19 @@ impl Store {
         self.tree.admit_with_longest(puts, longest, reserve).map_err(Fatal::before_change)
     }
 
-    fn sum_branch(
-        &self,
-        branch: &Branch<'_>,
-        (puts, tombstones): (&mut Growth, &mut Growth),
-        deletions: &mut Vec<Interval>,
-    ) -> Result<(), Fatal> {
+    fn sum_branch(&self, branch: &Branch<'_>, writes: &mut BranchWrites) -> Result<(), Fatal> {
         let mut nested = branch.nested.iter();
         for op in branch.ops {
             match op {
                 Op::Put(put) => {
-                    puts.add(self.growth_of(put)?);
+                    writes.puts.add(self.estimate_put(put)?);
                     // A later deletion in the same transaction may delete the key again.
-                    tombstones.add(record(put.key.len(), 0));
+                    writes.tombstones.add(record_space(put.key.len(), 0));
                 }
-                Op::DeleteRange(delete) => deletions.push(delete.interval()),
+                Op::DeleteRange(delete) => writes.deletions.push(delete.interval()),
                 Op::Txn(_) => {
                     let inner = nested.next().expect("every nested txn has a selected branch");
-                    self.sum_branch(inner, (puts, tombstones), deletions)?;
+                    self.sum_branch(inner, writes)?;
                 }
                 Op::Range(_) | Op::Empty => {}
             }
@@ -165,7 +170,11 @@ impl Store {
     /// Adds one tombstone for each key in the intervals. A key is deleted only once, however many
     /// intervals contain it. Counting it per interval could exceed any disk, and the transaction
     /// would wait for space forever. Returns the length of the longest key.
-    fn sum_deletions(&self, mut intervals: Vec<Interval>, sum: &mut Growth) -> Result<u64, Fatal> {
+    fn sum_deletions(
+        &self,
+        mut intervals: Vec<Interval>,
+        sum: &mut SpaceEstimate,
+    ) -> Result<u64, Fatal> {
         intervals.retain(|interval| !interval.is_empty());
         intervals.sort_unstable_by(|a, b| a.start().cmp(b.start()));
         // All keys below this one that are in any interval have been counted.
@@ -182,8 +191,8 @@ impl Store {
             }
             let range_end = end.clone().unwrap_or(Bytes::from_static(b"\0"));
             let range = Range { key, range_end, ..Range::default() };
-            self.reading().visit(&range, self.revision as u64, &mut |key, _| {
-                sum.add(record(key.len(), 0));
+            self.read_context().visit(&range, self.revision as u64, &mut |key, _| {
+                sum.add(record_space(key.len(), 0));
                 longest = longest.max(key.len() as u64);
                 Ok(true)
             })?;
@@ -194,22 +203,22 @@ impl Store {
     }
 
     /// The space that a put needs. An error if it is too long to be stored.
-    fn growth_of(&self, put: &Put) -> Result<Growth, Fatal> {
+    fn estimate_put(&self, put: &Put) -> Result<SpaceEstimate, Fatal> {
         if !put.ignore_value {
             // The caller should have checked this. Check again, because a failure inside the tree
             // would poison the store.
             check_len(&put.key, &put.value)?;
-            return Ok(put.growth());
+            return Ok(put.space_estimate());
         }
-        let reading = self.reading();
-        let kept = reading.get(&put.key, self.revision as u64)?.map_or(0, |kv| kv.value.len());
-        Ok(record(put.key.len(), kept))
+        let context = self.read_context();
+        let kept = context.get(&put.key, self.revision as u64)?.map_or(0, |kv| kv.value.len());
+        Ok(record_space(put.key.len(), kept))
     }
 
     /// Reserves the space for the tombstones of these keys.
     pub(super) fn admit_tombstones(&mut self, keys: &[Bytes]) -> Result<(), Fatal> {
-        let mut sum = Growth::default();
-        keys.iter().for_each(|key| sum.add(record(key.len(), 0)));
+        let mut sum = SpaceEstimate::default();
+        keys.iter().for_each(|key| sum.add(record_space(key.len(), 0)));
         // A tombstone's value is empty, or its key.
         let Some(longest) = keys.iter().map(|key| key.len() as u64).max() else { return Ok(()) };
         self.tree.admit_with_longest(sum, longest, Reserve::None).map_err(Fatal::before_change)

@@ -10,7 +10,7 @@ use super::{Outcome, Store};
 use crate::error::{Fatal, Rejected};
 use crate::key_value::Revision;
 use crate::request::{Op, Txn};
-use crate::response::{OpDone, Ranged, TxnDone};
+use crate::response::{OpResponse, RangeResponse, TxnResponse};
 use crate::view::{self, Branch, DeferredReads, Read};
 
 impl Store {
@@ -25,13 +25,11 @@ impl Store {
     /// # Errors
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
     /// store must no longer be used.
-    pub fn txn(&mut self, txn: &Txn) -> Outcome<TxnDone> {
+    pub fn txn(&mut self, txn: &Txn) -> Outcome<TxnResponse> {
         let ran = self.run_txn(txn)?;
-        self.complete(
-            ran,
-            OpDone::Txn,
-            |op| if let OpDone::Txn(done) = op { Some(done) } else { None },
-        )
+        self.complete(ran, OpResponse::Txn, |op| {
+            if let OpResponse::Txn(response) = op { Some(response) } else { None }
+        })
     }
 
     /// Like [`Store::txn`], but defers reading ranges and previous versions. Time and memory do not
@@ -39,27 +37,27 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::txn`].
-    pub fn txn_deferred(&mut self, txn: &Txn) -> Outcome<(TxnDone, Option<DeferredReads>)> {
-        Ok(self.run_txn(txn)?.map(|(done, reads)| (done, self.deferred(reads))))
+    pub fn txn_deferred(&mut self, txn: &Txn) -> Outcome<(TxnResponse, Option<DeferredReads>)> {
+        Ok(self.run_txn(txn)?.map(|(response, reads)| (response, self.deferred(reads))))
     }
 
-    fn run_txn(&mut self, txn: &Txn) -> Outcome<(TxnDone, Vec<Read>)> {
-        self.guarded(|store| {
+    fn run_txn(&mut self, txn: &Txn) -> Outcome<(TxnResponse, Vec<Read>)> {
+        self.poison_on_error(|store| {
             if let Err(invalid) = txn.check_form() {
                 return Ok(Err(invalid.into()));
             }
             let known = store.prefetched.take().and_then(|it| it.branch(txn, store.revision));
-            let branch = known.map_or_else(|| view::branch(&store.reading(), txn), Ok)?;
+            let branch = known.map_or_else(|| view::branch(&store.read_context(), txn), Ok)?;
             if let Err(rejected) = store.check_branch(&branch) {
                 return Ok(Err(rejected));
             }
             store.admit_branch(&branch)?;
-            let (mut writing, mut reads) = (store.begin(), Reads::default());
-            let responses = store.run(&mut writing, &mut reads, &branch)?;
-            store.finish(&writing);
-            let revision = writing.revision();
-            let done = TxnDone { revision, succeeded: branch.succeeded, responses };
-            Ok(Ok((done, store.recorded(&writing, reads))))
+            let (mut pending, mut reads) = (store.begin(), Reads::default());
+            let responses = store.run(&mut pending, &mut reads, &branch)?;
+            store.finish(&pending);
+            let revision = pending.revision();
+            let response = TxnResponse { revision, succeeded: branch.succeeded, responses };
+            Ok(Ok((response, store.recorded(&pending, reads))))
         })
     }
 
@@ -83,23 +81,28 @@ impl Store {
 
     fn run(
         &mut self,
-        writing: &mut PendingRevision,
+        pending: &mut PendingRevision,
         reads: &mut Reads,
         branch: &Branch<'_>,
-    ) -> Result<Vec<OpDone>, Fatal> {
+    ) -> Result<Vec<OpResponse>, Fatal> {
         let mut responses = Vec::with_capacity(branch.ops.len());
         let mut nested = branch.nested.iter();
         for op in branch.ops {
             responses.push(match op {
                 Op::Range(range) => {
-                    self.defer(writing, reads, range.clone());
-                    OpDone::Range(Ranged { revision: writing.revision(), ..Ranged::default() })
+                    self.defer(pending, reads, range.clone());
+                    OpResponse::Range(RangeResponse {
+                        revision: pending.revision(),
+                        ..RangeResponse::default()
+                    })
                 }
-                Op::Put(put) => OpDone::Put(self.apply_put(writing, reads, put)?),
+                Op::Put(put) => OpResponse::Put(self.apply_put(pending, reads, put)?),
                 Op::DeleteRange(delete) => {
-                    OpDone::Deleted(self.apply_delete(writing, reads, delete)?)
+                    OpResponse::Deleted(self.apply_delete(pending, reads, delete)?)
                 }
-                Op::Txn(_) => OpDone::Txn(self.run_nested(writing, reads, inner(&mut nested))?),
+                Op::Txn(_) => {
+                    OpResponse::Txn(self.run_nested(pending, reads, inner(&mut nested))?)
+                }
                 // Already rejected by `check_form`.
                 Op::Empty => continue,
             });
@@ -114,12 +117,12 @@ impl Store {
     /// header.
     fn run_nested(
         &mut self,
-        writing: &mut PendingRevision,
+        pending: &mut PendingRevision,
         reads: &mut Reads,
         branch: &Branch<'_>,
-    ) -> Result<TxnDone, Fatal> {
-        let responses = self.run(writing, reads, branch)?;
-        Ok(TxnDone { revision: Revision(0), succeeded: branch.succeeded, responses })
+    ) -> Result<TxnResponse, Fatal> {
+        let responses = self.run(pending, reads, branch)?;
+        Ok(TxnResponse { revision: Revision(0), succeeded: branch.succeeded, responses })
     }
 }
 

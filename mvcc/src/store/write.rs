@@ -10,7 +10,7 @@ use crate::index::{KeyEntry, RecordPos};
 use crate::key_value::{KeyValue, LeaseId, Revision};
 use crate::record;
 use crate::request::{DeleteRange, Put, Range};
-use crate::response::{Deleted, OpDone, PutDone};
+use crate::response::{DeleteRangeResponse, OpResponse, PutResponse};
 use crate::view::{DeferredReads, Read};
 
 /// The revision that a request is writing. Its changes get consecutive sub-revisions. If there are
@@ -43,25 +43,23 @@ impl Store {
     /// # Errors
     /// [`Fatal::Full`], [`Fatal::TooLarge`]: nothing was changed. After any other [`Fatal`] the
     /// store must no longer be used.
-    pub fn put(&mut self, put: &Put) -> Outcome<PutDone> {
+    pub fn put(&mut self, put: &Put) -> Outcome<PutResponse> {
         let ran = self.run_put(put)?;
-        self.complete(
-            ran,
-            OpDone::Put,
-            |op| if let OpDone::Put(done) = op { Some(done) } else { None },
-        )
+        self.complete(ran, OpResponse::Put, |op| {
+            if let OpResponse::Put(response) = op { Some(response) } else { None }
+        })
     }
 
     /// Like [`Store::put`], but defers reading the previous version.
     ///
     /// # Errors
     /// As [`Store::put`].
-    pub fn put_deferred(&mut self, put: &Put) -> Outcome<(PutDone, Option<DeferredReads>)> {
-        Ok(self.run_put(put)?.map(|(done, reads)| (done, self.deferred(reads))))
+    pub fn put_deferred(&mut self, put: &Put) -> Outcome<(PutResponse, Option<DeferredReads>)> {
+        Ok(self.run_put(put)?.map(|(response, reads)| (response, self.deferred(reads))))
     }
 
-    fn run_put(&mut self, put: &Put) -> Outcome<(PutDone, Vec<Read>)> {
-        self.guarded(|store| {
+    fn run_put(&mut self, put: &Put) -> Outcome<(PutResponse, Vec<Read>)> {
+        self.poison_on_error(|store| {
             if let Err(invalid) = put.check_form() {
                 return Ok(Err(invalid.into()));
             }
@@ -69,10 +67,10 @@ impl Store {
                 return Ok(Err(rejected));
             }
             store.admit_put(put)?;
-            let (mut writing, mut reads) = (store.begin(), Reads::default());
-            let done = store.apply_put(&mut writing, &mut reads, put)?;
-            store.finish(&writing);
-            Ok(Ok((done, store.recorded(&writing, reads))))
+            let (mut pending, mut reads) = (store.begin(), Reads::default());
+            let response = store.apply_put(&mut pending, &mut reads, put)?;
+            store.finish(&pending);
+            Ok(Ok((response, store.recorded(&pending, reads))))
         })
     }
 
@@ -82,10 +80,10 @@ impl Store {
     /// # Errors
     /// [`Fatal::Full`] if even the reserve is used up; nothing was changed. After any other
     /// [`Fatal`] the store must no longer be used.
-    pub fn delete_range(&mut self, delete: &DeleteRange) -> Outcome<Deleted> {
+    pub fn delete_range(&mut self, delete: &DeleteRange) -> Outcome<DeleteRangeResponse> {
         let ran = self.run_delete(delete)?;
-        self.complete(ran, OpDone::Deleted, |op| {
-            if let OpDone::Deleted(done) = op { Some(done) } else { None }
+        self.complete(ran, OpResponse::Deleted, |op| {
+            if let OpResponse::Deleted(response) = op { Some(response) } else { None }
         })
     }
 
@@ -96,19 +94,19 @@ impl Store {
     pub fn delete_range_deferred(
         &mut self,
         delete: &DeleteRange,
-    ) -> Outcome<(Deleted, Option<DeferredReads>)> {
-        Ok(self.run_delete(delete)?.map(|(done, reads)| (done, self.deferred(reads))))
+    ) -> Outcome<(DeleteRangeResponse, Option<DeferredReads>)> {
+        Ok(self.run_delete(delete)?.map(|(response, reads)| (response, self.deferred(reads))))
     }
 
-    fn run_delete(&mut self, delete: &DeleteRange) -> Outcome<(Deleted, Vec<Read>)> {
-        self.guarded(|store| {
+    fn run_delete(&mut self, delete: &DeleteRange) -> Outcome<(DeleteRangeResponse, Vec<Read>)> {
+        self.poison_on_error(|store| {
             if let Err(invalid) = delete.check() {
                 return Ok(Err(invalid.into()));
             }
-            let (mut writing, mut reads) = (store.begin(), Reads::default());
-            let done = store.apply_delete(&mut writing, &mut reads, delete)?;
-            store.finish(&writing);
-            Ok(Ok((done, store.recorded(&writing, reads))))
+            let (mut pending, mut reads) = (store.begin(), Reads::default());
+            let response = store.apply_delete(&mut pending, &mut reads, delete)?;
+            store.finish(&pending);
+            Ok(Ok((response, store.recorded(&pending, reads))))
         })
     }
 
@@ -116,8 +114,8 @@ impl Store {
         PendingRevision { main: self.revision + 1, changes: 0 }
     }
 
-    pub(super) fn finish(&mut self, writing: &PendingRevision) {
-        self.revision = writing.revision().0;
+    pub(super) fn finish(&mut self, pending: &PendingRevision) {
+        self.revision = pending.revision().0;
     }
 
     /// Checks that the lease exists, and the key if the put needs it.
@@ -134,51 +132,51 @@ impl Store {
 
     pub(super) fn apply_put(
         &mut self,
-        writing: &mut PendingRevision,
+        pending: &mut PendingRevision,
         reads: &mut Reads,
         put: &Put,
-    ) -> Result<PutDone, Fatal> {
+    ) -> Result<PutResponse, Fatal> {
         if put.prev_kv {
-            self.defer(writing, reads, Range { key: put.key.clone(), ..Range::default() });
+            self.defer(pending, reads, Range { key: put.key.clone(), ..Range::default() });
         }
         let mut value = put.value.clone();
         if put.ignore_value
-            && let Some(before) = self.reading().get(&put.key, writing.main as u64)?
+            && let Some(before) = self.read_context().get(&put.key, pending.main as u64)?
         {
             value = Bytes::copy_from_slice(before.value);
         }
         let lease = if put.ignore_lease { self.lease_of(&put.key) } else { LeaseId(put.lease) };
-        self.write_put(writing, &put.key, value, lease)?;
-        Ok(PutDone { revision: writing.revision(), prev_kv: None })
+        self.write_put(pending, &put.key, value, lease)?;
+        Ok(PutResponse { revision: pending.revision(), prev_kv: None })
     }
 
     pub(super) fn apply_delete(
         &mut self,
-        writing: &mut PendingRevision,
+        pending: &mut PendingRevision,
         reads: &mut Reads,
         delete: &DeleteRange,
-    ) -> Result<Deleted, Fatal> {
+    ) -> Result<DeleteRangeResponse, Fatal> {
         let range = Range {
             key: delete.key.clone(),
             range_end: delete.range_end.clone(),
             ..Range::default()
         };
         let mut keys = Vec::new();
-        self.reading().visit(&range, writing.main as u64, &mut |key, _| {
+        self.read_context().visit(&range, pending.main as u64, &mut |key, _| {
             keys.push(Bytes::copy_from_slice(key));
             Ok(true)
         })?;
         if delete.prev_kv && !keys.is_empty() {
-            self.defer(writing, reads, range);
+            self.defer(pending, reads, range);
         }
-        if writing.changes == 0 {
+        if pending.changes == 0 {
             self.admit_tombstones(&keys)?;
         }
         for key in &keys {
-            self.write_tombstone(writing, key)?;
+            self.write_tombstone(pending, key)?;
         }
-        Ok(Deleted {
-            revision: writing.revision(),
+        Ok(DeleteRangeResponse {
+            revision: pending.revision(),
             deleted: keys.len() as i64,
             prev_kvs: Vec::new(),
         })
@@ -187,19 +185,19 @@ impl Store {
     /// The lease that a key is attached to; 0 if there is none.
     fn lease_of(&self, key: &[u8]) -> LeaseId {
         let number = self.keys.get(key).map_or(0, |entry| entry.lease());
-        self.numbers.name(number).unwrap_or_default()
+        self.numbers.id(number).unwrap_or_default()
     }
 
     fn write_put(
         &mut self,
-        writing: &mut PendingRevision,
+        pending: &mut PendingRevision,
         key: &Bytes,
         value: Bytes,
         lease: LeaseId,
     ) -> Result<(), Fatal> {
-        let (key, mod_revision) = (key.clone(), writing.main);
+        let (key, mod_revision) = (key.clone(), pending.main);
         let kv = KeyValue { key, mod_revision, value, lease: lease.0, ..KeyValue::default() };
-        self.record_put(writing.next(false), kv)
+        self.record_put(pending.next(false), kv)
     }
 
     /// Writes the next version of a key. If `kv` already has a create revision and version, they
@@ -238,10 +236,10 @@ impl Store {
 
     pub(super) fn write_tombstone(
         &mut self,
-        writing: &mut PendingRevision,
+        pending: &mut PendingRevision,
         key: &Bytes,
     ) -> Result<(), Fatal> {
-        self.record_tombstone(writing.next(true), key)
+        self.record_tombstone(pending.next(true), key)
     }
 
     pub(super) fn record_tombstone(&mut self, pos: RecordPos, key: &Bytes) -> Result<(), Fatal> {

@@ -15,16 +15,16 @@ const LEASE: i32 = 4;
 
 /// Whether a condition holds for every key of its range at revision `at`. As in etcd, an empty
 /// range counts as one missing key.
-pub(crate) fn holds(reading: &ReadContext<'_>, compare: &Compare, at: u64) -> Result<bool, Fatal> {
+pub(crate) fn holds(context: &ReadContext<'_>, compare: &Compare, at: u64) -> Result<bool, Fatal> {
     let range = Range {
         key: compare.key.clone(),
         range_end: compare.range_end.clone(),
         ..Range::default()
     };
     let (mut any, mut all) = (false, true);
-    reading.visit(&range, at, &mut |key, version| {
+    context.visit(&range, at, &mut |key, version| {
         any = true;
-        all = holds_for(reading, compare, key, version)?;
+        all = holds_for(context, compare, key, version)?;
         Ok(all)
     })?;
     Ok(if any { all } else { holds_for_missing(compare) })
@@ -36,19 +36,19 @@ pub(super) fn reads_records(compare: &Compare) -> bool {
 }
 
 fn holds_for(
-    reading: &ReadContext<'_>,
+    context: &ReadContext<'_>,
     compare: &Compare,
     key: &[u8],
     version: Version,
 ) -> Result<bool, Fatal> {
-    let ordering = match (compare.target, version.known) {
+    let ordering = match (compare.target, version.generation) {
         (VERSION, Some((_, version))) => number(compare, version as i64),
         (CREATE, Some((create, _))) => number(compare, create as i64),
         (MOD, _) => number(compare, version.pos.main as i64),
         (LEASE, _) if !version.may_be_leased => number(compare, 0),
-        (VALUE, _) => reading.records.load(key, version.pos)?.value.cmp(value(compare)),
+        (VALUE, _) => context.records.load(key, version.pos)?.value.cmp(value(compare)),
         (VERSION | CREATE | LEASE, _) => {
-            let meta = reading.records.load_head(key, version.pos)?;
+            let meta = context.records.load_head(key, version.pos)?;
             number(
                 compare,
                 match compare.target {
@@ -60,15 +60,15 @@ fn holds_for(
         }
         _ => Ordering::Equal,
     };
-    Ok(wanted(compare.result, ordering))
+    Ok(satisfies(compare.result, ordering))
 }
 
 /// For a missing key, all numeric fields count as 0, and a condition on the value never holds.
 fn holds_for_missing(compare: &Compare) -> bool {
     match compare.target {
         VALUE => false,
-        VERSION | CREATE | MOD | LEASE => wanted(compare.result, number(compare, 0)),
-        _ => wanted(compare.result, Ordering::Equal),
+        VERSION | CREATE | MOD | LEASE => satisfies(compare.result, number(compare, 0)),
+        _ => satisfies(compare.result, Ordering::Equal),
     }
 }
 
@@ -91,7 +91,7 @@ fn value(compare: &Compare) -> &[u8] {
 }
 
 /// 0 equal, 1 greater, 2 less, 3 not equal. As in etcd, any other number always holds.
-fn wanted(result: i32, ordering: Ordering) -> bool {
+fn satisfies(result: i32, ordering: Ordering) -> bool {
     match result {
         0 => ordering.is_eq(),
         1 => ordering.is_gt(),

@@ -1,5 +1,5 @@
 //! A cursor over the key-value pairs of a response. It computes their total encoded size first, and
-//! then copies them into the response a piece at a time.
+//! then copies them into the response a chunk at a time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Snapshot;
-use super::range::{Found, ReadContext, is_in_order, limit};
+use super::range::{Candidate, ReadContext, is_in_order, limit};
 use crate::encode::{encode_element, range_element_len};
 use crate::error::Fatal;
 use crate::index::{RecordPos, Version};
 use crate::key_value::KeyValueRef;
 use crate::record::Records;
 use crate::request::Range;
-use crate::response::Ranged;
+use crate::response::RangeResponse;
 
 /// Work that a read is about to do. See [`DeferredReads::measure`](crate::DeferredReads::measure).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    fn reading<'a>(&'a self, records: Records<'a>) -> ReadContext<'a> {
+    fn read_context<'a>(&'a self, records: Records<'a>) -> ReadContext<'a> {
         let Snapshot { keys, recent, revision, .. } = &*self.snapshot;
         ReadContext { sub_end: self.sub_end, ..ReadContext::new(keys, recent, records, *revision) }
     }
@@ -70,7 +70,7 @@ enum Remaining {
 /// Adds up the records of a response.
 #[derive(Default)]
 struct Totals {
-    done: Ranged,
+    response: RangeResponse,
     bytes: usize,
     largest: usize,
 }
@@ -78,14 +78,14 @@ struct Totals {
 impl Totals {
     fn add(&mut self, kv: KeyValueRef<'_>, proceed: Proceed<'_>) -> bool {
         let length = range_element_len(kv);
-        self.done.returned += 1;
+        self.response.returned += 1;
         self.bytes += length;
         self.largest = self.largest.max(length);
         proceed(ReadCost::Record(length))
     }
 
-    fn finish(self, remaining: Remaining) -> (Ranged, Cursor) {
-        (self.done, Cursor { remaining, bytes: self.bytes, largest: self.largest })
+    fn finish(self, remaining: Remaining) -> (RangeResponse, Cursor) {
+        (self.response, Cursor { remaining, bytes: self.bytes, largest: self.largest })
     }
 }
 
@@ -98,18 +98,18 @@ impl Cursor {
 
     /// Measures a range of one key, whose visible record is `version`.
     pub(super) fn of_key(
-        reading: &ReadContext<'_>,
+        context: &ReadContext<'_>,
         range: &Range,
         version: Option<Version>,
         proceed: Proceed<'_>,
-    ) -> Result<(Ranged, Self), Fatal> {
+    ) -> Result<(RangeResponse, Self), Fatal> {
         let (mut totals, mut positions) = (Totals::default(), VecDeque::new());
-        totals.done.count = i64::from(version.is_some());
+        totals.response.count = i64::from(version.is_some());
         if let Some(version) = version.filter(|_| !range.count_only)
             && let Some(found) =
-                reading.filter(range, Found { key: &range.key, version, value: &[] })?
+                context.filter(range, Candidate { key: &range.key, version, value: &[] })?
         {
-            totals.add(reading.returned(range, &found)?, proceed);
+            totals.add(context.load_for_response(range, &found)?, proceed);
             positions.push_back(version.pos);
         }
         Ok(totals.finish(Remaining::Listed { positions, keys_only: range.keys_only }))
@@ -121,13 +121,13 @@ impl Cursor {
         records: Records<'_>,
         range: &Range,
         proceed: Proceed<'_>,
-    ) -> Result<(Ranged, Self), Fatal> {
-        let reading = ReadContext { proceed: Some(proceed), ..scope.reading(records) };
+    ) -> Result<(RangeResponse, Self), Fatal> {
+        let context = ReadContext { proceed: Some(proceed), ..scope.read_context(records) };
         let (mut totals, mut positions) = (Totals::default(), VecDeque::new());
         if range.count_only {
-            totals.done.count = reading.counted(range, scope.at)?;
+            totals.response.count = context.count_keys(range, scope.at)?;
         } else if is_in_order(range) {
-            measure_in_order(&reading, (range, scope.at), &mut totals, proceed)?;
+            measure_in_order(&context, range, scope.at, &mut totals, proceed)?;
             // The request's keys are slices of its whole message. Copy them, so that the message
             // can be freed.
             let range = Range {
@@ -138,11 +138,12 @@ impl Cursor {
             return Ok(totals.finish(Remaining::InOrder(scope.clone(), Box::new(range))));
         } else {
             let found;
-            (found, totals.done.count, totals.done.more) = reading.sorted(range, scope.at)?;
+            (found, totals.response.count, totals.response.more) =
+                context.sorted(range, scope.at)?;
             positions.reserve_exact(found.len());
             for found in &found {
                 positions.push_back(found.version.pos);
-                if !totals.add(reading.returned(range, found)?, proceed) {
+                if !totals.add(context.load_for_response(range, found)?, proceed) {
                     break;
                 }
             }
@@ -192,11 +193,11 @@ impl Cursor {
                 }
             }
             Remaining::InOrder(scope, range) => {
-                let (reading, mut next) = (scope.reading(records), None);
-                reading.visit(range, scope.at, &mut |key, version| {
-                    let found = reading.filter(range, Found { key, version, value: &[] })?;
+                let (context, mut next) = (scope.read_context(records), None);
+                context.visit(range, scope.at, &mut |key, version| {
+                    let found = context.filter(range, Candidate { key, version, value: &[] })?;
                     let Some(found) = found else { return Ok(true) };
-                    let copied = copy(reading.returned(range, &found)?);
+                    let copied = copy(context.load_for_response(range, &found)?);
                     next = copied.is_none().then(|| Bytes::copy_from_slice(key));
                     Ok(copied == Some(true))
                 })?;
@@ -212,26 +213,27 @@ impl Cursor {
 }
 
 fn measure_in_order(
-    reading: &ReadContext<'_>,
-    (range, at): (&Range, u64),
+    context: &ReadContext<'_>,
+    range: &Range,
+    at: u64,
     totals: &mut Totals,
     proceed: Proceed<'_>,
 ) -> Result<(), Fatal> {
-    let (count, mut visible) = (reading.count(range, at), 0);
-    reading.visit(range, at, &mut |key, version| {
+    let (count, mut visible) = (context.count(range, at), 0);
+    context.visit(range, at, &mut |key, version| {
         visible += 1;
-        if totals.done.more {
+        if totals.response.more {
             return Ok(true);
         }
-        let Some(found) = reading.filter(range, Found { key, version, value: &[] })? else {
+        let Some(found) = context.filter(range, Candidate { key, version, value: &[] })? else {
             return Ok(true);
         };
-        if totals.done.returned == limit(range) {
-            totals.done.more = true;
+        if totals.response.returned == limit(range) {
+            totals.response.more = true;
             return Ok(count.is_none());
         }
-        Ok(totals.add(reading.returned(range, &found)?, proceed))
+        Ok(totals.add(context.load_for_response(range, &found)?, proceed))
     })?;
-    totals.done.count = count.unwrap_or(visible);
+    totals.response.count = count.unwrap_or(visible);
     Ok(())
 }

@@ -19,7 +19,7 @@ use crate::index::Version;
 use crate::key_value::Revision;
 use crate::record::Records;
 use crate::request::{Op, Range, Txn};
-use crate::response::{OpDone, Ranged, TxnDone};
+use crate::response::{OpResponse, RangeResponse, TxnResponse};
 
 /// A pin on a tree state that has all records of a request. Set when the request is published.
 pub(crate) type PinSlot = Arc<OnceLock<Pin<'static>>>;
@@ -39,8 +39,8 @@ pub(crate) type PinSlot = Arc<OnceLock<Pin<'static>>>;
 /// # let mut store = Store::create(disk, Path::new("tree"), Options::new([7; 16]), b"")?;
 /// store.put(&Put::new("fruit", "pear"))??;
 /// let delete = DeleteRange { prev_kv: true, ..DeleteRange::new(Interval::all()) };
-/// let (done, reads) = store.delete_range_deferred(&delete)??;
-/// assert!(done.deleted == 1 && done.prev_kvs.is_empty());
+/// let (response, reads) = store.delete_range_deferred(&delete)??;
+/// assert!(response.deleted == 1 && response.prev_kvs.is_empty());
 /// store.publish();
 ///
 /// let (size, mut records) = reads.expect("prev_kv").measure(0, &|_| true)?.expect("a read");
@@ -78,49 +78,53 @@ impl Read {
         &self,
         records: Records<'_>,
         proceed: Proceed<'_>,
-    ) -> Result<(Ranged, Cursor), Fatal> {
+    ) -> Result<(RangeResponse, Cursor), Fatal> {
         match &self.source {
             Source::Index(scope) => Cursor::of_range(scope, records, &self.range, proceed),
             Source::Key(version) => {
                 static NO_INDEX: OnceLock<Snapshot> = OnceLock::new();
                 let Snapshot { keys, recent, .. } = NO_INDEX.get_or_init(Snapshot::default);
-                let reading = ReadContext::new(keys, recent, records, 0);
-                Cursor::of_key(&reading, &self.range, *version, proceed)
+                let context = ReadContext::new(keys, recent, records, 0);
+                Cursor::of_key(&context, &self.range, *version, proceed)
             }
         }
     }
 
     /// Puts the records into the response of this read's operation.
-    fn complete(&self, records: &Records<'_>, done: &mut OpDone) -> Result<(), Fatal> {
-        let (mut ranged, mut cursor) = self.measure(records.clone(), &|_| true)?;
+    fn complete(&self, records: &Records<'_>, response: &mut OpResponse) -> Result<(), Fatal> {
+        let (mut result, mut cursor) = self.measure(records.clone(), &|_| true)?;
         let mut kvs = Vec::with_capacity(cursor.bytes);
         cursor.append(records.clone(), RANGE_KVS_FIELD, usize::MAX, &mut kvs)?;
-        ranged.kvs = Bytes::from(kvs);
-        match done {
-            OpDone::Range(done) => *done = Ranged { revision: done.revision, ..ranged },
-            OpDone::Put(done) => done.prev_kv = ranged.records().next(),
-            OpDone::Deleted(done) => done.prev_kvs = ranged.records().collect(),
-            OpDone::Txn(_) => unreachable!("a deferred read belongs to an operation, not to a txn"),
+        result.kvs = Bytes::from(kvs);
+        match response {
+            OpResponse::Range(response) => {
+                *response = RangeResponse { revision: response.revision, ..result }
+            }
+            OpResponse::Put(response) => response.prev_kv = result.records().next(),
+            OpResponse::Deleted(response) => response.prev_kvs = result.records().collect(),
+            OpResponse::Txn(_) => {
+                unreachable!("a deferred read belongs to an operation, not to a txn")
+            }
         }
         Ok(())
     }
 }
 
-/// Runs `reads`, and puts their records into `done`.
+/// Runs `reads`, and puts their records into `response`.
 pub(crate) fn complete(
     reads: &[Read],
     records: &Records<'_>,
-    done: &mut OpDone,
+    response: &mut OpResponse,
 ) -> Result<(), Fatal> {
     let (mut reads, mut operation) = (reads.iter().peekable(), 0);
-    let mut stack = vec![done];
-    while let Some(done) = stack.pop() {
-        if let OpDone::Txn(txn) = done {
+    let mut stack = vec![response];
+    while let Some(response) = stack.pop() {
+        if let OpResponse::Txn(txn) = response {
             stack.extend(txn.responses.iter_mut().rev());
             continue;
         }
         if let Some(read) = reads.next_if(|read| read.operation == operation) {
-            read.complete(records, done)?;
+            read.complete(records, response)?;
         }
         operation += 1;
     }
@@ -140,8 +144,8 @@ impl DeferredReads {
     ///
     /// # Panics
     /// If the request was not published yet.
-    pub fn complete(&self, done: &mut OpDone) -> Result<(), Fatal> {
-        complete(&self.reads, &Records::new(self.pin(), &[]), done)
+    pub fn complete(&self, response: &mut OpResponse) -> Result<(), Fatal> {
+        complete(&self.reads, &Records::new(self.pin(), &[]), response)
     }
 
     /// Measures an operation's read without copying any record. Returns the response's counts, with
@@ -160,7 +164,7 @@ impl DeferredReads {
         &self,
         operation: usize,
         proceed: &dyn Fn(ReadCost) -> bool,
-    ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
+    ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
         self.measure_with(self.pin(), operation, proceed)
     }
 
@@ -175,7 +179,7 @@ impl DeferredReads {
         &self,
         operation: usize,
         proceed: &dyn Fn(ReadCost) -> bool,
-    ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
+    ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
         self.measure_with(self.pin().may_wait(false), operation, proceed)
     }
 
@@ -184,7 +188,7 @@ impl DeferredReads {
         pin: Pin<'_>,
         operation: usize,
         proceed: Proceed<'_>,
-    ) -> Result<Option<(Ranged, RemainingRecords)>, ReadError> {
+    ) -> Result<Option<(RangeResponse, RemainingRecords)>, ReadError> {
         let Ok(at) = self.reads.binary_search_by_key(&operation, |read| read.operation) else {
             return Ok(None);
         };
@@ -196,11 +200,11 @@ impl DeferredReads {
         if !proceed(ReadCost::Visit) {
             return Err(ReadError::Abandoned);
         }
-        let (done, cursor) = self.reads[at].measure(Records::new(pin, &[]), &proceed)?;
+        let (response, cursor) = self.reads[at].measure(Records::new(pin, &[]), &proceed)?;
         if is_stopped.get() {
             return Err(ReadError::Abandoned);
         }
-        Ok(Some((done, RemainingRecords::new(self.pin(), cursor))))
+        Ok(Some((response, RemainingRecords::new(self.pin(), cursor))))
     }
 
     fn pin(&self) -> Pin<'static> {
@@ -213,13 +217,17 @@ impl View {
     ///
     /// # Errors
     /// As [`View::range`].
-    pub fn range_deferred(&self, range: &Range) -> Result<(Ranged, DeferredReads), ReadError> {
+    pub fn range_deferred(
+        &self,
+        range: &Range,
+    ) -> Result<(RangeResponse, DeferredReads), ReadError> {
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(range.revision)?;
-        let done = Ranged { revision: Revision(snapshot.revision), ..Ranged::default() };
+        let response =
+            RangeResponse { revision: Revision(snapshot.revision), ..RangeResponse::default() };
         let source = Source::Index(Scope { snapshot, at, sub_end: None });
         let read = Read { operation: 0, range: range.clone(), source };
-        Ok((done, DeferredReads::new(vec![read], Arc::new(pin.into()))))
+        Ok((response, DeferredReads::new(vec![read], Arc::new(pin.into()))))
     }
 
     /// As [`View::txn`], but only evaluates the conditions and checks the ranges.
@@ -229,22 +237,25 @@ impl View {
     ///
     /// # Panics
     /// If the transaction writes.
-    pub fn txn_deferred(&self, txn: &Txn) -> Result<(TxnDone, DeferredReads), ReadError> {
+    pub fn txn_deferred(&self, txn: &Txn) -> Result<(TxnResponse, DeferredReads), ReadError> {
         assert!(txn.is_read_only(), "a `View` can only run read-only transactions");
         let (snapshot, pin) = self.pinned();
-        let branch = txn::branch(&self.reading(&snapshot, pin.clone()), txn);
-        let branch = self.complete(branch.map_err(ReadError::from))?;
+        let branch = txn::branch(&self.read_context(&snapshot, pin.clone()), txn);
+        let branch = self.unless_cancelled(branch.map_err(ReadError::from))?;
         txn::check_ranges(&branch, snapshot.revision, snapshot.compacted)?;
         let revision = Revision(snapshot.revision);
-        let mut done = TxnDone { revision, succeeded: branch.succeeded, responses: Vec::new() };
+        let mut response =
+            TxnResponse { revision, succeeded: branch.succeeded, responses: Vec::new() };
         let mut reads = Vec::with_capacity(branch.ops.len());
         for (operation, op) in branch.ops.iter().enumerate() {
             let Op::Range(range) = op else { unreachable!("the txn was checked to be read-only") };
             let at = txn::revision_of(range, snapshot.revision);
             let scope = Scope { snapshot: Arc::clone(&snapshot), at, sub_end: None };
             reads.push(Read { operation, range: range.clone(), source: Source::Index(scope) });
-            done.responses.push(OpDone::Range(Ranged { revision, ..Ranged::default() }));
+            response
+                .responses
+                .push(OpResponse::Range(RangeResponse { revision, ..RangeResponse::default() }));
         }
-        Ok((done, DeferredReads::new(reads, Arc::new(pin.into()))))
+        Ok((response, DeferredReads::new(reads, Arc::new(pin.into()))))
     }
 }

@@ -11,10 +11,10 @@ use crate::error::{Fatal, ReadError, Rejected};
 use crate::index::RecordPos;
 use crate::key_value::{KeyValue, KeyValueRef};
 use crate::record::{self, Records};
-use crate::watch::{EventBound, History, PastEvent, Scanned};
+use crate::watch::{History, HistoryProgress, PastEvent, ReadLimits};
 
 /// A historical event, read from one pinned state.
-struct Past<'p> {
+struct StoredEvent<'p> {
     pos: RecordPos,
     kv: KeyValueRef<'p>,
     snapshot: &'p Snapshot,
@@ -23,7 +23,7 @@ struct Past<'p> {
     previous_bytes: Cell<usize>,
 }
 
-impl PastEvent for Past<'_> {
+impl PastEvent for StoredEvent<'_> {
     fn is_put(&self) -> bool {
         !self.pos.is_tombstone()
     }
@@ -66,7 +66,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn is_at(&self, bound: &EventBound) -> bool {
+    fn is_at(&self, bound: &ReadLimits) -> bool {
         self.revisions >= bound.revisions
             || self.bytes >= bound.bytes
             || self.records >= bound.records
@@ -95,10 +95,10 @@ impl History for View {
     fn events(
         &self,
         from: i64,
-        bound: EventBound,
+        bound: ReadLimits,
         wanted: &mut dyn FnMut(&[u8], i64) -> bool,
         each: &mut dyn FnMut(&dyn PastEvent) -> Result<(), ReadError>,
-    ) -> Result<Scanned, ReadError> {
+    ) -> Result<HistoryProgress, ReadError> {
         let (snapshot, pin) = self.pinned();
         if from < snapshot.compacted {
             return Err(Rejected::Compacted.into());
@@ -118,13 +118,13 @@ fn scan(
     snapshot: &Snapshot,
     records: &Records<'_>,
     from: i64,
-    bound: EventBound,
+    bound: ReadLimits,
     wanted: &mut dyn FnMut(&[u8], i64) -> bool,
     each: &mut dyn FnMut(&dyn PastEvent) -> Result<(), ReadError>,
-) -> Result<Scanned, ReadError> {
+) -> Result<HistoryProgress, ReadError> {
     let newest = snapshot.revision;
     let from = from.max(1);
-    let done = Scanned { next: from.max(newest.saturating_add(1)), revision: newest };
+    let done = HistoryProgress { next: from.max(newest.saturating_add(1)), revision: newest };
     let pin: &Pin<'_> = records.pin();
     let mut progress = Progress::default();
     let mut last_main = 0;
@@ -135,7 +135,7 @@ fn scan(
             break;
         }
         if main != last_main && progress.is_at(&bound) {
-            return Ok(Scanned { next: main as i64, revision: newest });
+            return Ok(HistoryProgress { next: main as i64, revision: newest });
         }
         last_main = main;
         progress.records += 1;
@@ -144,7 +144,7 @@ fn scan(
         if wanted(key, main as i64) && survives(snapshot, key, pos) {
             let kv = record::key_value(&stored)?;
             progress.found(kv);
-            let past = Past { pos, kv, snapshot, records, previous_bytes: Cell::new(0) };
+            let past = StoredEvent { pos, kv, snapshot, records, previous_bytes: Cell::new(0) };
             each(&past)?;
             progress.bytes += past.previous_bytes.get();
         }

@@ -17,7 +17,7 @@ pub(crate) const COMPACTION_HASHES_MAX: usize = 10;
 
 /// The result of [`View::hash_kv`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Hashed {
+pub struct KvHash {
     /// CRC-32C over the hashed records.
     pub hash: u32,
     /// The compaction floor at the time of the hash; -1 if the store was never compacted.
@@ -39,8 +39,8 @@ impl View {
     ///
     /// # Errors
     /// [`Rejected::FutureRevision`] or [`Rejected::Compacted`]; [`ReadError::Fatal`] if storage
-    /// fails; [`ReadError::Abandoned`] for a handle of [`View::until`].
-    pub fn hash_kv(&self, revision: i64) -> Result<Hashed, ReadError> {
+    /// fails; [`ReadError::Abandoned`] for a handle of [`View::cancellable`].
+    pub fn hash_kv(&self, revision: i64) -> Result<KvHash, ReadError> {
         let (snapshot, pin) = self.pinned();
         if let Some(known) = snapshot.hashes.iter().find(|known| known.hash_revision == revision) {
             return Ok(*known);
@@ -70,7 +70,7 @@ impl View {
     ///
     /// # Errors
     /// As [`View::hash_kv`].
-    pub fn hash_kv_after_bump(&self, revision: i64, bumped: u64) -> Result<Hashed, ReadError> {
+    pub fn hash_kv_after_bump(&self, revision: i64, bumped: u64) -> Result<KvHash, ReadError> {
         let (snapshot, pin) = self.pinned();
         let revision = if revision == 0 { snapshot.revision } else { revision };
         if revision < snapshot.compacted {
@@ -119,7 +119,7 @@ impl HashState {
         for stored in
             pin.history(Key::new(mains.start, 0, 0)).with_values(Key::new(mains.end, 0, 0))
         {
-            let stored = view.complete(stored.map_err(ReadError::from))?;
+            let stored = view.unless_cancelled(stored.map_err(ReadError::from))?;
             if stored.key.main as i64 > self.revision || stored.key.main >= mains.end {
                 break;
             }
@@ -132,9 +132,9 @@ impl HashState {
     }
 
     /// The result.
-    pub(crate) fn hashed(&self) -> Hashed {
+    pub(crate) fn hashed(&self) -> KvHash {
         let (compact_revision, hash_revision) = (self.compacted, self.revision);
-        Hashed { hash: self.crc, compact_revision, hash_revision }
+        KvHash { hash: self.crc, compact_revision, hash_revision }
     }
 
     /// Whether etcd hashes a record, given the index entry of its key.
@@ -147,7 +147,7 @@ impl HashState {
 }
 
 /// Adds the hash of a new compaction, and drops the oldest.
-pub(crate) fn remember(hashes: &mut Arc<[Hashed]>, hashed: Hashed) {
+pub(crate) fn push_compaction_hash(hashes: &mut Arc<[KvHash]>, hashed: KvHash) {
     let dropped = (hashes.len() + 1).saturating_sub(COMPACTION_HASHES_MAX);
     *hashes = hashes[dropped..].iter().copied().chain([hashed]).collect();
 }

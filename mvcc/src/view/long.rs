@@ -2,20 +2,20 @@
 //!
 //! A first pass copies the records at the start of the range, and only adds up the encoded sizes of
 //! the rest. The size of the whole response is therefore known before it is sent. The remaining
-//! records are then copied a piece at a time, from the same state of the store.
+//! records are then copied a chunk at a time, from the same state of the store.
 
 use bytes::Bytes;
 use revd_btree::Pin;
 
 use super::View;
 use super::cursor::{Cursor, Scope};
-use super::range::{Found, ReadContext, is_in_order, limit};
+use super::range::{Candidate, ReadContext, is_in_order, limit};
 use crate::encode::{RANGE_KVS_FIELD, encode_range_element, range_element_len};
 use crate::error::{Fatal, ReadError};
 use crate::key_value::Revision;
 use crate::record::Records;
 use crate::request::Range;
-use crate::response::Ranged;
+use crate::response::RangeResponse;
 
 /// The records of a range that have not been copied yet. They are pinned: they do not change, and
 /// their space in the file is not reused, until this is dropped.
@@ -25,7 +25,7 @@ pub struct RemainingRecords {
     cursor: Cursor,
 }
 
-/// When a scan stops.
+/// How far a scan continues.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
     /// Until the copied records have the wanted size.
@@ -61,30 +61,31 @@ impl View {
     ///
     /// # Errors
     /// As [`View::range`].
-    pub fn long_range(
+    pub fn range_streamed(
         &self,
         range: &Range,
         bytes_max: usize,
-    ) -> Result<(Ranged, Option<RemainingRecords>), ReadError> {
+    ) -> Result<(RangeResponse, Option<RemainingRecords>), ReadError> {
         if range.count_only || !is_in_order(range) {
             return Ok((self.range(range)?, None));
         }
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(range.revision)?;
-        let reading = self.reading(&snapshot, pin.clone());
-        let count = reading.count(range, at);
+        let context = self.read_context(&snapshot, pin.clone());
+        let count = context.count(range, at);
         let goal = if count.is_some() { Goal::Measured } else { Goal::Counted };
-        let gathered = reading.gather(range, at, bytes_max, goal);
-        let gathered = self.complete(gathered.map_err(|fatal| self.explain(fatal, at)))?;
-        let RangeScan { kvs, returned, bytes, more, visible, next, largest, .. } = gathered;
-        drop(reading);
+        let scanned = context.scan_range(range, at, bytes_max, goal);
+        let scanned =
+            self.unless_cancelled(scanned.map_err(|fatal| self.to_read_error(fatal, at)))?;
+        let RangeScan { kvs, returned, bytes, more, visible, next, largest, .. } = scanned;
+        drop(context);
         let (count, revision) = (count.unwrap_or(visible), Revision(snapshot.revision));
         let rest = next.map(|key| {
             let (scope, range) =
                 (Scope { snapshot, at, sub_end: None }, Range { key, ..range.clone() });
             RemainingRecords::new(pin, Cursor::in_order(scope, range, bytes - kvs.len(), largest))
         });
-        Ok((Ranged { kvs, returned, more, count, revision }, rest))
+        Ok((RangeResponse { kvs, returned, more, count, revision }, rest))
     }
 }
 
@@ -112,7 +113,7 @@ impl RemainingRecords {
     }
 
     /// Copies the next records: up to `bytes_max` bytes, or a single larger record. They are
-    /// encoded as in [`Ranged::kvs`]. Empty when none remain.
+    /// encoded as in [`RangeResponse::kvs`]. Empty when none remain.
     ///
     /// # Errors
     /// [`Fatal`] if storage fails.
@@ -145,7 +146,7 @@ impl RemainingRecords {
 impl ReadContext<'_> {
     /// Copies the first records of a range, and measures the following ones until `goal` is
     /// reached.
-    pub(super) fn gather(
+    pub(super) fn scan_range(
         &self,
         range: &Range,
         at: u64,
@@ -159,14 +160,14 @@ impl ReadContext<'_> {
             if done.more {
                 return Ok(true);
             }
-            let Some(found) = self.filter(range, Found { key, version, value: &[] })? else {
+            let Some(found) = self.filter(range, Candidate { key, version, value: &[] })? else {
                 return Ok(true);
             };
             if done.returned == limit(range) {
                 done.more = true;
                 return Ok(goal == Goal::Counted);
             }
-            let kv = self.returned(range, &found)?;
+            let kv = self.load_for_response(range, &found)?;
             let length = range_element_len(kv);
             let fits =
                 done.next.is_none() && (copied.is_empty() || copied_bytes + length <= bytes_max);
@@ -195,24 +196,24 @@ mod tests {
     use crate::{DeleteRange, SortOrder};
 
     /// Reads a range in pieces of at most `bytes_max` bytes.
-    fn read(view: &View, range: &Range, bytes_max: usize) -> (Ranged, usize) {
-        let (mut whole, rest) = view.long_range(range, bytes_max).unwrap();
-        let (mut kvs, mut pieces) = (whole.kvs.to_vec(), 1);
+    fn read(view: &View, range: &Range, bytes_max: usize) -> (RangeResponse, usize) {
+        let (mut whole, rest) = view.range_streamed(range, bytes_max).unwrap();
+        let (mut kvs, mut chunks) = (whole.kvs.to_vec(), 1);
         if let Some(mut rest) = rest {
             let expected = kvs.len() + rest.bytes();
             while rest.bytes() > 0 {
                 kvs.extend(rest.next(bytes_max).unwrap());
-                pieces += 1;
+                chunks += 1;
             }
             assert_eq!(kvs.len(), expected, "the length is known beforehand");
             assert!(rest.next(bytes_max).unwrap().is_empty());
         }
         whole.kvs = kvs.into();
-        (whole, pieces)
+        (whole, chunks)
     }
 
     #[test]
-    fn pieces_add_up_to_the_whole_range() {
+    fn chunks_add_up_to_the_whole_range() {
         let mut store = filled(500);
         let delete = DeleteRange { key: "k00007".into(), ..DeleteRange::default() };
         store.delete_range(&delete).unwrap().unwrap();
@@ -232,10 +233,10 @@ mod tests {
         ] {
             let expected = view.range(&range).unwrap();
             for bytes_max in [1, 100, 5_000, usize::MAX] {
-                let (found, pieces) = read(&view, &range, bytes_max);
+                let (found, chunks) = read(&view, &range, bytes_max);
                 assert_eq!(found, expected, "{range:?} in pieces of {bytes_max}");
                 let is_cut = range.sort_order != SortOrder::Descend && bytes_max == 1;
-                assert!(!is_cut || pieces >= expected.returned.min(2), "{range:?}: {pieces}");
+                assert!(!is_cut || chunks >= expected.returned.min(2), "{range:?}: {chunks}");
             }
         }
     }
@@ -245,7 +246,7 @@ mod tests {
         let mut store = filled(500);
         let view = store.view().clone();
         let expected = view.range(&all()).unwrap();
-        let (first, rest) = view.long_range(&all(), 100).unwrap();
+        let (first, rest) = view.range_streamed(&all(), 100).unwrap();
         let everything = DeleteRange { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
         store.delete_range(&everything).unwrap().unwrap();
         store.compact(store.revision().0).unwrap().unwrap();

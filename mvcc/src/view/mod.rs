@@ -29,10 +29,12 @@ pub use cursor::ReadCost;
 pub(crate) use cursor::Scope;
 pub use deferred::DeferredReads;
 pub(crate) use deferred::{PinSlot, Read, Source, complete};
-pub use hash::Hashed;
-pub(crate) use hash::{COMPACTION_HASHES_MAX, HashState, hash_record, hashed_len, remember};
+pub use hash::KvHash;
+pub(crate) use hash::{
+    COMPACTION_HASHES_MAX, HashState, hash_record, hashed_len, push_compaction_hash,
+};
 pub use long::RemainingRecords;
-pub use prefetch::{Prefetch, Prefetched};
+pub use prefetch::{Prefetch, PrefetchResult};
 pub(crate) use range::ReadContext;
 pub(crate) use txn::{Branch, branch, check_ranges, revision_of};
 
@@ -44,7 +46,7 @@ use crate::lock::RwLock;
 use crate::planted::{Bug, planted};
 use crate::record::Records;
 use crate::request::{Range, Txn};
-use crate::response::{Ranged, TxnDone};
+use crate::response::{RangeResponse, TxnResponse};
 
 /// An immutable state of the key space.
 #[derive(Clone, Debug, Default)]
@@ -58,12 +60,12 @@ pub(crate) struct Snapshot {
     /// The compaction floor; -1 if the store was never compacted.
     pub(crate) compacted: i64,
     /// The hashes of the newest finished compactions, in ascending order.
-    pub(crate) hashes: Arc<[Hashed]>,
+    pub(crate) hashes: Arc<[KvHash]>,
 }
 
 /// The published state: an index and the matching state of the tree.
 #[derive(Debug)]
-struct Published {
+struct PublishedState {
     snapshot: Arc<Snapshot>,
     reader: Reader,
 }
@@ -71,7 +73,7 @@ struct Published {
 #[derive(Debug)]
 struct Shared {
     /// Readers hold this lock while they copy two pointers, and the writer while it swaps them.
-    published: RwLock<Published>,
+    published: RwLock<PublishedState>,
 }
 
 /// A handle to read the published state. Cheap to clone; see the [crate] for an example.
@@ -79,26 +81,26 @@ struct Shared {
 pub struct View {
     shared: Arc<Shared>,
     /// Set when the caller has cancelled this handle's reads.
-    abandoned: Option<Arc<AtomicBool>>,
+    cancelled: Option<Arc<AtomicBool>>,
     may_wait: bool,
 }
 
 impl View {
     pub(crate) fn new(snapshot: Snapshot, reader: Reader) -> Self {
-        let published = Published { snapshot: Arc::new(snapshot), reader };
+        let published = PublishedState { snapshot: Arc::new(snapshot), reader };
         Self {
             shared: Arc::new(Shared { published: RwLock::new(published) }),
-            abandoned: None,
+            cancelled: None,
             may_wait: true,
         }
     }
 
-    /// Returns a handle to the same store whose reads can be cancelled. When `abandoned` becomes
+    /// Returns a handle to the same store whose reads can be cancelled. When `cancelled` becomes
     /// true, its ranges, transactions and hashes promptly fail with [`ReadError::Abandoned`],
-    /// however much is left to read. `abandoned` must then stay true.
+    /// however much is left to read. `cancelled` must then stay true.
     #[must_use]
-    pub fn until(&self, abandoned: Arc<AtomicBool>) -> Self {
-        Self { shared: Arc::clone(&self.shared), abandoned: Some(abandoned), ..*self }
+    pub fn cancellable(&self, cancelled: Arc<AtomicBool>) -> Self {
+        Self { shared: Arc::clone(&self.shared), cancelled: Some(cancelled), ..*self }
     }
 
     /// Returns a handle to the same store whose reads never wait for the disk. They fail instead,
@@ -137,7 +139,7 @@ impl View {
             (Arc::clone(&other.snapshot), other.reader.clone())
         };
         let mut published = self.shared.published.write();
-        let before = std::mem::replace(&mut *published, Published { snapshot, reader });
+        let before = std::mem::replace(&mut *published, PublishedState { snapshot, reader });
         drop(published);
         drop(before);
     }
@@ -148,12 +150,12 @@ impl View {
 
     pub(crate) fn pinned(&self) -> (Arc<Snapshot>, Pin<'static>) {
         let published = self.shared.published.read();
-        (Arc::clone(&published.snapshot), published.reader.hold().may_wait(self.may_wait))
+        (Arc::clone(&published.snapshot), published.reader.pin_owned().may_wait(self.may_wait))
     }
 
     /// A pin that does not depend on this handle.
     pub(crate) fn hold(&self) -> Pin<'static> {
-        self.shared.published.read().reader.hold()
+        self.shared.published.read().reader.pin_owned()
     }
 
     pub(crate) fn pin(&self) -> Pin<'_> {
@@ -182,51 +184,51 @@ impl View {
     ///
     /// # Errors
     /// [`Rejected::FutureRevision`], then [`Rejected::Compacted`]; [`Fatal`] if storage fails;
-    /// [`ReadError::Abandoned`] for a handle of [`View::until`].
-    pub fn range(&self, range: &Range) -> Result<Ranged, ReadError> {
+    /// [`ReadError::Abandoned`] for a handle of [`View::cancellable`].
+    pub fn range(&self, range: &Range) -> Result<RangeResponse, ReadError> {
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(range.revision)?;
-        let done = self.reading(&snapshot, pin).range(range, at);
-        self.complete(done.map_err(|fatal| self.explain(fatal, at)))
+        let done = self.read_context(&snapshot, pin).range(range, at);
+        self.unless_cancelled(done.map_err(|fatal| self.to_read_error(fatal, at)))
     }
 
     /// Reads the start of a range. Like [`View::range`], but stops when the encoded records reach
     /// `bytes_max`, after at least one record. If it stops early, `more` is true. `count` is
     /// computed only if `is_counted` is true, and is 0 otherwise; when reading a range in several
-    /// pieces at one revision, counting once is enough.
+    /// chunks at one revision, counting once is enough.
     ///
     /// Use this only for ranges in ascending key order. With any other order, the records are
     /// sorted only after the limit has been applied.
     ///
     /// # Errors
     /// As [`View::range`].
-    pub fn piece(
+    pub fn range_chunk(
         &self,
         range: &Range,
         bytes_max: usize,
         is_counted: bool,
-    ) -> Result<Ranged, ReadError> {
+    ) -> Result<RangeResponse, ReadError> {
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(range.revision)?;
-        let done = self.reading(&snapshot, pin).piece(range, at, bytes_max, is_counted);
-        self.complete(done.map_err(|fatal| self.explain(fatal, at)))
+        let done = self.read_context(&snapshot, pin).range_chunk(range, at, bytes_max, is_counted);
+        self.unless_cancelled(done.map_err(|fatal| self.to_read_error(fatal, at)))
     }
 
     /// Runs a read-only transaction ([`Txn::is_read_only`]) against a single state.
     ///
     /// # Errors
     /// [`Rejected::FutureRevision`] or [`Rejected::Compacted`] for a range in the branch that runs;
-    /// [`Fatal`] if storage fails; [`ReadError::Abandoned`] for a handle of [`View::until`].
+    /// [`Fatal`] if storage fails; [`ReadError::Abandoned`] for a handle of [`View::cancellable`].
     ///
     /// # Panics
     /// If the transaction writes. Use [`Store::txn`](crate::Store::txn) for those.
-    pub fn txn(&self, txn: &Txn) -> Result<TxnDone, ReadError> {
+    pub fn txn(&self, txn: &Txn) -> Result<TxnResponse, ReadError> {
         assert!(txn.is_read_only(), "a `View` can only run read-only transactions");
         let (snapshot, pin) = self.pinned();
         let oldest = txn::oldest_revision(txn, snapshot.revision);
-        let done = txn::read_only(&self.reading(&snapshot, pin), snapshot.compacted, txn);
-        self.complete(done.map_err(|error| match error {
-            ReadError::Fatal(fatal) => self.explain(fatal, oldest),
+        let done = txn::read_only(&self.read_context(&snapshot, pin), snapshot.compacted, txn);
+        self.unless_cancelled(done.map_err(|error| match error {
+            ReadError::Fatal(fatal) => self.to_read_error(fatal, oldest),
             error => error,
         }))
     }
@@ -240,9 +242,9 @@ impl View {
     /// The keys attached to a lease, in ascending order; empty if the lease does not exist.
     ///
     /// # Errors
-    /// [`ReadError::Abandoned`] for a handle of [`View::until`].
+    /// [`ReadError::Abandoned`] for a handle of [`View::cancellable`].
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, ReadError> {
-        self.complete(Ok(self.snapshot().leases.keys(id)))
+        self.unless_cancelled(Ok(self.snapshot().leases.keys(id)))
     }
 
     /// As [`Store::visit_lease_keys`](crate::Store::visit_lease_keys), in the published state.
@@ -256,7 +258,7 @@ impl View {
         each: impl FnMut((u64, u64), &[u8]) -> bool,
     ) -> Result<(), ReadError> {
         self.snapshot().leases.visit(id, from, each);
-        self.complete(Ok(()))
+        self.unless_cancelled(Ok(()))
     }
 
     /// The ids of all leases in ascending order.
@@ -265,16 +267,16 @@ impl View {
         self.snapshot().leases.iter().map(|(id, _)| id).collect()
     }
 
-    fn reading<'a>(&'a self, snapshot: &'a Snapshot, pin: Pin<'a>) -> ReadContext<'a> {
+    fn read_context<'a>(&'a self, snapshot: &'a Snapshot, pin: Pin<'a>) -> ReadContext<'a> {
         let Snapshot { keys, recent, revision, .. } = snapshot;
-        let reading = ReadContext::new(keys, recent, Records::new(pin, &[]), *revision);
-        ReadContext { abandoned: self.abandoned.as_deref(), ..reading }
+        let context = ReadContext::new(keys, recent, Records::new(pin, &[]), *revision);
+        ReadContext { cancelled: self.cancelled.as_deref(), ..context }
     }
 
     /// A cancelled read may have stopped anywhere, so its result is replaced with an error.
-    fn complete<T>(&self, done: Result<T, ReadError>) -> Result<T, ReadError> {
-        match &self.abandoned {
-            Some(abandoned) if abandoned.load(Ordering::Relaxed) => Err(ReadError::Abandoned),
+    fn unless_cancelled<T>(&self, done: Result<T, ReadError>) -> Result<T, ReadError> {
+        match &self.cancelled {
+            Some(cancelled) if cancelled.load(Ordering::Relaxed) => Err(ReadError::Abandoned),
             _ => done,
         }
     }
@@ -282,7 +284,7 @@ impl View {
     /// Reports a missing record as `Compacted` if compaction has passed the read's revision, since
     /// a sweep must have removed it. The call's pin should make this impossible; this is a second
     /// line of defence.
-    fn explain(&self, fatal: Fatal, at: u64) -> ReadError {
+    fn to_read_error(&self, fatal: Fatal, at: u64) -> ReadError {
         match fatal {
             Fatal::MissingRecord { .. } if (at as i64) < self.compacted() => {
                 Rejected::Compacted.into()

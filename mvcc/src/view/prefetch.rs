@@ -14,8 +14,8 @@ use crate::store::{LEASES, lease_row};
 ///
 /// A writer that has other duties calls [`Store::is_cached`](crate::Store::is_cached) first. If
 /// that is false, it publishes, has another thread call [`View::prefetch`], passes the result to
-/// [`Store::prefetched`](crate::Store::prefetched), and writes. None of this affects the result of
-/// the write.
+/// [`Store::apply_prefetch`](crate::Store::apply_prefetch), and writes. None of this affects the
+/// result of the write.
 #[derive(Clone, Debug)]
 pub struct Prefetch(Reads);
 
@@ -28,13 +28,13 @@ enum Reads {
 /// The results of a transaction's conditions at one revision. With them, the writer need not read
 /// the compared records, which may exceed the page cache.
 #[derive(Debug)]
-pub struct Prefetched {
+pub struct PrefetchResult {
     txn: Option<Arc<Txn>>,
     revision: i64,
     results: Vec<bool>,
 }
 
-impl Prefetched {
+impl PrefetchResult {
     /// The branches of `txn` at `revision`, if this has evaluated exactly that.
     pub(crate) fn branch(self, txn: &Txn, revision: i64) -> Option<Branch<'_>> {
         self.txn.filter(|own| self.revision == revision && **own == *txn)?;
@@ -74,19 +74,20 @@ impl Prefetch {
         matches!(&self.0, Reads::Txn(txn) if any_level(txn, &has_range))
     }
 
-    pub(crate) fn load(&self, reading: &ReadContext<'_>) -> Result<Prefetched, Fatal> {
-        let mut done = Prefetched { txn: None, revision: reading.revision, results: Vec::new() };
+    pub(crate) fn load(&self, context: &ReadContext<'_>) -> Result<PrefetchResult, Fatal> {
+        let mut done =
+            PrefetchResult { txn: None, revision: context.revision, results: Vec::new() };
         match &self.0 {
             Reads::Txn(txn) => {
                 select(txn, &mut |txn| {
-                    succeeds(reading, txn).inspect(|it| done.results.push(*it))
+                    succeeds(context, txn).inspect(|it| done.results.push(*it))
                 })?;
-                load_kept_values(reading, txn)?;
+                load_kept_values(context, txn)?;
                 done.txn = Some(Arc::clone(txn));
             }
             Reads::Leases(ids) => {
                 for id in ids {
-                    reading.records.pin().row(LEASES, lease_row(*id))?;
+                    context.records.pin().row(LEASES, lease_row(*id))?;
                 }
             }
         }
@@ -98,20 +99,22 @@ impl View {
     /// Loads the pages that a write would read in the published state.
     ///
     /// # Errors
-    /// [`Fatal`] if storage fails; [`ReadError::Abandoned`] for a handle of [`View::until`].
-    pub fn prefetch(&self, prefetch: &Prefetch) -> Result<Prefetched, ReadError> {
+    /// [`Fatal`] if storage fails; [`ReadError::Abandoned`] for a handle of [`View::cancellable`].
+    pub fn prefetch(&self, prefetch: &Prefetch) -> Result<PrefetchResult, ReadError> {
         let (snapshot, pin) = self.pinned();
-        self.complete(prefetch.load(&self.reading(&snapshot, pin)).map_err(ReadError::from))
+        self.unless_cancelled(
+            prefetch.load(&self.read_context(&snapshot, pin)).map_err(ReadError::from),
+        )
     }
 }
 
 /// Covers both branches, because the conditions may have another result when the write runs.
-fn load_kept_values(reading: &ReadContext<'_>, txn: &Txn) -> Result<(), Fatal> {
+fn load_kept_values(context: &ReadContext<'_>, txn: &Txn) -> Result<(), Fatal> {
     ops(txn).try_for_each(|op| match op {
         Op::Put(put) if put.ignore_value => {
-            reading.get(&put.key, reading.revision as u64).map(drop)
+            context.get(&put.key, context.revision as u64).map(drop)
         }
-        Op::Txn(nested) => load_kept_values(reading, nested),
+        Op::Txn(nested) => load_kept_values(context, nested),
         _ => Ok(()),
     })
 }

@@ -24,7 +24,7 @@ use crate::index::{Entries, Map, RecentChanges, Version};
 use crate::key_value::{KeyValueRef, Revision};
 use crate::record::{Records, tree_key};
 use crate::request::{Range, SortOrder, SortTarget};
-use crate::response::Ranged;
+use crate::response::RangeResponse;
 
 /// A sorted range does not drop excess records until it has found at least this many.
 const FOUND_MIN: usize = 1024;
@@ -41,7 +41,7 @@ pub(crate) struct ReadContext<'a> {
     /// The newest revision in `keys`, which also goes into response headers.
     pub(crate) revision: i64,
     /// When this is true, the read may stop at any record, because its result is discarded.
-    pub(crate) abandoned: Option<&'a AtomicBool>,
+    pub(crate) cancelled: Option<&'a AtomicBool>,
     /// The read may also stop when this returns false.
     pub(crate) proceed: Option<Proceed<'a>>,
     /// If set, a multi-key range sees only the first `sub_end` changes of the revision that it
@@ -51,7 +51,7 @@ pub(crate) struct ReadContext<'a> {
 
 /// A record selected for the response.
 #[derive(Clone, Copy)]
-pub(super) struct Found<'a> {
+pub(super) struct Candidate<'a> {
     pub(super) key: &'a [u8],
     pub(super) version: Version,
     /// Set only if the records are sorted by value.
@@ -61,13 +61,13 @@ pub(super) struct Found<'a> {
 /// Whether an index scan continues.
 #[derive(PartialEq)]
 enum Walk {
-    On,
+    Continue,
     Stop,
 }
 
 /// The result of an index scan.
-struct Walked<'a> {
-    found: Vec<Found<'a>>,
+struct IndexScan<'a> {
+    found: Vec<Candidate<'a>>,
     /// The number of visible keys, without regard to filters.
     visible: u64,
 }
@@ -79,38 +79,38 @@ impl<'a> ReadContext<'a> {
         records: Records<'a>,
         revision: i64,
     ) -> Self {
-        Self { keys, recent, records, revision, abandoned: None, proceed: None, sub_end: None }
+        Self { keys, recent, records, revision, cancelled: None, proceed: None, sub_end: None }
     }
 
     /// Executes `range` at revision `at`, which must exist and must not be compacted.
-    pub(crate) fn range(&self, range: &Range, at: u64) -> Result<Ranged, Fatal> {
+    pub(crate) fn range(&self, range: &Range, at: u64) -> Result<RangeResponse, Fatal> {
         let revision = Revision(self.revision);
         if range.count_only {
-            let count = self.counted(range, at)?;
-            return Ok(Ranged { count, revision, ..Ranged::default() });
+            let count = self.count_keys(range, at)?;
+            return Ok(RangeResponse { count, revision, ..RangeResponse::default() });
         }
         let count = self.count(range, at);
-        let Walked { found, visible } = self.walk(range, at, count.is_some())?;
+        let IndexScan { found, visible } = self.walk(range, at, count.is_some())?;
         let (kvs, returned, more) = self.collect(range, found, usize::MAX)?;
-        Ok(Ranged { kvs, returned, more, count: count.unwrap_or(visible as i64), revision })
+        Ok(RangeResponse { kvs, returned, more, count: count.unwrap_or(visible as i64), revision })
     }
 
-    /// Reads the start of `range`; see [`View::piece`](crate::View::piece).
-    pub(crate) fn piece(
+    /// Reads the start of `range`; see [`View::range_chunk`](crate::View::range_chunk).
+    pub(crate) fn range_chunk(
         &self,
         range: &Range,
         at: u64,
         bytes_max: usize,
         is_counted: bool,
-    ) -> Result<Ranged, Fatal> {
+    ) -> Result<RangeResponse, Fatal> {
         let revision = Revision(self.revision);
-        let count = if is_counted { self.counted(range, at)? } else { 0 };
+        let count = if is_counted { self.count_keys(range, at)? } else { 0 };
         if range.count_only {
-            return Ok(Ranged { count, revision, ..Ranged::default() });
+            return Ok(RangeResponse { count, revision, ..RangeResponse::default() });
         }
-        let Walked { found, .. } = self.walk(range, at, true)?;
+        let IndexScan { found, .. } = self.walk(range, at, true)?;
         let (kvs, returned, more) = self.collect(range, found, bytes_max)?;
-        Ok(Ranged { kvs, returned, more, count, revision })
+        Ok(RangeResponse { kvs, returned, more, count, revision })
     }
 
     /// Returns the records of `range` in response order, and the response's `count` and `more`.
@@ -118,10 +118,10 @@ impl<'a> ReadContext<'a> {
         &'s self,
         range: &'s Range,
         at: u64,
-    ) -> Result<(Vec<Found<'s>>, i64, bool), Fatal> {
+    ) -> Result<(Vec<Candidate<'s>>, i64, bool), Fatal> {
         let count = self.count(range, at);
-        let Walked { mut found, visible } = self.walk(range, at, count.is_some())?;
-        if !self.may(ReadCost::Visit) {
+        let IndexScan { mut found, visible } = self.walk(range, at, count.is_some())?;
+        if !self.may_proceed(ReadCost::Visit) {
             found.clear();
         }
         order(range, &mut found);
@@ -161,7 +161,7 @@ impl<'a> ReadContext<'a> {
             self.keys.range(&range.key, end)
         };
         for (key, entry) in entries {
-            if self.is_abandoned() || !self.may(ReadCost::Visit) {
+            if self.is_cancelled() || !self.may_proceed(ReadCost::Visit) {
                 break;
             }
             let visible = match self.sub_end {
@@ -177,11 +177,11 @@ impl<'a> ReadContext<'a> {
         Ok(())
     }
 
-    fn is_abandoned(&self) -> bool {
-        self.abandoned.is_some_and(|abandoned| abandoned.load(Relaxed))
+    fn is_cancelled(&self) -> bool {
+        self.cancelled.is_some_and(|cancelled| cancelled.load(Relaxed))
     }
 
-    fn may(&self, cost: ReadCost) -> bool {
+    fn may_proceed(&self, cost: ReadCost) -> bool {
         self.proceed.is_none_or(|proceed| proceed(cost))
     }
 
@@ -205,7 +205,7 @@ impl<'a> ReadContext<'a> {
         Some(self.keys.count(&range.key, end) as i64 - growth)
     }
 
-    pub(super) fn counted(&self, range: &Range, at: u64) -> Result<i64, Fatal> {
+    pub(super) fn count_keys(&self, range: &Range, at: u64) -> Result<i64, Fatal> {
         self.count(range, at).map_or_else(|| self.count_by_walk(range, at), Ok)
     }
 
@@ -225,12 +225,13 @@ impl<'a> ReadContext<'a> {
         range: &'s Range,
         at: u64,
         is_counted: bool,
-    ) -> Result<Walked<'s>, Fatal> {
-        let mut walked = Walked { found: Vec::new(), visible: 0 };
+    ) -> Result<IndexScan<'s>, Fatal> {
+        let mut walked = IndexScan { found: Vec::new(), visible: 0 };
         let cap = cap(range);
         self.visit(range, at, &mut |key, version| {
-            let walk = self.step(range, cap, &mut walked, Found { key, version, value: &[] })?;
-            Ok(walk == Walk::On || !is_counted)
+            let walk =
+                self.step(range, cap, &mut walked, Candidate { key, version, value: &[] })?;
+            Ok(walk == Walk::Continue || !is_counted)
         })?;
         Ok(walked)
     }
@@ -239,8 +240,8 @@ impl<'a> ReadContext<'a> {
         &'s self,
         range: &Range,
         cap: usize,
-        walked: &mut Walked<'s>,
-        found: Found<'s>,
+        walked: &mut IndexScan<'s>,
+        found: Candidate<'s>,
     ) -> Result<Walk, Fatal> {
         walked.visible += 1;
         if walked.found.len() >= cap {
@@ -253,34 +254,34 @@ impl<'a> ReadContext<'a> {
             if walked.found.len() == walked.found.capacity() {
                 // The list doubles, and growing or sorting it temporarily needs the same amount
                 // again.
-                let bytes = 4 * walked.found.len().max(2) * size_of::<Found<'_>>();
-                if !self.may(ReadCost::SortMemory(bytes)) {
+                let bytes = 4 * walked.found.len().max(2) * size_of::<Candidate<'_>>();
+                if !self.may_proceed(ReadCost::SortMemory(bytes)) {
                     return Ok(Walk::Stop);
                 }
             }
             walked.found.push(found);
-            shorten(range, &mut walked.found);
+            drop_beyond_limit(range, &mut walked.found);
         }
-        Ok(if walked.found.len() >= cap { Walk::Stop } else { Walk::On })
+        Ok(if walked.found.len() >= cap { Walk::Stop } else { Walk::Continue })
     }
 
     /// Applies the revision filters to a record, loading its create revision and version if needed.
     pub(super) fn filter<'s>(
         &self,
         range: &Range,
-        mut found: Found<'s>,
-    ) -> Result<Option<Found<'s>>, Fatal> {
+        mut found: Candidate<'s>,
+    ) -> Result<Option<Candidate<'s>>, Fatal> {
         let by_create = range.min_create_revision != 0 || range.max_create_revision != 0;
         let sorted = matches!(range.sort_target, SortTarget::Version | SortTarget::Create);
         if by_create || sorted || range.keys_only {
-            found.version.known = Some(self.generation(found)?);
+            found.version.generation = Some(self.generation(found)?);
         }
-        Ok(passes(range, found.version).then_some(found))
+        Ok(passes_filters(range, found.version).then_some(found))
     }
 
     /// The create revision and the version of a record.
-    fn generation(&self, found: Found<'_>) -> Result<(u64, u64), Fatal> {
-        if let Some(known) = found.version.known {
+    fn generation(&self, found: Candidate<'_>) -> Result<(u64, u64), Fatal> {
+        if let Some(known) = found.version.generation {
             return Ok(known);
         }
         let meta = self.records.load_head(found.key, found.version.pos)?;
@@ -292,7 +293,7 @@ impl<'a> ReadContext<'a> {
     fn collect(
         &self,
         range: &Range,
-        mut found: Vec<Found<'_>>,
+        mut found: Vec<Candidate<'_>>,
         bytes_max: usize,
     ) -> Result<(Bytes, usize, bool), Fatal> {
         order(range, &mut found);
@@ -301,10 +302,10 @@ impl<'a> ReadContext<'a> {
         let mut records = Vec::with_capacity(found.len());
         let mut bytes = 0;
         for found in &found {
-            if self.is_abandoned() {
+            if self.is_cancelled() {
                 break;
             }
-            let kv = self.returned(range, found)?;
+            let kv = self.load_for_response(range, found)?;
             let after = bytes + range_element_len(kv);
             if after > bytes_max && !records.is_empty() {
                 more = true;
@@ -314,24 +315,24 @@ impl<'a> ReadContext<'a> {
             records.push(kv);
         }
         let mut out = Vec::with_capacity(bytes);
-        for kv in records.iter().take_while(|_| !self.is_abandoned()) {
+        for kv in records.iter().take_while(|_| !self.is_cancelled()) {
             encode_range_element(*kv, &mut out);
         }
         Ok((out.into(), records.len(), more))
     }
 
     /// Loads a record as it appears in the response.
-    pub(super) fn returned<'s>(
+    pub(super) fn load_for_response<'s>(
         &'s self,
         range: &Range,
-        found: &Found<'s>,
+        found: &Candidate<'s>,
     ) -> Result<KeyValueRef<'s>, Fatal> {
         if range.sort_target == SortTarget::Value && range.keys_only {
             let kv = self.records.load(found.key, found.version.pos)?;
             return Ok(KeyValueRef { value: &[], ..kv });
         }
         if range.keys_only {
-            return self.bare(found);
+            return self.load_without_value(found);
         }
         if !range.range_end.is_empty() && is_in_order(range) && !range.has_filters() {
             match self.records.load_cached(found.key, found.version.pos) {
@@ -354,10 +355,10 @@ impl<'a> ReadContext<'a> {
 
     /// A record without its value, for `keys_only`. For a key's newest record, the index has
     /// everything except the lease, so the head is read only if there may be one.
-    fn bare<'s>(&self, found: &Found<'s>) -> Result<KeyValueRef<'s>, Fatal> {
-        let Version { pos, known, may_be_leased } = found.version;
+    fn load_without_value<'s>(&self, found: &Candidate<'s>) -> Result<KeyValueRef<'s>, Fatal> {
+        let Version { pos, generation, may_be_leased } = found.version;
         let (create, version) =
-            known.expect("a keys_only index scan sets create revision and version");
+            generation.expect("a keys_only index scan sets create revision and version");
         let lease = if may_be_leased { self.records.load_head(found.key, pos)?.lease } else { 0 };
         Ok(KeyValueRef {
             key: found.key,
@@ -371,7 +372,7 @@ impl<'a> ReadContext<'a> {
 }
 
 /// Drops records beyond the limit, once a sorted range has found twice as many.
-fn shorten(range: &Range, found: &mut Vec<Found<'_>>) {
+fn drop_beyond_limit(range: &Range, found: &mut Vec<Candidate<'_>>) {
     let kept = limit(range).saturating_add(1);
     if cap(range) == usize::MAX && found.len() >= kept.saturating_mul(2).max(FOUND_MIN) {
         order(range, found);
@@ -407,9 +408,9 @@ fn cap(range: &Range) -> usize {
     if is_in_order(range) || unordered { limit(range).saturating_add(1) } else { usize::MAX }
 }
 
-fn passes(range: &Range, version: Version) -> bool {
+fn passes_filters(range: &Range, version: Version) -> bool {
     let modified = version.pos.main as i64;
-    let created = version.known.map_or(0, |(create, _)| create as i64);
+    let created = version.generation.map_or(0, |(create, _)| create as i64);
     (range.min_mod_revision == 0 || modified >= range.min_mod_revision)
         && (range.max_mod_revision == 0 || modified <= range.max_mod_revision)
         && (range.min_create_revision == 0 || created >= range.min_create_revision)
@@ -417,8 +418,8 @@ fn passes(range: &Range, version: Version) -> bool {
 }
 
 /// Sorts the records stably. They arrive in key order.
-fn order(range: &Range, found: &mut [Found<'_>]) {
-    let generation = |found: &Found<'_>| found.version.known.unwrap_or_default();
+fn order(range: &Range, found: &mut [Candidate<'_>]) {
+    let generation = |found: &Candidate<'_>| found.version.generation.unwrap_or_default();
     match range.sort_target {
         SortTarget::Key if is_descending_by_key(range) => found.reverse(),
         SortTarget::Version => {
@@ -428,7 +429,7 @@ fn order(range: &Range, found: &mut [Found<'_>]) {
             sort(found, range.sort_order, |a, b| generation(a).0.cmp(&generation(b).0));
         }
         SortTarget::Mod => {
-            let main = |found: &Found<'_>| found.version.pos.main;
+            let main = |found: &Candidate<'_>| found.version.pos.main;
             sort(found, range.sort_order, |a, b| main(a).cmp(&main(b)));
         }
         SortTarget::Value => sort(found, range.sort_order, |a, b| a.value.cmp(b.value)),

@@ -41,17 +41,17 @@ pub(in crate::view) fn all() -> Range {
 }
 
 #[test]
-fn rule_2_26_an_abandoned_read_stops_at_once() {
+fn rule_2_26_a_cancelled_read_stops_at_once() {
     let store = filled(100);
     let view = store.view();
     let (snapshot, pin) = view.pinned();
-    let abandoned = AtomicBool::new(false);
-    let reading = ReadContext { abandoned: Some(&abandoned), ..view.reading(&snapshot, pin) };
+    let cancelled = AtomicBool::new(false);
+    let context = ReadContext { cancelled: Some(&cancelled), ..view.read_context(&snapshot, pin) };
     let all = all();
     let mut seen = 0;
-    let visited = reading.visit(&all, 101, &mut |_, _| {
+    let visited = context.visit(&all, 101, &mut |_, _| {
         seen += 1;
-        abandoned.store(seen == 10, Relaxed);
+        cancelled.store(seen == 10, Relaxed);
         Ok(true)
     });
     visited.unwrap();
@@ -71,13 +71,13 @@ fn a_range_with_a_limit_costs_the_same_now_and_at_older_revisions() {
     let newest = store.revision().0 as u64;
     let view = store.view();
     let (snapshot, pin) = view.pinned();
-    let reading = view.reading(&snapshot, pin);
+    let context = view.read_context(&snapshot, pin);
     let page = Range { limit: 10, ..all() };
     for (at, expected) in [(newest, 4_500), (before, 5_000)] {
-        assert_eq!(reading.count(&page, at), Some(expected), "at {at}");
-        assert_eq!(reading.count_by_walk(&page, at).unwrap(), expected, "at {at}");
-        assert_eq!(reading.walk(&page, at, true).unwrap().visible, 11, "at {at}");
-        let response = reading.range(&page, at).unwrap();
+        assert_eq!(context.count(&page, at), Some(expected), "at {at}");
+        assert_eq!(context.count_by_walk(&page, at).unwrap(), expected, "at {at}");
+        assert_eq!(context.walk(&page, at, true).unwrap().visible, 11, "at {at}");
+        let response = context.range(&page, at).unwrap();
         assert_eq!((response.returned, response.more, response.count), (10, true, expected));
     }
 }
@@ -90,7 +90,7 @@ fn keys_at_very_old_revisions_are_counted_by_visiting_them() {
         put(&mut store, number, Vec::new());
     }
     let written = store.checkpoint(b"").unwrap().unwrap().write().unwrap();
-    store.checkpointed(written);
+    store.finish_checkpoint(written);
     drop(store);
     let (mut store, _) = Store::open(Arc::new(disk), Path::new(TREE), options()).unwrap();
     put(&mut store, 500, Vec::new());
@@ -102,7 +102,7 @@ fn keys_at_very_old_revisions_are_counted_by_visiting_them() {
         assert_eq!((response.returned, response.more, response.count), (3, true, count));
         let count_only = Range { count_only: true, ..range };
         assert_eq!(view.range(&count_only).unwrap().count, count);
-        assert_eq!(view.piece(&count_only, 1, true).unwrap().count, count);
+        assert_eq!(view.range_chunk(&count_only, 1, true).unwrap().count, count);
     }
 }
 
@@ -116,18 +116,18 @@ fn an_ordered_range_holds_no_more_than_twice_its_limit() {
     let at = store.revision().0 as u64;
     let view = store.view();
     let (snapshot, pin) = view.pinned();
-    let reading = view.reading(&snapshot, pin);
+    let context = view.read_context(&snapshot, pin);
     let targets = [SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value];
     for sort_target in targets.into_iter().chain([SortTarget::Key]) {
         for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
             let whole = Range { sort_order, sort_target, ..all() };
-            let expected = reading.range(&whole, at).unwrap();
+            let expected = context.range(&whole, at).unwrap();
             assert_eq!((expected.returned, expected.more), (4_000, false));
             for limit in [1, 7, 600, 3_999, 4_000] {
                 let range = Range { limit, ..whole.clone() };
-                let found = reading.walk(&range, at, true).unwrap().found.len();
+                let found = context.walk(&range, at, true).unwrap().found.len();
                 assert!(found <= FOUND_MIN.max(2 * limit as usize + 2), "{found} of {limit}");
-                let response = reading.range(&range, at).unwrap();
+                let response = context.range(&range, at).unwrap();
                 let is_front = expected.kvs.starts_with(&response.kvs);
                 assert!(is_front, "{sort_target:?} {sort_order:?} limit {limit}");
                 assert_eq!(response.returned, limit as usize);
@@ -138,7 +138,7 @@ fn an_ordered_range_holds_no_more_than_twice_its_limit() {
 }
 
 #[test]
-fn pieces_together_equal_the_whole_range() {
+fn chunks_together_equal_the_whole_range() {
     let store = filled(2_000);
     let view = store.view();
     let whole = view.range(&all()).unwrap();
@@ -146,7 +146,7 @@ fn pieces_together_equal_the_whole_range() {
         let mut range = Range { limit, ..all() };
         let (mut kvs, mut returned, mut count) = (Vec::new(), 0, None);
         loop {
-            let piece = view.piece(&range, bytes_max, count.is_none()).unwrap();
+            let piece = view.range_chunk(&range, bytes_max, count.is_none()).unwrap();
             assert!(piece.returned == 1 || piece.kvs.len() <= bytes_max);
             assert_eq!(piece.count, if count.is_none() { whole.count } else { 0 });
             count.get_or_insert(piece.count);
@@ -188,13 +188,13 @@ fn large_values_are_not_read_for_keys_counts_and_open() {
             put(&mut store, number, vec![0xa5; if round < 2 { 40_000 } else { 10 }]);
         }
         let written = store.checkpoint(b"").unwrap().unwrap().write().unwrap();
-        store.checkpointed(written);
+        store.finish_checkpoint(written);
     }
     drop(store);
     assert!(corrupt_values(&disk, 0xa5) >= 40 * 9);
     let (store, _) = Store::open(Arc::new(disk), Path::new(TREE), options()).unwrap();
     let view = store.view();
-    let read = |range: Range| -> Result<Ranged, ReadError> { View::range(&view, &range) };
+    let read = |range: Range| -> Result<RangeResponse, ReadError> { View::range(&view, &range) };
     for revision in [0, 41, 30, 21] {
         let range = Range { revision, ..all() };
         assert_eq!(read(Range { count_only: true, ..range.clone() }).unwrap().count, 20);

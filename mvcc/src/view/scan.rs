@@ -15,7 +15,7 @@ use crate::key_value::{KeyValue, Revision};
 use crate::request::Range;
 
 /// How many bytes of records a scan copies at a time.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A range that is read incrementally from an immutable state.
 struct Scan {
@@ -24,8 +24,8 @@ struct Scan {
     pin: Pin<'static>,
     at: u64,
     /// Copied records that were not returned yet.
-    piece: Bytes,
-    /// The part of the range after `piece`.
+    chunk: Bytes,
+    /// The part of the range after `chunk`.
     rest: Option<Range>,
 }
 
@@ -34,7 +34,7 @@ impl View {
     ///
     /// # Errors
     /// [`Fatal`](crate::Fatal) if storage fails; [`ReadError::Abandoned`] for a handle of
-    /// [`View::until`].
+    /// [`View::cancellable`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, ReadError> {
         self.get_at(key, 0)
     }
@@ -45,8 +45,8 @@ impl View {
     /// [`Fatal`](crate::Fatal) if storage fails.
     pub fn value_len(&self, key: impl AsRef<[u8]>) -> Result<usize, ReadError> {
         let (snapshot, pin) = self.pinned();
-        let reading = self.reading(&snapshot, pin);
-        Ok(reading.get(key.as_ref(), snapshot.revision as u64)?.map_or(0, |kv| kv.value.len()))
+        let context = self.read_context(&snapshot, pin);
+        Ok(context.get(key.as_ref(), snapshot.revision as u64)?.map_or(0, |kv| kv.value.len()))
     }
 
     /// The version that a key had at a revision; `None` if it did not exist. Revision 0 means the
@@ -61,9 +61,9 @@ impl View {
     ) -> Result<Option<KeyValue>, ReadError> {
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(revision.into().0)?;
-        let reading = self.reading(&snapshot, pin);
-        let found = reading.get(key.as_ref(), at).map(|found| found.map(|kv| kv.to_owned()));
-        self.complete(found.map_err(|fatal| self.explain(fatal, at)))
+        let context = self.read_context(&snapshot, pin);
+        let found = context.get(key.as_ref(), at).map(|found| found.map(|kv| kv.to_owned()));
+        self.unless_cancelled(found.map_err(|fatal| self.to_read_error(fatal, at)))
     }
 
     /// Iterates over the records of a range, all from the state at the time of the call. Memory use
@@ -80,7 +80,7 @@ impl View {
         let (snapshot, pin) = self.pinned();
         let at = snapshot.resolve(range.revision)?;
         let rest = (!range.count_only).then(|| range.clone());
-        Ok(Scan { view: self.clone(), snapshot, pin, at, piece: Bytes::new(), rest })
+        Ok(Scan { view: self.clone(), snapshot, pin, at, chunk: Bytes::new(), rest })
     }
 }
 
@@ -88,30 +88,30 @@ impl Iterator for Scan {
     type Item = Result<KeyValue, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.piece.is_empty() {
+        if self.chunk.is_empty() {
             let range = self.rest.take()?;
             if let Err(error) = self.read(range) {
                 return Some(Err(error));
             }
         }
-        take_record(&mut self.piece).map(Ok)
+        take_record(&mut self.chunk).map(Ok)
     }
 }
 
 impl Scan {
-    /// Copies the next piece. It is empty only if the range has no more records.
+    /// Copies the next chunk. It is empty only if the range has no more records.
     fn read(&mut self, mut range: Range) -> Result<(), ReadError> {
-        let explain = |fatal| self.view.explain(fatal, self.at);
-        let reading = self.view.reading(&self.snapshot, self.pin.clone());
+        let to_read_error = |fatal| self.view.to_read_error(fatal, self.at);
+        let context = self.view.read_context(&self.snapshot, self.pin.clone());
         if !is_in_order(&range) {
-            let whole = reading.range(&range, self.at).map_err(explain);
-            self.piece = self.view.complete(whole)?.kvs;
+            let whole = context.range(&range, self.at).map_err(to_read_error);
+            self.chunk = self.view.unless_cancelled(whole)?.kvs;
             return Ok(());
         }
-        let gathered = reading.gather(&range, self.at, PIECE_BYTES, Goal::Copied);
-        let gathered = self.view.complete(gathered.map_err(explain));
-        let RangeScan { kvs, copied, next, .. } = gathered?;
-        self.piece = kvs;
+        let scanned = context.scan_range(&range, self.at, CHUNK_BYTES, Goal::Copied);
+        let scanned = self.view.unless_cancelled(scanned.map_err(to_read_error));
+        let RangeScan { kvs, copied, next, .. } = scanned?;
+        self.chunk = kvs;
         self.rest = next.map(|key| {
             if limit(&range) < usize::MAX {
                 range.limit -= copied as i64;

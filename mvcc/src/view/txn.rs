@@ -5,7 +5,7 @@ use super::{ReadContext, holds};
 use crate::error::{Fatal, ReadError, Rejected};
 use crate::key_value::Revision;
 use crate::request::{Op, Range, Txn};
-use crate::response::{OpDone, TxnDone};
+use crate::response::{OpResponse, TxnResponse};
 
 /// The selected branch of a transaction, and those of its nested transactions.
 pub(crate) struct Branch<'t> {
@@ -17,14 +17,14 @@ pub(crate) struct Branch<'t> {
 
 /// Evaluates the conditions of a transaction and of its selected nested transactions, all against
 /// the state before the transaction.
-pub(crate) fn branch<'t>(reading: &ReadContext<'_>, txn: &'t Txn) -> Result<Branch<'t>, Fatal> {
-    select(txn, &mut |txn| succeeds(reading, txn))
+pub(crate) fn branch<'t>(context: &ReadContext<'_>, txn: &'t Txn) -> Result<Branch<'t>, Fatal> {
+    select(txn, &mut |txn| succeeds(context, txn))
 }
 
 /// Whether all conditions of a transaction hold.
-pub(super) fn succeeds(reading: &ReadContext<'_>, txn: &Txn) -> Result<bool, Fatal> {
+pub(super) fn succeeds(context: &ReadContext<'_>, txn: &Txn) -> Result<bool, Fatal> {
     for compare in &txn.compare {
-        if !holds(reading, compare, reading.revision as u64)? {
+        if !holds(context, compare, context.revision as u64)? {
             return Ok(false);
         }
     }
@@ -85,18 +85,18 @@ pub(super) fn oldest_revision(txn: &Txn, newest: i64) -> u64 {
 }
 
 pub(super) fn read_only(
-    reading: &ReadContext<'_>,
+    context: &ReadContext<'_>,
     compacted: i64,
     txn: &Txn,
-) -> Result<TxnDone, ReadError> {
-    let branch = branch(reading, txn)?;
-    check_ranges(&branch, reading.revision, compacted)?;
+) -> Result<TxnResponse, ReadError> {
+    let branch = branch(context, txn)?;
+    check_ranges(&branch, context.revision, compacted)?;
     let mut responses = Vec::with_capacity(branch.ops.len());
     for op in branch.ops {
         if let Op::Range(range) = op {
-            let at = revision_of(range, reading.revision);
-            responses.push(OpDone::Range(reading.range(range, at)?));
+            let at = revision_of(range, context.revision);
+            responses.push(OpResponse::Range(context.range(range, at)?));
         }
     }
-    Ok(TxnDone { revision: Revision(reading.revision), succeeded: branch.succeeded, responses })
+    Ok(TxnResponse { revision: Revision(context.revision), succeeded: branch.succeeded, responses })
 }

@@ -10,8 +10,8 @@
 
 use bytes::Bytes;
 
-use super::event::{Replayed, Reserve, reserve};
-use super::history::{EventBound, History, PastEvent, Scanned};
+use super::event::{EventEncodings, Reserve, reserve};
+use super::history::{History, HistoryProgress, PastEvent, ReadLimits};
 use super::key_index::{KeyIndex, Span};
 use super::request::WatchOptions;
 use super::watchers::{Filter, Watcher, WatcherHandle};
@@ -54,7 +54,7 @@ impl UnsyncedWatcher {
 #[derive(Debug)]
 pub(super) enum Chunk {
     /// All events below `next` have been read.
-    Read(Scanned),
+    Read(HistoryProgress),
     /// The next revision of the first watcher is compacted, and nothing was read.
     Compacted,
 }
@@ -77,7 +77,7 @@ pub(super) fn read_chunk(
         );
         index.insert(&entry.span, (slot, entry.next));
     }
-    let bound = EventBound {
+    let bound = ReadLimits {
         revisions: options.chunk_revisions,
         bytes: options.chunk_bytes,
         records: options.chunk_records,
@@ -125,13 +125,13 @@ fn dispatch(
         return Ok(());
     }
     let prev_kv = recipients().any(|slot| unsynced[*slot].prev_kv);
-    let replayed = Replayed::new(event, prev_kv)?;
+    let encodings = EventEncodings::new(event, prev_kv)?;
     let mut unshared =
-        replayed.plain.len() + if prev_kv { replayed.with_previous.len() } else { 0 };
+        encodings.plain.len() + if prev_kv { encodings.with_previous.len() } else { 0 };
     for slot in slots {
         let entry = &mut unsynced[*slot];
         if wants(entry) {
-            let encoded = if entry.prev_kv { &replayed.with_previous } else { &replayed.plain };
+            let encoded = if entry.prev_kv { &encodings.with_previous } else { &encodings.plain };
             entry.events.push(encoded.clone());
             entry.bytes += std::mem::take(&mut unshared) + 2 * size_of::<Bytes>();
         }

@@ -12,7 +12,7 @@ use crate::key_value::KeyValueRef;
 
 /// The tag of `prev_kv`. It is the last field of an event, so it can be appended to an already
 /// encoded one.
-const PREVIOUS: u8 = 3 << 3 | 2;
+const PREV_KV_TAG: u8 = 3 << 3 | 2;
 
 /// Decides whether the events of one poll may use this many bytes in total.
 pub(super) type Reserve<'a> = &'a mut dyn FnMut(usize) -> bool;
@@ -82,7 +82,7 @@ impl Event {
 
 /// The events of one revision that at least one watcher wants.
 #[derive(Debug)]
-pub(super) struct Published {
+pub(super) struct RevisionEvents {
     pub(super) main: i64,
     /// The events in ascending order of sub.
     events: Box<[Event]>,
@@ -91,10 +91,10 @@ pub(super) struct Published {
     pub(super) bytes: usize,
 }
 
-impl Published {
-    pub(super) fn new(main: i64, events: Vec<Event>) -> Published {
+impl RevisionEvents {
+    pub(super) fn new(main: i64, events: Vec<Event>) -> RevisionEvents {
         let bytes = events.iter().map(|event| event.plain.len() + EVENT_OVERHEAD).sum();
-        Published { main, events: events.into(), bytes }
+        RevisionEvents { main, events: events.into(), bytes }
     }
 
     /// The encoded events at `event_indexes`. If `history` is given, they include the previous
@@ -119,15 +119,15 @@ impl Published {
 }
 
 /// A change from the history, in the encoded forms that a chunk needs.
-pub(super) struct Replayed {
+pub(super) struct EventEncodings {
     pub(super) plain: Bytes,
     pub(super) with_previous: Bytes,
 }
 
-impl Replayed {
+impl EventEncodings {
     /// Encodes a change from the history. Without `prev_kv`, the previous version is not read, and
     /// both forms are equal.
-    pub(super) fn new(event: &dyn PastEvent, prev_kv: bool) -> Result<Replayed, Fatal> {
+    pub(super) fn new(event: &dyn PastEvent, prev_kv: bool) -> Result<EventEncodings, Fatal> {
         let mut plain = Vec::new();
         encode_event(event.is_put(), event.kv(), None, &mut plain);
         let plain = Bytes::from(plain);
@@ -136,7 +136,7 @@ impl Replayed {
             Some(previous) => append_previous(&plain, previous),
             None => plain.clone(),
         };
-        Ok(Replayed { plain, with_previous })
+        Ok(EventEncodings { plain, with_previous })
     }
 }
 
@@ -144,7 +144,7 @@ fn append_previous(plain: &[u8], previous: KeyValueRef<'_>) -> Bytes {
     let len = key_value_len(previous);
     let mut out = Vec::with_capacity(plain.len() + 11 + len);
     out.extend_from_slice(plain);
-    out.push(PREVIOUS);
+    out.push(PREV_KV_TAG);
     put_varint(len as u64, &mut out);
     encode_key_value(previous, &mut out);
     out.into()

@@ -10,7 +10,7 @@ use crate::key_value::{KeyValue, KeyValueRef};
 /// The limits of one history read. A revision is always read completely, even if it exceeds a
 /// limit.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct EventBound {
+pub(crate) struct ReadLimits {
     /// The number of revisions with a wanted event.
     pub(crate) revisions: usize,
     /// The bytes of the wanted events.
@@ -21,7 +21,7 @@ pub(crate) struct EventBound {
 
 /// How far a history read got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Scanned {
+pub(crate) struct HistoryProgress {
     /// All wanted events below this revision were read. It is at least the first requested
     /// revision.
     pub(crate) next: i64,
@@ -61,10 +61,10 @@ pub(crate) trait History: fmt::Debug + Send + Sync {
     fn events(
         &self,
         from: i64,
-        bound: EventBound,
+        bound: ReadLimits,
         wanted: &mut dyn FnMut(&[u8], i64) -> bool,
         each: &mut dyn FnMut(&dyn PastEvent) -> Result<(), ReadError>,
-    ) -> Result<Scanned, ReadError>;
+    ) -> Result<HistoryProgress, ReadError>;
 
     /// The version of `key` at `revision`; `None` if there was none or it is compacted.
     fn record_at(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Fatal>;

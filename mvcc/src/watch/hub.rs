@@ -9,7 +9,7 @@ use std::task::Waker;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 
-use super::event::{Event, Published};
+use super::event::{Event, RevisionEvents};
 use super::history::History;
 use super::key_index::{KeyIndex, Span};
 use super::mailbox::{Hit, Mailbox};
@@ -37,14 +37,14 @@ const LIVE_HITS_PER_WATCHER: usize = 4;
 /// writer, which takes only short locks and skips streams whose queue is full.
 #[derive(Clone)]
 pub struct Hub {
-    shared: Arc<Mutex<Core>>,
+    shared: Arc<Mutex<HubState>>,
 }
 
 /// The state under the hub's lock. The writer holds the lock while it distributes a batch. Streams
 /// hold it while they add or remove a watcher, request progress, or mark a watcher as synced. A
 /// mailbox lock may be taken while this one is held, but not the other way round.
 #[derive(Debug)]
-pub(super) struct Core {
+pub(super) struct HubState {
     /// The history of the store; replaced only by [`Hub::reset`].
     pub(super) history: Arc<dyn History>,
     pub(super) cached_history: Arc<dyn History>,
@@ -93,11 +93,11 @@ pub struct HubStats {
 impl Hub {
     /// A hub for the changes after the current state of `view`.
     pub(crate) fn new(view: View) -> Hub {
-        Hub::over(Arc::new(view))
+        Hub::with_history(Arc::new(view))
     }
 
-    pub(super) fn over(history: Arc<dyn History>) -> Hub {
-        let core = Core {
+    pub(super) fn with_history(history: Arc<dyn History>) -> Hub {
+        let hub = HubState {
             published: history.revision(),
             cached_history: Arc::clone(&history).cached_only(),
             history,
@@ -107,7 +107,7 @@ impl Hub {
             events: 0,
             is_closed: false,
         };
-        Hub { shared: Arc::new(Mutex::new(core)) }
+        Hub { shared: Arc::new(Mutex::new(hub)) }
     }
 
     /// Opens a stream without watchers.
@@ -119,14 +119,14 @@ impl Hub {
         if let Err(error) = options.validate() {
             panic!("{error}");
         }
-        let mut core = self.lock();
-        let serial = core.next_serial();
+        let mut hub = self.lock();
+        let serial = hub.next_serial();
         let mailbox = Arc::new(Mailbox::new(serial, options.clone()));
-        if core.is_closed {
+        if hub.is_closed {
             // No task waits for the new stream yet.
             let _ = mailbox.lock().close();
         }
-        core.streams.insert(serial, Arc::clone(&mailbox));
+        hub.streams.insert(serial, Arc::clone(&mailbox));
         WatchStream::new(self.clone(), mailbox, options)
     }
 
@@ -142,16 +142,16 @@ impl Hub {
     /// the writer waits for at most one.
     #[must_use]
     pub fn stats(&self) -> HubStats {
-        let core = self.lock();
-        let mailboxes: Vec<Arc<Mailbox>> = core.streams.values().cloned().collect();
+        let hub = self.lock();
+        let mailboxes: Vec<Arc<Mailbox>> = hub.streams.values().cloned().collect();
         let mut stats = HubStats {
             streams: mailboxes.len(),
-            watchers: core.watchers.len(),
+            watchers: hub.watchers.len(),
             behind: 0,
-            events: core.events,
+            events: hub.events,
             waiting: 0,
         };
-        drop(core);
+        drop(hub);
         for mailbox in mailboxes {
             let state = mailbox.lock();
             stats.waiting += state.waiting();
@@ -166,19 +166,19 @@ impl Hub {
     pub(crate) fn publish(&self, batch: &Batch) {
         let mut wakers = Vec::new();
         {
-            let mut core = self.lock();
+            let mut hub = self.lock();
             assert!(
-                batch.revision >= core.published,
+                batch.revision >= hub.published,
                 "revisions must reach watchers in order, but got {} after {}",
                 batch.revision,
-                core.published
+                hub.published
             );
-            core.published = batch.revision;
-            if core.watchers.len() > 0 {
+            hub.published = batch.revision;
+            if hub.watchers.len() > 0 {
                 let of_one_revision =
                     |a: &Change, b: &Change| a.kv.mod_revision == b.kv.mod_revision;
                 for changes in batch.changes.chunk_by(of_one_revision) {
-                    core.distribute(changes, &mut wakers);
+                    hub.distribute(changes, &mut wakers);
                 }
             }
         }
@@ -190,9 +190,9 @@ impl Hub {
     pub(crate) fn close(&self) {
         let mut wakers = Vec::new();
         {
-            let mut core = self.lock();
-            core.is_closed = true;
-            wakers.extend(core.streams.values().filter_map(|mailbox| mailbox.lock().close()));
+            let mut hub = self.lock();
+            hub.is_closed = true;
+            wakers.extend(hub.streams.values().filter_map(|mailbox| mailbox.lock().close()));
         }
         wake(wakers);
     }
@@ -201,18 +201,18 @@ impl Hub {
     /// installed snapshot. All watchers become unsynced, and continue from the next revision that
     /// they need. If that is compacted in the new store, they are cancelled.
     pub fn reset(&self, view: View) {
-        self.reset_over(Arc::new(view));
+        self.reset_history(Arc::new(view));
     }
 
-    pub(super) fn reset_over(&self, history: Arc<dyn History>) {
+    pub(super) fn reset_history(&self, history: Arc<dyn History>) {
         let mut wakers = Vec::new();
         {
-            let mut core = self.lock();
-            let before = core.published;
-            core.published = history.revision();
-            core.cached_history = Arc::clone(&history).cached_only();
-            core.history = history;
-            for mailbox in core.streams.values() {
+            let mut hub = self.lock();
+            let before = hub.published;
+            hub.published = history.revision();
+            hub.cached_history = Arc::clone(&history).cached_only();
+            hub.history = history;
+            for mailbox in hub.streams.values() {
                 let mut state = mailbox.lock();
                 let handles: Vec<WatcherHandle> = state.watchers.handles().collect();
                 for handle in handles {
@@ -228,7 +228,7 @@ impl Hub {
         wake(wakers);
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Core> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, HubState> {
         self.shared.lock()
     }
 }
@@ -239,7 +239,7 @@ impl fmt::Debug for Hub {
     }
 }
 
-impl Core {
+impl HubState {
     pub(super) fn next_serial(&mut self) -> u64 {
         self.serial += 1;
         self.serial
@@ -260,7 +260,7 @@ impl Core {
         self.watchers.remove(span, handle.serial);
     }
 
-    pub(super) fn forget(&mut self, mailbox: &Mailbox) {
+    pub(super) fn remove_stream(&mut self, mailbox: &Mailbox) {
         self.streams.remove(&mailbox.serial);
     }
 
@@ -292,7 +292,7 @@ impl Core {
             return;
         }
         self.events += hits.len() as u64;
-        let published = Arc::new(Published::new(changes[0].kv.mod_revision, events));
+        let published = Arc::new(RevisionEvents::new(changes[0].kv.mod_revision, events));
         // This sort is stable, so the events of a watcher keep their order.
         hits.sort_by_key(|(mailbox, hit)| (mailbox.serial, hit.handle.serial));
         for hits in hits.chunk_by(|(a, _), (b, _)| a.serial == b.serial) {

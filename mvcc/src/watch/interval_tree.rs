@@ -178,21 +178,21 @@ impl<T: Serial> IntervalTree<T> {
         if right == NONE {
             return left;
         }
-        let (least, rest) = self.take_least(right);
-        self.node_mut(least).left = left;
-        self.node_mut(least).right = rest;
-        self.balance(least)
+        let (min, rest) = self.remove_min(right);
+        self.node_mut(min).left = left;
+        self.node_mut(min).right = rest;
+        self.balance(min)
     }
 
     /// Removes the first node of a subtree. Returns it, and the rest of the subtree.
-    fn take_least(&mut self, at: NodeIndex) -> (NodeIndex, NodeIndex) {
+    fn remove_min(&mut self, at: NodeIndex) -> (NodeIndex, NodeIndex) {
         let left = self.node(at).left;
         if left == NONE {
             return (at, self.node(at).right);
         }
-        let (least, rest) = self.take_least(left);
+        let (min, rest) = self.remove_min(left);
         self.node_mut(at).left = rest;
-        (least, self.balance(at))
+        (min, self.balance(at))
     }
 
     /// Restores the height, `max_end` and balance of a node whose children are valid.

@@ -44,13 +44,13 @@ use std::task::Waker;
 use parking_lot::MutexGuard;
 
 use super::budget::QueueBudget;
-use super::event::Published;
+use super::event::RevisionEvents;
 use super::request::{WatchOptions, WatchResponse};
 use super::watchers::{WatcherHandle, WatcherSet};
 use crate::lock::Mutex;
 use crate::planted::{Bug, planted};
 
-/// A watcher that wants an event of a [`Published`].
+/// A watcher that wants an event of a [`RevisionEvents`].
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Hit {
     pub(super) handle: WatcherHandle,
@@ -104,7 +104,7 @@ enum Item {
 
 #[derive(Debug)]
 struct Live {
-    published: Arc<Published>,
+    published: Arc<RevisionEvents>,
     /// One for each watcher that wants the revision.
     deliveries: VecDeque<Recipient>,
 }
@@ -154,7 +154,7 @@ impl EventIndexes {
 /// Dequeued live events, with everything needed to encode them without a lock.
 #[derive(Debug)]
 pub(super) struct Delivery {
-    pub(super) published: Arc<Published>,
+    pub(super) published: Arc<RevisionEvents>,
     recipient: Recipient,
 }
 
@@ -262,7 +262,7 @@ impl State {
     /// Queues one revision for this stream's watchers that want it, or marks them unsynced if the
     /// queue is full. `hits` are sorted by watcher, then by event.
     #[must_use]
-    pub(super) fn offer(&mut self, published: &Arc<Published>, hits: &[Hit]) -> Option<Waker> {
+    pub(super) fn offer(&mut self, published: &Arc<RevisionEvents>, hits: &[Hit]) -> Option<Waker> {
         let has_capacity = self.live < self.options.queue_responses
             && (self.live == 0 || self.live_bytes + published.bytes <= self.options.queue_bytes)
             && self.reserve(self.live_bytes + published.bytes);

@@ -18,7 +18,7 @@
 //! - **Backpressure never reaches the writer.** The writer skips a stream whose queue is full. That
 //!   stream's watchers become unsynced, and read the history later, on their own thread.
 //! - **Each event is encoded once.** All watchers share its bytes, in one encoding with `prev_kv`
-//!   and one without. Watch coalescing ([`WatchStream::poll_alike`]) also merges identical
+//!   and one without. Watch coalescing ([`WatchStream::poll_coalesced`]) also merges identical
 //!   responses for watchers on the same stream.
 //! - **Everything is bounded:** each stream's queue, in responses and bytes; and each history read,
 //!   in revisions, bytes and records.
@@ -47,7 +47,7 @@ mod thread_waker;
 mod watchers;
 
 pub use budget::QueueBudget;
-pub(crate) use history::{EventBound, History, PastEvent, Scanned};
+pub(crate) use history::{History, HistoryProgress, PastEvent, ReadLimits};
 pub use hub::{Hub, HubStats};
 pub use request::{NO_WATCHER, Watch, WatchOptions, WatchOptionsError, WatchResponse};
 pub use stream::WatchStream;

@@ -101,7 +101,7 @@ impl WatchResponse {
 
     /// A close upper bound on the encoded size of the response.
     pub(super) fn bytes(&self) -> usize {
-        FRAME_BYTES + self.events.iter().map(event_bytes).sum::<usize>()
+        RESPONSE_OVERHEAD_BYTES_MAX + self.events.iter().map(event_bytes).sum::<usize>()
     }
 
     /// Splits the response into fragments below `limit` encoded bytes. An event is never split, so
@@ -112,14 +112,14 @@ impl WatchResponse {
             ..WatchResponse::empty(self.watch_id, self.revision)
         };
         let mut parts = vec![part()];
-        let mut size = FRAME_BYTES;
+        let mut size = RESPONSE_OVERHEAD_BYTES_MAX;
         for event in self.events {
             size += event_bytes(&event);
             let open = parts.last_mut().expect("the list of fragments is never empty");
             if size < limit || open.events.is_empty() {
                 open.events.push(event);
             } else {
-                size = FRAME_BYTES + event_bytes(&event);
+                size = RESPONSE_OVERHEAD_BYTES_MAX + event_bytes(&event);
                 parts.push(WatchResponse { events: vec![event], ..part() });
             }
         }
@@ -132,7 +132,7 @@ impl WatchResponse {
 /// numbers, each with a tag and at most 10 bytes), the watch id, and the fragment flag. The
 /// header's values are not known here. Assuming the maximum splits a response at most 59 bytes
 /// early.
-const FRAME_BYTES: usize = (2 + 4 * 11) + 11 + 2;
+const RESPONSE_OVERHEAD_BYTES_MAX: usize = (2 + 4 * 11) + 11 + 2;
 
 /// The bytes of one element of `events`: tag, length, message.
 fn event_bytes(event: &Bytes) -> usize {

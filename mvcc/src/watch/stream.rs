@@ -12,8 +12,8 @@ use std::time::Duration;
 use super::budget::QueueBudget;
 use super::catch_up::{CHUNK_WATCHERS, Chunk, UnsyncedWatcher, read_chunk};
 use super::event::Reserve;
-use super::history::{History, Scanned};
-use super::hub::{Core, Hub, wake};
+use super::history::{History, HistoryProgress};
+use super::hub::{Hub, HubState, wake};
 use super::key_index::Span;
 use super::mailbox::{Delivery, Dequeued, Mailbox};
 use super::request::{Watch, WatchOptions, WatchResponse};
@@ -83,9 +83,9 @@ pub struct WatchStream {
 #[derive(Debug, Default)]
 struct Reader {
     /// The remaining fragments of a split response. They come before everything else.
-    parts: VecDeque<WatchResponse>,
+    fragments: VecDeque<WatchResponse>,
     /// The size of that response.
-    parts_bytes: usize,
+    fragments_bytes: usize,
     /// Responses from the last history read.
     ready: VecDeque<Ready>,
     /// The size of that read.
@@ -123,22 +123,22 @@ impl WatchStream {
     #[must_use]
     pub fn buffered_bytes(&self) -> usize {
         let reader = self.reader.lock();
-        let parts = if reader.parts.is_empty() { 0 } else { reader.parts_bytes };
-        parts + if reader.ready.is_empty() { 0 } else { reader.ready_bytes }
+        let fragments = if reader.fragments.is_empty() { 0 } else { reader.fragments_bytes };
+        fragments + if reader.ready.is_empty() { 0 } else { reader.ready_bytes }
     }
 
     /// Creates a watcher. [`Self::poll_next`] returns the reply.
     ///
-    /// If you check permissions, do so before this call, and use [`Self::refuse`] to deny the
+    /// If you check permissions, do so before this call, and use [`Self::reject`] to deny the
     /// request. The exception is a negative `start_revision`, which etcd rejects first, so pass
     /// such a request to this method.
     pub fn create(&self, watch: Watch) {
         let wakers = {
-            let mut core = self.hub.lock();
-            match self.subscribe(&mut core, watch) {
+            let mut hub = self.hub.lock();
+            match self.subscribe(&mut hub, watch) {
                 Ok(wakers) => wakers,
                 Err(reason) => {
-                    let response = WatchResponse::rejected(Cow::Borrowed(reason), core.published);
+                    let response = WatchResponse::rejected(Cow::Borrowed(reason), hub.published);
                     [self.mailbox.lock().push_reply(response), None]
                 }
             }
@@ -147,10 +147,10 @@ impl WatchStream {
     }
 
     /// Rejects a create request. The reply is delivered in request order.
-    pub fn refuse(&self, reason: impl Into<Cow<'static, str>>) {
+    pub fn reject(&self, reason: impl Into<Cow<'static, str>>) {
         let waker = {
-            let core = self.hub.lock();
-            let response = WatchResponse::rejected(reason.into(), core.published);
+            let hub = self.hub.lock();
+            let response = WatchResponse::rejected(reason.into(), hub.published);
             self.mailbox.lock().push_reply(response)
         };
         wake(waker);
@@ -160,16 +160,16 @@ impl WatchStream {
     /// still come before the reply, but none after it.
     pub fn cancel(&self, id: i64) {
         let waker = {
-            let mut core = self.hub.lock();
+            let mut hub = self.hub.lock();
             let mut state = self.mailbox.lock();
             match state.watchers.remove(id) {
-                Some(Removed::Watcher(handle, watcher)) => core.unsubscribe(handle, &watcher.span),
+                Some(Removed::Watcher(handle, watcher)) => hub.unsubscribe(handle, &watcher.span),
                 // The client already knows that the watcher was cancelled. The reply tells it that
                 // the id is free again.
                 Some(Removed::Reservation) => {}
                 None => return,
             }
-            let response = WatchResponse::empty(id, core.published);
+            let response = WatchResponse::empty(id, hub.published);
             state.push_reply(WatchResponse { canceled: true, ..response })
         };
         wake(waker);
@@ -180,12 +180,12 @@ impl WatchStream {
     /// retry.
     pub fn request_progress(&self) {
         let waker = {
-            let core = self.hub.lock();
+            let hub = self.hub.lock();
             let mut state = self.mailbox.lock();
-            if !state.have_all_seen(core.published) {
+            if !state.have_all_seen(hub.published) {
                 return;
             }
-            state.push_reply(WatchResponse::empty(super::NO_WATCHER, core.published))
+            state.push_reply(WatchResponse::empty(super::NO_WATCHER, hub.published))
         };
         wake(waker);
     }
@@ -193,8 +193,8 @@ impl WatchStream {
     /// Sends periodic progress notifications. Call this whenever your progress timer fires.
     pub fn notify_progress(&self) {
         let waker = {
-            let core = self.hub.lock();
-            self.mailbox.lock().push_progress(core.published)
+            let hub = self.hub.lock();
+            self.mailbox.lock().push_progress(hub.published)
         };
         wake(waker);
     }
@@ -243,7 +243,7 @@ impl WatchStream {
     /// other error means that storage failed while reading the history or a previous version.
     /// Events may be missing afterwards, so drop the stream.
     pub fn poll_next(&self, waker: &Waker) -> Poll<Result<WatchResponse, Fatal>> {
-        self.poll_alike(waker, 0, &mut Vec::new())
+        self.poll_coalesced(waker, 0, &mut Vec::new())
     }
 
     /// Like [`Self::poll_next`], with watch coalescing: identical responses for several watchers
@@ -253,7 +253,7 @@ impl WatchStream {
     ///
     /// # Errors
     /// As [`Self::poll_next`].
-    pub fn poll_alike(
+    pub fn poll_coalesced(
         &self,
         waker: &Waker,
         bytes: usize,
@@ -262,9 +262,10 @@ impl WatchStream {
         self.poll_within(waker, bytes, others, &mut |_| true)
     }
 
-    /// Like [`Self::poll_alike`], with a memory limit. A response has all events of a revision, and
-    /// their previous versions, so one deletion can make it as large as the key space. After each
-    /// event read from the store, `reserve` is called with the total bytes that the poll holds.
+    /// Like [`Self::poll_coalesced`], with a memory limit. A response has all events of a revision,
+    /// and their previous versions, so one deletion can make it as large as the key space. After
+    /// each event read from the store, `reserve` is called with the total bytes that the poll
+    /// holds.
     ///
     /// # Errors
     /// [`Fatal::EventsTooLarge`] if `reserve` returns false. Otherwise as [`Self::poll_next`].
@@ -335,7 +336,7 @@ impl WatchStream {
                             self.mailbox.lock().take_coalesced(&delivery, count_max, others);
                         reader.taken = reader.taken.saturating_add(taken);
                     }
-                    let response = self.first_part(&mut reader, response, delivery.fragment());
+                    let response = self.first_fragment(&mut reader, response, delivery.fragment());
                     if let Some(response) = response {
                         return Poll::Ready(Ok(response));
                     }
@@ -356,7 +357,11 @@ impl WatchStream {
 
     /// Registers a watcher and queues the reply. If it starts in the past, also queues its unsynced
     /// marker.
-    fn subscribe(&self, core: &mut Core, watch: Watch) -> Result<[Option<Waker>; 2], &'static str> {
+    fn subscribe(
+        &self,
+        hub: &mut HubState,
+        watch: Watch,
+    ) -> Result<[Option<Waker>; 2], &'static str> {
         if watch.start_revision < 0 {
             return Err(COMPACTED);
         }
@@ -367,7 +372,7 @@ impl WatchStream {
             id if state.watchers.is_in_use(id) => return Err(DUPLICATE_ID),
             id => id,
         };
-        let is_unsynced = (1..=core.published).contains(&watch.start_revision);
+        let is_unsynced = (1..=hub.published).contains(&watch.start_revision);
         let filter = Filter { no_put: watch.no_put, no_delete: watch.no_delete };
         let watcher = Watcher {
             id,
@@ -377,13 +382,13 @@ impl WatchStream {
             fragment: watch.fragment,
             progress_notify: watch.progress_notify,
             start_revision: watch.start_revision,
-            next: if watch.start_revision == 0 { core.published + 1 } else { watch.start_revision },
+            next: if watch.start_revision == 0 { hub.published + 1 } else { watch.start_revision },
             is_unsynced,
             is_quiet: true,
         };
-        let handle = state.watchers.insert(core.next_serial(), watcher);
-        core.subscribe(&self.mailbox, handle, &span, filter);
-        let response = WatchResponse::empty(id, core.published);
+        let handle = state.watchers.insert(hub.next_serial(), watcher);
+        hub.subscribe(&self.mailbox, handle, &span, filter);
+        let response = WatchResponse::empty(id, hub.published);
         let replied = state.push_reply(WatchResponse { created: true, ..response });
         let marked = if is_unsynced { state.push_unsynced(handle) } else { None };
         Ok([replied, marked])
@@ -407,7 +412,7 @@ impl WatchStream {
     /// Returns the next prepared response. If its watcher has been cancelled meanwhile, it is still
     /// delivered, before the cancel reply, because a queued progress notification may cover it.
     fn take_ready(&self, reader: &mut Reader) -> Option<WatchResponse> {
-        if let Some(part) = reader.parts.pop_front() {
+        if let Some(part) = reader.fragments.pop_front() {
             return Some(part);
         }
         match reader.ready.pop_front()? {
@@ -416,7 +421,7 @@ impl WatchStream {
                 if let Some(watcher) = self.mailbox.lock().watchers.get_mut(handle) {
                     watcher.is_quiet = false;
                 }
-                self.first_part(reader, response, fragment)
+                self.first_fragment(reader, response, fragment)
             }
         }
     }
@@ -435,7 +440,7 @@ impl WatchStream {
     }
 
     /// Splits a response if necessary, and returns its first fragment.
-    fn first_part(
+    fn first_fragment(
         &self,
         reader: &mut Reader,
         response: WatchResponse,
@@ -444,14 +449,14 @@ impl WatchStream {
         if !fragment {
             return Some(response);
         }
-        reader.parts_bytes = response.bytes();
-        reader.parts.extend(response.split(self.options.fragment_bytes));
-        reader.parts.pop_front()
+        reader.fragments_bytes = response.bytes();
+        reader.fragments.extend(response.split(self.options.fragment_bytes));
+        reader.fragments.pop_front()
     }
 
     fn history(&self, may_wait: bool) -> Arc<dyn History> {
-        let core = self.hub.lock();
-        Arc::clone(if may_wait { &core.history } else { &core.cached_history })
+        let hub = self.hub.lock();
+        Arc::clone(if may_wait { &hub.history } else { &hub.cached_history })
     }
 
     /// Reads one chunk of the history, for the watchers that have waited longest.
@@ -469,7 +474,7 @@ impl WatchStream {
         let history = self.history(may_wait);
         match read_chunk(&*history, &mut unsynced, &self.options, reserve) {
             Ok(Chunk::Read(scanned)) => self.finish_catch_up(reader, unsynced, scanned),
-            Ok(Chunk::Compacted) => self.end_compacted(reader, &unsynced, history.compacted()),
+            Ok(Chunk::Compacted) => self.cancel_compacted(reader, &unsynced, history.compacted()),
             Err(fatal) => {
                 unsynced.iter().rev().for_each(|entry| reader.unsynced.push_front(entry.handle));
                 if fatal.is_not_cached() {
@@ -509,17 +514,17 @@ impl WatchStream {
         &self,
         reader: &mut Reader,
         unsynced: Vec<UnsyncedWatcher>,
-        scanned: Scanned,
+        scanned: HistoryProgress,
     ) {
         reader.ready_bytes = unsynced.iter().map(|entry| entry.bytes).sum();
-        let core = self.hub.lock();
+        let hub = self.hub.lock();
         let mut state = self.mailbox.lock();
         let mut unserved = Vec::new();
         for UnsyncedWatcher { handle, next, events, .. } in unsynced {
             let Some(watcher) = state.watchers.get_mut(handle) else { continue };
             watcher.next = watcher.next.max(scanned.next);
             let skipped = i64::from(planted(Bug::SkipRevisionAtCatchUp));
-            if core.published < scanned.next + skipped {
+            if hub.published < scanned.next + skipped {
                 watcher.is_unsynced = false;
             } else if next < scanned.next {
                 reader.unsynced.push_back(handle);
@@ -539,8 +544,8 @@ impl WatchStream {
     }
 
     /// Cancels the watchers that need a revision below `floor`, and requeues the others.
-    fn end_compacted(&self, reader: &mut Reader, unsynced: &[UnsyncedWatcher], floor: i64) {
-        let mut core = self.hub.lock();
+    fn cancel_compacted(&self, reader: &mut Reader, unsynced: &[UnsyncedWatcher], floor: i64) {
+        let mut hub = self.hub.lock();
         let mut state = self.mailbox.lock();
         for UnsyncedWatcher { handle, next, .. } in unsynced {
             if *next >= floor {
@@ -548,7 +553,7 @@ impl WatchStream {
                 continue;
             }
             let Some(watcher) = state.watchers.retire(*handle) else { continue };
-            core.unsubscribe(*handle, &watcher.span);
+            hub.unsubscribe(*handle, &watcher.span);
             reader.ready.push_back(Ready::Compacted(WatchResponse {
                 canceled: true,
                 compact_revision: floor,
@@ -570,14 +575,14 @@ impl Reader {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        let mut core = self.hub.lock();
+        let mut hub = self.hub.lock();
         let state = self.mailbox.lock();
         for handle in state.watchers.handles() {
             if let Some(watcher) = state.watchers.get(handle) {
-                core.unsubscribe(handle, &watcher.span);
+                hub.unsubscribe(handle, &watcher.span);
             }
         }
-        core.forget(&self.mailbox);
+        hub.remove_stream(&self.mailbox);
     }
 }
 

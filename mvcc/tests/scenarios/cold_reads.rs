@@ -77,7 +77,7 @@ fn scans_read_ahead_and_read_nothing_twice() {
         assert!((store.bytes_in_use() * 3 / 4..=store.bytes_in_use()).contains(&bytes), "{bytes}");
     }
     evict(&disk);
-    assert_eq!(view.piece(&Range::new(Interval::all()), 1, false).unwrap().returned, 1);
+    assert_eq!(view.range_chunk(&Range::new(Interval::all()), 1, false).unwrap().returned, 1);
     assert!((0..200).all(|n| view.cached_only().get(key(n)).is_ok()));
 }
 
@@ -93,8 +93,8 @@ fn a_page_that_is_read_again_is_verified_again() {
         disk.damage(Path::new("tree"), at as u64, 1).unwrap();
         evict(&disk);
         // Readahead loads the page first.
-        assert!(fatal(store.view().range(&Range::new(Interval::all()))).is_damage());
-        assert!(fatal(store.view().get(key(n))).is_damage());
+        assert!(fatal(store.view().range(&Range::new(Interval::all()))).is_corruption());
+        assert!(fatal(store.view().get(key(n))).is_corruption());
     }
 }
 
@@ -137,23 +137,23 @@ fn prefetched_conditions_serve_only_the_same_transaction_at_the_same_revision() 
     let view = store.view();
     let prefetched = || view.prefetch(&Prefetch::txn(&txn).unwrap()).unwrap();
     let expected = store.txn(&txn).unwrap().unwrap();
-    store.prefetched(prefetched());
+    store.apply_prefetch(prefetched());
     evict(&disk);
     let before = view.cold_reads();
     assert_eq!(store.txn(&txn).unwrap().unwrap(), expected);
     assert!(expected.succeeded && view.cold_reads() == before);
 
-    store.prefetched(prefetched());
+    store.apply_prefetch(prefetched());
     store.put(&Put::new(key(9), "new")).unwrap().unwrap();
     assert!(!store.txn(&txn).unwrap().unwrap().succeeded);
     store.publish();
-    store.prefetched(prefetched());
+    store.apply_prefetch(prefetched());
     assert!(store.txn(&none_is("other")).unwrap().unwrap().succeeded);
 }
 
 #[test]
-fn an_abandoned_hash_stops_reading() {
-    let view = evicted().1.view().until(Arc::new(true.into()));
+fn a_cancelled_hash_stops_reading() {
+    let view = evicted().1.view().cancellable(Arc::new(true.into()));
     assert!(matches!(view.hash_kv(0), Err(ReadError::Abandoned)));
     assert!(view.cold_reads().bytes <= 4 * LEAF_BYTES);
 }
@@ -210,10 +210,10 @@ fn compactions_after_a_restart_read_the_large_values_a_part_at_a_time() {
         store.compact(revision).unwrap().unwrap();
         store.publish();
         let mut bytes = 0;
-        while let Some(job) = store.sweep() {
+        while let Some(job) = store.plan_sweep() {
             let done = job.run().unwrap();
             bytes += done.bytes_read();
-            store.swept(done).unwrap();
+            store.apply_sweep(done).unwrap();
         }
         store.publish();
         (bytes >> 20, store.view().hash_kv(revision).unwrap())

@@ -1,4 +1,4 @@
-//! Tests of a store on a full or failing disk. They call `Store::upkeep` to write checkpoints and
+//! Tests of a store on a full or failing disk. They call `Store::maintain` to write checkpoints and
 //! remove compacted records.
 
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use revd_disk::{Disk, Sim};
-use revd_mvcc::{DeleteRange, Fatal, Growth, Op, Options, Put, Range, Store, Txn};
+use revd_mvcc::{DeleteRange, Fatal, Op, Options, Put, Range, SpaceEstimate, Store, Txn};
 
 const PATH: &str = "/tree";
 
@@ -20,7 +20,7 @@ fn all() -> Range {
 
 fn checkpoint(store: &mut Store) {
     if let Some(checkpoint) = store.checkpoint(b"note").unwrap() {
-        store.checkpointed(checkpoint.write().unwrap());
+        store.finish_checkpoint(checkpoint.write().unwrap());
     }
 }
 
@@ -51,7 +51,7 @@ fn a_full_disk_changes_nothing_and_the_store_stays_usable() {
     let count = fill(&mut store);
     store.publish();
     let revision = store.revision();
-    assert!(!store.has_space(Growth { records: 1, bytes: 3_000, long: 0 }).unwrap());
+    assert!(!store.has_space(SpaceEstimate { records: 1, bytes: 3_000, long: 0 }).unwrap());
 
     // A transaction is applied completely or not at all.
     let ops = (0..100).map(|n| Op::Put(put(n, 3_000))).collect();
@@ -68,13 +68,13 @@ fn a_full_disk_changes_nothing_and_the_store_stays_usable() {
     store.compact(store.revision().0).unwrap().unwrap();
     store.publish();
     let mut now = Duration::ZERO;
-    while let Some(next) = store.upkeep(now, 64 << 10, b"note").unwrap() {
+    while let Some(next) = store.maintain(now, 64 << 10, b"note").unwrap() {
         now = next;
         assert!(now < Duration::from_secs(3_600), "maintenance does not finish");
     }
     assert_eq!(store.stats().finished, store.stats().compacted);
     store.put(&put(7, 12_000)).unwrap().unwrap();
-    assert!(store.has_space(Growth { records: 100, bytes: 1 << 20, long: 1 }).unwrap());
+    assert!(store.has_space(SpaceEstimate { records: 100, bytes: 1 << 20, long: 1 }).unwrap());
     store.verify().unwrap();
 
     checkpoint(&mut store);

@@ -1,5 +1,5 @@
-//! `Store::repeat`: replaying another store's changes gives the same revisions, history, leases and
-//! hashes.
+//! `Store::apply_replicated`: replaying another store's changes gives the same revisions, history,
+//! leases and hashes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,8 +9,8 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{
-    Change, DeleteRange, KeyValue, LEASE_TTL_MAX, LeaseId, LeaseRepeated, Op, Options, Put, Range,
-    Rejected, Repeat, Store, Txn, Watch, WatchOptions,
+    Change, DeleteRange, KeyValue, LEASE_TTL_MAX, LeaseChange, LeaseId, Op, Options, Put, Range,
+    Rejected, ReplicatedBatch, Store, Txn, Watch, WatchOptions,
 };
 use revd_sim::Chance;
 
@@ -32,7 +32,7 @@ fn options() -> Options {
 /// Closes and reopens the store.
 fn reopen((disk, mut store): (Sim, Store)) -> Store {
     if let Some(checkpoint) = store.checkpoint(b"").unwrap() {
-        store.checkpointed(checkpoint.write().unwrap());
+        store.finish_checkpoint(checkpoint.write().unwrap());
     }
     drop(store);
     Store::open(Arc::new(disk), Path::new(PATH), options()).unwrap().0
@@ -130,15 +130,21 @@ fn a_replayed_history_is_identical() {
         }
 
         let (disk, mut copy) = create();
-        copy.repeat(&Repeat { granted: &granted, ..Repeat::default() }).unwrap().unwrap();
+        copy.apply_replicated(&ReplicatedBatch { granted: &granted, ..ReplicatedBatch::default() })
+            .unwrap()
+            .unwrap();
         for changes in history.chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision) {
-            copy.repeat(&Repeat { changes, ..Repeat::default() }).unwrap().unwrap();
+            copy.apply_replicated(&ReplicatedBatch { changes, ..ReplicatedBatch::default() })
+                .unwrap()
+                .unwrap();
             if rng.permille(300) {
                 copy.publish();
             }
         }
         let compacted = (floor > 0).then_some(floor);
-        copy.repeat(&Repeat { compacted, ..Repeat::default() }).unwrap().unwrap();
+        copy.apply_replicated(&ReplicatedBatch { compacted, ..ReplicatedBatch::default() })
+            .unwrap()
+            .unwrap();
         copy.publish();
         assert_same(&copy, &source, floor);
 
@@ -163,7 +169,10 @@ fn change(main: i64, sub: u64, version: i64) -> Change {
 fn out_of_order_changes_are_rejected() {
     let (_, mut store) = create();
     let mut repeat = |changes: &[Change]| {
-        store.repeat(&Repeat { changes, ..Repeat::default() }).unwrap().map(drop)
+        store
+            .apply_replicated(&ReplicatedBatch { changes, ..ReplicatedBatch::default() })
+            .unwrap()
+            .map(drop)
     };
     assert_eq!(repeat(&[change(7, 3, 4), change(9, 0, 5)]), Ok(()), "gaps are allowed");
     let empty =
@@ -181,8 +190,8 @@ fn out_of_order_changes_are_rejected() {
     ] {
         assert_eq!(repeat(&wrong), Err(Rejected::OutOfPlace), "{wrong:?}");
     }
-    let nobody = Repeat { granted: &[(LeaseId(0), 1)], ..Repeat::default() };
-    assert_eq!(store.repeat(&nobody).unwrap(), Err(Rejected::OutOfPlace));
+    let nobody = ReplicatedBatch { granted: &[(LeaseId(0), 1)], ..ReplicatedBatch::default() };
+    assert_eq!(store.apply_replicated(&nobody).unwrap(), Err(Rejected::OutOfPlace));
     assert_eq!(store.revision().0, 9);
     store.publish();
     store.verify().unwrap();
@@ -194,12 +203,17 @@ fn a_revoked_lease_stays_until_its_keys_are_deleted() {
     let mut put = change(5, 0, 1);
     put.kv.lease = 7;
     let gone = [LeaseId(7), LeaseId(8)];
-    let first =
-        Repeat { granted: &[(LeaseId(7), 9)], changes: &[put], gone: &gone, ..Repeat::default() };
-    let granted = LeaseRepeated::Granted(LeaseId(7), 9);
-    assert_eq!(store.repeat(&first).unwrap(), Ok(vec![granted]));
-    let second = Repeat { changes: &[change(6, 0, 0)], gone: &gone, ..Repeat::default() };
-    assert_eq!(store.repeat(&second).unwrap(), Ok(vec![LeaseRepeated::Gone(LeaseId(7))]));
+    let first = ReplicatedBatch {
+        granted: &[(LeaseId(7), 9)],
+        changes: &[put],
+        gone: &gone,
+        ..ReplicatedBatch::default()
+    };
+    let granted = LeaseChange::Granted(LeaseId(7), 9);
+    assert_eq!(store.apply_replicated(&first).unwrap(), Ok(vec![granted]));
+    let second =
+        ReplicatedBatch { changes: &[change(6, 0, 0)], gone: &gone, ..ReplicatedBatch::default() };
+    assert_eq!(store.apply_replicated(&second).unwrap(), Ok(vec![LeaseChange::Gone(LeaseId(7))]));
     assert_eq!(store.leases().count(), 0);
 }
 
@@ -209,11 +223,17 @@ fn a_replayed_key_creates_its_lease_and_keeps_it_after_a_restart() {
     let mut put = change(5, 0, 1);
     put.kv.lease = 7;
     let changes = [put];
-    let leases = store.repeat(&Repeat { changes: &changes, ..Repeat::default() }).unwrap().unwrap();
-    assert_eq!(leases, [LeaseRepeated::Granted(LeaseId(7), LEASE_TTL_MAX)]);
+    let leases = store
+        .apply_replicated(&ReplicatedBatch { changes: &changes, ..ReplicatedBatch::default() })
+        .unwrap()
+        .unwrap();
+    assert_eq!(leases, [LeaseChange::Granted(LeaseId(7), LEASE_TTL_MAX)]);
     let granted = [(LeaseId(7), 9)];
-    let leases = store.repeat(&Repeat { granted: &granted, ..Repeat::default() }).unwrap().unwrap();
-    assert_eq!(leases, [LeaseRepeated::Gone(LeaseId(7)), LeaseRepeated::Granted(LeaseId(7), 9)]);
+    let leases = store
+        .apply_replicated(&ReplicatedBatch { granted: &granted, ..ReplicatedBatch::default() })
+        .unwrap()
+        .unwrap();
+    assert_eq!(leases, [LeaseChange::Gone(LeaseId(7)), LeaseChange::Granted(LeaseId(7), 9)]);
     assert_eq!(store.lease_keys(LeaseId(7)).unwrap(), ["key"]);
     assert_eq!(reopen((disk, store)).lease_keys(LeaseId(7)).unwrap(), ["key"]);
 }
@@ -221,10 +241,10 @@ fn a_replayed_key_creates_its_lease_and_keeps_it_after_a_restart() {
 #[test]
 fn a_replayed_compaction_without_records_advances_the_revision() {
     let (disk, mut store) = create();
-    let bare = Repeat { compacted: Some(40), ..Repeat::default() };
-    store.repeat(&bare).unwrap().unwrap();
+    let bare = ReplicatedBatch { compacted: Some(40), ..ReplicatedBatch::default() };
+    store.apply_replicated(&bare).unwrap().unwrap();
     assert_eq!((store.revision().0, store.compacted()), (40, 40));
-    assert_eq!(store.repeat(&bare).unwrap(), Ok(Vec::new()), "once is enough");
+    assert_eq!(store.apply_replicated(&bare).unwrap(), Ok(Vec::new()), "once is enough");
     let mut store = reopen((disk, store));
     assert_eq!(
         store.put(&Put { key: "k".into(), ..Put::default() }).unwrap().unwrap().revision.0,

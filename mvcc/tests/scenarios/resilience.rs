@@ -27,7 +27,7 @@ fn put(key: impl Into<Bytes>, len: usize) -> Put {
 
 fn checkpoint(store: &mut Store) {
     if let Some(checkpoint) = store.checkpoint(b"").unwrap() {
-        store.checkpointed(checkpoint.write().unwrap());
+        store.finish_checkpoint(checkpoint.write().unwrap());
     }
 }
 
@@ -46,7 +46,7 @@ fn oversized_data_is_rejected_and_changes_nothing() {
         assert_eq!(txn.check(128), Err(Invalid::TooLarge));
         too_large(store.txn(&txn).map(drop));
     }
-    too_large(store.put_record(Table(8), Key::MIN, &vec![0; (16 << 20) + 1]));
+    too_large(store.put_row(Table(8), Key::MIN, &vec![0; (16 << 20) + 1]));
     too_large(store.checkpoint(&vec![0; (64 << 10) + 1]).map(drop));
     assert_eq!((store.revision().0, store.stats().keys), (2, 1));
     store.put(&put("a", 2)).unwrap().unwrap();
@@ -74,9 +74,9 @@ fn everything_that_passes_the_checks_is_stored_and_read_back() {
         store.publish();
         checkpoint(&mut store);
     }
-    let (told, end) = drain(&stream);
+    let (responses, end) = drain(&stream);
     let lens: Vec<usize> =
-        told.iter().flat_map(|response| &response.events).map(Bytes::len).collect();
+        responses.iter().flat_map(|response| &response.events).map(Bytes::len).collect();
     assert!(end.is_none() && lens.iter().sum::<usize>() > 3 * RECORD_BYTES_MAX, "{lens:?} {end:?}");
     let mut export = store.export(b"").unwrap();
     let mut import =
@@ -103,17 +103,17 @@ fn a_checkpoint_is_rejected_while_another_is_pending() {
     let first = store.checkpoint(b"first").unwrap().unwrap();
     store.put(&put("b", 1)).unwrap().unwrap();
     assert!(matches!(store.checkpoint(b"early"), Err(Fatal::CheckpointPending)));
-    let later = store.upkeep(Duration::from_secs(1), 1 << 20, b"early").unwrap();
+    let later = store.maintain(Duration::from_secs(1), 1 << 20, b"early").unwrap();
     assert!(later > Some(Duration::from_secs(1)));
-    store.checkpointed(first.write().unwrap());
-    assert_eq!(store.note(), b"first");
+    store.finish_checkpoint(first.write().unwrap());
+    assert_eq!(store.checkpoint_metadata(), b"first");
     let second = store.checkpoint(b"second").unwrap().unwrap();
     // This checkpoint is never written.
     drop(second);
     store.put(&put("c", 1)).unwrap().unwrap();
     let third = store.checkpoint(b"third").unwrap().unwrap();
-    store.checkpointed(third.write().unwrap());
-    assert_eq!(store.note(), b"third");
+    store.finish_checkpoint(third.write().unwrap());
+    assert_eq!(store.checkpoint_metadata(), b"third");
     store.verify().unwrap();
 }
 
@@ -128,20 +128,20 @@ fn a_dropped_step_of_compaction_is_offered_again() {
         store.publish();
     }
     let mut dropped = 0;
-    while let Some(job) = store.sweep() {
-        assert!(store.sweep().is_none(), "only one job at a time");
+    while let Some(job) = store.plan_sweep() {
+        assert!(store.plan_sweep().is_none(), "only one job at a time");
         drop(job);
-        let done = store.sweep().expect("the same step again").run().unwrap();
-        assert!(store.sweep().is_none(), "only one job at a time");
+        let done = store.plan_sweep().expect("the same step again").run().unwrap();
+        assert!(store.plan_sweep().is_none(), "only one job at a time");
         drop(done);
-        let done = store.sweep().expect("the same step again").run().unwrap();
-        store.swept(done).unwrap();
+        let done = store.plan_sweep().expect("the same step again").run().unwrap();
+        store.apply_sweep(done).unwrap();
         store.publish();
         dropped += 2;
     }
     assert!(dropped > 4 && !store.is_compacting(), "{dropped}");
-    while let Some(job) = other.sweep() {
-        other.swept(job.run().unwrap()).unwrap();
+    while let Some(job) = other.plan_sweep() {
+        other.apply_sweep(job.run().unwrap()).unwrap();
         other.publish();
     }
     // The dropped jobs have not changed the hash either.
@@ -193,12 +193,12 @@ fn streams_end_with_their_store_after_their_last_responses() {
     let view = store.view();
     drop(store);
     assert_eq!(count.0.load(Ordering::Relaxed), woken + 1, "the waiting task is woken");
-    assert!(matches!(drain(&waiting), (told, Some(Fatal::Closed)) if told.is_empty()));
-    assert!(matches!(drain(&unread), (told, Some(Fatal::Closed)) if told.len() == 2));
+    assert!(matches!(drain(&waiting), (responses, Some(Fatal::Closed)) if responses.is_empty()));
+    assert!(matches!(drain(&unread), (responses, Some(Fatal::Closed)) if responses.len() == 2));
     // A stream that is opened later can still read the history.
     let late = hub.stream(WatchOptions::default());
     late.create(Watch { key: "k".into(), start_revision: 1, ..Watch::default() });
-    assert!(matches!(drain(&late), (told, Some(Fatal::Closed)) if told.len() == 2));
+    assert!(matches!(drain(&late), (responses, Some(Fatal::Closed)) if responses.len() == 2));
     assert_eq!(view.range(&Range { key: "k".into(), ..Range::default() }).unwrap().count, 1);
 }
 
@@ -216,6 +216,6 @@ fn streams_continue_with_the_store_that_replaces_theirs() {
     drop(store.replace(other));
     store.put(&put("k", 2)).unwrap().unwrap();
     store.publish();
-    let (told, end) = drain(&stream);
-    assert!(end.is_none() && told.len() >= 2, "{told:?}, {end:?}");
+    let (responses, end) = drain(&stream);
+    assert!(end.is_none() && responses.len() >= 2, "{responses:?}, {end:?}");
 }

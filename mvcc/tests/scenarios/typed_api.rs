@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::{
-    Compare, DeleteRange, Interval, Invalid, LeaseId, Op, OpDone, Options, Put, Range, Rejected,
-    Revision, Store, Txn,
+    Compare, DeleteRange, Interval, Invalid, LeaseId, Op, OpResponse, Options, Put, Range,
+    Rejected, Revision, Store, Txn,
 };
 
 fn new_store() -> Store {
@@ -38,7 +38,7 @@ fn values_can_be_read_at_every_revision() {
 
     let txn = Txn::new().then(Range::new("fruit")).then(DeleteRange::new(Interval::all()));
     let done = store.txn(&txn).unwrap().unwrap();
-    let [OpDone::Range(read), OpDone::Deleted(deleted)] = &done.responses[..] else {
+    let [OpResponse::Range(read), OpResponse::Deleted(deleted)] = &done.responses[..] else {
         panic!("{done:?}")
     };
     assert_eq!((read.records().collect::<Vec<_>>(), deleted.deleted), (vec![newest], 1));

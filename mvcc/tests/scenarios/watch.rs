@@ -117,9 +117,9 @@ impl KeySpace {
     fn sweep(&mut self) {
         for _ in 0..100 {
             checkpoint(&mut self.store);
-            while let Some(job) = self.store.sweep() {
+            while let Some(job) = self.store.plan_sweep() {
                 let done = job.run().unwrap();
-                self.store.swept(done).unwrap();
+                self.store.apply_sweep(done).unwrap();
             }
             if !self.store.is_compacting() {
                 return;
@@ -143,7 +143,7 @@ fn options() -> Options {
 fn checkpoint(store: &mut Store) {
     if let Some(checkpoint) = store.checkpoint(b"").unwrap() {
         let written = checkpoint.write().unwrap();
-        store.checkpointed(written);
+        store.finish_checkpoint(written);
     }
 }
 
@@ -295,7 +295,8 @@ impl Rng {
 /// after a while, or when compaction overtakes it. Adds the number of received events to `count`,
 /// and returns how many watchers were overtaken.
 fn watch_at_random(
-    (hub, log): (&Hub, &Log),
+    hub: &Hub,
+    log: &Log,
     is_over: &AtomicBool,
     count: &AtomicUsize,
     seed: u64,
@@ -354,8 +355,8 @@ fn watchers_from_random_revisions_get_every_event_during_other_work() {
     let (is_over, count) = (AtomicBool::new(false), AtomicUsize::new(0));
     let overtaken = std::thread::scope(|scope| {
         let reading = |seed| {
-            let (shared, is_over, count) = ((&hub, &log), &is_over, &count);
-            scope.spawn(move || watch_at_random(shared, is_over, count, seed))
+            let (hub, log, is_over, count) = (&hub, &log, &is_over, &count);
+            scope.spawn(move || watch_at_random(hub, log, is_over, count, seed))
         };
         let readers = [11, 12, 13].map(reading);
         let mut rng = Rng(7);
@@ -382,9 +383,9 @@ fn watchers_from_random_revisions_get_every_event_during_other_work() {
             if step % 150 == 0 {
                 space.compact(now - rng.below(200) as i64 / 2);
             }
-            if let Some(job) = space.store.sweep() {
+            if let Some(job) = space.store.plan_sweep() {
                 let done = job.run().unwrap();
-                space.store.swept(done).unwrap();
+                space.store.apply_sweep(done).unwrap();
             }
         }
         is_over.store(true, Ordering::Release);

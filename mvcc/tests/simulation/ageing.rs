@@ -38,7 +38,7 @@ const SIZES: [(usize, usize); 4] = [(1_000, 1_000), (4_100, 4_100), (20, 6_000),
 struct Run {
     disk: Sim,
     store: Store,
-    chance: Chance,
+    rng: Chance,
     sizes: (usize, usize),
     /// The revision and size of each live record, by key.
     live: BTreeMap<u64, (i64, u64)>,
@@ -58,7 +58,7 @@ fn options() -> Options {
 
 impl Run {
     fn put(&mut self, key: u64) {
-        let len = self.chance.size(self.sizes.0, self.sizes.1);
+        let len = self.rng.size(self.sizes.0, self.sizes.1);
         self.put_value(key, len);
         self.save_if_large();
     }
@@ -81,7 +81,7 @@ impl Run {
     fn write(&mut self, shape: Shape, round: u64, keys: u64) {
         match (shape, round % PERIOD) {
             (Shape::MassDeletion, 10) => {
-                let step = self.chance.between(2, 12);
+                let step = self.rng.between(2, 12);
                 (0..keys).filter(|key| key % step != 0).for_each(|key| self.delete(key));
             }
             (Shape::MassDeletion, 20) => (0..keys).for_each(|key| self.put(key)),
@@ -91,7 +91,7 @@ impl Run {
                 self.put(keys + key);
             }),
             (Shape::HotKeys | Shape::Scattered, _) => (0..20).for_each(|_| {
-                let key = self.chance.below(if matches!(shape, Shape::HotKeys) { 5 } else { keys });
+                let key = self.rng.below(if matches!(shape, Shape::HotKeys) { 5 } else { keys });
                 self.put(key);
             }),
         }
@@ -106,7 +106,7 @@ impl Run {
         while let Some(checkpoint) = self.store.checkpoint(b"").unwrap() {
             let written = checkpoint.write().unwrap();
             bytes += written.bytes();
-            self.store.checkpointed(written);
+            self.store.finish_checkpoint(written);
         }
         bytes
     }
@@ -122,10 +122,10 @@ impl Run {
         self.store.compact(revision).unwrap().unwrap();
         self.store.publish();
         let (mut read, mut written) = (0, 0);
-        while let Some(job) = self.store.sweep() {
+        while let Some(job) = self.store.plan_sweep() {
             let done = job.run().unwrap();
             read += done.bytes_read();
-            self.store.swept(done).unwrap();
+            self.store.apply_sweep(done).unwrap();
             written += self.save_if_large();
         }
         written += self.save();
@@ -165,7 +165,7 @@ impl Run {
         self.store.save(b"").unwrap();
         let store = self.store;
         let memory = allocation_counter::measure(|| drop(store)).bytes_current.unsigned_abs();
-        self.disk.crash(self.chance.next());
+        self.disk.crash(self.rng.next());
         self.store =
             Store::open(Arc::new(self.disk.clone()), Path::new(TREE), options()).unwrap().0;
         self.has_unread_values = self.sizes.1 > 4_096;
@@ -182,9 +182,9 @@ fn age(seed: u64) -> u64 {
     let (sizes, disk) = (SIZES[seed as usize / 4 % 4], Sim::new(seed));
     disk.create_dir(Path::new("/data")).unwrap();
     let store = Store::create(Arc::new(disk.clone()), Path::new(TREE), options(), b"").unwrap();
-    let (live, garbage, chance) = (BTreeMap::new(), BTreeMap::new(), Chance::new(seed));
+    let (live, garbage, rng) = (BTreeMap::new(), BTreeMap::new(), Chance::new(seed));
     let mut run =
-        Run { disk, store, chance, sizes, live, garbage, has_unread_values: false, key_events: 0 };
+        Run { disk, store, rng, sizes, live, garbage, has_unread_values: false, key_events: 0 };
     let keys = (2 * LIVE_BYTES / (sizes.0 + sizes.1)) as u64;
     (0..keys).for_each(|key| run.put(key));
 

@@ -17,8 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{
-    Checkpoint, DeleteRange, Fatal, Op, Options, Put, Range, ReadError, Rejected, Store, SweepDone,
-    SweepJob, Txn, View, Watch, WatchOptions, Written,
+    Checkpoint, CheckpointResult, DeleteRange, Fatal, Op, Options, Put, Range, ReadError, Rejected,
+    Store, SweepJob, SweepJobResult, Txn, View, Watch, WatchOptions,
 };
 
 use crate::support::wire;
@@ -44,8 +44,8 @@ enum Job {
 
 /// The result of a job.
 enum Done {
-    Checkpoint(Result<Written, revd_btree::Error>),
-    Sweep(Result<SweepDone, Fatal>),
+    Checkpoint(Result<CheckpointResult, revd_btree::Error>),
+    Sweep(Result<SweepJobResult, Fatal>),
 }
 
 /// The common state of all threads.
@@ -112,7 +112,7 @@ impl Writer {
             }
         }
         if !self.sweep_is_out
-            && let Some(job) = self.store.sweep()
+            && let Some(job) = self.store.plan_sweep()
         {
             self.sweep_is_out = true;
             self.jobs.send(Job::Sweep(job)).unwrap();
@@ -129,12 +129,12 @@ impl Writer {
     fn take(&mut self, done: Done) {
         match done {
             Done::Checkpoint(written) => {
-                self.store.checkpointed(written.unwrap());
+                self.store.finish_checkpoint(written.unwrap());
                 self.checkpoint_is_out = false;
                 self.checkpoints += 1;
             }
             Done::Sweep(swept) => {
-                self.store.swept(swept.unwrap()).unwrap();
+                self.store.apply_sweep(swept.unwrap()).unwrap();
                 self.sweep_is_out = false;
                 self.sweeps += 1;
             }
@@ -329,7 +329,7 @@ fn reads_at_a_revision_never_change_under_load() {
     let newest = store.revision().0;
     let print = fingerprint(&view, newest);
     if let Some(checkpoint) = store.checkpoint(b"last").unwrap() {
-        store.checkpointed(checkpoint.write().unwrap());
+        store.finish_checkpoint(checkpoint.write().unwrap());
     }
     drop(store);
     disk.crash(1);

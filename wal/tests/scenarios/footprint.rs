@@ -30,15 +30,16 @@ fn file_lengths(disk: &Sim) -> Vec<u64> {
     disk.list(Path::new(DIR)).unwrap().iter().map(|name| open(name).len().unwrap()).collect()
 }
 
-/// Appends batches of one block, and releases them in bursts. Returns the number of upkeep steps.
+/// Appends batches of one block, and releases them in bursts. Returns the number of maintenance
+/// steps.
 fn run(wal: &Wal, batches: usize) -> usize {
     let mut steps = 0;
     for _ in 0..batches {
         let index = wal.push(&["entry"]).unwrap();
         if index.is_multiple_of(150) {
-            wal.release_prefix(index - 100).unwrap();
+            wal.release_segments_before(index - 100).unwrap();
         }
-        while wal.upkeep().unwrap() {
+        while wal.maintain().unwrap() {
             steps += 1;
         }
     }
@@ -84,12 +85,12 @@ fn a_short_batch_changes_one_block_of_a_recycled_segment() {
 }
 
 #[test]
-fn upkeep_reports_a_full_disk_while_the_available_bytes_can_still_be_appended() {
+fn maintenance_reports_a_full_disk_while_the_available_bytes_can_still_be_appended() {
     let disk = Sim::new(1);
     let wal = open(&disk, options());
     run(&wal, 10);
     disk.inject(Fault::new(Operation::Allocate, Effect::Full));
-    while wal.upkeep().is_ok() {
+    while wal.maintain().is_ok() {
         wal.push(&["entry"]).unwrap();
     }
     let available = wal.stats().available_bytes;

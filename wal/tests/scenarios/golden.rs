@@ -75,7 +75,7 @@ fn the_golden_files_are_read_as_the_known_log() {
 }
 
 /// The golden log on a disk, with some bytes of one segment replaced.
-fn damaged(name: &str, offset: usize, bytes: &[u8]) -> Sim {
+fn corrupted(name: &str, offset: usize, bytes: &[u8]) -> Sim {
     let disk = Sim::new(1);
     disk.create_dir(Path::new(DIR)).unwrap();
     for golden in ["0000000000000001.wal", "0000000000000002.wal"] {
@@ -97,7 +97,7 @@ fn an_unknown_version_is_a_clear_error() {
         header[8..12].copy_from_slice(&7_u32.to_le_bytes());
         let summed = [&header[..12], &header[16..88]].concat();
         header[12..16].copy_from_slice(&crc32fast::hash(&summed).to_le_bytes());
-        let disk = damaged(name, 8, &header[8..16]);
+        let disk = corrupted(name, 8, &header[8..16]);
         let before = disk.operations();
         let opened = Wal::open(Arc::new(disk.clone()), Path::new(DIR), options());
         let error = opened.expect_err("a log of version 7");
@@ -110,15 +110,15 @@ fn an_unknown_version_is_a_clear_error() {
 }
 
 #[test]
-fn a_damaged_version_number_is_corruption() {
-    let disk = damaged("0000000000000002.wal", 9, &[0x80]);
+fn an_overwritten_version_number_is_corruption() {
+    let disk = corrupted("0000000000000002.wal", 9, &[0x80]);
     let error = Wal::open(Arc::new(disk), Path::new(DIR), options()).unwrap_err();
     assert!(matches!(&error, OpenError::Corrupt(_)), "{error:?}");
 }
 
 #[test]
-fn another_magic_is_a_clear_error() {
-    let disk = damaged("0000000000000002.wal", 0, b"RAFTLOG\0");
+fn a_wrong_magic_number_is_a_clear_error() {
+    let disk = corrupted("0000000000000002.wal", 0, b"RAFTLOG\0");
     let error = Wal::open(Arc::new(disk), Path::new(DIR), options()).unwrap_err();
     let text = error.to_string();
     assert!(

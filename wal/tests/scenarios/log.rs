@@ -85,7 +85,7 @@ fn a_log_that_begins_at_the_last_index_allowed_can_be_opened_again() {
 }
 
 #[test]
-fn entries_come_back_over_many_segments_and_reopenings() {
+fn entries_round_trip_across_many_segments_and_restarts() {
     let disk = Sim::new(1);
     let mut last = 0;
     for round in 0..5 {
@@ -153,9 +153,9 @@ fn empty_and_huge_entries_are_read_back() {
     assert!(matches!(wal.append(8, &[too_large]), Err(Error::TooLarge { bytes: 0x400_0001 })));
     // The segment of the huge entry is too large to be recycled.
     wal.append(8, &[entry(8, 60_000)]).unwrap();
-    wal.release_prefix(8).unwrap();
+    wal.release_segments_before(8).unwrap();
     assert_eq!(wal.bounds(), (8, 8));
-    while wal.upkeep().unwrap() {}
+    while wal.maintain().unwrap() {}
     assert!(disk.allocated() < 1 << 20, "{}", disk.allocated());
 }
 
@@ -165,7 +165,7 @@ fn appends_out_of_order_are_rejected() {
     append(&wal, 1..=3);
     for found in [0, 3, 5] {
         match wal.append(found, &["x"]) {
-            Err(Error::OutOfOrder { expected: 4, found: refused }) => assert_eq!(refused, found),
+            Err(Error::OutOfOrder { expected: 4, found: rejected }) => assert_eq!(rejected, found),
             other => panic!("{other:?}"),
         }
     }
@@ -233,7 +233,7 @@ fn released_segments_are_recycled_within_bounds() {
     for _ in 0..20 {
         append(&wal, last + 1..=last + 40);
         last += 40;
-        wal.release_prefix(last - 5).unwrap();
+        wal.release_segments_before(last - 5).unwrap();
         let (first, end) = wal.bounds();
         assert!(first <= last - 5 && end == last);
         assert_holds(&wal, first..=last);
@@ -241,7 +241,7 @@ fn released_segments_are_recycled_within_bounds() {
     let stats = wal.stats();
     assert!(stats.segments <= 3 && stats.spares <= 2, "{stats:?}");
     assert!(disk.allocated() <= 6 * (64 << 10), "{}", disk.allocated());
-    wal.release_prefix(u64::MAX).unwrap();
+    wal.release_segments_before(u64::MAX).unwrap();
     assert_eq!(wal.stats().segments, 1);
     disk.crash(9);
     let (wal, recovery) = open(&disk);
@@ -258,9 +258,9 @@ fn a_release_below_a_truncation_keeps_needed_segments() {
     append(&wal, 1..=20);
     wal.truncate_suffix(8).unwrap();
     append(&wal, 8..=10);
-    wal.release_prefix(7).unwrap();
+    wal.release_segments_before(7).unwrap();
     assert_eq!(wal.bounds(), (1, 10), "entry 7 is in the first segment");
-    wal.release_prefix(8).unwrap();
+    wal.release_segments_before(8).unwrap();
     assert_eq!(wal.bounds(), (8, 10));
     assert_holds(&wal, 8..=10);
     disk.crash(1);
@@ -285,7 +285,7 @@ fn a_reset_log_is_empty_and_continues_at_the_new_index() {
     assert_holds(&wal, 1000..=1010);
     wal.reset(5).unwrap();
     append(&wal, 5..=9);
-    while wal.upkeep().unwrap() {}
+    while wal.maintain().unwrap() {}
     assert_holds(&wal, 5..=9);
     assert!(matches!(wal.reset(0), Err(Error::OutOfOrder { .. })));
 }
@@ -296,13 +296,13 @@ fn a_replay_outlives_the_release_of_its_entries() {
     let (wal, _) = open(&disk);
     append(&wal, 1..=100);
     let replay = wal.replay(1).unwrap();
-    wal.release_prefix(100).unwrap();
+    wal.release_segments_before(100).unwrap();
     append(&wal, 101..=200);
     assert_eq!(replay.map(Result::unwrap).map(|(index, _)| index).last(), Some(100));
 }
 
 #[test]
-fn entries_are_lent_from_sealed_segments_and_from_the_newest() {
+fn entries_are_borrowed_from_sealed_segments_and_from_the_newest() {
     let disk = Sim::new(1);
     let (wal, _) = open(&disk);
     append(&wal, 1..=100);
@@ -323,15 +323,15 @@ fn entries_are_lent_from_sealed_segments_and_from_the_newest() {
 }
 
 #[test]
-fn lent_entries_outlive_release_and_recycling() {
+fn borrowed_entries_outlive_release_and_recycling() {
     let disk = Sim::new(1);
     let (wal, _) = open(&disk);
     append(&wal, 1..=100);
     let mut replay = wal.replay(1).unwrap();
     replay.next_entry().unwrap();
-    wal.release_prefix(100).unwrap();
+    wal.release_segments_before(100).unwrap();
     append(&wal, 101..=300);
-    wal.release_prefix(300).unwrap();
+    wal.release_segments_before(300).unwrap();
     for index in 2..=100 {
         let (found, payload) = replay.next_entry().unwrap().unwrap();
         assert!(found == index && payload == entry(index, index as usize * 7 % 3000), "{index}");
@@ -349,12 +349,12 @@ fn first_within_keeps_as_many_segments_as_fit() {
     assert_eq!(wal.first_within(u64::MAX), 1);
     let first = wal.first_within(bytes);
     assert!(first > 100, "{first}");
-    wal.release_prefix(first).unwrap();
+    wal.release_segments_before(first).unwrap();
     assert_eq!((wal.stats().capacity_bytes, wal.bounds()), (bytes, (first, 300)));
     assert_holds(&wal, first..=300);
     assert_eq!(wal.first_within(bytes), first, "all of it fits");
     let newest = wal.first_within(0);
-    wal.release_prefix(newest).unwrap();
+    wal.release_segments_before(newest).unwrap();
     assert_eq!((wal.stats().segments, wal.bounds()), (1, (newest, 300)));
 }
 
@@ -363,7 +363,7 @@ fn a_recycled_segment_ends_clean_at_every_length() {
     let disk = Sim::new(1);
     let (wal, _) = open(&disk);
     append(&wal, 1..=100);
-    wal.release_prefix(100).unwrap();
+    wal.release_segments_before(100).unwrap();
     for index in 101..=160 {
         append(&wal, index..=index);
         let fork = disk.fork();
@@ -374,34 +374,34 @@ fn a_recycled_segment_ends_clean_at_every_length() {
 }
 
 #[test]
-fn upkeep_fills_ahead_until_nothing_is_due() {
+fn maintenance_zero_fills_until_nothing_is_due() {
     let disk = Sim::new(1);
     let (wal, _) = open(&disk);
     let mut steps = 0;
-    while wal.upkeep().unwrap() {
+    while wal.maintain().unwrap() {
         steps += 1;
         assert!(steps < 100);
     }
     assert!(steps > 0 && wal.stats().filled_ahead_bytes >= 32 << 10, "{:?}", wal.stats());
     append(&wal, 1..=12);
-    while wal.upkeep().unwrap() {}
+    while wal.maintain().unwrap() {}
     assert_eq!(wal.stats().spares, 1, "the next segment is prepared in time");
     append(&wal, 13..=40);
     assert_holds(&wal, 1..=40);
 }
 
 #[test]
-fn upkeep_during_appends_never_overwrites_them() {
+fn maintenance_never_overwrites_concurrent_appends() {
     // On a real disk the threads really run at the same time.
-    append_during_upkeep(Real::new());
+    append_during_maintenance(Real::new());
 }
 
 #[test]
-fn upkeep_during_appends_never_overwrites_them_without_linux_calls() {
-    append_during_upkeep(Real::plain());
+fn maintenance_never_overwrites_concurrent_appends_without_linux_calls() {
+    append_during_maintenance(Real::plain());
 }
 
-fn append_during_upkeep(disk: Real) {
+fn append_during_maintenance(disk: Real) {
     let guard = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let mut options = options();
     options.segment_bytes = 1 << 20;
@@ -411,7 +411,7 @@ fn append_during_upkeep(disk: Real) {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !done.load(std::sync::atomic::Ordering::Relaxed) {
-                if !wal.upkeep().unwrap() {
+                if !wal.maintain().unwrap() {
                     std::thread::yield_now();
                 }
             }
@@ -419,7 +419,7 @@ fn append_during_upkeep(disk: Real) {
         scope.spawn(|| {
             while !done.load(std::sync::atomic::Ordering::Relaxed) {
                 let (first, last) = wal.bounds();
-                wal.release_prefix(last.saturating_sub(500)).unwrap();
+                wal.release_segments_before(last.saturating_sub(500)).unwrap();
                 let first = wal.bounds().0.max(first);
                 match wal.replay(first) {
                     Ok(replay) => assert!(replay.map(Result::unwrap).count() as u64 <= last + 900),
@@ -479,7 +479,7 @@ fn a_sealed_segment_is_indexed_when_it_is_first_read() {
     let (wal, recovery) = open(&disk);
     assert_eq!(recovery.last, 60);
     assert_eq!(wal.read(59, 60, 9000).unwrap()[1], b"another");
-    wal.release_prefix(50).unwrap();
+    wal.release_segments_before(50).unwrap();
     assert!(wal.bounds().0 > 1);
     assert_eq!(wal.replay(wal.bounds().0).unwrap().count() as u64, 61 - wal.bounds().0);
     wal.verify().unwrap();
@@ -545,15 +545,15 @@ fn a_failed_roll_poisons_the_log() {
 }
 
 #[test]
-fn a_failed_disposal_is_repeated() {
+fn reclaiming_a_segment_is_retried_after_a_failure() {
     for operation in [Operation::Rename, Operation::SyncDir, Operation::Open] {
         let disk = Sim::new(1);
         let (wal, _) = open(&disk);
         append(&wal, 1..=100);
         disk.inject(Fault::new(operation, Effect::Io));
-        assert!(matches!(wal.release_prefix(100), Err(Error::Disk(_))), "{operation:?}");
+        assert!(matches!(wal.release_segments_before(100), Err(Error::Disk(_))), "{operation:?}");
         append(&wal, 101..=110);
-        while wal.upkeep().unwrap() {}
+        while wal.maintain().unwrap() {}
         let names = disk.list(Path::new(DIR)).unwrap();
         let segments = names.iter().filter(|name| name.ends_with(".wal")).count();
         assert_eq!(segments, wal.stats().segments, "{names:?}");

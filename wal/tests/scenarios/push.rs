@@ -30,22 +30,22 @@ fn entries(thread: u8, round: u8) -> Vec<Vec<u8>> {
 }
 
 /// The result of each round of a thread.
-type Told = Vec<(u8, Result<u64, Error>)>;
+type PushResults = Vec<(u8, Result<u64, Error>)>;
 
 /// Lets all threads push for this many rounds. A thread stops after any error but a full disk.
-fn push_all(wal: &Wal, rounds: u8) -> Vec<(u8, Told)> {
+fn push_all(wal: &Wal, rounds: u8) -> Vec<(u8, PushResults)> {
     thread::scope(|scope| {
         let push = |number: u8| {
-            let mut told = Told::new();
+            let mut results = PushResults::new();
             for round in 0..rounds {
                 let pushed = wal.push(&entries(number, round));
                 let end = pushed.as_ref().is_err_and(|error| !error.is_full());
-                told.push((round, pushed));
+                results.push((round, pushed));
                 if end {
                     break;
                 }
             }
-            (number, told)
+            (number, results)
         };
         let threads: Vec<_> =
             (0..THREADS).map(|number| scope.spawn(move || push(number))).collect();
@@ -55,11 +55,11 @@ fn push_all(wal: &Wal, rounds: u8) -> Vec<(u8, Told)> {
 
 /// Checks that every acknowledged entry has the index that `push` returned, and that the rounds of
 /// a thread are in order. Returns the number of these entries.
-fn assert_acknowledged(wal: &Wal, told: &[(u8, Told)]) -> u64 {
+fn assert_acknowledged(wal: &Wal, results: &[(u8, PushResults)]) -> u64 {
     let mut acknowledged = 0;
-    for (number, told) in told {
+    for (number, results) in results {
         let mut before = 0;
-        for (round, first) in told {
+        for (round, first) in results {
             let Ok(first) = first else {
                 continue;
             };
@@ -83,23 +83,23 @@ fn pushed_entries_have_the_returned_indexes() {
     let guard = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let wal = open_in(Arc::new(Real::new()), guard.path());
     let done = AtomicBool::new(false);
-    let told = thread::scope(|scope| {
+    let results = thread::scope(|scope| {
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
-                if !wal.upkeep().unwrap() {
+                if !wal.maintain().unwrap() {
                     thread::yield_now();
                 }
             }
         });
-        let told = push_all(&wal, 60);
+        let results = push_all(&wal, 60);
         done.store(true, Ordering::Relaxed);
-        told
+        results
     });
-    let acknowledged = assert_acknowledged(&wal, &told);
+    let acknowledged = assert_acknowledged(&wal, &results);
     assert_eq!(wal.bounds(), (1, acknowledged));
     drop(wal);
     let wal = open_in(Arc::new(Real::new()), guard.path());
-    assert_eq!(assert_acknowledged(&wal, &told), acknowledged);
+    assert_eq!(assert_acknowledged(&wal, &results), acknowledged);
     assert_eq!(wal.verify().unwrap().entries, acknowledged);
 }
 
@@ -131,15 +131,18 @@ fn a_failed_write_fails_its_group_and_all_later_pushes() {
             let disk = Sim::new(nth);
             let wal = open(&disk);
             disk.inject(Fault::new(Operation::Write, effect).on(".wal").after(nth));
-            let mut told = push_all(&wal, 30);
+            let mut results = push_all(&wal, 30);
             // A few groups may not reach the operation that fails, so push until one does.
-            while !told.iter().any(|(_, told)| told.iter().any(|(_, told)| told.is_err())) {
-                told.extend(push_all(&wal, 30));
+            while !results
+                .iter()
+                .any(|(_, results)| results.iter().any(|(_, results)| results.is_err()))
+            {
+                results.extend(push_all(&wal, 30));
             }
             assert!(matches!(wal.push(&["x"]), Err(Error::Poisoned)));
             drop(wal);
             let wal = open(&disk);
-            let acknowledged = assert_acknowledged(&wal, &told);
+            let acknowledged = assert_acknowledged(&wal, &results);
             assert!(wal.bounds().1 >= acknowledged, "{effect:?} {nth}");
             wal.push(&["goes on"]).unwrap();
         }
@@ -151,19 +154,19 @@ fn a_full_disk_rejects_pushes_until_there_is_space() {
     let disk = Sim::new(3);
     let wal = open(&disk);
     disk.set_capacity(disk.allocated() + 8192);
-    let refused = push_all(&wal, 60);
-    let full = |told: &Told| told.iter().any(|(_, told)| told.is_err());
-    assert!(refused.iter().any(|(_, told)| full(told)));
-    let kept = assert_acknowledged(&wal, &refused);
+    let rejected = push_all(&wal, 60);
+    let full = |results: &PushResults| results.iter().any(|(_, results)| results.is_err());
+    assert!(rejected.iter().any(|(_, results)| full(results)));
+    let kept = assert_acknowledged(&wal, &rejected);
     assert_eq!(wal.bounds(), (1, kept));
     disk.heal();
-    let told = push_all(&wal, 60);
-    let added = assert_acknowledged(&wal, &told);
+    let results = push_all(&wal, 60);
+    let added = assert_acknowledged(&wal, &results);
     assert_eq!(wal.bounds(), (1, kept + added));
     disk.crash(5);
     let wal = open(&disk);
     assert_eq!(
-        assert_acknowledged(&wal, &refused) + assert_acknowledged(&wal, &told),
+        assert_acknowledged(&wal, &rejected) + assert_acknowledged(&wal, &results),
         kept + added
     );
 }

@@ -22,7 +22,7 @@ struct Ended {
     wal: Option<Wal>,
     /// The states that the log may be in.
     states: Vec<Model>,
-    /// True if a change of the log has failed, and not a release or upkeep.
+    /// True if a change of the log has failed, and not a release or maintenance.
     in_change: bool,
 }
 
@@ -43,7 +43,7 @@ fn run(disk: &Sim, seed: u64) -> Option<Ended> {
         }
         let after = model.after(&step, wal.bounds());
         if apply(&wal, &step).is_err() {
-            let in_change = !matches!(step, Step::Release(_) | Step::Upkeep);
+            let in_change = !matches!(step, Step::Release(_) | Step::Maintain);
             return Some(Ended { wal: Some(wal), states: vec![model, after], in_change });
         }
         model = after;
@@ -53,7 +53,7 @@ fn run(disk: &Sim, seed: u64) -> Option<Ended> {
 
 /// Opens the log, which must be in one of `states`, appends, and cuts the power. Nothing may be
 /// lost.
-fn opens_and_stays(disk: &Sim, seed: u64, states: &[Model], context: &str) {
+fn check_recovery(disk: &Sim, seed: u64, states: &[Model], context: &str) {
     let failed = |error: &dyn std::fmt::Debug| -> ! { panic!("{context}: {error:?}") };
     let (wal, _) = open(disk.clone(), &options(seed)).unwrap_or_else(|error| failed(&error));
     wal.verify().unwrap_or_else(|error| failed(&error));
@@ -83,7 +83,7 @@ fn handle_is_sound(ended: &Ended, context: &str) {
     let (_, last) = wal.bounds();
     match wal.append(last + 1, &["behind the error"]) {
         Err(Error::Poisoned) => assert!(ended.in_change, "{context}"),
-        // Upkeep has poisoned the file that the log appends to.
+        // Maintenance has poisoned the file that the log appends to.
         Err(Error::Disk(error)) if error.kind() == Kind::Poisoned => {
             assert!(!ended.in_change, "{context}");
         }
@@ -98,7 +98,7 @@ fn handle_is_sound(ended: &Ended, context: &str) {
 
 /// Causes one fault in one run, then kills the process, cuts the power, or uses the log further.
 /// Returns false if the run ended before the fault.
-fn strike(operation: Operation, effect: Effect, skip: u64, seed: u64) -> bool {
+fn inject(operation: Operation, effect: Effect, skip: u64, seed: u64) -> bool {
     let context = format!("SEED={seed} {effect:?} at {operation:?} {skip}");
     let disk = new_disk(seed);
     disk.inject(Fault::new(operation, effect).after(skip));
@@ -108,22 +108,22 @@ fn strike(operation: Operation, effect: Effect, skip: u64, seed: u64) -> bool {
     disk.heal();
     let (killed, crashed) = (disk.fork(), disk.fork());
     killed.kill();
-    opens_and_stays(&killed, seed, &ended.states, &format!("{context}, killed"));
+    check_recovery(&killed, seed, &ended.states, &format!("{context}, killed"));
     for outcome in 0..3 {
         let crashed = crashed.fork();
         crashed.crash(outcome);
-        opens_and_stays(&crashed, seed, &ended.states, &format!("{context}, crashed"));
+        check_recovery(&crashed, seed, &ended.states, &format!("{context}, crashed"));
     }
     handle_is_sound(&ended, &context);
     true
 }
 
 /// Lets each operation of one kind fail, one per run. Returns the number of runs.
-fn strike_each(operation: Operation, effect: Effect, seeds: std::ops::Range<u64>) -> u64 {
+fn inject_each(operation: Operation, effect: Effect, seeds: std::ops::Range<u64>) -> u64 {
     let mut struck = 0;
     for seed in seeds {
         let mut skip = 0;
-        while strike(operation, effect, skip, seed) {
+        while inject(operation, effect, skip, seed) {
             skip += 1;
         }
         struck += skip;
@@ -134,19 +134,19 @@ fn strike_each(operation: Operation, effect: Effect, seeds: std::ops::Range<u64>
 
 #[test]
 fn no_failing_write_loses_acknowledged_entries() {
-    assert!(strike_each(Operation::Write, Effect::Io, 0..8) > 200);
-    assert!(strike_each(Operation::Write, Effect::Torn, 0..8) > 200);
+    assert!(inject_each(Operation::Write, Effect::Io, 0..8) > 200);
+    assert!(inject_each(Operation::Write, Effect::Torn, 0..8) > 200);
 }
 
 #[test]
 fn no_failing_sync_loses_acknowledged_entries() {
-    assert!(strike_each(Operation::Sync, Effect::Io, 0..16) > 200);
-    assert!(strike_each(Operation::SyncDir, Effect::Io, 0..16) > 200);
+    assert!(inject_each(Operation::Sync, Effect::Io, 0..16) > 200);
+    assert!(inject_each(Operation::SyncDir, Effect::Io, 0..16) > 200);
 }
 
 #[test]
 fn no_failing_read_loses_acknowledged_entries() {
-    assert!(strike_each(Operation::Read, Effect::Io, 0..8) > 20);
+    assert!(inject_each(Operation::Read, Effect::Io, 0..8) > 20);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn no_other_failing_operation_loses_acknowledged_entries() {
         Operation::Allocate,
     ];
     for operation in operations {
-        assert!(strike_each(operation, Effect::Io, 0..8) > 0, "{operation:?}");
+        assert!(inject_each(operation, Effect::Io, 0..8) > 0, "{operation:?}");
     }
 }
 

@@ -43,10 +43,11 @@ fn try_step(wal: &Wal, step: &Step, model: &mut Model, context: &str) -> bool {
 
 /// After the disk is healed, the log must have the right entries and accept more, also after a
 /// crash.
-fn goes_on(disk: &Sim, wal: Option<Wal>, seed: u64, mut model: Model, context: &str) {
+fn check_recovery(disk: &Sim, wal: Option<Wal>, seed: u64, mut model: Model, context: &str) {
     disk.heal();
     let wal = wal.unwrap_or_else(|| open(disk.clone(), &options(seed)).unwrap().0);
-    for step in [Step::Append(vec![b"room".as_slice().into(); 3]), Step::Upkeep, Step::Truncate(70)]
+    for step in
+        [Step::Append(vec![b"room".as_slice().into(); 3]), Step::Maintain, Step::Truncate(70)]
     {
         let after = model.after(&step, wal.bounds());
         apply(&wal, &step).unwrap_or_else(|error| panic!("{context}, healed: {error:?}"));
@@ -64,20 +65,20 @@ fn goes_on(disk: &Sim, wal: Option<Wal>, seed: u64, mut model: Model, context: &
 
 /// Counters of the runs.
 #[derive(Debug, Default)]
-struct Met {
+struct Coverage {
     runs: u64,
-    refused: u64,
-    truncations_refused: u64,
+    rejected: u64,
+    truncations_rejected: u64,
 }
 
 /// Runs a workload on a disk with `capacity` bytes.
-fn run_in(capacity: u64, seed: u64, met: &mut Met) {
+fn run_in(capacity: u64, seed: u64, coverage: &mut Coverage) {
     let context = format!("SEED={seed} capacity {capacity}");
     let disk = new_disk(seed);
     disk.set_capacity(capacity);
     let mut model = Model::new();
     let mut wal = try_open(&disk, seed, &context);
-    met.runs += 1;
+    coverage.runs += 1;
     // True if the last change was a truncation: it may have used up the space reserved for
     // truncations.
     let mut marked = false;
@@ -102,12 +103,12 @@ fn run_in(capacity: u64, seed: u64, met: &mut Met) {
             };
             continue;
         }
-        met.refused += 1;
+        coverage.rejected += 1;
         assert!(!matches!(step, Step::Release(_)), "{context}: a release needs space");
         assert_eq!(log.bounds(), before, "{context}");
         if matches!(step, Step::Truncate(_)) {
             assert!(marked, "{context}: a truncation needs space");
-            met.truncations_refused += 1;
+            coverage.truncations_rejected += 1;
         }
     }
     if let Some(wal) = &wal {
@@ -116,8 +117,8 @@ fn run_in(capacity: u64, seed: u64, met: &mut Met) {
     }
     let crashed = disk.fork();
     crashed.crash(capacity);
-    goes_on(&crashed, None, seed, model.clone(), &format!("{context}, crashed"));
-    goes_on(&disk, wal, seed, model, &context);
+    check_recovery(&crashed, None, seed, model.clone(), &format!("{context}, crashed"));
+    check_recovery(&disk, wal, seed, model, &context);
 }
 
 /// Removes suffixes on a full disk until that fails. Returns how many it removed.
@@ -129,13 +130,13 @@ fn truncations_when_full(options: &Options) -> u64 {
     let mut next = 101;
     while wal.append(next, &[[2; 5000]]).map(|()| next += 1).is_ok() {}
     let mut removed = 0;
-    let refused = loop {
+    let rejected = loop {
         if let Err(error) = wal.truncate_suffix(100 - removed) {
             break error;
         }
         removed += 1;
     };
-    assert!(refused.is_full(), "{refused:?}");
+    assert!(rejected.is_full(), "{rejected:?}");
     assert_eq!(wal.bounds().1, 100 - removed);
     let reopened = disk.fork();
     for (disk, wal) in [(disk, Some(wal)), (reopened, None)] {
@@ -166,14 +167,14 @@ fn a_call_rejected_by_a_full_disk_has_no_effect_after_a_crash() {
         let disk = new_disk(seed);
         let (wal, _) = open(disk.clone(), &options(seed)).unwrap();
         wal.append(1, &["one", "two", "three"]).unwrap();
-        let refuse = |effect| disk.inject(Fault::new(Operation::Write, effect).on(".wal"));
-        refuse(Effect::Full);
+        let fail_write = |effect| disk.inject(Fault::new(Operation::Write, effect).on(".wal"));
+        fail_write(Effect::Full);
         assert!(wal.append(4, &["four"]).unwrap_err().is_full());
         // The log now writes a block of zeros after each batch. The batch fits on the disk, the
         // zeros do not.
-        refuse(Effect::Short(BLOCK));
+        fail_write(Effect::Short(BLOCK));
         assert!(wal.truncate_suffix(2).unwrap_err().is_full());
-        refuse(Effect::Short(BLOCK));
+        fail_write(Effect::Short(BLOCK));
         assert!(wal.append(4, &["four"]).unwrap_err().is_full());
         let killed = disk.fork();
         killed.kill();
@@ -187,7 +188,7 @@ fn a_call_rejected_by_a_full_disk_has_no_effect_after_a_crash() {
 
 #[test]
 fn a_log_works_on_a_disk_of_any_size() {
-    let mut met = Met::default();
+    let mut coverage = Coverage::default();
     for seed in 0..12 {
         let whole = new_disk(seed);
         let (mut largest, mut model) = (0, Model::new());
@@ -197,16 +198,16 @@ fn a_log_works_on_a_disk_of_any_size() {
             largest = largest.max(whole.allocated());
         }
         for capacity in (0..=largest).step_by(BLOCK as usize) {
-            run_in(capacity, seed, &mut met);
+            run_in(capacity, seed, &mut coverage);
         }
     }
-    println!("{met:?}");
-    assert!(met.refused > 1000, "{met:?}");
+    println!("{coverage:?}");
+    assert!(coverage.rejected > 1000, "{coverage:?}");
 }
 
 /// Runs a workload in which the disk is full at one operation. Returns false if the run had too few
 /// such operations.
-fn run_with(operation: Operation, skip: u64, seed: u64, met: &mut Met) -> bool {
+fn run_with(operation: Operation, skip: u64, seed: u64, coverage: &mut Coverage) -> bool {
     let context = format!("SEED={seed} full at {operation:?} {skip}");
     let disk = new_disk(seed);
     // Only creating a file needs space, and the log creates only spare files.
@@ -232,26 +233,26 @@ fn run_with(operation: Operation, skip: u64, seed: u64, met: &mut Met) -> bool {
             assert!(again, "{context}: rejected again");
         }
     }
-    met.runs += 1;
-    met.refused += full;
-    goes_on(&disk, Some(wal), seed, model, &context);
+    coverage.runs += 1;
+    coverage.rejected += full;
+    check_recovery(&disk, Some(wal), seed, model, &context);
     full > 0
 }
 
 #[test]
 fn a_disk_full_at_one_operation_fails_only_that_call() {
-    let mut met = Met::default();
+    let mut coverage = Coverage::default();
     for seed in 0..6 {
         for operation in [Operation::Open, Operation::Allocate, Operation::Write, Operation::Rename]
         {
             let mut skip = 0;
-            while run_with(operation, skip, seed, &mut met) {
+            while run_with(operation, skip, seed, &mut coverage) {
                 skip += 1;
             }
         }
     }
-    println!("{met:?}");
-    assert!(met.refused > 300, "{met:?}");
+    println!("{coverage:?}");
+    assert!(coverage.rejected > 300, "{coverage:?}");
 }
 
 #[test]

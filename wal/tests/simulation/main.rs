@@ -3,8 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+mod corruption;
 mod crash;
-mod damage;
 mod faults;
 mod full;
 mod hostile;

@@ -53,18 +53,18 @@ pub const TARGETS: [(Target, &str); 10] = [
 ];
 
 /// A small intact file with all kinds of nodes.
-pub struct Specimen {
+pub struct Fixture {
     pub bytes: Vec<u8>,
     pub seals: Vec<Seal>,
 }
 
-impl Specimen {
-    pub fn get() -> &'static Specimen {
-        static SPECIMEN: OnceLock<Specimen> = OnceLock::new();
-        SPECIMEN.get_or_init(|| {
+impl Fixture {
+    pub fn get() -> &'static Fixture {
+        static FIXTURE: OnceLock<Fixture> = OnceLock::new();
+        FIXTURE.get_or_init(|| {
             let bytes = make();
             let seals = seals(&bytes);
-            Specimen { bytes, seals }
+            Fixture { bytes, seals }
         })
     }
 
@@ -110,13 +110,13 @@ fn make() -> Vec<u8> {
         }
         for row in 0..8 {
             let len = if row == 5 { 1_100 } else { 700 };
-            tree.put(Table(1), Key::new(row, round, 0), &bytes(row, len)).unwrap();
+            tree.put_row(Table(1), Key::new(row, round, 0), &bytes(row, len)).unwrap();
         }
         if round == 1 {
             drop(tree.plan_sweep(Key::MIN, 1 << 30));
         }
         let written = tree.checkpoint(&[round as u8 + 1; 9]).unwrap().unwrap().write().unwrap();
-        tree.checkpointed(written);
+        tree.finish_checkpoint(written);
     }
     tree.verify().unwrap();
     let mut bytes = content(&disk, Path::new(PATH));
@@ -142,7 +142,7 @@ fn options() -> Options {
 
 /// Makes a file from an input.
 pub fn forge(target: Target, data: &[u8]) -> Vec<u8> {
-    let specimen = Specimen::get();
+    let fixture = Fixture::get();
     let mut input = Input(data);
     if target == Target::File {
         let mut bytes = Vec::new();
@@ -153,7 +153,7 @@ pub fn forge(target: Target, data: &[u8]) -> Vec<u8> {
         }
         return bytes;
     }
-    let mut bytes = specimen.bytes.clone();
+    let mut bytes = fixture.bytes.clone();
     if target == Target::Mutated {
         while let Some((at, patch)) = input.patch() {
             let at = at % bytes.len();
@@ -161,7 +161,7 @@ pub fn forge(target: Target, data: &[u8]) -> Vec<u8> {
             bytes[at..at + len].copy_from_slice(&patch[..len]);
         }
     } else {
-        let places = specimen.places(target);
+        let places = fixture.places(target);
         let place = places[usize::from(input.byte()) % places.len()];
         let within = if target == Target::Cell { input.number(2) % SIZE } else { 0 };
         let len = input.0.len().min(SIZE - within);
@@ -172,16 +172,16 @@ pub fn forge(target: Target, data: &[u8]) -> Vec<u8> {
         }
         bytes[place + within..place + within + len].copy_from_slice(&input.0[..len]);
     }
-    reseal(&mut bytes, &specimen.seals);
+    reseal(&mut bytes, &fixture.seals);
     bytes
 }
 
-/// The input from which [`forge`] makes the intact specimen again, with the part at `place`.
+/// The input from which [`forge`] makes the intact fixture again, with the part at `place`.
 pub fn seed(target: Target, place: usize) -> Vec<u8> {
-    let specimen = Specimen::get();
+    let fixture = Fixture::get();
     let mut data = Vec::new();
     if matches!(target, Target::File | Target::Mutated) {
-        let parts = specimen.bytes.chunks(32).enumerate();
+        let parts = fixture.bytes.chunks(32).enumerate();
         for (number, part) in parts.filter(|(_, part)| part.iter().any(|&byte| byte != 0)) {
             data.extend_from_slice(&(number as u32 * 32).to_le_bytes()[..3]);
             data.push(32);
@@ -190,8 +190,8 @@ pub fn seed(target: Target, place: usize) -> Vec<u8> {
         data.truncate(if target == Target::Mutated { 36 * 4 } else { usize::MAX });
         return data;
     }
-    let at = specimen.places(target)[place];
-    let block = &specimen.bytes[at..at + SIZE];
+    let at = fixture.places(target)[place];
+    let block = &fixture.bytes[at..at + SIZE];
     data.push(place as u8);
     if target == Target::Cell {
         data.extend_from_slice(&[30, 0]);
@@ -277,11 +277,11 @@ fn read(reader: &Reader) {
         }
     }
     for key in keys {
-        let _ = pin.get(key).map(|record| record.map(|record| record.value().map(<[u8]>::len)));
+        let _ = pin.record(key).map(|record| record.map(|record| record.value().map(<[u8]>::len)));
         let _ = pin.row(Table(1), key);
     }
     for table in (0..Table::COUNT).map(Table) {
-        let _ = pin.table(table, Key::MIN).take(STEPS).all(|row| row.is_ok());
+        let _ = pin.rows(table, Key::MIN).take(STEPS).all(|row| row.is_ok());
     }
 }
 
@@ -296,17 +296,17 @@ fn change(tree: &mut Tree, round: u64) -> Result<(), Error> {
     }
     for row in 0..8 {
         let key = Key::new(row, round, 0);
-        let _ = tree.get(Table(1), key);
-        let _ = tree.put(Table(1), key, &[9; 300]);
-        let _ = tree.delete(Table(1), Key::new(row + 1, 2, 0));
+        let _ = tree.row(Table(1), key);
+        let _ = tree.put_row(Table(1), key, &[9; 300]);
+        let _ = tree.delete_row(Table(1), Key::new(row + 1, 2, 0));
     }
     if let Some(sweep) = tree.plan_sweep(Key::MIN, 1 << 20) {
         let swept = sweep.run(&mut |key, _| key.sub % 2 == round % 2)?;
-        tree.adopt(swept)?;
+        tree.apply_sweep(swept)?;
     }
     if let Some(checkpoint) = tree.checkpoint(&[round as u8; 5])? {
         let written = checkpoint.write()?;
-        tree.checkpointed(written);
+        tree.finish_checkpoint(written);
     }
     Ok(())
 }

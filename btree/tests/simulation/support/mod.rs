@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use revd_btree::{
-    Checkpoint, Error, Key, Options, Pin, Reader, Sweep, Swept, Table, Tree, Written,
+    Checkpoint, CheckpointResult, Error, Key, Options, Pin, Reader, Sweep, SweepResult, Table, Tree,
 };
 use revd_disk::Disk;
 
@@ -58,7 +58,7 @@ type Bytes = Arc<[u8]>;
 pub struct Model {
     pub records: BTreeMap<Key, (Bytes, Bytes)>,
     pub rows: BTreeMap<(u8, Key), Bytes>,
-    pub note: Vec<u8>,
+    pub metadata: Vec<u8>,
 }
 
 impl Model {
@@ -81,14 +81,14 @@ impl Model {
         }
         assert!(cursor.prev().is_none());
         for key in self.records.keys().filter(|_| rng.one_in(7)) {
-            let record = pin.get(*key).unwrap().expect("it is in the model");
+            let record = pin.record(*key).unwrap().expect("it is in the model");
             assert_eq!(record.head, &*self.records[key].0);
             let missing = Key { kind: key.kind + 1, ..*key };
-            assert!(pin.get(missing).unwrap().is_none());
+            assert!(pin.record(missing).unwrap().is_none());
         }
         let from = Key::new(rng.below(300), 0, 0);
         for table in TABLES {
-            let rows = pin.table(table, from).map(|row| row.unwrap());
+            let rows = pin.rows(table, from).map(|row| row.unwrap());
             let wanted = self.rows.range((table.0, from)..=(table.0, Key::MAX));
             let wanted = wanted.map(|((_, key), value)| (*key, &**value));
             assert!(rows.eq(wanted), "rows of {table:?}");
@@ -113,7 +113,7 @@ impl Model {
         assert!(cursor.prev().is_none(), "more records backwards than forwards");
         for table in TABLES {
             let mut wanted = self.rows.range((table.0, Key::MIN)..=(table.0, Key::MAX));
-            for row in pin.table(table, Key::MIN) {
+            for row in pin.rows(table, Key::MIN) {
                 let (key, value) = row?;
                 let ((_, wanted), bytes) = wanted.next().expect("no more rows than there were");
                 assert_eq!((key, value), (*wanted, &**bytes));
@@ -140,12 +140,12 @@ pub struct Run {
     /// The state of the checkpoint that is being written.
     pub in_flight: Option<Model>,
     frozen: Option<Checkpoint>,
-    swept: Option<(Swept, Vec<Key>)>,
+    swept: Option<(SweepResult, Vec<Key>)>,
     /// True for larger batches of appends.
     pub big: bool,
-    /// True if a sweep was adopted since the last checkpoint began.
+    /// True if a sweep was applied since the last checkpoint began.
     pub adopted: bool,
-    /// True if the outstanding checkpoint includes an adopted sweep.
+    /// True if the pending checkpoint includes an applied sweep.
     pub sweep_in_flight: bool,
 }
 
@@ -191,7 +191,7 @@ impl Run {
                 self.sweep();
                 Ok(())
             }
-            _ => self.adopt(),
+            _ => self.apply_sweep(),
         }
     }
 
@@ -229,7 +229,7 @@ impl Run {
             };
             let (table, key) = self.row();
             let value = self.rng.bytes(len as usize);
-            self.tree.put(table, key, &value)?;
+            self.tree.put_row(table, key, &value)?;
             self.live.rows.insert((table.0, key), value);
         }
         Ok(())
@@ -239,12 +239,12 @@ impl Run {
         let many = self.rng.one_in(8);
         for _ in 0..=self.rng.below(if many { 400 } else { 10 }) {
             let (table, key) = self.row();
-            let removed = self.tree.delete(table, key)?;
+            let removed = self.tree.delete_row(table, key)?;
             assert_eq!(removed, self.live.rows.remove(&(table.0, key)).is_some());
         }
         let (table, key) = self.row();
         let value = self.live.rows.get(&(table.0, key)).map(|value| value.to_vec());
-        assert_eq!(self.tree.get(table, key)?, value);
+        assert_eq!(self.tree.row(table, key)?, value);
         Ok(())
     }
 
@@ -260,16 +260,16 @@ impl Run {
 
     pub fn begin_checkpoint(&mut self) -> Result<(), Error> {
         if self.frozen.is_some() {
-            let refused = self.tree.checkpoint(b"");
-            assert!(matches!(refused, Err(Error::CheckpointPending)));
+            let rejected = self.tree.checkpoint(b"");
+            assert!(matches!(rejected, Err(Error::CheckpointPending)));
             return Ok(());
         }
         let len = self.rng.below(60) as usize;
-        // Each note is unique, so that it identifies the checkpoint that was found.
-        self.live.note = [&self.rng.next().to_le_bytes(), &*self.rng.bytes(len)].concat();
+        // The metadata is unique, so that it identifies the checkpoint that was found.
+        self.live.metadata = [&self.rng.next().to_le_bytes(), &*self.rng.bytes(len)].concat();
         // A checkpoint that has found the disk full is written before the next one.
         let unwritten = self.in_flight.clone();
-        self.frozen = self.tree.checkpoint(&self.live.note)?;
+        self.frozen = self.tree.checkpoint(&self.live.metadata)?;
         self.durable = unwritten.unwrap_or_else(|| self.durable.clone());
         self.published = self.live.clone();
         self.in_flight = self.frozen.is_some().then(|| self.live.clone());
@@ -277,7 +277,7 @@ impl Run {
         Ok(())
     }
 
-    /// Takes the outstanding checkpoint, to write it. Report the result to [`Run::written`].
+    /// Takes the pending checkpoint, to write it. Report the result to [`Run::written`].
     pub fn take_frozen(&mut self) -> Option<Checkpoint> {
         self.frozen.take()
     }
@@ -289,10 +289,10 @@ impl Run {
         Ok(())
     }
 
-    pub fn written(&mut self, written: Written) {
-        self.tree.checkpointed(written);
+    pub fn written(&mut self, written: CheckpointResult) {
+        self.tree.finish_checkpoint(written);
         self.durable = self.in_flight.take().expect("what was frozen");
-        assert_eq!(self.tree.note(), self.durable.note);
+        assert_eq!(self.tree.checkpoint_metadata(), self.durable.metadata);
     }
 
     pub fn plan(&mut self) -> Option<Sweep> {
@@ -317,9 +317,9 @@ impl Run {
         self.swept = Some((swept, removed));
     }
 
-    pub fn adopt(&mut self) -> Result<(), Error> {
+    pub fn apply_sweep(&mut self) -> Result<(), Error> {
         let Some((swept, removed)) = self.swept.take() else { return Ok(()) };
-        self.tree.adopt(swept)?;
+        self.tree.apply_sweep(swept)?;
         self.adopted = true;
         for key in removed {
             self.live.records.remove(&key).expect("it is removed once");
@@ -340,7 +340,7 @@ impl Run {
             assert!(record.value().unwrap() == &*self.live.records[key].1, "value of {key}");
         }
         for ((table, key), value) in &self.live.rows {
-            let found = self.tree.get(Table(*table), *key).unwrap();
+            let found = self.tree.row(Table(*table), *key).unwrap();
             assert_eq!(found.as_deref(), Some(&**value));
         }
     }
@@ -355,7 +355,7 @@ impl Run {
         let mut run = Run::new(tree, 0);
         (run.rng, run.next, run.big) = (rng, next, big);
         (run.live, run.published, run.durable) = (durable.clone(), durable.clone(), durable);
-        assert_eq!(run.tree.note(), run.durable.note);
+        assert_eq!(run.tree.checkpoint_metadata(), run.durable.metadata);
         run
     }
 }

@@ -311,7 +311,7 @@ fn rule_5_45_a_rejection_by_the_caller_stays_in_request_order() {
     let world = World::new();
     let stream = world.stream();
     stream.create(key("a"));
-    stream.refuse(denied);
+    stream.reject(denied);
     stream.create(key("b"));
     assert_eq!(next(&stream).watch_id, 0);
     assert_eq!(next(&stream), WatchResponse::rejected(denied.into(), 1));

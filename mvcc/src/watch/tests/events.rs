@@ -233,7 +233,7 @@ fn rule_5_40_replacing_the_store_makes_every_watcher_unsynced() {
     for value in ["2", "3", "4"] {
         installed.put("a", value);
     }
-    world.hub.reset_over(installed.past.clone());
+    world.hub.reset_history(installed.past.clone());
     assert_eq!(world.hub.stats().behind, 2);
     assert_eq!(brief(&next(&stream)), ["+a@2"], "queued before");
     assert_eq!(brief(&next(&stream)), ["+a@3", "+a@4"]);
@@ -246,7 +246,7 @@ fn rule_5_40_replacing_the_store_makes_every_watcher_unsynced() {
         later.put("a", &value.to_string());
     }
     later.compact(8);
-    world.hub.reset_over(later.past.clone());
+    world.hub.reset_history(later.past.clone());
     assert_eq!(next(&stream).compact_revision, 8);
     assert_silent(&stream);
 }
@@ -297,7 +297,7 @@ fn identical_responses_are_coalesced() {
     world.put("a", "2");
     let next = |bytes| {
         let mut others = Vec::new();
-        match stream.poll_alike(Waker::noop(), bytes, &mut others) {
+        match stream.poll_coalesced(Waker::noop(), bytes, &mut others) {
             Poll::Ready(response) => {
                 let response = response.unwrap();
                 (brief(&response).join(" "), response.watch_id, others)

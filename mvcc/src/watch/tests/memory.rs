@@ -13,7 +13,7 @@ use crate::error::{Fatal, ReadError, Rejected};
 use crate::events::{Batch, Change};
 use crate::key_value::{KeyValue, KeyValueRef};
 use crate::watch::Hub;
-use crate::watch::history::{EventBound, History, PastEvent, Scanned};
+use crate::watch::history::{History, HistoryProgress, PastEvent, ReadLimits};
 
 /// A writer, its history and the hub.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ impl World {
         let past = Arc::new(Memory::default());
         past.state.lock().revision = 1;
         past.state.lock().compacted = -1;
-        World { hub: Hub::over(past.clone()), past }
+        World { hub: Hub::with_history(past.clone()), past }
     }
 
     pub(super) fn stream(&self) -> WatchStream {
@@ -163,13 +163,13 @@ impl Versions {
     }
 }
 
-struct Past<'a> {
+struct StoredEvent<'a> {
     versions: &'a Versions,
     change: &'a Change,
     previous: Option<KeyValue>,
 }
 
-impl PastEvent for Past<'_> {
+impl PastEvent for StoredEvent<'_> {
     fn is_put(&self) -> bool {
         self.change.is_put
     }
@@ -184,12 +184,12 @@ impl PastEvent for Past<'_> {
     }
 }
 
-impl Past<'_> {
-    fn new<'a>(versions: &'a Versions, change: &'a Change) -> Past<'a> {
+impl StoredEvent<'_> {
+    fn new<'a>(versions: &'a Versions, change: &'a Change) -> StoredEvent<'a> {
         let kv = &change.kv;
         let is_creation = change.is_put && kv.create_revision == kv.mod_revision;
         let previous = versions.record_at(&kv.key, kv.mod_revision - 1);
-        Past { versions, change, previous: previous.filter(|_| !is_creation) }
+        StoredEvent { versions, change, previous: previous.filter(|_| !is_creation) }
     }
 }
 
@@ -209,10 +209,10 @@ impl History for Memory {
     fn events(
         &self,
         from: i64,
-        bound: EventBound,
+        bound: ReadLimits,
         wanted: &mut dyn FnMut(&[u8], i64) -> bool,
         each: &mut dyn FnMut(&dyn PastEvent) -> Result<(), ReadError>,
-    ) -> Result<Scanned, ReadError> {
+    ) -> Result<HistoryProgress, ReadError> {
         let versions = {
             let mut state = self.state.lock();
             state.reads += 1;
@@ -237,17 +237,17 @@ impl History for Memory {
             let is_full =
                 revisions >= bound.revisions || bytes >= bound.bytes || records >= bound.records;
             if main != last && is_full {
-                return Ok(Scanned { next: main, revision: versions.revision });
+                return Ok(HistoryProgress { next: main, revision: versions.revision });
             }
             records += 1;
             if wanted(&change.kv.key, main) {
-                each(&Past::new(&versions, change))?;
+                each(&StoredEvent::new(&versions, change))?;
                 bytes += change.kv.key.len() + change.kv.value.len();
                 revisions += usize::from(main != last);
             }
             last = main;
         }
-        Ok(Scanned { next: from.max(versions.revision + 1), revision: versions.revision })
+        Ok(HistoryProgress { next: from.max(versions.revision + 1), revision: versions.revision })
     }
 
     fn record_at(&self, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Fatal> {

@@ -143,7 +143,7 @@ impl Client {
         assert!(bytes <= self.options.queue_bytes.max(4 * 300), "{bytes} bytes queued");
         for _ in 0..count {
             let (bytes, mut others) = (self.rng.below(3) as usize * 500, Vec::new());
-            let polled = self.stream.poll_alike(Waker::noop(), bytes, &mut others);
+            let polled = self.stream.poll_coalesced(Waker::noop(), bytes, &mut others);
             let Poll::Ready(response) = polled else { return };
             let response = response.unwrap();
             for watch_id in others {

@@ -85,7 +85,7 @@ fn rule_7_2_a_store_can_be_compacted_to_zero_once() {
     assert_eq!(space.view.compacted(), 0);
     assert_eq!(space.compact(0), Err(Rejected::Compacted));
     space.sweep_all();
-    assert_eq!(space.store.finished(), 0);
+    assert_eq!(space.store.finished_compaction(), 0);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn rule_7_3_the_floor_is_durable() {
     assert_eq!(space.rejection(&Range { revision: 2, ..all() }), Rejected::Compacted);
     space.sweep_all();
     let space = space.reopen();
-    assert_eq!((space.store.finished(), space.store.is_compacting()), (3, false));
+    assert_eq!((space.store.finished_compaction(), space.store.is_compacting()), (3, false));
 }
 
 #[test]
@@ -193,13 +193,13 @@ fn a_step_of_compaction_handles_no_more_revisions_than_it_may() {
     space.checkpoint();
     space.compact(space.revision()).unwrap();
     let (mut steps, mut removed) = (0, 0);
-    while let Some(job) = space.store.sweep() {
+    while let Some(job) = space.store.plan_sweep() {
         let done = job.run().unwrap();
         // The last leaf of a step may extend past the step's last revision.
         assert!(done.removed() < 2 * REVISIONS, "{} in step {steps}", done.removed());
         removed += done.removed();
         steps += 1;
-        space.store.swept(done).unwrap();
+        space.store.apply_sweep(done).unwrap();
     }
     assert!(removed > 900, "only {removed} revisions are gone");
     // The steps that hash are as short as those that remove.
@@ -216,13 +216,13 @@ fn rule_7_8_an_interrupted_compaction_is_resumed() {
     space.checkpoint();
     space.compact(space.revision()).unwrap();
     space.checkpoint();
-    let job = space.store.sweep().unwrap();
-    space.store.swept(job.run().unwrap()).unwrap();
+    let job = space.store.plan_sweep().unwrap();
+    space.store.apply_sweep(job.run().unwrap()).unwrap();
     let mut space = space.reopen();
     assert!(space.store.is_compacting());
     assert_eq!(space.store.stats().spare, 0, "the index starts out compacted");
     space.sweep_all();
-    assert_eq!(space.store.finished(), space.revision());
+    assert_eq!(space.store.finished_compaction(), space.revision());
     assert_eq!(space.range(&all()).count, 20);
     space.store.verify().unwrap();
 }
@@ -369,11 +369,11 @@ fn compactions_that_outpace_their_jobs_make_progress_and_keep_their_hashes() {
         }
         hashes.push(space.view.hash_kv(space.revision() - 3).unwrap());
         space.compact(space.revision() - 3).unwrap();
-        let job = space.store.sweep().unwrap();
-        space.store.swept(job.run().unwrap()).unwrap();
+        let job = space.store.plan_sweep().unwrap();
+        space.store.apply_sweep(job.run().unwrap()).unwrap();
         assert!(space.store.unfinished_compactions() <= 11);
     }
-    assert!(space.store.finished() > 1_500, "{}", space.store.finished());
+    assert!(space.store.finished_compaction() > 1_500, "{}", space.store.finished_compaction());
     space.sweep_all();
     for hashed in &hashes[90..] {
         assert_eq!(space.view.hash_kv(hashed.hash_revision).unwrap(), *hashed);
@@ -390,10 +390,10 @@ fn exports_that_always_overlap_do_not_stop_compaction() {
             space.put("a", "");
             space.compact(space.revision()).unwrap();
         }
-        while let Some(job) = space.store.sweep() {
-            space.store.swept(job.run().unwrap()).unwrap();
+        while let Some(job) = space.store.plan_sweep() {
+            space.store.apply_sweep(job.run().unwrap()).unwrap();
         }
-        assert_eq!(space.store.finished(), export.compacted());
+        assert_eq!(space.store.finished_compaction(), export.compacted());
     }
 }
 

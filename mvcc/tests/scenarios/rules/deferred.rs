@@ -5,8 +5,8 @@ use std::cell::Cell;
 use std::task::{Poll, Waker};
 
 use revd_mvcc::{
-    DeleteRange, Interval, OpDone, Put, Range, Ranged, ReadCost, ReadError, SortOrder, SortTarget,
-    Txn, Watch, WatchOptions, WatchStream,
+    DeleteRange, Interval, OpResponse, Put, Range, RangeResponse, ReadCost, ReadError, SortOrder,
+    SortTarget, Txn, Watch, WatchOptions, WatchStream,
 };
 
 use crate::rules::key_space::KeySpace;
@@ -23,12 +23,14 @@ fn all() -> Range {
     Range::new(Interval::all())
 }
 
-fn values(done: &OpDone) -> Vec<String> {
+fn values(done: &OpResponse) -> Vec<String> {
     let records: Vec<_> = match done {
-        OpDone::Range(done) => done.records().collect(),
-        OpDone::Put(done) => done.prev_kv.clone().into_iter().collect(),
-        OpDone::Deleted(done) => done.prev_kvs.clone(),
-        OpDone::Txn(done) => return done.responses.iter().map(|op| values(op).join(",")).collect(),
+        OpResponse::Range(done) => done.records().collect(),
+        OpResponse::Put(done) => done.prev_kv.clone().into_iter().collect(),
+        OpResponse::Deleted(done) => done.prev_kvs.clone(),
+        OpResponse::Txn(done) => {
+            return done.responses.iter().map(|op| values(op).join(",")).collect();
+        }
     };
     records.iter().map(|kv| String::from_utf8(kv.value.to_vec()).unwrap()).collect()
 }
@@ -40,7 +42,7 @@ fn each_read_sees_the_writes_before_it_whatever_happens_later() {
         .then(all())
         .then(Put { prev_kv: true, ..Put::new("c", "new c") })
         .then(Range { sort_order: SortOrder::Descend, limit: 2, ..all() })
-        .then(DeleteRange { prev_kv: true, ..DeleteRange::new(Interval::from_on("c")) })
+        .then(DeleteRange { prev_kv: true, ..DeleteRange::new(Interval::starting_at("c")) })
         .then(Range::new("c"))
         .then(Range { revision: 3, ..all() })
         .then(all())
@@ -55,11 +57,11 @@ fn each_read_sees_the_writes_before_it_whatever_happens_later() {
         }
     }
     keys.store.publish();
-    while let Some(job) = keys.store.sweep() {
-        keys.store.swept(job.run().unwrap()).unwrap();
+    while let Some(job) = keys.store.plan_sweep() {
+        keys.store.apply_sweep(job.run().unwrap()).unwrap();
         keys.store.publish();
     }
-    let mut done = OpDone::Txn(done);
+    let mut done = OpResponse::Txn(done);
     assert!(values(&done).iter().all(String::is_empty), "nothing was read so far");
     reads.unwrap().complete(&mut done).unwrap();
     let expected = [
@@ -77,7 +79,7 @@ fn each_read_sees_the_writes_before_it_whatever_happens_later() {
 }
 
 #[test]
-fn the_pieces_of_a_deferred_range_are_what_the_range_returns() {
+fn the_chunks_of_a_deferred_range_equal_the_range() {
     let keys = filled();
     for range in [
         all(),
@@ -88,11 +90,11 @@ fn the_pieces_of_a_deferred_range_are_what_the_range_returns() {
         Range { sort_order: SortOrder::Descend, sort_target: SortTarget::Value, limit: 3, ..all() },
         Range::new("b"),
     ] {
-        let (Ranged { revision, .. }, reads) = keys.view.range_deferred(&range).unwrap();
+        let (RangeResponse { revision, .. }, reads) = keys.view.range_deferred(&range).unwrap();
         let (done, mut rest) = reads.measure(0, &|_| true).unwrap().unwrap();
         let pieces: Vec<_> = (0..done.returned).map(|_| rest.next(1).unwrap()).collect();
         assert_eq!(rest.bytes(), 0);
-        let found = Ranged { kvs: pieces.concat().into(), revision, ..done };
+        let found = RangeResponse { kvs: pieces.concat().into(), revision, ..done };
         assert_eq!(found, keys.view.range(&range).unwrap(), "{range:?}");
     }
 }
@@ -126,7 +128,7 @@ fn overlapping_deletions_need_disk_space_for_each_key_once() {
         keys.store.put(&Put::new(format!("{n:0500}"), "")).unwrap().unwrap();
     }
     keys.disk.set_capacity(32 << 20);
-    let deletions = (0..500).map(|n| DeleteRange::new(Interval::from_on(format!("{n:0500}"))));
+    let deletions = (0..500).map(|n| DeleteRange::new(Interval::starting_at(format!("{n:0500}"))));
     keys.store.txn(&deletions.fold(Txn::new(), Txn::then)).unwrap().unwrap();
     assert_eq!(keys.store.stats().keys, 0);
 }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{
-    Compare, DeleteRange, Deleted, KeyValue, LeaseId, Op, Operand, Options, Put, PutDone, Range,
-    Ranged, ReadError, Rejected, Revision, Store, Txn, TxnDone, View,
+    Compare, DeleteRange, DeleteRangeResponse, KeyValue, LeaseId, Op, Operand, Options, Put,
+    PutResponse, Range, RangeResponse, ReadError, Rejected, Revision, Store, Txn, TxnResponse,
+    View,
 };
 
 use crate::rules::wire;
@@ -46,7 +47,7 @@ impl KeySpace {
         self.write(&put(key, value)).unwrap().revision.0
     }
 
-    pub(crate) fn write(&mut self, put: &Put) -> Result<PutDone, Rejected> {
+    pub(crate) fn write(&mut self, put: &Put) -> Result<PutResponse, Rejected> {
         put.check().unwrap();
         let done = self.store.put(put).unwrap();
         self.store.publish();
@@ -54,18 +55,18 @@ impl KeySpace {
     }
 
     /// Deletes and publishes.
-    pub(crate) fn delete(&mut self, key: &str, end: &str) -> Deleted {
+    pub(crate) fn delete(&mut self, key: &str, end: &str) -> DeleteRangeResponse {
         self.delete_range(&DeleteRange { prev_kv: true, ..delete(key, end) })
     }
 
-    pub(crate) fn delete_range(&mut self, delete: &DeleteRange) -> Deleted {
+    pub(crate) fn delete_range(&mut self, delete: &DeleteRange) -> DeleteRangeResponse {
         delete.check().unwrap();
         let done = self.store.delete_range(delete).unwrap().unwrap();
         self.store.publish();
         done
     }
 
-    pub(crate) fn txn(&mut self, txn: &Txn) -> Result<TxnDone, Rejected> {
+    pub(crate) fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, Rejected> {
         txn.check(128).unwrap();
         let done = self.store.txn(txn).unwrap();
         self.store.publish();
@@ -83,7 +84,7 @@ impl KeySpace {
         self.store.publish();
     }
 
-    pub(crate) fn range(&self, range: &Range) -> Ranged {
+    pub(crate) fn range(&self, range: &Range) -> RangeResponse {
         range.check().unwrap();
         self.view.range(range).unwrap()
     }
@@ -115,7 +116,7 @@ impl KeySpace {
     pub(crate) fn checkpoint(&mut self) {
         if let Some(checkpoint) = self.store.checkpoint(b"note").unwrap() {
             let written = checkpoint.write().unwrap();
-            self.store.checkpointed(written);
+            self.store.finish_checkpoint(written);
         }
     }
 
@@ -123,8 +124,8 @@ impl KeySpace {
     pub(crate) fn sweep_all(&mut self) {
         for _ in 0..1_000 {
             self.checkpoint();
-            while let Some(job) = self.store.sweep() {
-                self.store.swept(job.run().unwrap()).unwrap();
+            while let Some(job) = self.store.plan_sweep() {
+                self.store.apply_sweep(job.run().unwrap()).unwrap();
                 self.store.publish();
             }
             if !self.store.is_compacting() {
@@ -138,7 +139,7 @@ impl KeySpace {
     pub(crate) fn reopen(self) -> Self {
         let Self { disk, mut store, view } = self;
         if let Some(checkpoint) = store.checkpoint(b"note").unwrap() {
-            store.checkpointed(checkpoint.write().unwrap());
+            store.finish_checkpoint(checkpoint.write().unwrap());
         }
         drop((store, view));
         let files = Arc::new(disk.clone());
@@ -155,7 +156,7 @@ pub(crate) fn rejected<T: std::fmt::Debug>(result: Result<T, ReadError>) -> Reje
     }
 }
 
-pub(crate) fn keys(ranged: &Ranged) -> Vec<String> {
+pub(crate) fn keys(ranged: &RangeResponse) -> Vec<String> {
     let text = |kv: KeyValue| String::from_utf8(kv.key.to_vec()).unwrap();
     wire::records(ranged).into_iter().map(text).collect()
 }

@@ -37,7 +37,7 @@ fn rule_6_3_the_ttl_has_a_limit() {
 fn rule_6_5_a_grant_has_no_revision_and_is_durable() {
     let mut space = KeySpace::new();
     space.grant(7);
-    assert_eq!(space.store.set_remaining(LeaseId(7), 33).unwrap(), Ok(()));
+    assert_eq!(space.store.set_remaining_ttl(LeaseId(7), 33).unwrap(), Ok(()));
     let space = space.reopen();
     assert_eq!(space.revision(), 1);
     let lease = space.view.lease(LeaseId(7)).unwrap();
@@ -49,7 +49,7 @@ fn rule_6_5_a_grant_has_no_revision_and_is_durable() {
 fn rule_6_6_an_unknown_lease_cannot_be_revoked() {
     let mut space = KeySpace::new();
     assert_eq!(space.store.revoke(LeaseId(7)).unwrap(), Err(Rejected::LeaseNotFound));
-    assert_eq!(space.store.set_remaining(LeaseId(7), 1).unwrap(), Err(Rejected::LeaseNotFound));
+    assert_eq!(space.store.set_remaining_ttl(LeaseId(7), 1).unwrap(), Err(Rejected::LeaseNotFound));
 }
 
 #[test]

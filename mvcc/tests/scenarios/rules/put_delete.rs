@@ -103,7 +103,7 @@ fn rule_3_9_a_key_has_at_most_one_lease() {
 fn rule_3_10_a_lease_counts_until_it_is_revoked() {
     let mut space = KeySpace::new();
     space.grant(7);
-    space.store.set_remaining(LeaseId(7), 0).unwrap().unwrap();
+    space.store.set_remaining_ttl(LeaseId(7), 0).unwrap().unwrap();
     space.write(&Put { lease: 7, ..put("k", "late") }).unwrap();
     space.store.revoke(LeaseId(7)).unwrap().unwrap();
     space.store.publish();

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use revd_mvcc::{Invalid, Op, OpDone, Put, Range, ReadError, Rejected, SortOrder, SortTarget, Txn};
+use revd_mvcc::{
+    Invalid, Op, OpResponse, Put, Range, ReadError, Rejected, SortOrder, SortTarget, Txn,
+};
 
 use crate::rules::key_space::{KeySpace, all, put, range};
 use crate::rules::wire;
@@ -242,11 +244,11 @@ fn rule_2_5_a_prefix_is_an_ordinary_range() {
 fn rule_2_26_a_cancelled_read_has_no_result() {
     let space = five();
     let abandoned = Arc::new(AtomicBool::new(false));
-    let view = space.view.until(Arc::clone(&abandoned));
+    let view = space.view.cancellable(Arc::clone(&abandoned));
     let txn = Txn { success: vec![Op::Range(all())], ..Txn::default() };
     let expected = space.range(&all());
     assert_eq!(view.range(&all()).unwrap(), expected);
-    assert_eq!(view.txn(&txn).unwrap().responses, [OpDone::Range(expected)]);
+    assert_eq!(view.txn(&txn).unwrap().responses, [OpResponse::Range(expected)]);
 
     abandoned.store(true, Ordering::Relaxed);
     for range in [

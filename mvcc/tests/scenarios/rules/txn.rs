@@ -3,7 +3,8 @@
 use std::task::{Poll, Waker};
 
 use revd_mvcc::{
-    Compare, Op, OpDone, Operand, Put, Range, Rejected, Revision, Txn, TxnDone, Watch, WatchOptions,
+    Compare, Op, OpResponse, Operand, Put, Range, Rejected, Revision, Txn, TxnResponse, Watch,
+    WatchOptions,
 };
 
 use crate::rules::key_space::{
@@ -29,8 +30,8 @@ fn holds(space: &mut KeySpace, compare: Compare) -> bool {
     read
 }
 
-fn ranged(done: &TxnDone, at: usize) -> &revd_mvcc::Ranged {
-    let OpDone::Range(ranged) = &done.responses[at] else { panic!("{done:?}") };
+fn ranged(done: &TxnResponse, at: usize) -> &revd_mvcc::RangeResponse {
+    let OpResponse::Range(ranged) = &done.responses[at] else { panic!("{done:?}") };
     ranged
 }
 
@@ -66,13 +67,13 @@ fn rule_4_2_one_response_for_each_operation_of_the_branch() {
     };
     let done = space.txn(&txn).unwrap();
     assert!(!done.succeeded);
-    let [OpDone::Put(_), OpDone::Range(_), OpDone::Deleted(_), OpDone::Txn(_)] =
+    let [OpResponse::Put(_), OpResponse::Range(_), OpResponse::Deleted(_), OpResponse::Txn(_)] =
         &done.responses[..]
     else {
         panic!("{done:?}")
     };
     let done = space.txn(&txn).unwrap();
-    assert!(done.succeeded && matches!(done.responses[..], [OpDone::Deleted(_)]));
+    assert!(done.succeeded && matches!(done.responses[..], [OpResponse::Deleted(_)]));
 }
 
 #[test]
@@ -258,11 +259,11 @@ fn rule_4_13_inner_headers_have_the_new_revision_from_the_first_write_on() {
         Op::DeleteRange(delete("none", "")),
     ];
     let done = space.txn(&success(ops)).unwrap();
-    let revision = |op: &OpDone| match op {
-        OpDone::Range(done) => done.revision.0,
-        OpDone::Put(done) => done.revision.0,
-        OpDone::Deleted(done) => done.revision.0,
-        OpDone::Txn(done) => done.revision.0,
+    let revision = |op: &OpResponse| match op {
+        OpResponse::Range(done) => done.revision.0,
+        OpResponse::Put(done) => done.revision.0,
+        OpResponse::Deleted(done) => done.revision.0,
+        OpResponse::Txn(done) => done.revision.0,
     };
     let found: Vec<i64> = done.responses.iter().map(revision).collect();
     assert_eq!(found, [1, 1, 2, 2, 2]);
@@ -275,7 +276,7 @@ fn rule_4_14_a_nested_transaction_shares_the_revision() {
     let ops = vec![Op::Put(put("a", "")), Op::Txn(nested), Op::Put(put("c", ""))];
     let done = space.txn(&success(ops)).unwrap();
     assert_eq!(done.revision, Revision(2));
-    let OpDone::Txn(inner) = &done.responses[1] else { panic!("{done:?}") };
+    let OpResponse::Txn(inner) = &done.responses[1] else { panic!("{done:?}") };
     assert_eq!((inner.revision, inner.succeeded), (Revision(0), true));
     assert_eq!(keys(ranged(inner, 1)), ["a", "b"]);
     let stored = [(2, 0, "a", Some((2, 1))), (2, 1, "b", Some((2, 1))), (2, 2, "c", Some((2, 1)))];
@@ -302,8 +303,8 @@ fn rule_4_19_one_nested_transaction_may_put_a_key_and_the_next_delete_it() {
     ];
     let done = space.txn(&success(ops)).unwrap();
     assert_eq!((done.revision, space.get("x")), (Revision(2), None));
-    let OpDone::Txn(second) = &done.responses[1] else { panic!("{done:?}") };
-    assert!(matches!(&second.responses[0], OpDone::Deleted(deleted) if deleted.deleted == 1));
+    let OpResponse::Txn(second) = &done.responses[1] else { panic!("{done:?}") };
+    assert!(matches!(&second.responses[0], OpResponse::Deleted(deleted) if deleted.deleted == 1));
     let stored = [(2, 0, "x", Some((2, 1))), (2, 1, "x", None)];
     assert_eq!(space.view.hash_kv(0).unwrap().hash, super::compaction::hash_of(&stored));
 }
@@ -349,7 +350,7 @@ fn rule_4_24_no_operations_count_as_serializable() {
 fn rule_4_26_an_empty_transaction_succeeds() {
     let mut space = KeySpace::new();
     let done = space.txn(&Txn::default()).unwrap();
-    assert_eq!(done, TxnDone { revision: Revision(1), succeeded: true, responses: vec![] });
+    assert_eq!(done, TxnResponse { revision: Revision(1), succeeded: true, responses: vec![] });
 }
 
 #[test]

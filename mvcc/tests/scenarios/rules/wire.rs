@@ -1,10 +1,10 @@
 //! A decoder for `mvccpb.KeyValue`, written independently of the encoder that it tests.
 
 use bytes::Bytes;
-use revd_mvcc::{KeyValue, Ranged};
+use revd_mvcc::{KeyValue, RangeResponse};
 
 /// Decodes the records of a range response.
-pub(crate) fn records(ranged: &Ranged) -> Vec<KeyValue> {
+pub(crate) fn records(ranged: &RangeResponse) -> Vec<KeyValue> {
     let mut rest = &ranged.kvs[..];
     let mut found = Vec::new();
     while let Some((tag, tail)) = rest.split_first() {

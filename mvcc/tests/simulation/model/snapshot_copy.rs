@@ -12,7 +12,7 @@ use crate::support::model::{Mark, Model};
 use crate::support::verify;
 
 const COPY: &str = "copy";
-const NOTE: &[u8] = b"of the model";
+const METADATA: &[u8] = b"of the model";
 
 /// A copy in progress.
 pub(crate) struct SnapshotCopy {
@@ -41,8 +41,8 @@ impl SnapshotCopy {
     pub(crate) fn begin(store: &mut Store, disk: Sim, mark: Mark) -> Self {
         let disk = Arc::new(disk);
         Import::clear(&*disk, Path::new(COPY)).unwrap();
-        // Two states may differ only in their table rows. The note distinguishes them.
-        let export = store.export(NOTE).unwrap();
+        // Two states may differ only in their table rows. The metadata distinguishes them.
+        let export = store.export(METADATA).unwrap();
         assert_eq!((export.revision().0, export.compacted()), (mark.revision, mark.floor));
         Self { import: begin(&disk), disk, export, mark }
     }
@@ -70,9 +70,9 @@ impl SnapshotCopy {
     /// Installs the copy, and compares it with the exported state.
     pub(crate) fn compare(self, model: &Model, revisions: Vec<i64>) {
         let Self { disk, import, mark, .. } = self;
-        import.unwrap().finish(NOTE).unwrap().install().unwrap();
+        import.unwrap().finish(METADATA).unwrap().install().unwrap();
         let (copy, _) = Store::open(disk.clone(), Path::new(COPY), options()).unwrap();
-        assert_eq!(copy.note(), NOTE);
+        assert_eq!(copy.checkpoint_metadata(), METADATA);
         verify::compare(&copy, model, &mark, revisions);
         drop(copy);
         disk.remove(Path::new(COPY)).unwrap();

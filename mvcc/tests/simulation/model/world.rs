@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use revd_disk::Sim;
 use revd_mvcc::{
-    Checkpoint, LeaseId, OpDone, Options, Ranged, ReadError, Rejected, ScrubAt, ScrubJob, Store,
-    SweepJob, TxnDone, View,
+    Checkpoint, LeaseId, OpResponse, Options, RangeResponse, ReadError, Rejected, ScrubJob,
+    ScrubPosition, Store, SweepJob, TxnResponse, View,
 };
 
 use crate::model::snapshot_copy::SnapshotCopy;
@@ -30,10 +30,10 @@ pub(crate) fn options() -> Options {
     options
 }
 
-/// A checkpoint that is being written: its note and its state.
+/// A checkpoint that is being written: its metadata and its state.
 struct InFlight {
     checkpoint: Checkpoint,
-    note: u64,
+    metadata: u64,
     mark: Mark,
 }
 
@@ -48,14 +48,14 @@ pub(crate) struct World {
     /// The last acknowledged checkpoint.
     durable: (u64, Mark),
     in_flight: Option<InFlight>,
-    notes: u64,
+    checkpoint_number: u64,
     /// For each compaction since the store was opened, the previous floor.
     floors: BTreeMap<i64, i64>,
     /// A sweep job whose result has not been passed to the store yet.
     sweep: Option<SweepJob>,
     /// A scrub job that was not run yet.
     scrub: Option<ScrubJob>,
-    scrub_at: ScrubAt,
+    scrub_at: ScrubPosition,
     /// A snapshot that is being copied into another store.
     snapshot_copy: Option<SnapshotCopy>,
     streams: Vec<WatchClient>,
@@ -67,8 +67,8 @@ impl World {
     pub(crate) fn new(seed: u64) -> Self {
         let disk = Sim::new(seed);
         let files = Arc::new(disk.clone());
-        let note = 0u64.to_le_bytes();
-        let store = Store::create(files, Path::new(TREE), options(), &note).unwrap();
+        let metadata = 0u64.to_le_bytes();
+        let store = Store::create(files, Path::new(TREE), options(), &metadata).unwrap();
         let model = Model::new();
         Self {
             random: Random::new(seed),
@@ -78,11 +78,11 @@ impl World {
             durable: (0, model.now.clone()),
             model,
             in_flight: None,
-            notes: 0,
+            checkpoint_number: 0,
             floors: BTreeMap::new(),
             sweep: None,
             scrub: None,
-            scrub_at: ScrubAt::default(),
+            scrub_at: ScrubPosition::default(),
             snapshot_copy: None,
             streams: Vec::new(),
             counts: BTreeMap::new(),
@@ -203,7 +203,7 @@ impl World {
                 if done.is_ok() { "revoke" } else { "revoke rejected" }
             }
             1 => {
-                let done = self.store().set_remaining(LeaseId(id), seconds).unwrap();
+                let done = self.store().set_remaining_ttl(LeaseId(id), seconds).unwrap();
                 assert_eq!(done.is_ok(), is_there, "remaining {id}");
                 let granted = self.model.now.leases.get_mut(&id);
                 granted.into_iter().for_each(|granted| granted.remaining = seconds);
@@ -232,13 +232,13 @@ impl World {
         let number = self.random.below(ROWS);
         let at = (table.0, number);
         if self.random.one_in(3) {
-            let was_there = self.store().delete_record(table, row(number)).unwrap();
+            let was_there = self.store().delete_row(table, row(number)).unwrap();
             assert_eq!(was_there, self.model.now.rows.remove(&at).is_some());
             return "row deleted";
         }
         let value = vec![number as u8; self.random.below(300) as usize];
-        self.store().put_record(table, row(number), &value).unwrap();
-        assert_eq!(self.store().get(table, row(number)).unwrap().as_ref(), Some(&value));
+        self.store().put_row(table, row(number), &value).unwrap();
+        assert_eq!(self.store().row(table, row(number)).unwrap().as_ref(), Some(&value));
         self.model.now.rows.insert(at, value);
         "row"
     }
@@ -268,10 +268,10 @@ impl World {
 
     fn sweep(&mut self) -> &'static str {
         if let Some(job) = self.sweep.take() {
-            self.store().swept(job.run().unwrap()).unwrap();
+            self.store().apply_sweep(job.run().unwrap()).unwrap();
             return "swept";
         }
-        self.sweep = self.store().sweep();
+        self.sweep = self.store().plan_sweep();
         if self.sweep.is_some() { "sweep" } else { "nothing to sweep" }
     }
 
@@ -397,7 +397,7 @@ impl World {
 
     /// Starts a checkpoint, or finishes the current one.
     fn checkpoint(&mut self) -> &'static str {
-        let Some(InFlight { checkpoint, note, mark }) = self.in_flight.take() else {
+        let Some(InFlight { checkpoint, metadata, mark }) = self.in_flight.take() else {
             return self.begin_checkpoint();
         };
         let is_cut = self.random.one_in(30);
@@ -407,8 +407,8 @@ impl World {
         }
         match checkpoint.write() {
             Ok(written) => {
-                self.durable = (note, mark);
-                self.store().checkpointed(written);
+                self.durable = (metadata, mark);
+                self.store().finish_checkpoint(written);
                 if is_cut {
                     self.recover(None, true);
                     return "crash after a checkpoint";
@@ -417,27 +417,27 @@ impl World {
             }
             Err(error) => {
                 assert!(is_cut, "{error}");
-                self.recover(Some((note, mark)), true);
+                self.recover(Some((metadata, mark)), true);
                 "crash in a checkpoint"
             }
         }
     }
 
     fn begin_checkpoint(&mut self) -> &'static str {
-        self.notes += 1;
+        self.checkpoint_number += 1;
         self.publish();
-        let note = self.notes;
-        // The note is always new, so there is something to write.
-        let checkpoint = self.store().checkpoint(&note.to_le_bytes()).unwrap().unwrap();
-        self.in_flight = Some(InFlight { checkpoint, note, mark: self.model.now.clone() });
+        let metadata = self.checkpoint_number;
+        // The metadata is always new, so there is something to write.
+        let checkpoint = self.store().checkpoint(&metadata.to_le_bytes()).unwrap().unwrap();
+        self.in_flight = Some(InFlight { checkpoint, metadata, mark: self.model.now.clone() });
         "checkpoint begun"
     }
 
     fn end_checkpoint(&mut self) {
-        let InFlight { checkpoint, note, mark } = self.in_flight.take().unwrap();
+        let InFlight { checkpoint, metadata, mark } = self.in_flight.take().unwrap();
         let written = checkpoint.write().unwrap();
-        self.store().checkpointed(written);
-        self.durable = (note, mark);
+        self.store().finish_checkpoint(written);
+        self.durable = (metadata, mark);
     }
 
     fn crash(&mut self) -> &'static str {
@@ -455,7 +455,7 @@ impl World {
         self.begin_checkpoint();
         self.end_checkpoint();
         let now = self.model.now.clone();
-        self.recover(None, self.notes.is_multiple_of(2));
+        self.recover(None, self.checkpoint_number.is_multiple_of(2));
         assert_eq!(self.model.now.revision, now.revision);
         "reopen"
     }
@@ -473,12 +473,12 @@ impl World {
         }
         let files = Arc::new(self.disk.clone());
         let (store, _) = Store::open(files, Path::new(TREE), options()).unwrap();
-        let found = u64::from_le_bytes(store.note().try_into().unwrap());
+        let found = u64::from_le_bytes(store.checkpoint_metadata().try_into().unwrap());
         self.store = Some(store);
-        if let Some((note, mark)) = in_flight.filter(|(note, _)| *note == found) {
-            self.durable = (note, mark);
+        if let Some((metadata, mark)) = in_flight.filter(|(metadata, _)| *metadata == found) {
+            self.durable = (metadata, mark);
         }
-        assert_eq!(found, self.durable.0, "the note belongs to no possible checkpoint");
+        assert_eq!(found, self.durable.0, "the metadata belongs to no possible checkpoint");
         self.model.back_to(&self.durable.1);
         self.published = self.model.now.clone();
         self.verify();
@@ -498,7 +498,7 @@ impl World {
     }
 }
 
-fn found(ranged: &Ranged) -> Found {
+fn found(ranged: &RangeResponse) -> Found {
     Found {
         kvs: wire::records(ranged),
         more: ranged.more,
@@ -507,16 +507,18 @@ fn found(ranged: &Ranged) -> Found {
     }
 }
 
-fn responses(done: &TxnDone) -> Vec<OpResult> {
-    let did = |op: &OpDone| match op {
-        OpDone::Range(ranged) => OpResult::Range(found(ranged)),
-        OpDone::Put(put) => OpResult::Put { revision: put.revision.0, prev: put.prev_kv.clone() },
-        OpDone::Deleted(deleted) => {
+fn responses(done: &TxnResponse) -> Vec<OpResult> {
+    let did = |op: &OpResponse| match op {
+        OpResponse::Range(ranged) => OpResult::Range(found(ranged)),
+        OpResponse::Put(put) => {
+            OpResult::Put { revision: put.revision.0, prev: put.prev_kv.clone() }
+        }
+        OpResponse::Deleted(deleted) => {
             let mut prev = deleted.prev_kvs.clone();
             prev.resize(deleted.deleted as usize, revd_mvcc::KeyValue::default());
-            OpResult::Deleted { revision: deleted.revision.0, prev }
+            OpResult::DeleteRangeResponse { revision: deleted.revision.0, prev }
         }
-        OpDone::Txn(txn) => OpResult::Txn { succeeded: txn.succeeded, did: responses(txn) },
+        OpResponse::Txn(txn) => OpResult::Txn { succeeded: txn.succeeded, did: responses(txn) },
     };
     done.responses.iter().map(did).collect()
 }

@@ -19,13 +19,13 @@ fn any_changed_bit_is_found() {
     let mut import = begin(&world.disk);
     let mut tried = 0;
     for chunk in &chunks {
-        let mut damaged = chunk.clone();
+        let mut corrupted = chunk.clone();
         let all = chunk.len() < 200;
         for at in 0..chunk.len() {
             for bit in (0..8).filter(|bit| all || at % 8 == *bit) {
-                damaged[at] ^= 1 << bit;
-                rejected(&mut import, &damaged);
-                damaged[at] ^= 1 << bit;
+                corrupted[at] ^= 1 << bit;
+                rejected(&mut import, &corrupted);
+                corrupted[at] ^= 1 << bit;
                 tried += 1;
             }
         }

@@ -133,14 +133,17 @@ fn an_installation_is_atomic() {
         let mut import = begin(&disk);
         stream.iter().for_each(|chunk| import.push(chunk).unwrap());
         disk.crash_at(disk.operations() + step);
-        let done = import.finish(b"new").and_then(revd_mvcc::Imported::install);
+        let done = import.finish(b"new").and_then(revd_mvcc::ImportedSnapshot::install);
         disk.recover(step);
         let store = open(&disk);
-        match store.note() {
+        match store.checkpoint_metadata() {
             b"new" => expected_snapshot.check(&store),
-            _ => assert_eq!((store.note(), store.revision().0), (&b"old"[..], old_revision)),
+            _ => assert_eq!(
+                (store.checkpoint_metadata(), store.revision().0),
+                (&b"old"[..], old_revision)
+            ),
         }
-        if store.note() == b"new" {
+        if store.checkpoint_metadata() == b"new" {
             news += 1
         } else {
             olds += 1
@@ -148,7 +151,7 @@ fn an_installation_is_atomic() {
         Import::clear(&disk, Path::new(COPY)).unwrap();
         assert_eq!(disk.list(Path::new("")).unwrap(), [COPY], "nothing is left");
         if done.is_ok() {
-            assert_eq!(store.note(), b"new");
+            assert_eq!(store.checkpoint_metadata(), b"new");
             break;
         }
     }

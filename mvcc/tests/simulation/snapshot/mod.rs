@@ -58,7 +58,7 @@ fn a_copy_equals_the_store_at_the_export_whatever_happens_meanwhile() {
             let between = world.random.below(30);
             world.steps(between);
         }
-        assert_eq!(import.note(), Some(&b"position 7"[..]));
+        assert_eq!(import.metadata(), Some(&b"position 7"[..]));
         assert!(import.is_complete());
         let imported = import.finish(b"installed").unwrap();
         assert_eq!(
@@ -66,7 +66,7 @@ fn a_copy_equals_the_store_at_the_export_whatever_happens_meanwhile() {
             (expected_snapshot.revision, expected_snapshot.floor)
         );
         let copy = install(imported, &world.disk);
-        assert_eq!(copy.note(), b"installed");
+        assert_eq!(copy.checkpoint_metadata(), b"installed");
         expected_snapshot.check(&copy);
         assert_eq!(world.disk.list(Path::new("")).unwrap(), ["copy", "tree"], "nothing is left");
     }
@@ -130,14 +130,14 @@ fn sweeps_wait_for_an_export_and_resume_after_it() {
     assert_eq!(world.store.exports(), 1);
     world.store.compact(expected_snapshot.revision - 5).unwrap().unwrap();
     world.store.publish();
-    assert!(world.store.sweep().is_none(), "the export has not sent what would be removed");
+    assert!(world.store.plan_sweep().is_none(), "the export has not sent what would be removed");
     // An export with the new floor does not hold back the sweep.
     let other = world.store.export(b"").unwrap();
     let mut import = begin(&world.disk);
     chunks(&mut export, 1_000).iter().for_each(|chunk| import.push(chunk).unwrap());
     expected_snapshot.check(&install(import.finish(b"").unwrap(), &world.disk));
     drop(export);
-    assert!(world.store.sweep().is_some());
+    assert!(world.store.plan_sweep().is_some());
     drop(other);
     assert_eq!(world.store.exports(), 0);
 }
@@ -167,7 +167,7 @@ fn a_released_export_returns_an_error() {
 }
 
 #[test]
-fn exports_and_notes_have_limits() {
+fn exports_and_their_metadata_have_limits() {
     let mut world = World::new(1);
     let exports: Vec<_> = (0..16).map(|_| world.store.export(b"").unwrap()).collect();
     assert!(matches!(world.store.export(b""), Err(ExportError::TooMany(16))));
@@ -176,7 +176,7 @@ fn exports_and_notes_have_limits() {
     let mut export = world.store.export(&longest).unwrap();
     let mut import = begin(&world.disk);
     import.push(&export.next_chunk(0).unwrap().unwrap()).unwrap();
-    assert_eq!(import.note(), Some(&longest[..]));
+    assert_eq!(import.metadata(), Some(&longest[..]));
     let too_long = world.store.export(&[longest, vec![1]].concat());
     assert!(matches!(too_long, Err(ExportError::NoteTooLong { bytes: 61_441, .. })));
 }

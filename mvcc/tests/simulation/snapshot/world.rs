@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use revd_disk::Sim;
 use revd_mvcc::{
-    DeleteRange, Hashed, Import, Imported, Key, KeyValue, LeaseId, Options, Put, Range, ReadError,
-    Rejected, Store, SweepJob, Table,
+    DeleteRange, Import, ImportedSnapshot, Key, KeyValue, KvHash, LeaseId, Options, Put, Range,
+    ReadError, Rejected, Store, SweepJob, Table,
 };
 
 use crate::support::wire;
@@ -48,7 +48,7 @@ pub(crate) struct ExpectedSnapshot {
     versions: Vec<KeyValue>,
     leases: BTreeMap<i64, i64>,
     rows: BTreeMap<u64, Vec<u8>>,
-    hashes: Vec<Hashed>,
+    hashes: Vec<KvHash>,
 }
 
 pub(crate) struct World {
@@ -155,10 +155,10 @@ impl World {
         let (row, len) = (self.random.below(9), self.random.below(3_000));
         let key = Key { main: row, sub: 0, kind: 0 };
         if self.model.rows.remove(&row).is_some() {
-            assert!(self.store.delete_record(ROWS, key).unwrap());
+            assert!(self.store.delete_row(ROWS, key).unwrap());
         } else {
             let value = vec![row as u8; len as usize];
-            self.store.put_record(ROWS, key, &value).unwrap();
+            self.store.put_row(ROWS, key, &value).unwrap();
             self.model.rows.insert(row, value);
         }
     }
@@ -176,15 +176,15 @@ impl World {
         match self.sweep.take() {
             Some(job) => {
                 let done = job.run().unwrap();
-                self.store.swept(done).unwrap();
+                self.store.apply_sweep(done).unwrap();
             }
-            None => self.sweep = self.store.sweep(),
+            None => self.sweep = self.store.plan_sweep(),
         }
     }
 
     pub(crate) fn checkpoint(&mut self) {
         if let Some(checkpoint) = self.store.checkpoint(b"").unwrap() {
-            self.store.checkpointed(checkpoint.write().unwrap());
+            self.store.finish_checkpoint(checkpoint.write().unwrap());
         }
     }
 
@@ -218,7 +218,7 @@ impl ExpectedSnapshot {
         self.versions.extend(keys.into_iter().map(tombstone));
     }
 
-    fn hashes_of(&self, store: &Store) -> Vec<Hashed> {
+    fn hashes_of(&self, store: &Store) -> Vec<KvHash> {
         let revisions = self.floor.max(1)..=self.revision;
         revisions.rev().take(20).map(|at| store.view().hash_kv(at).unwrap()).collect()
     }
@@ -252,7 +252,7 @@ impl ExpectedSnapshot {
         }
         let mut rows = BTreeMap::new();
         let mut each = |key: Key, row: &[u8]| rows.insert(key.main, row.to_vec()).is_none();
-        store.scan(ROWS, Key { main: 0, sub: 0, kind: 0 }, &mut each).unwrap();
+        store.scan_rows(ROWS, Key { main: 0, sub: 0, kind: 0 }, &mut each).unwrap();
         assert!(rows == self.rows, "the owner's rows differ");
         assert_eq!(self.hashes_of(store), self.hashes);
     }
@@ -265,7 +265,7 @@ pub(crate) fn begin(disk: &Sim) -> Import {
     Import::begin(Arc::new(disk.clone()), Path::new(COPY), options()).unwrap()
 }
 
-pub(crate) fn install(imported: Imported, disk: &Sim) -> Store {
+pub(crate) fn install(imported: ImportedSnapshot, disk: &Sim) -> Store {
     imported.install().unwrap();
     open(disk)
 }

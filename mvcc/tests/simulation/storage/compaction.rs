@@ -20,12 +20,12 @@ struct Case {
 impl Case {
     /// Deletes one key in `one_in`, far from where it was put.
     fn new(seed: u64, keys: usize, one_in: usize) -> Self {
-        let (disk, mut chance) = (Sim::new(seed), Chance::new(seed));
+        let (disk, mut rng) = (Sim::new(seed), Chance::new(seed));
         disk.create_dir(Path::new("/data")).unwrap();
         let mut store = create(Arc::new(disk.clone())).unwrap();
         let mut values = Vec::new();
         for key in 0..keys {
-            let value = vec![key as u8; chance.pick(&[30, 900, 900, 2_000, 5_000])];
+            let value = vec![key as u8; rng.pick(&[30, 900, 900, 2_000, 5_000])];
             store.put(&Put::new(key.to_string(), value.clone())).unwrap().unwrap();
             values.push(Some(value));
             if key % 50 == 0 {
@@ -64,7 +64,7 @@ impl Case {
 }
 
 fn step(store: &mut Store) -> bool {
-    store.sweep().map(|job| store.swept(job.run().unwrap()).unwrap()).is_some()
+    store.plan_sweep().map(|job| store.apply_sweep(job.run().unwrap()).unwrap()).is_some()
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use revd_disk::{Disk, Effect, Fault, Open, Operation, Sim};
-use revd_mvcc::{Fatal, Put, ReadError, ScrubAt, ScrubJob, View};
+use revd_mvcc::{Fatal, Put, ReadError, ScrubJob, ScrubPosition, View};
 
 use crate::storage::number;
 use crate::storage::workload::{self, Durable, Workload};
@@ -57,7 +57,7 @@ impl Fixture {
         Self { disk, earlier, model, states, len: len.next_multiple_of(BLOCK) }
     }
 
-    /// A few records of every kind: with a lease, with a long value, a deletion; also rows, and a
+    /// A few records of every kind: with a lease, with a large value, a deletion; also rows, and a
     /// compaction.
     fn tiny() -> Self {
         Self::new(2, |workload| {
@@ -107,9 +107,9 @@ fn content(disk: &Sim) -> Vec<u8> {
 /// How often corruption led to each outcome.
 #[derive(Debug, Default)]
 struct Outcomes {
-    named_at_open: u64,
-    named_by_reads: u64,
-    named_by_verify: u64,
+    reported_at_open: u64,
+    reported_by_reads: u64,
+    reported_by_verify: u64,
     fell_back: u64,
     harmless: u64,
     /// The only case that the store cannot detect; see [`ROOTS`].
@@ -118,8 +118,8 @@ struct Outcomes {
 
 impl Outcomes {
     fn total(&self) -> u64 {
-        let named = self.named_at_open + self.named_by_reads + self.named_by_verify;
-        named + self.fell_back + self.harmless + self.lost_root
+        let reported = self.reported_at_open + self.reported_by_reads + self.reported_by_verify;
+        reported + self.fell_back + self.harmless + self.lost_root
     }
 
     /// Opens and reads a corrupt disk. `is_stale_root` is true if a root slot has stale content.
@@ -133,12 +133,12 @@ impl Outcomes {
             Ok(opened) => opened,
             Err(error) => {
                 assert!(chain(&error).contains(workload::TREE), "{}", chain(&error));
-                self.named_at_open += 1;
+                self.reported_at_open += 1;
                 return;
             }
         };
-        let note = workload::note(&store);
-        let age = of.states.iter().rev().position(|state| state.0 == note).unwrap();
+        let metadata = workload::metadata(&store);
+        let age = of.states.iter().rev().position(|state| state.0 == metadata).unwrap();
         let is_lost = age == 1 && is_stale_root && !opened.fell_back;
         assert!(age == 0 || opened.fell_back || is_lost, "{age} checkpoints old: {opened:?}");
         let mark = &of.states[of.states.len() - 1 - age].1;
@@ -149,8 +149,8 @@ impl Outcomes {
             assert!(chain(error).contains(workload::TREE), "{}", chain(error));
         }
         *match (read, verified) {
-            (Err(_), Err(_)) => &mut self.named_by_reads,
-            (Ok(()), Err(_)) => &mut self.named_by_verify,
+            (Err(_), Err(_)) => &mut self.reported_by_reads,
+            (Ok(()), Err(_)) => &mut self.reported_by_verify,
             (Err(error), Ok(())) => panic!("an error without any corruption: {error:?}"),
             (Ok(()), Ok(())) if opened.fell_back => &mut self.fell_back,
             (Ok(()), Ok(())) if is_lost => &mut self.lost_root,
@@ -184,15 +184,15 @@ fn flip_bits(parity: u64) {
             continue;
         }
         for bit in (0..bits).map(|bit| (at + bit) % 8) {
-            let damaged = of.disk.fork();
-            damaged.damage(Path::new(workload::TREE), at, 1 << bit).unwrap();
-            outcomes.examine(&of, &damaged, false, &format!("bit {bit} of byte {at}"));
+            let corrupted = of.disk.fork();
+            corrupted.damage(Path::new(workload::TREE), at, 1 << bit).unwrap();
+            outcomes.examine(&of, &corrupted, false, &format!("bit {bit} of byte {at}"));
         }
     }
     println!("bits of {} blocks: {} cases, {outcomes:?}", of.len / BLOCK, outcomes.total());
     assert!(outcomes.total() > 10_000 / one_in);
     assert!(outcomes.fell_back > 0 && outcomes.harmless > 0 && outcomes.lost_root == 0);
-    assert!(outcomes.named_at_open > 0);
+    assert!(outcomes.reported_at_open > 0);
 }
 
 // Split into two tests so that they run on two cores.
@@ -244,14 +244,14 @@ fn zeroed_stale_and_swapped_blocks_are_reported_or_harmless() {
 
 /// Scrubs everything that a view can see.
 fn scrub(view: &View) -> Result<(), Fatal> {
-    let mut at = Some(ScrubAt::default());
+    let mut at = Some(ScrubPosition::default());
     while let Some(from) = at {
         at = ScrubJob::new(view.clone(), from, 1 << 16).run()?.next;
     }
     Ok(())
 }
 
-/// A disk with a checkpointed store of a few hundred blocks, including long values.
+/// A disk with a checkpointed store of a few hundred blocks, including large values.
 fn filled() -> Sim {
     let disk = Sim::new(1);
     disk.create_dir(Path::new("/data")).unwrap();
@@ -262,7 +262,7 @@ fn filled() -> Sim {
         store.put(&Put { key, value, ..Put::default() }).unwrap().unwrap();
     }
     let written = store.checkpoint(b"").unwrap().unwrap().write().unwrap();
-    store.checkpointed(written);
+    store.finish_checkpoint(written);
     disk
 }
 
@@ -274,23 +274,23 @@ fn a_scrub_reports_corruption_in_an_open_store() {
     let view = store.view();
     scrub(&view).unwrap();
     let blocks = content(&disk).len() as u64 / BLOCK;
-    let mut named = 0;
+    let mut reported = 0;
     for block in 0..blocks {
         let at = block * BLOCK + block * 37 % BLOCK;
         disk.damage(path, at, 1).unwrap();
         if let Err(fatal) = scrub(&view) {
-            assert!(fatal.is_damage(), "block {block}: {fatal:?}");
+            assert!(fatal.is_corruption(), "block {block}: {fatal:?}");
             let Fatal::Tree(revd_btree::Error::Corrupt(found)) = fatal else { panic!("{fatal:?}") };
             assert_eq!((&*found.file, found.offset / BLOCK <= block), (path, true), "{found:?}");
-            named += 1;
+            reported += 1;
         }
         disk.damage(path, at, 1).unwrap();
     }
     scrub(&view).unwrap();
-    println!("{named} of {blocks} blocks hold what a scrub reads");
+    println!("{reported} of {blocks} blocks hold what a scrub reads");
     // There are 400 records and the nodes above them, except for those on the page that is still
     // being filled.
-    assert!(named > 100, "{named} of {blocks}");
+    assert!(reported > 100, "{reported} of {blocks}");
 }
 
 #[test]
@@ -299,5 +299,5 @@ fn an_io_error_does_not_count_as_corruption() {
     let (store, _) = workload::open(Arc::new(disk.clone())).unwrap();
     disk.inject(Fault::new(Operation::Read, Effect::Io).on(workload::TREE).forever());
     let fatal = scrub(&store.view()).unwrap_err();
-    assert!(!fatal.is_damage(), "{fatal:?}");
+    assert!(!fatal.is_corruption(), "{fatal:?}");
 }

@@ -91,9 +91,9 @@ impl Coverage {
             if is_watched { Arc::new(watched.clone()) } else { Arc::new(disk.clone()) };
         let (store, opened) = workload::open(files).unwrap();
         self.fell_back += u64::from(opened.fell_back);
-        let note = workload::note(&store);
-        let found = expected.states.iter().find(|state| state.0 == note);
-        let found = *found.expect("the note of the last checkpoint or of the one in flight");
+        let metadata = workload::metadata(&store);
+        let found = expected.states.iter().find(|state| state.0 == metadata);
+        let found = *found.expect("the metadata of the last checkpoint or of the one in flight");
         let some = [0; 3].map(|_| random.revision(found.1.revision));
         verify::compare(&store, expected.model, &found.1, some);
         if is_watched {
@@ -101,8 +101,8 @@ impl Coverage {
             for point in watched.take() {
                 point.disk.recover(random.below(1 << 31));
                 let (store, _) = workload::open(Arc::new(point.disk)).unwrap();
-                let note = workload::note(&store);
-                let again = expected.states.iter().find(|state| state.0 == note).unwrap();
+                let metadata = workload::metadata(&store);
+                let again = expected.states.iter().find(|state| state.0 == metadata).unwrap();
                 // After a process crash, the state may be only in the page cache until the store is
                 // opened.
                 assert!(is_killed || again.0 == found.0, "the second opening finds another state");
@@ -135,7 +135,7 @@ fn continue_workload(
     drop(store);
     disk.crash(random.below(1 << 31));
     let (store, _) = workload::open(Arc::new(disk.clone())).unwrap();
-    assert_eq!(workload::note(&store), durable.0);
+    assert_eq!(workload::metadata(&store), durable.0);
     verify::compare(&store, &model, &durable.1, []);
 }
 
@@ -168,7 +168,7 @@ fn run(seed: u64) -> Coverage {
         let states = vec![&workload.durable, &in_flight];
         coverage.explore(disk.take(), "checkpoint", &Expected { model: &workload.model, states });
         workload.durable = in_flight;
-        workload.store.checkpointed(written);
+        workload.store.finish_checkpoint(written);
         let expected = Expected { model: &workload.model, states: vec![&workload.durable] };
         coverage.explore(disk.take(), "taking a checkpoint", &expected);
     }

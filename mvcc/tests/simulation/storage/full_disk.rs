@@ -83,9 +83,9 @@ impl FullStore {
         });
         let (store, _) = opened.unwrap();
         rejected.reopened += 1;
-        let note = workload::note(&store);
-        let found = in_flight.filter(|state| state.0 == note).unwrap_or(durable);
-        assert_eq!(found.0, note, "a checkpoint is lost");
+        let metadata = workload::metadata(&store);
+        let found = in_flight.filter(|state| state.0 == metadata).unwrap_or(durable);
+        assert_eq!(found.0, metadata, "a checkpoint is lost");
         let mut workload = Workload::resume(store, model, found, random.below(1 << 31));
         workload.compare();
         Self { disk, workload, rejected }
@@ -154,12 +154,12 @@ fn fill_and_empty(capacity: u64, seed: u64) -> Rejections {
     disk.set_capacity(capacity);
     let mut full = FullStore::new(disk.clone(), seed);
     for round in 0..2 {
-        let (mut refused_in_a_row, mut puts) = (0, 0u64);
-        while refused_in_a_row < 3 {
+        let (mut consecutive_rejections, mut puts) = (0, 0u64);
+        while consecutive_rejections < 3 {
             let done = full.workload.put_large();
             let is_done;
             (full, is_done) = full.tolerate_full(done);
-            refused_in_a_row = if is_done { 0 } else { refused_in_a_row + 1 };
+            consecutive_rejections = if is_done { 0 } else { consecutive_rejections + 1 };
             puts += u64::from(is_done);
             if puts.is_multiple_of(50) {
                 let done = full.workload.checkpoint();

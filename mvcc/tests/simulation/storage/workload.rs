@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use revd_disk::Disk;
 use revd_mvcc::{
-    Checkpoint, Fatal, LeaseId, OpenError, Opened, Options, Put, Rejected, Store, SweepJob,
+    Checkpoint, Fatal, LeaseId, OpenError, OpenReport, Options, Put, Rejected, Store, SweepJob,
 };
 
 use crate::support::model::{Granted, Mark, Model};
@@ -27,16 +27,16 @@ pub(crate) fn create(disk: Arc<dyn Disk>) -> Result<Store, OpenError> {
     Store::create(disk, Path::new(TREE), options(), &0u64.to_le_bytes())
 }
 
-pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<(Store, Opened), OpenError> {
+pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<(Store, OpenReport), OpenError> {
     Store::open(disk, Path::new(TREE), options())
 }
 
-/// The number in the note of the last checkpoint.
-pub(crate) fn note(store: &Store) -> u64 {
-    u64::from_le_bytes(store.note().try_into().unwrap())
+/// The number in the metadata of the last checkpoint.
+pub(crate) fn metadata(store: &Store) -> u64 {
+    u64::from_le_bytes(store.checkpoint_metadata().try_into().unwrap())
 }
 
-/// The state of a checkpoint, with the number in its note.
+/// The state of a checkpoint, with the number in its metadata.
 pub(crate) type Durable = (u64, Mark);
 
 /// A store with its model.
@@ -48,7 +48,7 @@ pub(crate) struct Workload {
     pub(crate) durable: Durable,
     /// The checkpoint that is being written.
     pub(crate) in_flight: Option<Durable>,
-    notes: u64,
+    checkpoint_number: u64,
     sweep: Option<SweepJob>,
 }
 
@@ -66,8 +66,8 @@ impl Workload {
     /// Resumes the workload on a reopened store, whose state must be `durable`.
     pub(crate) fn resume(store: Store, mut model: Model, durable: Durable, seed: u64) -> Self {
         model.back_to(&durable.1);
-        let (random, notes) = (Random::new(seed), durable.0);
-        Self { random, store, model, durable, in_flight: None, notes, sweep: None }
+        let (random, checkpoint_number) = (Random::new(seed), durable.0);
+        Self { random, store, model, durable, in_flight: None, checkpoint_number, sweep: None }
     }
 
     /// Makes one random change, which touches the disk only to grow the file.
@@ -132,7 +132,7 @@ impl Workload {
     fn record(&mut self) -> Step {
         let (table, number) = (TABLES[self.random.below(2) as usize], self.random.below(ROWS));
         let value = vec![self.random.below(256) as u8; self.random.below(300) as usize];
-        self.store.put_record(table, row(number), &value)?;
+        self.store.put_row(table, row(number), &value)?;
         self.model.now.rows.insert((table.0, number), value);
         Ok("row")
     }
@@ -150,11 +150,11 @@ impl Workload {
         match self.sweep.take() {
             Some(job) => {
                 let done = job.run()?;
-                self.store.swept(done)?;
+                self.store.apply_sweep(done)?;
             }
             None => {
                 self.store.publish();
-                self.sweep = self.store.sweep();
+                self.sweep = self.store.plan_sweep();
             }
         }
         Ok("sweep")
@@ -162,10 +162,10 @@ impl Workload {
 
     /// Starts a checkpoint of the current state; `None` if nothing has changed.
     pub(crate) fn begin_checkpoint(&mut self) -> Result<Option<Checkpoint>, Fatal> {
-        self.notes += 1;
-        let checkpoint = self.store.checkpoint(&self.notes.to_le_bytes())?;
+        self.checkpoint_number += 1;
+        let checkpoint = self.store.checkpoint(&self.checkpoint_number.to_le_bytes())?;
         if checkpoint.is_some() {
-            self.in_flight = Some((self.notes, self.model.now.clone()));
+            self.in_flight = Some((self.checkpoint_number, self.model.now.clone()));
         }
         Ok(checkpoint)
     }
@@ -175,7 +175,7 @@ impl Workload {
         if let Some(checkpoint) = self.begin_checkpoint()? {
             let written = checkpoint.write()?;
             self.durable = self.in_flight.take().unwrap();
-            self.store.checkpointed(written);
+            self.store.finish_checkpoint(written);
         }
         Ok("checkpoint")
     }

@@ -13,7 +13,7 @@ use revd_mvcc::{
 
 /// One version. `kv` is `None` in a deletion.
 #[derive(Clone, Debug)]
-pub(crate) struct Written {
+pub(crate) struct CheckpointResult {
     pub(crate) main: i64,
     pub(crate) key: Bytes,
     pub(crate) kv: Option<KeyValue>,
@@ -35,14 +35,14 @@ pub(crate) struct Mark {
     /// The compaction floor.
     pub(crate) floor: i64,
     pub(crate) leases: BTreeMap<i64, Granted>,
-    /// The rows in the owner's tables.
+    /// The rows in the application's tables.
     pub(crate) rows: BTreeMap<(u8, u64), Vec<u8>>,
 }
 
 /// The list, and the current state.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
-    pub(crate) written: Vec<Written>,
+    pub(crate) written: Vec<CheckpointResult>,
     /// For each key, the indexes of its versions in the list.
     positions: BTreeMap<Bytes, Vec<usize>>,
     pub(crate) now: Mark,
@@ -62,7 +62,7 @@ pub(crate) struct Found {
 pub(crate) enum OpResult {
     Range(Found),
     Put { revision: i64, prev: Option<KeyValue> },
-    Deleted { revision: i64, prev: Vec<KeyValue> },
+    DeleteRangeResponse { revision: i64, prev: Vec<KeyValue> },
     Txn { succeeded: bool, did: Vec<OpResult> },
 }
 
@@ -86,7 +86,7 @@ impl Model {
     }
 
     /// The newest version of a key up to a revision, which may be a deletion.
-    pub(crate) fn newest(&self, key: &[u8], main: i64) -> Option<&Written> {
+    pub(crate) fn newest(&self, key: &[u8], main: i64) -> Option<&CheckpointResult> {
         self.last(self.positions.get(key)?, main)
     }
 
@@ -95,7 +95,7 @@ impl Model {
         self.newest(key, main)?.kv.as_ref()
     }
 
-    fn last(&self, positions: &[usize], main: i64) -> Option<&Written> {
+    fn last(&self, positions: &[usize], main: i64) -> Option<&CheckpointResult> {
         let count = positions.partition_point(|position| self.written[*position].main <= main);
         positions[..count].last().map(|position| &self.written[*position])
     }
@@ -187,7 +187,7 @@ impl Model {
 
     fn write(&mut self, main: i64, key: Bytes, kv: Option<KeyValue>) {
         self.positions.entry(key.clone()).or_default().push(self.written.len());
-        self.written.push(Written { main, key, kv });
+        self.written.push(CheckpointResult { main, key, kv });
         self.now.len = self.written.len();
     }
 
@@ -273,7 +273,7 @@ impl Model {
                     if !delete.prev_kv {
                         prev.iter_mut().for_each(|kv| *kv = KeyValue::default());
                     }
-                    OpResult::Deleted { revision: self.header(main, len), prev }
+                    OpResult::DeleteRangeResponse { revision: self.header(main, len), prev }
                 }
                 Op::Txn(_) | Op::Empty => unreachable!("made into steps"),
             });

@@ -5,13 +5,13 @@ use revd_mvcc::{Compare, DeleteRange, Key, Op, Operand, Put, Range, Table, Txn};
 
 /// The ids of leases in the test; 0 means none.
 pub(crate) const LEASES: std::ops::Range<i64> = -2..3;
-/// The owner's tables in the test, and the number of rows in each.
+/// The application's tables in the test, and the number of rows in each.
 pub(crate) const TABLES: [Table; 2] = [Table(8), Table(15)];
 pub(crate) const ROWS: u64 = 6;
 /// The length of a key that is too long for the head of its record.
 const LONG_KEY: usize = 9_000;
 
-/// The key of a row in the owner's tables.
+/// The key of a row in the application's tables.
 pub(crate) fn row(number: u64) -> Key {
     Key { main: number, sub: 1, kind: 2 }
 }

@@ -56,7 +56,7 @@ pub(crate) fn read_all(
     assert_eq!(ids, mark.leases.keys().copied().collect::<Vec<_>>());
     for table in TABLES {
         for number in 0..ROWS {
-            let found = store.get(table, row(number))?;
+            let found = store.row(table, row(number))?;
             assert_eq!(found.as_ref(), mark.rows.get(&(table.0, number)), "row {number}");
         }
     }

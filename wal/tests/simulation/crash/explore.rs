@@ -31,7 +31,7 @@ pub(crate) struct Plan {
 const RECOVERY_CUT: [u64; 2] = [16, 8];
 
 /// One in this many points also appends to the recovered log.
-const GOES_ON: u64 = 4;
+const APPEND_ONE_IN: u64 = 4;
 
 /// The state of a run.
 #[derive(Debug)]
@@ -161,16 +161,23 @@ impl Explorer<'_> {
         for moment in recorder.take() {
             self.crash(&moment, phase, states, depth + 1, point, &context());
         }
-        if point % GOES_ON == 1 {
-            self.go_on(disk, wal, model, point, context);
+        if point % APPEND_ONE_IN == 1 {
+            self.check_after_more_appends(disk, wal, model, point, context);
         }
     }
 
     /// Appends to a recovered log, and checks that the entries survive another power cut.
-    fn go_on(&self, disk: &Sim, wal: Wal, model: &Model, point: u64, context: &dyn Fn() -> String) {
+    fn check_after_more_appends(
+        &self,
+        disk: &Sim,
+        wal: Wal,
+        model: &Model,
+        point: u64,
+        context: &dyn Fn() -> String,
+    ) {
         let mut model = model.clone();
         let words = |text: &str, count| Step::Append(vec![text.as_bytes().into(); count]);
-        for step in [words("after", 3), Step::Upkeep, words("", 1)] {
+        for step in [words("after", 3), Step::Maintain, words("", 1)] {
             let after = model.after(&step, wal.bounds());
             apply(&wal, &step)
                 .unwrap_or_else(|error| panic!("{}, appending: {error:?}", context()));

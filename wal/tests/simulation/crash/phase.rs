@@ -34,7 +34,7 @@ pub(crate) enum Phase {
     Recovery,
     /// Opening a log whose last opening was interrupted.
     RecoveryAgain,
-    /// Appends of several threads, with upkeep.
+    /// Appends of several threads, with maintenance.
     Threads,
 }
 
@@ -81,7 +81,7 @@ impl Phases {
     fn of_change(&self, moment: &Moment, step: &Step) -> Phase {
         let in_log = is(&moment.path, "wal");
         match (moment.operation, step) {
-            (Operation::Write, Step::Upkeep) => Phase::ZeroFill,
+            (Operation::Write, Step::Maintain) => Phase::ZeroFill,
             (Operation::Remove, _) => Phase::Release,
             (Operation::Rename, _) if in_log => Phase::Recycling,
             (_, Step::Truncate(_)) if in_log => Phase::Truncation,

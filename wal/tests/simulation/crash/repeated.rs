@@ -6,7 +6,13 @@ use revd_wal::{Options, Wal};
 use crate::model::{DIR, Model, Random, Step, apply, open, options, workload};
 
 /// Takes steps until one fails. Returns the states that the log may then be in.
-fn live(disk: &Sim, seed: u64, steps: &[Step], mut model: Model, context: &str) -> Vec<Model> {
+fn run_until_failure(
+    disk: &Sim,
+    seed: u64,
+    steps: &[Step],
+    mut model: Model,
+    context: &str,
+) -> Vec<Model> {
     let Ok((wal, _)) = open(disk.clone(), &options(seed)) else {
         return vec![model];
     };
@@ -35,12 +41,12 @@ fn entries_found_after_a_killed_process_survive_a_power_cut() {
     for seed in 0..12 {
         let steps = workload(seed, 30, false);
         let whole = Sim::new(seed);
-        live(&whole, seed, &steps, Model::new(), "the whole");
+        run_until_failure(&whole, seed, &steps, Model::new(), "the whole");
         for moment in 0..=whole.operations() {
             let context = format!("SEED={seed} moment {moment}");
             let disk = Sim::new(seed);
             disk.crash_at(moment);
-            let states = live(&disk, seed, &steps, Model::new(), &context);
+            let states = run_until_failure(&disk, seed, &steps, Model::new(), &context);
             disk.kill();
             let seen = state_of(&disk, seed, &states, &context);
             for outcome in 0..4 {
@@ -54,8 +60,8 @@ fn entries_found_after_a_killed_process_survive_a_power_cut() {
 }
 
 /// The rate of each fault per million operations. Silent faults are off, because they corrupt the
-/// log; the tests in `damage` cover them.
-const CHANCES: Chances = Chances {
+/// log; the tests in `corruption` cover them.
+const FAULT_RATES: Chances = Chances {
     read_error: 5_000,
     write_error: 5_000,
     sync_error: 10_000,
@@ -71,7 +77,7 @@ const CHANCES: Chances = Chances {
 
 /// Runs steps on a disk with random faults, until the log rejects all changes. Returns the states
 /// that the log may then be in, and the number of failed steps.
-fn live_among_faults(disk: &Sim, seed: u64, steps: &[Step], mut model: Model) -> (Vec<Model>, u64) {
+fn run_with_faults(disk: &Sim, seed: u64, steps: &[Step], mut model: Model) -> (Vec<Model>, u64) {
     let Ok((wal, _)) = open(disk.clone(), &options(seed)) else {
         return (vec![model], 1);
     };
@@ -97,7 +103,7 @@ fn live_among_faults(disk: &Sim, seed: u64, steps: &[Step], mut model: Model) ->
 }
 
 #[test]
-fn a_disk_that_fails_by_chance_loses_nothing_that_was_acknowledged() {
+fn random_io_errors_lose_nothing_that_was_acknowledged() {
     let mut failed = 0;
     for seed in 0..60 {
         let mut random = Random::new(seed);
@@ -109,11 +115,11 @@ fn a_disk_that_fails_by_chance_loses_nothing_that_was_acknowledged() {
         for life in 0..20 {
             let context = format!("SEED={seed} life {life}");
             let steps = workload(random.next(), 40, false);
-            disk.fail_by_chance(random.next(), CHANCES);
+            disk.fail_by_chance(random.next(), FAULT_RATES);
             if random.below(3) == 0 {
                 disk.crash_at(disk.operations() + random.below(60));
             }
-            let (states, more) = live_among_faults(&disk, seed, &steps, model);
+            let (states, more) = run_with_faults(&disk, seed, &steps, model);
             failed += more;
             disk.heal();
             if random.below(2) == 0 {
@@ -138,7 +144,7 @@ fn many_crashes_in_a_row_lose_nothing_that_was_acknowledged() {
             let context = format!("SEED={seed} life {life}");
             let steps = workload(random.next(), 40, false);
             disk.crash_at(disk.operations() + random.below(60));
-            let states = live(&disk, seed, &steps, model, &context);
+            let states = run_until_failure(&disk, seed, &steps, model, &context);
             disk.crash(random.next());
             model = state_of(&disk, seed, &states, &context);
         }
@@ -146,7 +152,7 @@ fn many_crashes_in_a_row_lose_nothing_that_was_acknowledged() {
 }
 
 #[test]
-fn void_segments_do_not_return_when_the_origin_is_released() {
+fn obsolete_segments_do_not_reappear_when_the_origin_is_released() {
     let mut options = Options::default();
     options.segment_bytes = 16 << 10;
     let fill = |wal: &Wal, segments: usize| {
@@ -168,7 +174,7 @@ fn void_segments_do_not_return_when_the_origin_is_released() {
         let (wal, _) = open(disk.clone(), &options).unwrap();
         disk.crash_at(disk.operations() + moment);
         // The power may fail before the release is complete.
-        let _ = wal.release_prefix(last + 1);
+        let _ = wal.release_segments_before(last + 1);
         drop(wal);
         disk.crash(outcome);
         let opened = open(disk, &options);

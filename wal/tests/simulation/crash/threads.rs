@@ -70,7 +70,7 @@ pub(crate) fn explore(seed: u64, histogram: &mut Histogram) {
     }
 }
 
-/// Pushes pairs of entries, and calls upkeep now and then.
+/// Pushes pairs of entries, and runs maintenance now and then.
 fn push(wal: &Wal, thread: u64, seed: u64, acknowledged: &Acknowledged, count: &AtomicUsize) {
     let mut random = Random::new(seed * THREADS + thread);
     for number in 0..PUSHES {
@@ -81,7 +81,7 @@ fn push(wal: &Wal, thread: u64, seed: u64, acknowledged: &Acknowledged, count: &
         count.store(acknowledged.len(), Ordering::SeqCst);
         drop(acknowledged);
         if random.below(8) == 0 {
-            wal.upkeep().unwrap();
+            wal.maintain().unwrap();
         }
     }
 }

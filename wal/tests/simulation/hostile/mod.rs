@@ -10,7 +10,7 @@ use std::path::Path;
 use crate::model::Random;
 
 /// Runs a target on its corpus, and on random changes of it.
-fn attack(name: &str, target: fn(&[u8])) {
+fn run_target(name: &str, target: fn(&[u8])) {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(name);
     let mut corpus = Vec::new();
     for file in std::fs::read_dir(&dir).unwrap() {
@@ -57,30 +57,30 @@ fn computed_checksums_equal_those_of_a_valid_log() {
 
 #[test]
 fn any_segment_header_is_rejected_or_works() {
-    attack("segment_header", targets::segment_header);
+    run_target("segment_header", targets::segment_header);
 }
 
 #[test]
 fn any_batch_is_rejected_or_works() {
-    attack("batch", targets::batch);
+    run_target("batch", targets::batch);
 }
 
 #[test]
 fn any_frames_are_rejected_or_work() {
-    attack("frames", targets::frames);
+    run_target("frames", targets::frames);
 }
 
 #[test]
 fn any_file_names_are_rejected_or_work() {
-    attack("names", targets::names);
+    run_target("names", targets::names);
 }
 
 #[test]
 fn any_bytes_are_rejected_or_work() {
-    attack("raw_log", targets::raw_log);
+    run_target("raw_log", targets::raw_log);
 }
 
 #[test]
 fn any_forged_log_is_rejected_or_works() {
-    attack("forged_log", targets::forged_log);
+    run_target("forged_log", targets::forged_log);
 }

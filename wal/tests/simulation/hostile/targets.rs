@@ -38,7 +38,7 @@ pub(crate) fn valid_log() -> &'static Files {
             wal.append(5, &["five", "six"])?;
             wal.truncate_suffix(6)?;
             wal.append(6, &["seven"])?;
-            while wal.upkeep()? {}
+            while wal.maintain()? {}
             Ok(())
         })();
         written.expect("a simulated disk works");
@@ -59,7 +59,7 @@ pub(crate) fn segment_header(data: &[u8]) {
     if how & 1 == 1 {
         forge::seal_segment(file);
     }
-    survive(&files);
+    check_rejected_or_usable(&files);
 }
 
 /// Puts arbitrary bytes where a batch is expected. If the first byte is odd, the checksums are
@@ -76,7 +76,7 @@ pub(crate) fn batch(data: &[u8]) {
     if how & 1 == 1 {
         forge::seal_all(file);
     }
-    survive(&files);
+    check_rejected_or_usable(&files);
 }
 
 /// Puts frames with arbitrary lengths and indexes into a batch with a valid header. For each frame
@@ -110,7 +110,7 @@ pub(crate) fn frames(data: &[u8]) {
     header[24..32].copy_from_slice(&((at - BLOCK) as u64).to_le_bytes());
     header[32..36].copy_from_slice(&(count as u32).to_le_bytes());
     forge::seal_all(file);
-    survive(&files);
+    check_rejected_or_usable(&files);
 }
 
 /// Gives arbitrary names to the files of a log, and to empty files. The input has one name per
@@ -127,7 +127,7 @@ pub(crate) fn names(data: &[u8]) {
             files.push((line.to_owned(), content.unwrap_or_default()));
         }
     }
-    survive(&files);
+    check_rejected_or_usable(&files);
 }
 
 /// Makes segments of arbitrary bytes. The input has two bytes for the length of each.
@@ -144,7 +144,7 @@ pub(crate) fn raw_log(data: &[u8]) {
             break;
         }
     }
-    survive(&files);
+    check_rejected_or_usable(&files);
 }
 
 /// Replaces arbitrary numbers in a log, and makes all checksums right again. For each change the
@@ -176,7 +176,7 @@ pub(crate) fn forged_log(data: &[u8]) {
             chain = forge::seal_all(bytes);
         }
     }
-    survive(&files);
+    check_rejected_or_usable(&files);
 }
 
 /// Opens a log with these files. Either opening fails and changes no file, or the log can be read,
@@ -185,7 +185,7 @@ pub(crate) fn forged_log(data: &[u8]) {
 /// # Panics
 ///
 /// If anything else happens.
-pub(crate) fn survive(files: &Files) {
+pub(crate) fn check_rejected_or_usable(files: &Files) {
     let disk = Sim::new(1);
     write_files(&disk, files);
     let shown = inspect(&disk, Path::new(DIR), &mut |_| {});
@@ -203,11 +203,11 @@ pub(crate) fn survive(files: &Files) {
     };
     assert_eq!(wal.bounds(), (recovery.first, recovery.last));
     let content = read_all(&wal);
-    assert!(content.is_some() || shown.is_err(), "`inspect` missed damage that a reader found");
+    assert!(content.is_some() || shown.is_err(), "`inspect` missed corruption that a reader found");
     let next = recovery.last + 1;
     if wal.append(next, &["appended"]).is_err() {
         // Only the highest possible index may be rejected.
-        assert!(next > u64::MAX - 2, "entry {next} is refused");
+        assert!(next > u64::MAX - 2, "entry {next} is rejected");
         return;
     }
     drop(wal);
@@ -223,7 +223,7 @@ pub(crate) fn survive(files: &Files) {
 }
 
 /// Reads all entries in every possible way. `None` if a segment that was not verified on opening is
-/// damaged.
+/// corrupt.
 fn read_all(wal: &Wal) -> Option<Vec<Vec<u8>>> {
     let (first, last) = wal.bounds();
     if let Err(error) = wal.verify() {

@@ -64,7 +64,7 @@ impl Model {
                 after.released = after.next;
                 after.entries.clear();
             }
-            Step::Upkeep | Step::Reopen => {}
+            Step::Maintain | Step::Reopen => {}
         }
         after
     }
@@ -146,9 +146,9 @@ pub(crate) fn apply(wal: &Wal, step: &Step) -> Result<(), Error> {
             Ok(())
         }
         Step::Truncate(percent) => wal.truncate_suffix(share((first, last), *percent)),
-        Step::Release(percent) => wal.release_prefix(share((first, last), *percent)),
+        Step::Release(percent) => wal.release_segments_before(share((first, last), *percent)),
         Step::Reset(ahead) => wal.reset(last + 1 + ahead),
-        Step::Upkeep => wal.upkeep().map(|_| ()),
+        Step::Maintain => wal.maintain().map(|_| ()),
         Step::Reopen => Ok(()),
     }
 }

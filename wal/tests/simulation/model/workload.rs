@@ -20,8 +20,8 @@ pub(crate) enum Step {
     Release(u64),
     /// Empties the log, and skips this many indexes.
     Reset(u64),
-    /// One step of upkeep.
-    Upkeep,
+    /// One step of maintenance.
+    Maintain,
     /// Closes the log and opens it again.
     Reopen,
 }
@@ -48,7 +48,7 @@ pub(crate) fn workload(seed: u64, steps: usize, long: bool) -> Vec<Step> {
             0 | 1 => Step::Truncate(random.below(101)),
             2..=4 => Step::Release(random.below(130)),
             5 if random.below(2) == 0 => Step::Reset(1 + random.below(40)),
-            5..=8 => Step::Upkeep,
+            5..=8 => Step::Maintain,
             9 if random.below(3) == 0 => Step::Reopen,
             10 if long && random.below(3) == 0 => {
                 Step::Append((0..4).map(|_| entry(&mut random, 400 << 10)).collect())

@@ -111,7 +111,7 @@ impl Load {
     }
 
     fn prepare(&self, wal: &Wal) -> Result<(), String> {
-        if wal.upkeep().map_err(|error| format!("upkeep: {error:?}"))? {
+        if wal.maintain().map_err(|error| format!("maintenance: {error:?}"))? {
             self.done.prepared.fetch_add(1, Relaxed);
         }
         Ok(())
@@ -120,7 +120,7 @@ impl Load {
     fn release(&self, wal: &Wal, round: u64) -> Result<(), String> {
         thread::sleep(Duration::from_millis(mix(self.seed ^ round) % 8));
         let before = wal.bounds().1.saturating_sub(mix(round) % 60);
-        wal.release_prefix(before).map_err(|error| format!("a release: {error:?}"))?;
+        wal.release_segments_before(before).map_err(|error| format!("a release: {error:?}"))?;
         let first = wal.bounds().0;
         let mut acknowledged = self.acknowledged();
         let kept = acknowledged.split_off(&first);
@@ -136,20 +136,20 @@ impl Load {
             return Ok(());
         }
         let from = first + mix(number) % (last + 1 - first);
-        let told = |error| format!("reading from {from} on: {error:?}");
+        let describe = |error| format!("reading from {from} on: {error:?}");
         if number.is_multiple_of(2) {
             return match wal.read(from, last, 1 << 20) {
                 Err(Error::Missing { .. }) => Ok(()),
                 read => {
-                    (from..).zip(read.map_err(told)?).try_for_each(|(i, e)| self.compare(i, &e))
+                    (from..).zip(read.map_err(describe)?).try_for_each(|(i, e)| self.compare(i, &e))
                 }
             };
         }
         let mut replay = match wal.replay(from) {
             Err(Error::Missing { .. }) => return Ok(()),
-            replay => replay.map_err(told)?,
+            replay => replay.map_err(describe)?,
         };
-        while let Some((index, entry)) = replay.next_entry().map_err(told)? {
+        while let Some((index, entry)) = replay.next_entry().map_err(describe)? {
             self.compare(index, entry)?;
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Concurrency tests: threads append faster than `Wal::upkeep` zero-fills space, while other
+//! Concurrency tests: threads append faster than `Wal::maintain` zero-fills space, while other
 //! threads read entries and remove old ones. No acknowledged entry may ever be overwritten.
 
 mod jitter;
@@ -26,7 +26,7 @@ fn open(disk: &Arc<dyn Disk>, dir: &Path, seed: u64) -> Wal {
 }
 
 /// Puts a log under load, and opens it again.
-fn strain(disk: impl Disk + 'static, dir: &Path) {
+fn stress(disk: impl Disk + 'static, dir: &Path) {
     let seed = std::env::var("SEED").map_or_else(|_| rand_seed(), |seed| seed.parse().unwrap());
     println!("SEED={seed}");
     let disk: Arc<dyn Disk> = Arc::new(JitterDisk::new(disk, seed));
@@ -47,10 +47,10 @@ fn rand_seed() -> u64 {
 #[test]
 fn nothing_is_overwritten_on_a_real_disk() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    strain(Real::new(), dir.path());
+    stress(Real::new(), dir.path());
 }
 
 #[test]
 fn nothing_is_overwritten_on_a_simulated_disk() {
-    strain(Sim::new(1), Path::new("/log"));
+    stress(Sim::new(1), Path::new("/log"));
 }

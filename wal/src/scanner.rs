@@ -8,15 +8,15 @@ use crate::format::{
     BATCH_HEADER_BYTES, BatchHeader, BatchKind, ENTRY_BYTES_MAX, FRAME_HEADER_BYTES, Footer,
     FrameHeader, frame_checksum,
 };
+use crate::reader::BufferedReader;
 use crate::segment::Segment;
-use crate::window::Window;
 
 /// The number of bytes that are read at a time.
-const WINDOW_BYTES: usize = 256 << 10;
+const READ_BUFFER_BYTES: usize = 256 << 10;
 
 /// The state between two batches. The next batch must match it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Joint {
+pub(crate) struct BatchBoundary {
     /// The offset of the next batch in its segment.
     pub(crate) offset: u64,
     /// The number of the next batch.
@@ -29,13 +29,13 @@ pub(crate) struct Joint {
 
 /// What was found at the offset of the next batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
-    /// A complete batch. The walk can continue after it.
+pub(crate) enum NextBatch {
+    /// A complete batch. The scan can continue after it.
     Batch(BatchHeader),
-    /// A valid header whose frames are damaged or missing.
+    /// A valid header whose frames are corrupt or missing.
     Incomplete(BatchHeader),
     /// No batch that belongs here.
-    Nothing,
+    Absent,
 }
 
 /// How the newest segment ends.
@@ -47,37 +47,37 @@ pub(crate) enum Tail {
     Torn(u64),
 }
 
-/// A walk over one segment.
+/// Reads and validates the batches of one segment, in order.
 #[derive(Debug)]
-pub(crate) struct Walk<'a> {
+pub(crate) struct Scanner<'a> {
     segment: &'a Segment,
-    window: Window,
-    pub(crate) joint: Joint,
+    reader: BufferedReader,
+    pub(crate) boundary: BatchBoundary,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Scanner<'a> {
     /// Starts at the first batch of the segment.
-    pub(crate) fn new(segment: &'a Segment, disk: &dyn Disk) -> Result<Walk<'a>, DiskError> {
-        let window = Window::new(segment.file(disk)?, WINDOW_BYTES);
-        Ok(Walk { segment, window, joint: segment.start() })
+    pub(crate) fn new(segment: &'a Segment, disk: &dyn Disk) -> Result<Scanner<'a>, DiskError> {
+        let reader = BufferedReader::new(segment.file(disk)?, READ_BUFFER_BYTES);
+        Ok(Scanner { segment, reader, boundary: segment.start() })
     }
 
     /// Reads and checks the next batch, if there is one.
-    pub(crate) fn step(&mut self) -> Result<Found, WalkError> {
-        let offset = self.joint.offset;
-        let bytes = self.window.bytes(offset, BATCH_HEADER_BYTES)?.first_chunk();
+    pub(crate) fn step(&mut self) -> Result<NextBatch, ScanError> {
+        let offset = self.boundary.offset;
+        let bytes = self.reader.bytes(offset, BATCH_HEADER_BYTES)?.first_chunk();
         let header = bytes.and_then(|bytes| BatchHeader::decode(bytes, self.segment.salt()));
         let Some((header, checksum)) = header else {
-            return Ok(Found::Nothing);
+            return Ok(NextBatch::Absent);
         };
         // An old batch number means a copy of a header within an entry: see `FORMAT.md`, "Clean,
         // torn or corrupt".
-        if header.batch < self.joint.batch {
-            return Ok(Found::Nothing);
+        if header.batch < self.boundary.batch {
+            return Ok(NextBatch::Absent);
         }
         self.check_header(&header)?;
         let Some(chain) = self.check_frames(&header, checksum)? else {
-            return Ok(Found::Incomplete(header));
+            return Ok(NextBatch::Incomplete(header));
         };
         let next = match header.kind {
             BatchKind::Entries => header.next_index(),
@@ -87,22 +87,24 @@ impl<'a> Walk<'a> {
             self.segment.set_truncated();
         }
         let (offset, batch) = (offset + header.padded(), header.batch + 1);
-        self.joint = Joint { offset, batch, chain, next };
-        Ok(Found::Batch(header))
+        self.boundary = BatchBoundary { offset, batch, chain, next };
+        Ok(NextBatch::Batch(header))
     }
 
     /// Checks that a header matches the state before it. Only this use of the file can have written
     /// a header with the segment's salt, and no crash explains one that does not match.
     fn check_header(&self, header: &BatchHeader) -> Result<(), Corruption> {
-        let joint = &self.joint;
-        self.check("batch number", joint.batch, header.batch)?;
-        self.check("chained checksum", u64::from(joint.chain), u64::from(header.chain))?;
+        let boundary = &self.boundary;
+        self.check("batch number", boundary.batch, header.batch)?;
+        self.check("chained checksum", u64::from(boundary.chain), u64::from(header.chain))?;
         match header.kind {
-            BatchKind::Entries => self.check("index of the first entry", joint.next, header.first),
+            BatchKind::Entries => {
+                self.check("index of the first entry", boundary.next, header.first)
+            }
             // A truncation may remove entries that were released already, but none above the last
             // entry.
             BatchKind::Truncation => {
-                self.check("truncation index", joint.next.min(header.first), header.first)
+                self.check("truncation index", boundary.next.min(header.first), header.first)
             }
         }
     }
@@ -112,7 +114,7 @@ impl<'a> Walk<'a> {
     }
 
     fn corruption(&self, what: &'static str, expected: u64, found: u64) -> Corruption {
-        self.segment.corruption(self.joint.offset, what, expected, found)
+        self.segment.corruption(self.boundary.offset, what, expected, found)
     }
 
     /// Checks all frames of a batch. Returns the last checksum, or `None` if a frame is wrong.
@@ -121,14 +123,14 @@ impl<'a> Walk<'a> {
         header: &BatchHeader,
         mut chain: u32,
     ) -> Result<Option<u32>, DiskError> {
-        let mut at = self.joint.offset + BATCH_HEADER_BYTES as u64;
-        let end = self.joint.offset + header.bytes;
+        let mut at = self.boundary.offset + BATCH_HEADER_BYTES as u64;
+        let end = self.boundary.offset + header.bytes;
         for index in header.first..header.next_index() {
-            let Some(len) = frame_len(self.window.bytes(at, FRAME_HEADER_BYTES)?, index, end - at)
+            let Some(len) = frame_len(self.reader.bytes(at, FRAME_HEADER_BYTES)?, index, end - at)
             else {
                 return Ok(None);
             };
-            let Some(checksum) = check_frame(self.window.bytes(at, len)?, len, chain) else {
+            let Some(checksum) = check_frame(self.reader.bytes(at, len)?, len, chain) else {
                 return Ok(None);
             };
             chain = checksum;
@@ -137,31 +139,31 @@ impl<'a> Walk<'a> {
         Ok((at == end).then_some(chain))
     }
 
-    /// Decides how the newest segment ends, after the walk has ended with `found`.
+    /// Decides how the newest segment ends, after the scan has stopped at `found`.
     ///
     /// At most one batch at a time is not durable. So if a later batch exists, the one that is
     /// missing here had been durable, and the log is corrupt.
-    pub(crate) fn tail(&mut self, found: Found) -> Result<Tail, WalkError> {
-        let (start, batch) = (self.joint.offset, self.joint.batch);
+    pub(crate) fn tail(&mut self, found: NextBatch) -> Result<Tail, ScanError> {
+        let (start, batch) = (self.boundary.offset, self.boundary.batch);
         let missing = match found {
-            Found::Batch(_) => unreachable!("tail() is called only after the last valid batch"),
-            Found::Incomplete(_) => batch + 1,
-            Found::Nothing => batch,
+            NextBatch::Batch(_) => unreachable!("tail() is called only after the last valid batch"),
+            NextBatch::Incomplete(_) => batch + 1,
+            NextBatch::Absent => batch,
         };
         let mut torn = None;
         let mut offset = start;
         loop {
-            let block = self.window.bytes(offset, BLOCK)?;
+            let block = self.reader.bytes(offset, BLOCK)?;
             if block.is_empty() {
                 break;
             }
             if block != &ZEROS[..block.len()] {
-                self.segment.set_littered();
+                self.segment.mark_dirty_tail();
                 // In a recycled file, only a header or footer distinguishes a batch from old bytes.
                 if offset == start && !self.segment.is_recycled() {
                     torn = Some(BLOCK as u64);
                 }
-                let (header, footer) = witnesses(block, self.segment.salt());
+                let (header, footer) = batch_numbers(block, self.segment.salt());
                 let later = header.filter(|&later| later >= missing && offset > start);
                 if let Some(later) = later.or(footer.filter(|&later| later > batch)) {
                     let what = "batch number (a batch is missing, but a later one exists)";
@@ -174,25 +176,25 @@ impl<'a> Walk<'a> {
             offset += BLOCK as u64;
         }
         Ok(match (found, torn) {
-            (Found::Incomplete(header), _) => Tail::Torn(header.bytes),
+            (NextBatch::Incomplete(header), _) => Tail::Torn(header.bytes),
             (_, Some(bytes)) => Tail::Torn(bytes),
             _ => Tail::Clean,
         })
     }
 
-    /// Checks that a sealed segment ends where its successor says.
-    pub(crate) fn check_seal(&self, successor: &Segment) -> Result<(), Corruption> {
+    /// Checks that the end of a sealed segment matches its successor's header.
+    pub(crate) fn check_successor(&self, successor: &Segment) -> Result<(), Corruption> {
         let begun = successor.start();
-        self.check("next batch number at segment end", begun.batch, self.joint.batch)?;
-        self.check("last checksum", u64::from(begun.chain), u64::from(self.joint.chain))?;
-        self.check("next entry index at segment end", begun.next, self.joint.next)
+        self.check("next batch number at segment end", begun.batch, self.boundary.batch)?;
+        self.check("last checksum", u64::from(begun.chain), u64::from(self.boundary.chain))?;
+        self.check("next entry index at segment end", begun.next, self.boundary.next)
     }
 }
 
 const ZEROS: [u8; BLOCK] = [0; BLOCK];
 
 /// Looks for a header at the start and a footer at the end of a block. Returns their batch numbers.
-fn witnesses(block: &[u8], salt: u64) -> (Option<u64>, Option<u64>) {
+fn batch_numbers(block: &[u8], salt: u64) -> (Option<u64>, Option<u64>) {
     let header = block.first_chunk().and_then(|bytes| BatchHeader::decode(bytes, salt));
     let footer = match block.last_chunk() {
         Some(bytes) if block.len() == BLOCK => Footer::decode(bytes, salt),
@@ -221,39 +223,39 @@ pub(crate) fn check_frame(frame: &[u8], len: usize, chain: u32) -> Option<u32> {
     (checksum == header.checksum).then_some(checksum)
 }
 
-/// The error of a walk.
+/// The error of a scan.
 #[derive(Debug)]
-pub(crate) enum WalkError {
+pub(crate) enum ScanError {
     Disk(DiskError),
     Corrupt(Corruption),
 }
 
-impl From<DiskError> for WalkError {
-    fn from(error: DiskError) -> WalkError {
-        WalkError::Disk(error)
+impl From<DiskError> for ScanError {
+    fn from(error: DiskError) -> ScanError {
+        ScanError::Disk(error)
     }
 }
 
-impl From<Corruption> for WalkError {
-    fn from(error: Corruption) -> WalkError {
-        WalkError::Corrupt(error)
+impl From<Corruption> for ScanError {
+    fn from(error: Corruption) -> ScanError {
+        ScanError::Corrupt(error)
     }
 }
 
-impl From<WalkError> for crate::OpenError {
-    fn from(error: WalkError) -> Self {
+impl From<ScanError> for crate::OpenError {
+    fn from(error: ScanError) -> Self {
         match error {
-            WalkError::Disk(error) => error.into(),
-            WalkError::Corrupt(error) => error.into(),
+            ScanError::Disk(error) => error.into(),
+            ScanError::Corrupt(error) => error.into(),
         }
     }
 }
 
-impl From<WalkError> for crate::Error {
-    fn from(error: WalkError) -> Self {
+impl From<ScanError> for crate::Error {
+    fn from(error: ScanError) -> Self {
         match error {
-            WalkError::Disk(error) => error.into(),
-            WalkError::Corrupt(error) => error.into(),
+            ScanError::Disk(error) => error.into(),
+            ScanError::Corrupt(error) => error.into(),
         }
     }
 }

@@ -48,7 +48,7 @@ fn last_batch(disk: &Sim) -> (PathBuf, std::ops::Range<u64>) {
 }
 
 #[test]
-fn damage_is_reported_with_file_and_offset() {
+fn corruption_is_reported_with_file_and_offset() {
     let (disk, _) = small_log();
     let path = Path::new(DIR).join("0000000000000001.wal");
     disk.damage(&path, 4096 + 60, 1).unwrap();
@@ -64,7 +64,7 @@ fn damage_is_reported_with_file_and_offset() {
 }
 
 #[test]
-fn undamaged_entries_of_a_damaged_log_can_be_read() {
+fn intact_entries_of_a_corrupt_log_can_be_read() {
     let (disk, content) = small_log();
     disk.damage(&Path::new(DIR).join("0000000000000001.wal"), 4096 + 60, 1).unwrap();
     let (wal, recovery) = open(&disk).unwrap();
@@ -187,7 +187,7 @@ fn a_copied_batch_within_an_entry_is_not_taken_for_a_batch() {
 }
 
 #[test]
-fn entries_of_an_earlier_use_of_a_file_never_come_back() {
+fn stale_entries_in_a_recycled_file_never_reappear() {
     let disk = Sim::new(1);
     let mut last = 0;
     for round in 0..40 {
@@ -197,7 +197,7 @@ fn entries_of_an_earlier_use_of_a_file_never_come_back() {
             last += 1;
             wal.append(last, &[vec![round; 100 + usize::from(round) * 90]]).unwrap();
         }
-        wal.release_prefix(last + 1).unwrap();
+        wal.release_segments_before(last + 1).unwrap();
         let (first, _) = wal.bounds();
         for (index, entry) in content(&wal) {
             assert_eq!(entry[0], ((index - 1) / 5) as u8, "entry {index} of {first}..{last}");

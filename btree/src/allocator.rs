@@ -8,75 +8,73 @@
 //!   reader's snapshot still may. Retired blocks wait in batches, one for each checkpoint;
 //! - **punching**: the checkpoint in progress will return the block to the file system, by punching
 //!   a hole in the file;
-//! - **backed**: free, and the file system has allocated disk space for the block. Checkpoints use
-//!   only backed blocks. So a full disk is discovered before a change is made, by a call such as
-//!   `append`, `put` or `admit`, which can return an error, and never by a checkpoint;
+//! - **preallocated**: free, and the file system has allocated disk space for the block.
+//!   Checkpoints use only such blocks. So a full disk is discovered before a change is made, by a
+//!   call such as `append` or `admit`, which can return an error, and never by a checkpoint;
 //! - **hole**: free, but without allocated disk space.
 //!
-//! Backed blocks are either **primed** (written before) or **raw** (never written). The first write
-//! to a raw block changes the file system's metadata, so the next sync has to wait for the file
+//! Preallocated blocks are either **initialized** (written before) or **unwritten**. The first
+//! write to a block changes the file system's metadata, so the next sync has to wait for the file
 //! system's journal. This more than doubles the time of a small checkpoint. So small checkpoints
-//! use primed blocks. When no primed blocks are left, a checkpoint first primes a range of raw
-//! blocks by filling them with zeros, for its own use and for later checkpoints. Large checkpoints
-//! use raw blocks directly, because writing each block twice would cost more than the wait.
+//! use initialized blocks. When none are left, a checkpoint first zero-fills a range of unwritten
+//! blocks, for its own use and for later checkpoints. Large checkpoints use unwritten blocks
+//! directly, because writing each block twice would cost more than the wait.
 //!
 //! The lowest free blocks are used first, so that the end of the file stays free.
 //!
-//! Some backed blocks form a *reserve* that ordinary appends and puts may not use, so that deleting
-//! rows, removing old records and writing checkpoints succeed on a full disk. The reserve grows
-//! with the number of used blocks, up to a maximum (64 MiB by default). Always reserving the
-//! maximum would add 10% or more to a store of a few hundred MB. The reserve is at least twice
-//! the largest recent checkpoint, if the disk has space for that.
+//! Some preallocated blocks form a *reserve* that ordinary appends and puts may not use, so that
+//! deleting rows, removing old records and writing checkpoints succeed on a full disk. The reserve
+//! grows with the number of used blocks, up to a maximum (64 MiB by default). Always reserving the
+//! maximum would add 10% or more to a store of a few hundred MB. The reserve is at least twice the
+//! largest recent checkpoint, if the disk has space for that.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::Error;
+use crate::first_fit::FirstFit;
 use crate::format::{
     BLOCK_BYTES, Encode, FIRST_FREE_BLOCK, LEAF_BYTES, MAP_PAGE_BLOCKS, Run, blocks_of,
 };
-use crate::link::Home;
+use crate::link::DiskLocation;
 use crate::pages::{Epoch, Pages};
-use crate::placing::Placing;
 use crate::planted::{Bug, planted};
 use crate::runs::RunSet;
 
 /// Usually only free runs of at least this many blocks (64 KiB) are returned to the file system. A
 /// checkpoint that needs several runs uses shorter ones only if there are no others.
-const RUN_BLOCKS: u32 = 16;
-/// The file grows in steps of a 32nd of what is used, within these bounds (1 MiB and 8 MiB).
+const LONG_RUN_BLOCKS: u32 = 16;
+/// The file grows in steps of 1/32 of its used blocks, within these bounds (1 MiB and 8 MiB).
 const STEP_BLOCKS: (u64, u64) = (256, 2048);
-/// The smallest reserve (4 MiB). A small file holds back a 32nd of its used blocks, but at least
-/// this many.
-const SMALL_RESERVE_BLOCKS: u64 = 1024;
-/// Checkpoints of fewer blocks than this (256 KiB) use primed blocks. For larger ones, writing
-/// zeros takes longer than waiting for the journal.
-const LARGE_BLOCKS: u32 = 64;
-/// How many raw blocks to prime at once: an eighth of the used blocks, within these bounds (64 KiB
-/// and 1 MiB).
-const PRIME_BLOCKS: (u64, u64) = (16, 256);
-/// The most runs that one checkpoint returns to the file system. Bounds its duration.
+/// The minimum reserve (4 MiB), unless the options set a lower limit.
+const RESERVE_BLOCKS_MIN: u64 = 1024;
+/// Checkpoints of fewer blocks than this (256 KiB) use initialized blocks. For larger ones,
+/// zero-filling takes longer than waiting for the journal.
+const LARGE_CHECKPOINT_BLOCKS: u32 = 64;
+/// A checkpoint zero-fills 1/8 as many blocks as are used, within these bounds (64 KiB and 1 MiB).
+const ZERO_FILL_BLOCKS: (u64, u64) = (16, 256);
+/// The maximum number of runs that one checkpoint returns to the file system. Bounds its duration.
 const PUNCHED_RUNS_MAX: usize = 64;
 
 /// One page of the allocation map: a bit for each block, set if the block is used.
 #[derive(Debug)]
 struct MapPage {
     words: Vec<u64>,
-    /// The page's place on disk; `None` for a new page.
-    home: Option<Arc<Home>>,
+    /// `None` until a checkpoint first writes the page.
+    location: Option<Arc<DiskLocation>>,
     /// True if the page differs from its copy on disk.
     dirty: bool,
 }
 
 impl MapPage {
     fn empty() -> MapPage {
-        MapPage { words: vec![0; MAP_PAGE_BLOCKS as usize / 64], home: None, dirty: true }
+        MapPage { words: vec![0; MAP_PAGE_BLOCKS as usize / 64], location: None, dirty: true }
     }
 }
 
 /// Blocks that became unused with one checkpoint.
 #[derive(Debug)]
-struct Batch {
+struct RetiredBatch {
     /// The first checkpoint that does not use the blocks.
     sequence: u64,
     /// Held by every reader that may still see the blocks: see the pin rule in
@@ -84,36 +82,35 @@ struct Batch {
     epoch: Arc<Epoch>,
     runs: Vec<Run>,
     /// False if the file system may have no space allocated for the blocks.
-    backed: bool,
+    preallocated: bool,
 }
 
-/// The conditions of all blocks of the file.
+/// The state of every block of the file.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct Allocator {
     pages: Arc<Pages>,
-    /// The greatest number of blocks that the file may have.
+    /// The maximum number of blocks that the file may have.
     limit: u32,
-    reserve_most: u64,
-    /// The file system has denied space, and has not granted a whole request since.
-    is_short: bool,
+    reserve_max: u64,
+    /// The file system has denied space, and has not granted a request in full since.
+    is_disk_low: bool,
     /// The number of blocks of the largest recent checkpoint.
-    largest: u64,
+    largest_checkpoint: u64,
     map: Vec<MapPage>,
-    /// Primed free blocks, including those in `to_prime`.
-    primed: RunSet,
-    /// Raw free blocks.
-    raw: RunSet,
+    /// Free blocks that were written before, or are in `to_zero_fill`.
+    initialized: RunSet,
+    /// Free blocks that have disk space, but were never written.
+    unwritten: RunSet,
     /// Runs that the next checkpoint fills with zeros before it writes anything else.
-    to_prime: Vec<Run>,
-    /// See [`Space::map_pages_guess`].
-    map_pages_guess: u32,
-    /// The number of blocks of the longest value that waits for the next checkpoint; 0 if there is
-    /// no long value.
+    to_zero_fill: Vec<Run>,
+    /// See [`Allocator::map_pages_estimate`].
+    map_pages_estimate: u32,
+    /// The size in blocks of the largest extent that the next checkpoint must write; 0 if none.
     longest: u64,
     holes: RunSet,
     /// Holes below this block may still have disk space from before the file was opened.
     unpunched_below: u32,
-    batches: VecDeque<Batch>,
+    batches: VecDeque<RetiredBatch>,
     retired: u64,
     /// True if the file system had no space at the last request.
     is_full: bool,
@@ -124,7 +121,7 @@ pub(crate) struct Space {
 /// A page of the allocation map that a checkpoint will write.
 #[derive(Debug)]
 pub(crate) struct MapImage {
-    pub(crate) home: Arc<Home>,
+    pub(crate) location: Arc<DiskLocation>,
     words: Vec<u64>,
 }
 
@@ -134,29 +131,29 @@ impl MapImage {
     }
 }
 
-impl Space {
-    /// Takes the map pages of a file, with their homes. All blocks that are not used there are
-    /// free. Whether they are backed is unknown, so they count as holes.
+impl Allocator {
+    /// Creates the allocator from a checkpoint's allocation map. It is unknown whether the free
+    /// blocks have disk space, so they count as holes.
     pub(crate) fn new(
         pages: Arc<Pages>,
         limit: u32,
         reserve: u64,
-        map: Vec<(Vec<u64>, Arc<Home>)>,
-    ) -> Space {
+        map: Vec<(Vec<u64>, Arc<DiskLocation>)>,
+    ) -> Allocator {
         let map = map
             .into_iter()
-            .map(|(words, home)| MapPage { words, home: Some(home), dirty: false })
+            .map(|(words, location)| MapPage { words, location: Some(location), dirty: false })
             .collect();
-        let mut space = Space {
+        let mut allocator = Allocator {
             limit,
-            reserve_most: reserve,
-            is_short: false,
-            largest: 0,
+            reserve_max: reserve,
+            is_disk_low: false,
+            largest_checkpoint: 0,
             map,
-            primed: RunSet::default(),
-            raw: RunSet::default(),
-            to_prime: Vec::new(),
-            map_pages_guess: 1,
+            initialized: RunSet::default(),
+            unwritten: RunSet::default(),
+            to_zero_fill: Vec::new(),
+            map_pages_estimate: 1,
             longest: 0,
             holes: RunSet::default(),
             unpunched_below: pages.blocks(),
@@ -166,26 +163,26 @@ impl Space {
             lacks_address_space: false,
             pages,
         };
-        space.mark(Run { block: 0, blocks: FIRST_FREE_BLOCK }, true);
+        allocator.mark(Run { block: 0, blocks: FIRST_FREE_BLOCK }, true);
         assert!(
-            space.pages.blocks() >= FIRST_FREE_BLOCK,
+            allocator.pages.blocks() >= FIRST_FREE_BLOCK,
             "the file is too small to hold its header and two root slots"
         );
         let mut start = 0;
-        for block in 0..space.pages.blocks() {
-            if space.is_used(block) {
-                space.holes.insert(Run { block: start, blocks: block - start });
+        for block in 0..allocator.pages.blocks() {
+            if allocator.is_used(block) {
+                allocator.holes.insert(Run { block: start, blocks: block - start });
                 start = block + 1;
             }
         }
-        space
+        allocator
             .holes
-            .insert(Run { block: start, blocks: space.pages.blocks().saturating_sub(start) });
-        space
+            .insert(Run { block: start, blocks: allocator.pages.blocks().saturating_sub(start) });
+        allocator
     }
 
-    /// Retires free blocks that the checkpoint before `sequence` uses. `words` are the map pages of
-    /// that checkpoint.
+    /// Retires the free blocks that the checkpoint before `sequence` uses, because recovery may
+    /// still fall back to it. `words` is its allocation map.
     pub(crate) fn keep_for_fallback(&mut self, sequence: u64, words: &[Vec<u64>]) {
         let mut runs = RunSet::default();
         for run in self.holes.iter() {
@@ -201,18 +198,19 @@ impl Space {
         self.retire(sequence, Epoch::new(), runs);
     }
 
-    /// Retires all free blocks if another process has marked a root before `sequence`, because it
-    /// is unknown which blocks that root uses.
-    pub(crate) fn keep_for_marks(&mut self, sequence: u64) {
+    /// Retires all free blocks if another process reads a checkpoint before `sequence`, because it
+    /// is unknown which blocks that checkpoint uses.
+    pub(crate) fn keep_for_other_processes(&mut self, sequence: u64) {
         if self.is_marked_before(sequence) {
             let runs: Vec<Run> = self.holes.iter().collect();
             self.holes = RunSet::default();
             self.retire(sequence, Epoch::new(), runs);
-            self.batches.iter_mut().for_each(|batch| batch.backed = false);
+            self.batches.iter_mut().for_each(|batch| batch.preallocated = false);
         }
     }
 
-    /// True if another process may see a root before `sequence`, also if the marks cannot be read.
+    /// Whether another process may be reading a checkpoint before `sequence`. If the file's locks
+    /// cannot be queried, the safe result is true.
     fn is_marked_before(&self, sequence: u64) -> bool {
         self.pages.file.is_marked(0..sequence).unwrap_or(true)
     }
@@ -223,19 +221,19 @@ impl Space {
         self.admit_keeping(dirty, self.reserve())
     }
 
-    /// As [`Space::admit`], but keeps `kept` blocks free instead of the reserve.
+    /// As [`Allocator::admit`], but keeps `kept` blocks free instead of the reserve.
     pub(crate) fn admit_keeping(&mut self, dirty: u64, kept: u64) -> Result<(), Error> {
         let needed = dirty + kept;
         if self.usable() >= needed {
-            return self.back_waiting(dirty);
+            return self.ensure_pending_extents_fit(dirty);
         }
         if self.is_full && !self.has_space_again()? {
             return Err(full(self.usable(), needed));
         }
-        let backed = self.back(needed + self.step());
-        self.is_short = backed.is_err();
+        let preallocated = self.preallocate(needed + self.step());
+        self.is_disk_low = preallocated.is_err();
         self.limit_reserve();
-        match backed {
+        match preallocated {
             Ok(()) => self.is_full = false,
             Err(Error::Full { .. }) if self.usable() >= needed => {}
             Err(Error::Full { .. }) => {
@@ -244,73 +242,78 @@ impl Space {
             }
             Err(error) => return Err(error),
         }
-        self.back_waiting(dirty)
+        self.ensure_pending_extents_fit(dirty)
     }
 
     /// Makes sure that `dirty` blocks can be written, using the reserve if necessary.
     pub(crate) fn admit_from_reserve(&mut self, dirty: u64) -> Result<(), Error> {
         match self.admit(dirty) {
-            Err(Error::Full { .. }) if self.usable() >= dirty => self.back_waiting(dirty),
+            Err(Error::Full { .. }) if self.usable() >= dirty => {
+                self.ensure_pending_extents_fit(dirty)
+            }
             Err(Error::Full { .. }) => Err(full(self.usable(), dirty)),
             // Any other error of the file system does not mean that it is full.
             done => done,
         }
     }
 
-    /// Makes sure that `dirty` blocks can be placed if they include values of up to `longest`
-    /// blocks. Each such value needs consecutive blocks. Either one free run takes everything, or
-    /// there are enough runs even if the end of each stays unused.
-    pub(crate) fn back_long(&mut self, dirty: u64, longest: u64) -> Result<(), Error> {
+    /// Makes sure that `dirty` blocks can be allocated despite fragmentation, if they include
+    /// extents of up to `longest` consecutive blocks. Either one free run must hold everything, or
+    /// the runs must suffice even if the end of each is wasted.
+    pub(crate) fn ensure_extents_fit(&mut self, dirty: u64, longest: u64) -> Result<(), Error> {
         let longest = longest.max(self.longest).max(1);
-        // Priming may cut one run in two.
-        let room = (self.primed.usable_blocks(longest) + self.raw.usable_blocks(longest))
-            .saturating_sub(longest);
+        // Zero-filling may split one run in two.
+        let capacity = (self.initialized.usable_blocks(longest)
+            + self.unwritten.usable_blocks(longest))
+        .saturating_sub(longest);
         let fits = |run: Run| u64::from(run.blocks) >= dirty;
-        if room >= dirty || self.primed.iter().any(fits) || self.raw.iter().any(fits) {
+        if capacity >= dirty || self.initialized.iter().any(fits) || self.unwritten.iter().any(fits)
+        {
             return Ok(());
         }
-        self.back_in_one_piece(dirty)
+        self.preallocate_contiguous(dirty)
     }
 
-    /// As [`Space::back_long`], for the values that are already waiting, if there are any.
-    fn back_waiting(&mut self, dirty: u64) -> Result<(), Error> {
-        if self.longest > 0 { self.back_long(dirty, 0) } else { Ok(()) }
+    /// As [`Allocator::ensure_extents_fit`], for the extents that the next checkpoint already has
+    /// to write.
+    fn ensure_pending_extents_fit(&mut self, dirty: u64) -> Result<(), Error> {
+        if self.longest > 0 { self.ensure_extents_fit(dirty, 0) } else { Ok(()) }
     }
 
-    /// Records that a long value of this many blocks waits for the next checkpoint.
-    pub(crate) fn note_long(&mut self, blocks: u64) {
+    /// Records that the next checkpoint must write an extent of this size.
+    pub(crate) fn record_extent(&mut self, blocks: u64) {
         self.longest = self.longest.max(blocks);
     }
 
     /// Probes a disk that was full with a small allocation. So each rejected change costs only one
     /// system call, and a change succeeds as soon as there is space for it.
     fn has_space_again(&mut self) -> Result<bool, Error> {
-        match self.back_by(self.usable() + 1, u64::from(RUN_BLOCKS)) {
+        match self.preallocate_in_steps(self.usable() + 1, u64::from(LONG_RUN_BLOCKS)) {
             Err(Error::Full { .. }) => Ok(false),
-            backed => backed.map(|()| true),
+            preallocated => preallocated.map(|()| true),
         }
     }
 
-    /// Makes sure that `target` blocks are backed, including the reserve.
-    pub(crate) fn back(&mut self, target: u64) -> Result<(), Error> {
-        self.back_by(target, 4 * STEP_BLOCKS.1)
+    /// Requests disk space until `target` free blocks are usable, including the reserve.
+    pub(crate) fn preallocate(&mut self, target: u64) -> Result<(), Error> {
+        self.preallocate_in_steps(target, 4 * STEP_BLOCKS.1)
     }
 
-    /// As [`Space::back`], but requests at most `most` blocks at a time.
-    fn back_by(&mut self, target: u64, mut most: u64) -> Result<(), Error> {
+    /// As [`Allocator::preallocate`], but requests at most `max` blocks at a time.
+    fn preallocate_in_steps(&mut self, target: u64, mut max: u64) -> Result<(), Error> {
         while self.usable() < target {
-            let missing = (target - self.usable()).max(self.step()).min(most);
+            let missing = (target - self.usable()).max(self.step()).min(max);
             let run = match self.holes.iter().next() {
                 Some(hole) => Run { blocks: hole.blocks.min(missing as u32), ..hole },
                 None => {
-                    let run = self.beyond_the_end(missing);
+                    let run = self.run_past_end(missing);
                     run.ok_or_else(|| full(self.usable(), target))?
                 }
             };
-            match self.allocate(run) {
+            match self.preallocate_run(run) {
                 // The disk may still have space for fewer blocks.
-                Err(Error::Full { .. }) if run.blocks > RUN_BLOCKS => {
-                    most = u64::from(run.blocks / 2);
+                Err(Error::Full { .. }) if run.blocks > LONG_RUN_BLOCKS => {
+                    max = u64::from(run.blocks / 2);
                 }
                 Err(Error::Full { .. }) => return Err(full(self.usable(), target)),
                 done => done?,
@@ -319,112 +322,120 @@ impl Space {
         Ok(())
     }
 
-    /// Assigns blocks for a checkpoint: one run of `brief` blocks, and a run for each of `sizes`,
-    /// of which the first block is returned. If there is not enough space, assigns nothing.
+    /// Allocates the blocks of a checkpoint, all or nothing. Returns one run of `transient` blocks,
+    /// and the first block for each of `sizes`.
     ///
-    /// Nodes and extents get the lowest free blocks. The brief run is for everything that the next
-    /// checkpoint writes again: the open leaf, map pages and the commit record. It comes from the
-    /// smallest free run that is long enough. So brief runs reuse each other's blocks and leave
-    /// long runs for leaves.
-    pub(crate) fn place(&mut self, brief: u32, sizes: &[u32]) -> Result<(Run, Vec<u32>), Error> {
-        let total = sizes.iter().map(|&size| u64::from(size)).sum::<u64>() + u64::from(brief);
-        let is_small = total < u64::from(LARGE_BLOCKS);
-        if is_small && !self.primed.iter().any(|run| run.blocks >= brief) {
-            self.prime(brief);
+    /// Nodes and extents get the lowest free blocks (first fit). The transient run holds what the
+    /// next checkpoint replaces: the open leaf, map pages and the commit record. It is allocated by
+    /// best fit, so transient runs reuse each other's blocks and leave long runs for leaves.
+    pub(crate) fn allocate(
+        &mut self,
+        transient: u32,
+        sizes: &[u32],
+    ) -> Result<(Run, Vec<u32>), Error> {
+        let total = sizes.iter().map(|&size| u64::from(size)).sum::<u64>() + u64::from(transient);
+        let is_small = total < u64::from(LARGE_CHECKPOINT_BLOCKS);
+        if is_small && !self.initialized.iter().any(|run| run.blocks >= transient) {
+            self.schedule_zero_fill(transient);
         }
-        let brief = self.take_smallest(brief)?;
-        let mut placing = Placing::new(sizes);
+        let transient = self.take_best_fit(transient)?;
+        let mut first_fit = FirstFit::new(sizes);
         if is_small {
-            placing.place(&mut self.primed, RUN_BLOCKS);
-            placing.place(&mut self.primed, 1);
-            if placing.rest() > 0 && self.prime(placing.rest() as u32) {
-                placing.place(&mut self.primed, 1);
+            first_fit.place(&mut self.initialized, LONG_RUN_BLOCKS);
+            first_fit.place(&mut self.initialized, 1);
+            if first_fit.remaining_blocks() > 0
+                && self.schedule_zero_fill(first_fit.remaining_blocks() as u32)
+            {
+                first_fit.place(&mut self.initialized, 1);
             }
         }
-        for least in [LARGE_BLOCKS, RUN_BLOCKS, 1] {
-            placing.place(&mut self.primed, least);
-            placing.place(&mut self.raw, least);
+        for blocks_min in [LARGE_CHECKPOINT_BLOCKS, LONG_RUN_BLOCKS, 1] {
+            first_fit.place(&mut self.initialized, blocks_min);
+            first_fit.place(&mut self.unwritten, blocks_min);
         }
-        while placing.rest() > 0 {
-            if let Err(error) = self.back_in_one_piece(placing.rest()) {
-                self.primed.insert(brief);
-                placing.taken.into_iter().for_each(|run| self.primed.insert(run));
+        while first_fit.remaining_blocks() > 0 {
+            if let Err(error) = self.preallocate_contiguous(first_fit.remaining_blocks()) {
+                self.initialized.insert(transient);
+                first_fit.taken.into_iter().for_each(|run| self.initialized.insert(run));
                 return Err(error);
             }
-            placing.place(&mut self.raw, 1);
+            first_fit.place(&mut self.unwritten, 1);
         }
-        self.give(brief);
-        placing.taken.into_iter().for_each(|run| self.give(run));
+        self.mark_allocated(transient);
+        first_fit.taken.into_iter().for_each(|run| self.mark_allocated(run));
         self.longest = 0;
-        Ok((brief, placing.blocks))
+        Ok((transient, first_fit.blocks))
     }
 
     /// Takes `blocks` blocks from the smallest free run that has enough.
-    fn take_smallest(&mut self, blocks: u32) -> Result<Run, Error> {
+    fn take_best_fit(&mut self, blocks: u32) -> Result<Run, Error> {
         let smallest = |set: &RunSet| {
             set.iter().filter(|run| run.blocks >= blocks).min_by_key(|run| run.blocks)
         };
-        if let Some(run) = smallest(&self.primed) {
+        if let Some(run) = smallest(&self.initialized) {
             let run = Run { blocks, ..run };
-            self.primed.remove(run);
+            self.initialized.remove(run);
             return Ok(run);
         }
-        if smallest(&self.raw).is_none() {
-            self.back_in_one_piece(u64::from(blocks))?;
+        if smallest(&self.unwritten).is_none() {
+            self.preallocate_contiguous(u64::from(blocks))?;
         }
-        let run = smallest(&self.raw).expect("enough consecutive free blocks were allocated above");
+        let run =
+            smallest(&self.unwritten).expect("enough consecutive free blocks were allocated above");
         let run = Run { blocks, ..run };
-        self.raw.remove(run);
+        self.unwritten.remove(run);
         Ok(run)
     }
 
-    /// Lets the next checkpoint prime a run of at least `blocks` raw blocks. Returns false if there
-    /// is no such run.
-    fn prime(&mut self, blocks: u32) -> bool {
-        let Some(run) = self.raw.iter().find(|run| run.blocks >= blocks) else { return false };
-        let step = (self.used_blocks() / 8).clamp(PRIME_BLOCKS.0, PRIME_BLOCKS.1) as u32;
+    /// Schedules a run of at least `blocks` unwritten blocks for zero-filling by the next
+    /// checkpoint. Returns false if there is no such run.
+    fn schedule_zero_fill(&mut self, blocks: u32) -> bool {
+        let Some(run) = self.unwritten.iter().find(|run| run.blocks >= blocks) else {
+            return false;
+        };
+        let step = (self.used_blocks() / 8).clamp(ZERO_FILL_BLOCKS.0, ZERO_FILL_BLOCKS.1) as u32;
         let run = Run { blocks: run.blocks.min(step.max(blocks)), ..run };
-        self.raw.remove(run);
-        self.primed.insert(run);
-        self.to_prime.push(run);
+        self.unwritten.remove(run);
+        self.initialized.insert(run);
+        self.to_zero_fill.push(run);
         true
     }
 
     /// The runs that the new checkpoint must fill with zeros before it writes anything else. They
     /// are free or assigned to this checkpoint.
-    pub(crate) fn take_to_prime(&mut self) -> Vec<Run> {
-        std::mem::take(&mut self.to_prime)
+    pub(crate) fn take_zero_fill_runs(&mut self) -> Vec<Run> {
+        std::mem::take(&mut self.to_zero_fill)
     }
 
-    /// Marks assigned blocks as used.
-    fn give(&mut self, run: Run) {
-        self.pages.forget(run);
+    /// Marks blocks as used, and as unverified because their contents will change.
+    fn mark_allocated(&mut self, run: Run) {
+        self.pages.invalidate(run);
         self.mark(run, true);
     }
 
-    /// Backs `blocks` consecutive blocks, in the lowest hole that is long enough or at the end of
-    /// the file.
-    fn back_in_one_piece(&mut self, blocks: u64) -> Result<(), Error> {
+    /// Preallocates `blocks` consecutive blocks, in the lowest hole that is long enough or at the
+    /// end of the file.
+    fn preallocate_contiguous(&mut self, blocks: u64) -> Result<(), Error> {
         let hole = self.holes.iter().find(|hole| u64::from(hole.blocks) >= blocks);
         let run = match hole {
             Some(hole) => Some(Run { blocks: blocks as u32, ..hole }),
-            None => self.beyond_the_end(blocks).filter(|run| u64::from(run.blocks) == blocks),
+            None => self.run_past_end(blocks).filter(|run| u64::from(run.blocks) == blocks),
         };
-        match run.map(|run| self.allocate(run)) {
+        match run.map(|run| self.preallocate_run(run)) {
             None | Some(Err(Error::Full { .. })) => Err(full(self.longest_run(), blocks)),
             Some(done) => done,
         }
     }
 
-    /// The length of the longest backed run.
+    /// The length of the longest preallocated run.
     fn longest_run(&self) -> u64 {
-        let runs = self.primed.iter().chain(self.raw.iter());
+        let runs = self.initialized.iter().chain(self.unwritten.iter());
         runs.map(|run| u64::from(run.blocks)).max().unwrap_or(0)
     }
 
     /// A run past the end of the file, of `blocks` blocks or as many as the limit allows. `None` if
     /// the file has reached its limit.
-    fn beyond_the_end(&self, blocks: u64) -> Option<Run> {
+    fn run_past_end(&self, blocks: u64) -> Option<Run> {
         let end = self.pages.blocks();
         let blocks = blocks.min(u64::from(self.limit.saturating_sub(end)));
         (blocks > 0).then_some(Run { block: end, blocks: blocks as u32 })
@@ -436,7 +447,7 @@ impl Space {
     }
 
     /// Allocates disk space for a run.
-    fn allocate(&mut self, run: Run) -> Result<(), Error> {
+    fn preallocate_run(&mut self, run: Run) -> Result<(), Error> {
         let needed = u64::from(run.blocks);
         if run.end() > self.pages.blocks() {
             self.lacks_address_space = self.pages.map_up_to(run.end()).is_err();
@@ -451,7 +462,7 @@ impl Space {
         } else {
             self.holes.remove(run);
         }
-        self.raw.insert(run);
+        self.unwritten.insert(run);
         Ok(())
     }
 
@@ -478,8 +489,8 @@ impl Space {
         let mut free = FIRST_FREE_BLOCK;
         for run in runs {
             let end = u64::from(run.block) + u64::from(run.blocks);
-            let is_apart = run.block >= free && end <= u64::from(self.pages.blocks());
-            if !is_apart || !(run.block..run.end()).all(|block| self.is_used(block)) {
+            let is_disjoint = run.block >= free && end <= u64::from(self.pages.blocks());
+            if !is_disjoint || !(run.block..run.end()).all(|block| self.is_used(block)) {
                 let what = "a checkpoint would free blocks that are not in use";
                 return Err(self.pages.corrupt(run.block, what, u64::from(run.blocks), 0));
             }
@@ -493,7 +504,7 @@ impl Space {
         page.is_some_and(|page| bit(&page.words, block))
     }
 
-    /// The greatest number of map pages after `blocks` blocks and the map itself are placed. In the
+    /// The maximum number of map pages after `blocks` blocks and the map itself are placed. In the
     /// worst case the file grows by all of these blocks and one step.
     pub(crate) fn map_pages_after(&self, blocks: u64) -> usize {
         let end = u64::from(self.pages.blocks()) + 2 * (blocks + STEP_BLOCKS.1);
@@ -501,59 +512,64 @@ impl Space {
     }
 
     /// Assigns a new block to each changed map page. This may change further pages, so it repeats
-    /// until no page is left. Takes the blocks from `places`; the rest of `places` becomes free
+    /// until no page is left. Takes the blocks from `spare`; the rest of `spare` becomes free
     /// again. Returns the pages to write, and the old blocks of these pages.
-    pub(crate) fn settle_map(&mut self, places: Run) -> Result<(Vec<MapImage>, Vec<Run>), Error> {
-        let mut settled = Vec::new();
+    pub(crate) fn assign_map_pages(
+        &mut self,
+        spare: Run,
+    ) -> Result<(Vec<MapImage>, Vec<Run>), Error> {
+        let mut assigned = Vec::new();
         let mut old = Vec::new();
-        let mut places: Vec<_> = (places.block..places.end()).rev().collect();
-        while let Some(index) = self.next_dirty(&mut places) {
-            if !settled.contains(&index) {
-                let run = match places.pop() {
+        let mut spare: Vec<_> = (spare.block..spare.end()).rev().collect();
+        while let Some(index) = self.next_dirty(&mut spare) {
+            if !assigned.contains(&index) {
+                let run = match spare.pop() {
                     Some(block) => Run { block, blocks: 1 },
                     None => {
-                        let run = self.take_smallest(1)?;
-                        self.give(run);
+                        let run = self.take_best_fit(1)?;
+                        self.mark_allocated(run);
                         run
                     }
                 };
-                let home = Arc::new(Home::default());
-                home.settle(run);
-                if let Some(run) = self.map[index].home.replace(home).and_then(|home| home.run()) {
+                let location = Arc::new(DiskLocation::default());
+                location.assign(run);
+                if let Some(run) =
+                    self.map[index].location.replace(location).and_then(|location| location.run())
+                {
                     self.mark(run, false);
                     old.push(run);
                 }
-                settled.push(index);
+                assigned.push(index);
             }
             self.map[index].dirty = false;
         }
-        self.map_pages_guess = settled.len().max(1) as u32;
-        let images = settled.into_iter().map(|index| {
+        self.map_pages_estimate = assigned.len().max(1) as u32;
+        let images = assigned.into_iter().map(|index| {
             let page = &self.map[index];
-            let home =
-                page.home.clone().expect("this allocation-map page was assigned a disk block");
-            MapImage { home, words: page.words.clone() }
+            let location =
+                page.location.clone().expect("this allocation-map page was assigned a disk block");
+            MapImage { location, words: page.words.clone() }
         });
         Ok((images.collect(), old))
     }
 
-    /// The index of a changed map page. If there is none, frees the rest of `places`, which may
+    /// The index of a changed map page. If there is none, frees the rest of `spare`, which may
     /// change one more page.
-    fn next_dirty(&mut self, places: &mut Vec<u32>) -> Option<usize> {
+    fn next_dirty(&mut self, spare: &mut Vec<u32>) -> Option<usize> {
         let dirty = |map: &[MapPage]| map.iter().position(|page| page.dirty);
         if dirty(&self.map).is_none() {
-            for block in places.drain(..) {
+            for block in spare.drain(..) {
                 let run = Run { block, blocks: 1 };
                 self.mark(run, false);
-                self.primed.insert(run);
+                self.initialized.insert(run);
             }
         }
         dirty(&self.map)
     }
 
     /// An estimate of the map pages that the next checkpoint writes, taken from the last one.
-    pub(crate) fn map_pages_guess(&self) -> u32 {
-        self.map_pages_guess
+    pub(crate) fn map_pages_estimate(&self) -> u32 {
+        self.map_pages_estimate
     }
 
     /// The number of pages of the allocation map.
@@ -561,32 +577,34 @@ impl Space {
         self.map.len() as u64
     }
 
-    /// The places of all map pages.
-    pub(crate) fn map_homes(&self) -> Vec<Arc<Home>> {
-        self.map.iter().filter_map(|page| page.home.clone()).collect()
+    pub(crate) fn map_locations(&self) -> Vec<Arc<DiskLocation>> {
+        self.map.iter().filter_map(|page| page.location.clone()).collect()
     }
 
     /// Retires blocks that checkpoint `sequence` is the first not to use.
     pub(crate) fn retire(&mut self, sequence: u64, epoch: Arc<Epoch>, runs: Vec<Run>) {
         self.retired += runs.iter().map(|run| u64::from(run.blocks)).sum::<u64>();
-        self.batches.push_back(Batch { sequence, epoch, runs, backed: true });
+        self.batches.push_back(RetiredBatch { sequence, epoch, runs, preallocated: true });
     }
 
-    /// Frees the batches that no root on disk, no pin and no other process needs. `durable` is the
-    /// newest checkpoint on disk.
+    /// Frees the batches that no checkpoint on disk, no pin and no other process needs. `durable`
+    /// is the newest checkpoint on disk.
     pub(crate) fn release(&mut self, durable: u64) {
         while let Some(batch) = self.batches.front_mut() {
-            let is_seen = Arc::get_mut(&mut batch.epoch).is_none() && !planted(Bug::ReuseWhileRead);
-            if batch.sequence >= durable || is_seen {
+            let is_pinned =
+                Arc::get_mut(&mut batch.epoch).is_none() && !planted(Bug::ReuseWhileRead);
+            if batch.sequence >= durable || is_pinned {
                 return;
             }
             let sequence = batch.sequence;
             if self.is_marked_before(sequence) {
                 return;
             }
-            let Some(Batch { runs, backed, .. }) = self.batches.pop_front() else { return };
+            let Some(RetiredBatch { runs, preallocated, .. }) = self.batches.pop_front() else {
+                return;
+            };
             self.retired -= runs.iter().map(|run| u64::from(run.blocks)).sum::<u64>();
-            let free = if backed { &mut self.primed } else { &mut self.holes };
+            let free = if preallocated { &mut self.initialized } else { &mut self.holes };
             runs.into_iter().for_each(|run| free.insert(run));
             self.is_full = false;
         }
@@ -599,14 +617,18 @@ impl Space {
     }
 
     /// Takes free runs, highest first, that are to be returned to the file system. Leaves enough
-    /// backed blocks for the reserve.
+    /// preallocated blocks for the reserve.
     pub(crate) fn take_surplus(&mut self) -> Vec<Run> {
         let keep = self.reserve() + 2 * self.step();
         let mut taken = Vec::new();
         while let Some(run) = self.surplus(keep)
             && taken.len() < PUNCHED_RUNS_MAX
         {
-            let set = if self.raw.has(run) { &mut self.raw } else { &mut self.primed };
+            let set = if self.unwritten.contains(run) {
+                &mut self.unwritten
+            } else {
+                &mut self.initialized
+            };
             set.remove(run);
             taken.push(run);
         }
@@ -619,29 +641,36 @@ impl Space {
         taken
     }
 
-    /// The holes that may have disk space, highest first, if the file takes much more than it
-    /// should. The reserve must be backed first, because a full disk has no other space for it.
+    /// The holes that may still have disk space, highest first. Empty unless the file uses much
+    /// more disk space than the allocator accounts for. Also empty until the reserve is
+    /// preallocated, because a full disk has no other space for it.
     fn unpunched_holes(&self) -> impl Iterator<Item = Run> {
         let known = u64::from(self.pages.blocks()) - self.holes.blocks();
-        let most = (known + self.step()) * BLOCK_BYTES as u64;
+        let max = (known + self.step()) * BLOCK_BYTES as u64;
         let is_due = self.holes.blocks() > self.step()
             && self.usable() >= self.reserve()
-            && self.pages.file.allocated().is_ok_and(|bytes| bytes > most);
+            && self.pages.file.allocated().is_ok_and(|bytes| bytes > max);
         self.holes.below(if is_due { self.unpunched_below } else { 0 }).rev()
     }
 
+    /// The highest free run that is worth punching while `keep` blocks stay preallocated.
     fn surplus(&self, keep: u64) -> Option<Run> {
-        let excess = self.backed_blocks().saturating_sub(keep);
+        let excess = self.preallocated_blocks().saturating_sub(keep);
         // Scattered removals may leave much of the file free, but only in short runs.
-        let least = if excess > self.used_blocks() / 2 { 1 } else { RUN_BLOCKS };
+        let blocks_min = if excess > self.used_blocks() / 2 { 1 } else { LONG_RUN_BLOCKS };
         // The reserve consists of runs that are long enough for a leaf.
         let is_spare = |run: &Run| self.usable() > keep || run.blocks < blocks_of(LEAF_BYTES);
         let last = |set: &RunSet| {
-            set.iter().rev().find(|run| run.blocks >= RUN_BLOCKS || (least == 1 && is_spare(run)))
+            set.iter()
+                .rev()
+                .find(|run| run.blocks >= LONG_RUN_BLOCKS || (blocks_min == 1 && is_spare(run)))
         };
-        let run = last(&self.primed).into_iter().chain(last(&self.raw)).max_by_key(|r| r.block)?;
+        let run = last(&self.initialized)
+            .into_iter()
+            .chain(last(&self.unwritten))
+            .max_by_key(|r| r.block)?;
         let blocks = u64::from(run.blocks).min(excess) as u32;
-        (blocks >= least).then_some(Run { block: run.end() - blocks, blocks })
+        (blocks >= blocks_min).then_some(Run { block: run.end() - blocks, blocks })
     }
 
     /// True if another checkpoint, even without any change, would return a considerable amount of
@@ -650,27 +679,28 @@ impl Space {
     /// free them.
     pub(crate) fn has_surplus(&self, durable: u64) -> bool {
         let freed = self.freed_by_next(durable);
-        // On a full disk, no change may be admitted that would cause the next checkpoint.
-        let is_needed = self.is_short && freed >= STEP_BLOCKS.0;
+        // A full disk may reject every change, so nothing else would trigger that checkpoint.
+        let is_needed = self.is_disk_low && freed >= STEP_BLOCKS.0;
         if is_needed && !self.is_marked_before(durable) {
             return true;
         }
-        if !self.pages.can_shrink() {
+        if !self.pages.can_punch_holes() {
             return false;
         }
         let keep = self.reserve() + 2 * self.step() + STEP_BLOCKS.0;
-        let is_worth_it = freed >= STEP_BLOCKS.0 && self.backed_blocks() + freed > keep;
+        let creates_surplus = freed >= STEP_BLOCKS.0 && self.preallocated_blocks() + freed > keep;
         self.surplus(keep).is_some()
             || self.unpunched_holes().next().is_some()
-            || (is_worth_it && !self.is_marked_before(durable))
+            || (creates_surplus && !self.is_marked_before(durable))
     }
 
-    /// The number of backed blocks that the checkpoint after `durable` frees, if no other process
-    /// needs them.
+    /// The number of preallocated blocks that the checkpoint after `durable` frees, if no other
+    /// process needs them.
     fn freed_by_next(&self, durable: u64) -> u64 {
-        let waits =
-            |batch: &&Batch| batch.sequence >= durable && Arc::strong_count(&batch.epoch) == 1;
-        let freed = self.batches.iter().take_while(waits).filter(|batch| batch.backed);
+        let waits = |batch: &&RetiredBatch| {
+            batch.sequence >= durable && Arc::strong_count(&batch.epoch) == 1
+        };
+        let freed = self.batches.iter().take_while(waits).filter(|batch| batch.preallocated);
         freed.flat_map(|batch| &batch.runs).map(|run| u64::from(run.blocks)).sum()
     }
 
@@ -681,23 +711,24 @@ impl Space {
     }
 
     /// Records the size of a checkpoint, on which the reserve depends.
-    pub(crate) fn note_checkpoint(&mut self, blocks: u64) {
-        self.largest = blocks.max(self.largest - self.largest / 16);
+    pub(crate) fn record_checkpoint(&mut self, blocks: u64) {
+        self.largest_checkpoint =
+            blocks.max(self.largest_checkpoint - self.largest_checkpoint / 16);
         self.limit_reserve();
     }
 
     /// Drops the part of the reserve that is due to large checkpoints, if the disk has no space for
     /// it. It shrinks only with further checkpoints, so it would otherwise block all changes.
     fn limit_reserve(&mut self) {
-        if self.is_short && self.usable() < 2 * self.largest {
-            self.largest = 0;
+        if self.is_disk_low && self.usable() < 2 * self.largest_checkpoint {
+            self.largest_checkpoint = 0;
         }
     }
 
-    /// The reserve: the number of free blocks that growth must leave.
+    /// The reserve: the number of free blocks that appends and puts may not use.
     pub(crate) fn reserve(&self) -> u64 {
-        let share = (self.used_blocks() / 32).max(SMALL_RESERVE_BLOCKS);
-        self.reserve_most.min(share).max(2 * self.largest)
+        let share = (self.used_blocks() / 32).max(RESERVE_BLOCKS_MIN);
+        self.reserve_max.min(share).max(2 * self.largest_checkpoint)
     }
 
     /// Forgets that the disk was full, so that the next change requests space again.
@@ -710,18 +741,19 @@ impl Space {
         self.used_blocks().saturating_sub(self.retired)
     }
 
-    pub(crate) fn backed_blocks(&self) -> u64 {
-        self.primed.blocks() + self.raw.blocks()
+    pub(crate) fn preallocated_blocks(&self) -> u64 {
+        self.initialized.blocks() + self.unwritten.blocks()
     }
 
-    /// The number of backed blocks in runs that are long enough for a leaf.
+    /// The number of preallocated blocks in runs that are long enough for a leaf.
     fn usable(&self) -> u64 {
-        self.primed.usable() + self.raw.usable()
+        self.initialized.usable() + self.unwritten.usable()
     }
 
-    /// The number of blocks that are neither backed nor holes.
+    /// The number of blocks that are neither preallocated nor holes.
     fn used_blocks(&self) -> u64 {
-        u64::from(self.pages.blocks()).saturating_sub(self.backed_blocks() + self.holes.blocks())
+        u64::from(self.pages.blocks())
+            .saturating_sub(self.preallocated_blocks() + self.holes.blocks())
     }
 
     pub(crate) fn hole_blocks(&self) -> u64 {

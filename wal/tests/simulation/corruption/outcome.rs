@@ -7,15 +7,15 @@ use std::fmt;
 use revd_disk::Sim;
 use revd_wal::{Corruption, End, Error, OpenError, Recovery, Wal};
 
-use super::kinds::Damage;
+use super::kinds::Mutation;
 use super::logs::Log;
 
 /// The allowed outcomes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
     /// An error that names the segment and the offset.
-    Named,
-    /// The last batch is damaged, and reported as torn.
+    Reported,
+    /// The last batch is corrupt, and reported as torn.
     Torn,
     /// All entries are there.
     Harmless,
@@ -26,12 +26,12 @@ pub(crate) enum Class {
     FileLost,
 }
 
-/// The number of damages with each outcome.
+/// The number of mutations with each outcome.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcomes(BTreeMap<Class, u64>);
 
 impl Outcomes {
-    /// The number of damages with this outcome.
+    /// The number of mutations with this outcome.
     pub(crate) fn of(&self, class: Class) -> u64 {
         self.0.get(&class).copied().unwrap_or(0)
     }
@@ -44,52 +44,52 @@ impl Outcomes {
         self
     }
 
-    /// Damages a copy of the log, opens it, and counts the outcome.
+    /// Corrupts a copy of the log, opens it, and counts the outcome.
     ///
     /// # Panics
     ///
     /// If the outcome is not allowed.
-    pub(crate) fn check(&mut self, log: &Log, damage: &Damage, context: &str) {
+    pub(crate) fn check(&mut self, log: &Log, mutation: &Mutation, context: &str) {
         let disk = log.disk.fork();
-        damage.strike(&disk);
+        mutation.inject(&disk);
         let class = match log.open(&disk) {
-            Err(OpenError::Corrupt(corruption)) => named(&corruption),
-            Err(OpenError::Foreign { .. }) => Class::Named,
-            Err(error) => panic!("{context}: {damage:?}: {error:?}"),
+            Err(OpenError::Corrupt(corruption)) => reported(&corruption),
+            Err(OpenError::Foreign { .. }) => Class::Reported,
+            Err(error) => panic!("{context}: {mutation:?}: {error:?}"),
             Ok((wal, recovery)) => {
-                let context = format!("{context}: {damage:?}: {recovery:?}");
-                self.judge_opened(log, damage, &disk, wal, &recovery, &context)
+                let context = format!("{context}: {mutation:?}: {recovery:?}");
+                self.classify_opened(log, mutation, &disk, wal, &recovery, &context)
             }
         };
         let harmless =
-            damage.files().iter().all(|path| path.extension() == Some(OsStr::new("spare")));
-        assert!(class == Class::Harmless || !harmless, "{context}: {damage:?}: {class:?}");
+            mutation.files().iter().all(|path| path.extension() == Some(OsStr::new("spare")));
+        assert!(class == Class::Harmless || !harmless, "{context}: {mutation:?}: {class:?}");
         *self.0.entry(class).or_default() += 1;
     }
 
-    fn judge_opened(
+    fn classify_opened(
         &self,
         log: &Log,
-        damage: &Damage,
+        mutation: &Mutation,
         disk: &Sim,
         wal: Wal,
         recovery: &Recovery,
         context: &str,
     ) -> Class {
         let read: Result<Vec<_>, Error> = wal.replay(wal.bounds().0).and_then(Iterator::collect);
-        // The first reader finds damage in a sealed segment, unless a truncation has removed the
-        // damaged entries. `verify` must find it too, but only one in 16 cases checks this, to save
-        // time.
+        // The first reader finds corruption in a sealed segment, unless a truncation has removed
+        // the corrupt entries. `verify` must find it too, but only one in 16 cases checks this, to
+        // save time.
         if let (Err(Error::Corrupt(found)), false) =
-            (&read, self.of(Class::Named).is_multiple_of(16))
+            (&read, self.of(Class::Reported).is_multiple_of(16))
         {
-            return named(found);
+            return reported(found);
         }
         let content = match (read, wal.verify()) {
             (Ok(content), Ok(_)) => content,
-            (Err(Error::Corrupt(_)), Err(Error::Corrupt(found))) => return named(&found),
+            (Err(Error::Corrupt(_)), Err(Error::Corrupt(found))) => return reported(&found),
             (Ok(content), Err(Error::Corrupt(found))) if content == log.whole => {
-                return named(&found);
+                return reported(&found);
             }
             (read, verified) => {
                 panic!("{context}: {:?}, {verified:?}", read.map(|read| read.len()));
@@ -101,7 +101,7 @@ impl Outcomes {
         } else if content == log.before_last && is_torn {
             assert_torn_at_last(log, recovery, context);
             Class::Torn
-        } else if damage.is_of_names() && is_file_lost(log, &content) {
+        } else if mutation.changes_file_names() && is_file_lost(log, &content) {
             Class::FileLost
         } else if content == log.before_last
             && (log.last_is_gone(disk) || log.last_looks_stale(disk))
@@ -123,10 +123,10 @@ impl Outcomes {
 }
 
 /// Checks that the error names the file and the offset.
-fn named(corruption: &Corruption) -> Class {
+fn reported(corruption: &Corruption) -> Class {
     let text = corruption.to_string();
     assert!(text.starts_with("/data/wal/") && text.contains("offset"), "{text}");
-    Class::Named
+    Class::Reported
 }
 
 /// Checks that a torn end is reported at the last batch, with a length.
@@ -144,20 +144,20 @@ fn is_file_lost(log: &Log, content: &[(u64, Vec<u8>)]) -> bool {
     content == log.before_newest || log.whole.ends_with(content)
 }
 
-/// Damages a log while it is open. Reading must return the right entries or an error.
-pub(crate) fn check_while_open(log: &Log, damage: &Damage, context: &str) -> Class {
+/// Corrupts a log while it is open. Reading must return the right entries or an error.
+pub(crate) fn check_while_open(log: &Log, mutation: &Mutation, context: &str) -> Class {
     let disk = log.disk.fork();
     let (wal, recovery) = log.open(&disk).unwrap();
-    damage.strike(&disk);
+    mutation.inject(&disk);
     let read: Result<Vec<_>, Error> = wal.replay(recovery.first).unwrap().collect();
     let verified = wal.verify();
     match (read, verified) {
         (Ok(read), Ok(_)) if read == log.whole => Class::Harmless,
         // Only `verify` reads truncated entries.
-        (Ok(read), Err(Error::Corrupt(_))) if read == log.whole => Class::Named,
-        (Err(Error::Corrupt(_)), Err(Error::Corrupt(_))) => Class::Named,
+        (Ok(read), Err(Error::Corrupt(_))) if read == log.whole => Class::Reported,
+        (Err(Error::Corrupt(_)), Err(Error::Corrupt(_))) => Class::Reported,
         (read, verified) => {
-            panic!("{context}: {damage:?}: {:?}, {verified:?}", read.map(|read| read.len()));
+            panic!("{context}: {mutation:?}: {:?}, {verified:?}", read.map(|read| read.len()));
         }
     }
 }
@@ -165,6 +165,6 @@ pub(crate) fn check_while_open(log: &Log, damage: &Damage, context: &str) -> Cla
 impl fmt::Display for Outcomes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let total: u64 = self.0.values().sum();
-        write!(f, "{total} damages: {:?}", self.0)
+        write!(f, "{total} mutations: {:?}", self.0)
     }
 }

@@ -1,4 +1,4 @@
-//! Builds the WALs that the corruption tests damage, and keeps earlier states of each WAL.
+//! Builds the WALs that the corruption tests modify, and keeps earlier states of each WAL.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,7 +21,7 @@ type Call = Box<dyn Fn(&Wal)>;
 /// The path of a file, and the number of a block in it.
 pub(crate) type Block = (PathBuf, u64);
 
-/// A log, and the states that damage may leave.
+/// A log, and the states that corruption may leave.
 #[derive(Debug)]
 pub(crate) struct Log {
     pub(crate) disk: Sim,
@@ -65,7 +65,7 @@ impl Log {
         Log { disk, options, whole, before_last, last, before_newest, history }
     }
 
-    /// Opens a damaged copy of the log.
+    /// Opens a corrupt copy of the log.
     pub(crate) fn open(
         &self,
         disk: &Sim,
@@ -119,7 +119,7 @@ impl Log {
     }
 }
 
-/// Logs with files of 16 KiB, small enough to try every damage.
+/// Logs with files of 16 KiB, small enough to try every mutation.
 pub(crate) fn small_logs() -> Vec<(&'static str, Log)> {
     let fresh = |calls: &[&dyn Fn(&Wal)]| Log::of(small(0), calls);
     let several = |wal: &Wal| wal.append(1, &[&b"one"[..], b"", b"three"]).unwrap();
@@ -127,22 +127,22 @@ pub(crate) fn small_logs() -> Vec<(&'static str, Log)> {
     let short = |wal: &Wal| append(wal, 1, 5);
     let pair = |wal: &Wal| append(wal, 2, 200);
     let truncate = |wal: &Wal| wal.truncate_suffix(wal.bounds().1).unwrap();
-    let release = |wal: &Wal| wal.release_prefix(wal.bounds().1).unwrap();
+    let release = |wal: &Wal| wal.release_segments_before(wal.bounds().1).unwrap();
     let reset = |wal: &Wal| wal.reset(40).unwrap();
-    let upkeep = |wal: &Wal| while wal.upkeep().unwrap() {};
+    let maintain = |wal: &Wal| while wal.maintain().unwrap() {};
     let recycling: &[&dyn Fn(&Wal)] = &[
         &several, &long, &short, &pair, &long, &release, &short, &pair, &short, &long, &release,
-        &upkeep, &long, &short, &pair,
+        &maintain, &long, &short, &pair,
     ];
     vec![
         ("short end", fresh(&[&several, &long, &short, &truncate, &pair])),
-        ("long end", fresh(&[&several, &short, &pair, &upkeep, &short, &long])),
-        ("truncated end", fresh(&[&several, &long, &reset, &upkeep, &pair, &truncate])),
+        ("long end", fresh(&[&several, &short, &pair, &maintain, &short, &long])),
+        ("truncated end", fresh(&[&several, &long, &reset, &maintain, &pair, &truncate])),
         ("recycled", Log::of(small(1), recycling)),
     ]
 }
 
-/// A log of many segments, for random damages.
+/// A log of many segments, for random mutations.
 pub(crate) fn large_log() -> Log {
     let mut options = small(2);
     options.segment_bytes = 64 << 10;
@@ -154,8 +154,10 @@ pub(crate) fn large_log() -> Log {
         .map(|(kind, size)| -> Call {
             match kind {
                 0 => Box::new(|wal| wal.truncate_suffix(wal.bounds().1).unwrap()),
-                1 => Box::new(|wal| wal.release_prefix(wal.bounds().1.saturating_sub(90)).unwrap()),
-                2 => Box::new(|wal| while wal.upkeep().unwrap() {}),
+                1 => Box::new(|wal| {
+                    wal.release_segments_before(wal.bounds().1.saturating_sub(90)).unwrap()
+                }),
+                2 => Box::new(|wal| while wal.maintain().unwrap() {}),
                 3 => Box::new(move |wal| append(wal, 1, size as usize * 8)),
                 _ => Box::new(move |wal| append(wal, 1 + size % 4, size as usize)),
             }

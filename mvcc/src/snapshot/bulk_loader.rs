@@ -13,11 +13,11 @@ use crate::Options;
 use crate::key_value::{KeyValueRef, LeaseId};
 use crate::leases::Lease;
 use crate::record::{self, PUT, TOMBSTONE};
-use crate::store::{LEASES, describe_import};
+use crate::store::{LEASES, write_meta_rows};
 
 /// A store's compaction progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Compactions {
+pub struct CompactionProgress {
     /// The last scheduled compaction; `None` if there was none.
     pub scheduled: Option<i64>,
     /// The last finished compaction. If it is older than `scheduled`, the store resumes that one.
@@ -30,17 +30,17 @@ pub struct Compactions {
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
-/// use revd_mvcc::{Fill, Compactions, KeyValueRef, Options, Store};
+/// use revd_mvcc::{BulkLoader, CompactionProgress, KeyValueRef, Options, Store};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let disk = Arc::new(revd_disk::Sim::new(1));
 /// let options = Options::new([7; 16]);
-/// let mut fill = Fill::begin(disk.clone(), Path::new("store"), &options)?;
+/// let mut loader = BulkLoader::begin(disk.clone(), Path::new("store"), &options)?;
 /// let mut pear = KeyValueRef { key: b"pear", value: b"green", ..KeyValueRef::default() };
 /// (pear.create_revision, pear.mod_revision, pear.version) = (7, 9, 3);
-/// fill.put(0, pear)?;
-/// fill.deletion((12, 0), b"apple")?;
-/// fill.finish(Compactions::default(), b"")?;
+/// loader.put(0, pear)?;
+/// loader.deletion((12, 0), b"apple")?;
+/// loader.finish(CompactionProgress::default(), b"")?;
 ///
 /// let (store, _) = Store::open(disk, Path::new("store"), options)?;
 /// assert_eq!(store.revision().0, 12);
@@ -48,14 +48,14 @@ pub struct Compactions {
 /// # }
 /// ```
 #[derive(Debug)]
-pub struct Fill {
+pub struct BulkLoader {
     staging: StagingTree,
     /// The revision of the last record, main and sub.
     last: (u64, u64),
     head: Vec<u8>,
 }
 
-impl Fill {
+impl BulkLoader {
     /// Starts writing a store that will be installed at `path`.
     ///
     /// # Errors
@@ -80,25 +80,25 @@ impl Fill {
     /// Adds a lease. A key whose lease is never added is not attached to any lease.
     ///
     /// # Errors
-    /// [`ImportError::Write`]; the fill cannot continue.
+    /// [`ImportError::Write`]; the load cannot continue.
     pub fn lease(&mut self, id: LeaseId, lease: Lease) -> Result<(), ImportError> {
         let key = Key { main: id.0 as u64, sub: 0, kind: 0 };
-        Ok(self.staging.tree.put(LEASES, key, &lease.encode())?)
+        Ok(self.staging.tree.put_row(LEASES, key, &lease.encode())?)
     }
 
-    /// Adds a row to one of the owner's tables.
+    /// Adds a row to one of the application's tables.
     ///
     /// # Errors
-    /// [`ImportError::Write`]; the fill cannot continue.
+    /// [`ImportError::Write`]; the load cannot continue.
     ///
     /// # Panics
-    /// If `table` is not one of the owner's.
+    /// If `table` is not one of the application's.
     pub fn row(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), ImportError> {
         assert!(
             table != LEASES && tables().any(|owned| owned == table),
             "the table must be one of the application's tables (8 to 15)"
         );
-        Ok(self.staging.tree.put(table, key, value)?)
+        Ok(self.staging.tree.put_row(table, key, value)?)
     }
 
     /// Adds a version of a key, at its `mod_revision` and sub-revision `sub`. Revisions must
@@ -106,7 +106,7 @@ impl Fill {
     ///
     /// # Errors
     /// [`ImportError::Record`] if the record is invalid; nothing was added. After any other error
-    /// the fill cannot continue.
+    /// the load cannot continue.
     pub fn put(&mut self, sub: u64, kv: KeyValueRef<'_>) -> Result<(), ImportError> {
         self.record(sub, true, kv)
     }
@@ -114,7 +114,7 @@ impl Fill {
     /// Adds a tombstone for `key` at `revision`, given as (main, sub).
     ///
     /// # Errors
-    /// As [`Fill::put`].
+    /// As [`BulkLoader::put`].
     pub fn deletion(&mut self, revision: (u64, u64), key: &[u8]) -> Result<(), ImportError> {
         let (main, sub) = revision;
         let mod_revision = main as i64;
@@ -123,23 +123,27 @@ impl Fill {
 
     fn record(&mut self, sub: u64, is_put: bool, kv: KeyValueRef<'_>) -> Result<(), ImportError> {
         let bad = |what| ImportError::Record { main: kv.mod_revision as u64, sub, what };
-        let (main, sub) = record::check_external(self.last, (is_put, sub), kv).map_err(bad)?;
+        let (main, sub) = record::check_external(self.last, is_put, sub, kv).map_err(bad)?;
         let stored = record::encode(is_put, kv, &mut self.head);
         let key = Key { main, sub, kind: if is_put { PUT } else { TOMBSTONE } };
         self.staging.tree.append(key, &self.head, &stored)?;
         self.last = (main, sub);
-        self.staging.wrote(self.head.len() + stored.len(), Vec::new)
+        self.staging.record_write(self.head.len() + stored.len(), Vec::new)
     }
 
-    /// Makes the store durable and installs it, with `note` as its checkpoint metadata.
+    /// Makes the store durable and installs it, with `metadata` as its checkpoint metadata.
     ///
     /// # Errors
     /// [`ImportError`]. After a crash the store is either complete or absent.
-    pub fn finish(mut self, compactions: Compactions, note: &[u8]) -> Result<(), ImportError> {
+    pub fn finish(
+        mut self,
+        compactions: CompactionProgress,
+        metadata: &[u8],
+    ) -> Result<(), ImportError> {
         let [scheduled, finished] =
             [compactions.scheduled, compactions.finished].map(|at| at.unwrap_or(-1));
-        describe_import(&mut self.staging.tree, scheduled.max(finished), finished)?;
-        self.staging.save(note)?;
+        write_meta_rows(&mut self.staging.tree, scheduled.max(finished), finished)?;
+        self.staging.save(metadata)?;
         self.staging.close().install()
     }
 }

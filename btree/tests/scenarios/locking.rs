@@ -42,18 +42,18 @@ fn a_reader_outlives_its_tree_and_the_next_one() {
     let mut tree = Tree::create(disk.clone(), path, options.clone()).unwrap();
     let save = |tree: &mut Tree| {
         let written = tree.checkpoint(b"").unwrap().unwrap().write().unwrap();
-        tree.checkpointed(written);
+        tree.finish_checkpoint(written);
     };
     let value = vec![7; 100_000];
-    tree.put(Table(0), Key::new(1, 0, 0), &value).unwrap();
+    tree.put_row(Table(0), Key::new(1, 0, 0), &value).unwrap();
     save(&mut tree);
     tree.publish();
     let reader = tree.reader();
     drop(tree);
     let (mut tree, _) = Tree::open(disk, path, options).unwrap();
-    tree.delete(Table(0), Key::new(1, 0, 0)).unwrap();
+    tree.delete_row(Table(0), Key::new(1, 0, 0)).unwrap();
     for round in 0..20 {
-        tree.put(Table(0), Key::new(2, 0, 0), &vec![round; 100_000]).unwrap();
+        tree.put_row(Table(0), Key::new(2, 0, 0), &vec![round; 100_000]).unwrap();
         save(&mut tree);
     }
     let read = reader.pin().row(Table(0), Key::new(1, 0, 0)).unwrap().map(|row| row.to_vec());
@@ -61,7 +61,7 @@ fn a_reader_outlives_its_tree_and_the_next_one() {
 }
 
 #[test]
-fn a_tree_is_open_for_writing_once() {
+fn a_second_writer_is_rejected() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     assert_open_once(Arc::new(Real::new()), dir.path());
     assert_open_once(Arc::new(Sim::new(1)), Path::new("/data"));

@@ -1,5 +1,5 @@
-//! [`Shelf`]: an append-only list that one writer extends while other threads read it. New elements
-//! become visible to readers without any copying.
+//! [`AppendOnlyVec`]: an append-only list that one writer extends while other threads read it. New
+//! elements become visible to readers without any copying.
 //!
 //! Elements never move or change, so readers may hold references while the writer appends. Each
 //! read snapshot records the length of the list at the time of the snapshot, and its readers access
@@ -9,21 +9,21 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The number of elements in the first level. Each further level has twice as many.
-const FIRST: usize = 8;
+const FIRST_LEVEL_LEN: usize = 8;
 
-/// An append-only list of at most `FIRST * (2^LEVELS - 1)` elements.
+/// An append-only list of at most `FIRST_LEVEL_LEN * (2^LEVELS - 1)` elements.
 #[derive(Debug)]
-pub(crate) struct Shelf<T, const LEVELS: usize> {
+pub(crate) struct AppendOnlyVec<T, const LEVELS: usize> {
     levels: [OnceLock<Box<[OnceLock<T>]>>; LEVELS],
     len: AtomicUsize,
 }
 
-impl<T, const LEVELS: usize> Shelf<T, LEVELS> {
-    /// The greatest number of elements.
-    pub(crate) const CAPACITY: usize = FIRST * ((1 << LEVELS) - 1);
+impl<T, const LEVELS: usize> AppendOnlyVec<T, LEVELS> {
+    /// The maximum number of elements.
+    pub(crate) const CAPACITY: usize = FIRST_LEVEL_LEN * ((1 << LEVELS) - 1);
 
     pub(crate) fn new() -> Self {
-        Shelf { levels: [const { OnceLock::new() }; LEVELS], len: AtomicUsize::new(0) }
+        AppendOnlyVec { levels: [const { OnceLock::new() }; LEVELS], len: AtomicUsize::new(0) }
     }
 
     /// The number of elements. Exact for the writer, a lower bound for other threads.
@@ -36,13 +36,13 @@ impl<T, const LEVELS: usize> Shelf<T, LEVELS> {
     ///
     /// # Panics
     ///
-    /// If the shelf is full, or if two threads push at once.
+    /// If the list is full, or if two threads push at once.
     pub(crate) fn push(&self, element: T) {
         let index = self.len();
         assert!(index < Self::CAPACITY, "the append-only list is full at {index} elements");
         let (level, position) = locate(index);
         let slots = self.levels[level]
-            .get_or_init(|| (0..FIRST << level).map(|_| OnceLock::new()).collect());
+            .get_or_init(|| (0..FIRST_LEVEL_LEN << level).map(|_| OnceLock::new()).collect());
         assert!(
             slots[position].set(element).is_ok(),
             "two threads appended to the list at index {index} at the same time"
@@ -78,8 +78,8 @@ impl<T, const LEVELS: usize> Shelf<T, LEVELS> {
 
 /// The level of the element at `index`, and the position within that level.
 fn locate(index: usize) -> (usize, usize) {
-    let level = ((index + FIRST) / FIRST).ilog2() as usize;
-    (level, index + FIRST - (FIRST << level))
+    let level = ((index + FIRST_LEVEL_LEN) / FIRST_LEVEL_LEN).ilog2() as usize;
+    (level, index + FIRST_LEVEL_LEN - (FIRST_LEVEL_LEN << level))
 }
 
 #[cfg(test)]
@@ -88,29 +88,29 @@ mod tests {
 
     #[test]
     fn elements_stay_where_they_were_pushed() {
-        let shelf: Shelf<usize, 6> = Shelf::new();
-        for index in 0..Shelf::<usize, 6>::CAPACITY {
-            assert_eq!(shelf.len(), index);
-            assert_eq!(shelf.get(index), None);
-            shelf.push(index * 3);
+        let list: AppendOnlyVec<usize, 6> = AppendOnlyVec::new();
+        for index in 0..AppendOnlyVec::<usize, 6>::CAPACITY {
+            assert_eq!(list.len(), index);
+            assert_eq!(list.get(index), None);
+            list.push(index * 3);
         }
-        let len = shelf.len();
-        assert!(shelf.iter(len).copied().eq((0..len).map(|index| index * 3)));
+        let len = list.len();
+        assert!(list.iter(len).copied().eq((0..len).map(|index| index * 3)));
         for wanted in 0..len * 3 {
-            assert_eq!(shelf.partition_point(len, |&x| x < wanted), wanted.div_ceil(3));
+            assert_eq!(list.partition_point(len, |&x| x < wanted), wanted.div_ceil(3));
         }
     }
 
     #[test]
     fn a_reader_sees_complete_elements_while_the_writer_pushes() {
-        let shelf: Shelf<Vec<usize>, 12> = Shelf::new();
+        let list: AppendOnlyVec<Vec<usize>, 12> = AppendOnlyVec::new();
         std::thread::scope(|scope| {
-            scope.spawn(|| (0..20_000).for_each(|index| shelf.push(vec![index; 3])));
+            scope.spawn(|| (0..20_000).for_each(|index| list.push(vec![index; 3])));
             scope.spawn(|| {
-                while shelf.len() < 20_000 {
-                    let len = shelf.len();
+                while list.len() < 20_000 {
+                    let len = list.len();
                     if let Some(last) = len.checked_sub(1) {
-                        assert_eq!(shelf.get(last), Some(&vec![last; 3]));
+                        assert_eq!(list.get(last), Some(&vec![last; 3]));
                     }
                 }
             });

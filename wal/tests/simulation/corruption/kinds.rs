@@ -20,9 +20,9 @@ impl fmt::Debug for Bytes {
     }
 }
 
-/// Damage to the files of a log.
+/// A change that corrupts the files of a log.
 #[derive(Clone, Debug)]
-pub(crate) enum Damage {
+pub(crate) enum Mutation {
     /// A flipped bit.
     Flip(PathBuf, u64, u8),
     /// A block that is all zeros.
@@ -45,30 +45,30 @@ pub(crate) enum Damage {
     Exchanged(PathBuf, PathBuf),
 }
 
-impl Damage {
-    /// Damages the files on `disk`.
-    pub(crate) fn strike(&self, disk: &Sim) {
+impl Mutation {
+    /// Corrupts the files on `disk`.
+    pub(crate) fn inject(&self, disk: &Sim) {
         match self {
-            Damage::Flip(path, offset, bit) => disk.damage(path, *offset, 1 << bit).unwrap(),
-            Damage::Zero(block) => write_block(disk, block, &[0; BLOCK]),
-            Damage::Swap(one, other) => {
+            Mutation::Flip(path, offset, bit) => disk.damage(path, *offset, 1 << bit).unwrap(),
+            Mutation::Zero(block) => write_block(disk, block, &[0; BLOCK]),
+            Mutation::Swap(one, other) => {
                 let (first, second) = (read_block(disk, one), read_block(disk, other));
                 write_block(disk, one, &second);
                 write_block(disk, other, &first);
             }
-            Damage::Stale(block, version) => write_block(disk, block, &version.0),
-            Damage::Copied(from, to) => write_block(disk, to, &read_block(disk, from)),
-            Damage::Misdirected(from, to, before) => {
+            Mutation::Stale(block, version) => write_block(disk, block, &version.0),
+            Mutation::Copied(from, to) => write_block(disk, to, &read_block(disk, from)),
+            Mutation::Misdirected(from, to, before) => {
                 write_block(disk, to, &read_block(disk, from));
                 write_block(disk, from, &before.0);
             }
-            Damage::Cut(path, len) => {
+            Mutation::Cut(path, len) => {
                 let file = disk.open(path, Open::existing(Access::Buffered)).unwrap();
                 file.truncate(*len).unwrap();
             }
-            Damage::Missing(path) => disk.remove(path).unwrap(),
-            Damage::Renamed(from, to) => disk.rename(from, to).unwrap(),
-            Damage::Exchanged(one, other) => {
+            Mutation::Missing(path) => disk.remove(path).unwrap(),
+            Mutation::Renamed(from, to) => disk.rename(from, to).unwrap(),
+            Mutation::Exchanged(one, other) => {
                 let aside = Path::new(DIR).join("aside");
                 disk.rename(one, &aside).unwrap();
                 disk.rename(other, one).unwrap();
@@ -80,19 +80,22 @@ impl Damage {
     /// The files whose content changes.
     pub(crate) fn files(&self) -> Vec<&Path> {
         match self {
-            Damage::Flip(path, ..) | Damage::Cut(path, _) | Damage::Missing(path) => vec![path],
-            Damage::Zero((path, _)) | Damage::Stale((path, _), _) => vec![path],
-            Damage::Copied(_, (path, _)) => vec![path],
-            Damage::Swap((one, _), (other, _)) | Damage::Misdirected((one, _), (other, _), _) => {
+            Mutation::Flip(path, ..) | Mutation::Cut(path, _) | Mutation::Missing(path) => {
+                vec![path]
+            }
+            Mutation::Zero((path, _)) | Mutation::Stale((path, _), _) => vec![path],
+            Mutation::Copied(_, (path, _)) => vec![path],
+            Mutation::Swap((one, _), (other, _))
+            | Mutation::Misdirected((one, _), (other, _), _) => {
                 vec![one, other]
             }
-            Damage::Renamed(one, other) | Damage::Exchanged(one, other) => vec![one, other],
+            Mutation::Renamed(one, other) | Mutation::Exchanged(one, other) => vec![one, other],
         }
     }
 
     /// True if a whole file is missing or has another name.
-    pub(crate) fn is_of_names(&self) -> bool {
-        matches!(self, Damage::Missing(_) | Damage::Renamed(..) | Damage::Exchanged(..))
+    pub(crate) fn changes_file_names(&self) -> bool {
+        matches!(self, Mutation::Missing(_) | Mutation::Renamed(..) | Mutation::Exchanged(..))
     }
 }
 
@@ -102,63 +105,63 @@ fn write_block(disk: &Sim, (path, number): &Block, bytes: &[u8]) {
 }
 
 /// All flips of a single bit, in all files.
-pub(crate) fn flips(log: &Log) -> impl Iterator<Item = Damage> + use<> {
+pub(crate) fn flips(log: &Log) -> impl Iterator<Item = Mutation> + use<> {
     let offsets = |(path, len): (PathBuf, u64)| (0..len * 8).map(move |bit| (path.clone(), bit));
     let bits = log.files().into_iter().flat_map(offsets);
-    bits.map(|(path, bit)| Damage::Flip(path, bit / 8, (bit % 8) as u8))
+    bits.map(|(path, bit)| Mutation::Flip(path, bit / 8, (bit % 8) as u8))
 }
 
 /// Each block zeroed, stale, copied and misdirected, and each pair of blocks swapped.
-pub(crate) fn blocks(log: &Log) -> Vec<Damage> {
+pub(crate) fn blocks(log: &Log) -> Vec<Mutation> {
     let blocks = log.blocks();
-    let mut damages = Vec::new();
+    let mut mutations = Vec::new();
     for one in &blocks {
-        damages.push(Damage::Zero(one.clone()));
+        mutations.push(Mutation::Zero(one.clone()));
         let earlier = log.earlier(one);
         for other in blocks.iter().filter(|other| *other != one) {
-            damages.push(Damage::Copied(one.clone(), other.clone()));
+            mutations.push(Mutation::Copied(one.clone(), other.clone()));
             if one < other {
-                damages.push(Damage::Swap(one.clone(), other.clone()));
+                mutations.push(Mutation::Swap(one.clone(), other.clone()));
             }
             let misdirected =
-                |before: &Bytes| Damage::Misdirected(one.clone(), other.clone(), before.clone());
-            damages.extend(earlier.iter().map(misdirected));
+                |before: &Bytes| Mutation::Misdirected(one.clone(), other.clone(), before.clone());
+            mutations.extend(earlier.iter().map(misdirected));
         }
-        damages.extend(earlier.into_iter().map(|before| Damage::Stale(one.clone(), before)));
+        mutations.extend(earlier.into_iter().map(|before| Mutation::Stale(one.clone(), before)));
     }
-    damages
+    mutations
 }
 
 /// Each file truncated to each shorter length.
-pub(crate) fn cuts(log: &Log) -> impl Iterator<Item = Damage> + use<> {
+pub(crate) fn truncations(log: &Log) -> impl Iterator<Item = Mutation> + use<> {
     let lengths = |(path, len): (PathBuf, u64)| (0..len).map(move |cut| (path.clone(), cut));
-    log.files().into_iter().flat_map(lengths).map(|(path, cut)| Damage::Cut(path, cut))
+    log.files().into_iter().flat_map(lengths).map(|(path, cut)| Mutation::Cut(path, cut))
 }
 
 /// Each file missing, or with another name.
-pub(crate) fn names(log: &Log) -> Vec<Damage> {
+pub(crate) fn names(log: &Log) -> Vec<Mutation> {
     let files = log.files();
     let others =
         ["0000000000000009.wal", "000000000000000a.spare", "notes", "000000000000000b.WAL"];
-    let mut damages = Vec::new();
+    let mut mutations = Vec::new();
     for (path, _) in &files {
-        damages.push(Damage::Missing(path.clone()));
+        mutations.push(Mutation::Missing(path.clone()));
         let others = others.iter().map(|other| Path::new(DIR).join(other));
-        damages.extend(others.map(|other| Damage::Renamed(path.clone(), other)));
+        mutations.extend(others.map(|other| Mutation::Renamed(path.clone(), other)));
         for number in 0..8 {
             let other = Path::new(DIR).join(format!("{number:016x}.wal"));
             if files.iter().all(|(path, _)| *path != other) {
-                damages.push(Damage::Renamed(path.clone(), other));
+                mutations.push(Mutation::Renamed(path.clone(), other));
             }
         }
         let others = files.iter().filter(|(other, _)| path < other);
-        damages.extend(others.map(|(other, _)| Damage::Exchanged(path.clone(), other.clone())));
+        mutations.extend(others.map(|(other, _)| Mutation::Exchanged(path.clone(), other.clone())));
     }
-    damages
+    mutations
 }
 
-/// Random damage of any kind, except missing and renamed files.
-pub(crate) fn any(log: &Log, blocks: &[Block], random: &mut Random) -> Damage {
+/// Random corruption of any kind, except missing and renamed files.
+pub(crate) fn any(log: &Log, blocks: &[Block], random: &mut Random) -> Mutation {
     let block = |random: &mut Random| blocks[random.below(blocks.len() as u64) as usize].clone();
     let one = block(random);
     let (_, len) = log.files().into_iter().find(|(path, _)| *path == one.0).unwrap();
@@ -169,17 +172,17 @@ pub(crate) fn any(log: &Log, blocks: &[Block], random: &mut Random) -> Damage {
         earlier[random.below(earlier.len() as u64) as usize].clone()
     };
     match random.below(10) {
-        0 => Damage::Zero(one),
-        1 => Damage::Swap(one, block(random)),
-        2 | 3 => Damage::Stale(one, before),
-        4 => Damage::Copied(one, block(random)),
-        5 => Damage::Misdirected(one, block(random), before),
-        6 => Damage::Cut(one.0, random.below(len / 512) * 512),
+        0 => Mutation::Zero(one),
+        1 => Mutation::Swap(one, block(random)),
+        2 | 3 => Mutation::Stale(one, before),
+        4 => Mutation::Copied(one, block(random)),
+        5 => Mutation::Misdirected(one, block(random), before),
+        6 => Mutation::Cut(one.0, random.below(len / 512) * 512),
         _ => {
             // Two of three flips are near the start of a block, where a header may be.
             let within = random.one_of(&[80, 200, BLOCK as u64]);
             let offset = one.1 * BLOCK as u64 + random.below(within);
-            Damage::Flip(one.0, offset, random.below(8) as u8)
+            Mutation::Flip(one.0, offset, random.below(8) as u8)
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::support::{Model, PATH, Rng, TABLES, options};
 const SIZE: usize = BLOCK as usize;
 
 /// An intact file, with its contents and state after each checkpoint.
-struct Specimen {
+struct Fixture {
     disk: Sim,
     bytes: Vec<u8>,
     /// The states, oldest first.
@@ -29,9 +29,9 @@ struct Specimen {
     newest: usize,
 }
 
-impl Specimen {
+impl Fixture {
     /// Calls `shape` before each of `rounds` checkpoints to change the tree.
-    fn new(rounds: u64, mut shape: impl FnMut(&mut Tree, &mut Model, u64)) -> Specimen {
+    fn new(rounds: u64, mut shape: impl FnMut(&mut Tree, &mut Model, u64)) -> Fixture {
         let disk = Sim::new(1);
         disk.create_dir(Path::new("/data")).unwrap();
         let mut options = options();
@@ -44,9 +44,9 @@ impl Specimen {
             shape(&mut tree, &mut model, round);
             // Planning a sweep puts the recent leaves below an inner node.
             drop(tree.plan_sweep(Key::MIN, 1 << 30));
-            model.note = vec![round as u8 + 1; 40];
-            let written = tree.checkpoint(&model.note).unwrap().unwrap().write().unwrap();
-            tree.checkpointed(written);
+            model.metadata = vec![round as u8 + 1; 40];
+            let written = tree.checkpoint(&model.metadata).unwrap().unwrap().write().unwrap();
+            tree.finish_checkpoint(written);
             states.push(model);
             earlier.push(content(&disk, Path::new(PATH)));
         }
@@ -60,13 +60,13 @@ impl Specimen {
         replace(&disk, Path::new(PATH), &bytes);
         let newest = (0..2).max_by_key(|&at| slots(&disk, Path::new(PATH))[at]).unwrap();
         let newest = SLOTS[newest] as usize;
-        Specimen { disk, bytes, states, earlier, newest }
+        Fixture { disk, bytes, states, earlier, newest }
     }
 
     /// A file with all kinds of nodes in as few blocks as possible.
-    fn tiny() -> Specimen {
+    fn tiny() -> Fixture {
         let mut rng = Rng(5);
-        Specimen::new(2, |tree, model, round| {
+        Fixture::new(2, |tree, model, round| {
             // A new leaf begins when a key is too far from the first key of the leaf.
             for near in 0..3u64 {
                 let key = Key::new(round << 33 | near, near, 1);
@@ -81,9 +81,9 @@ impl Specimen {
     }
 
     /// A file with many leaves and several checkpoints.
-    fn large(rounds: u64, records: u64) -> Specimen {
+    fn large(rounds: u64, records: u64) -> Fixture {
         let mut rng = Rng(6);
-        Specimen::new(rounds, |tree, model, round| {
+        Fixture::new(rounds, |tree, model, round| {
             for main in 0..records {
                 let len = if main % 700 == 3 { 60_000 } else { 250 };
                 append(tree, model, &mut rng, Key::new(round << 20 | main, 0, 1), len);
@@ -112,7 +112,7 @@ fn append(tree: &mut Tree, model: &mut Model, rng: &mut Rng, key: Key, len: usiz
 fn put(tree: &mut Tree, model: &mut Model, rng: &mut Rng, row: u64, len: usize) {
     let (table, key) = (TABLES[row as usize % 2], Key::new(row, 1, 0));
     let value = rng.bytes(len);
-    tree.put(table, key, &value).unwrap();
+    tree.put_row(table, key, &value).unwrap();
     model.rows.insert((table.0, key), value);
 }
 
@@ -124,7 +124,7 @@ struct Outcomes {
     named_by_verify: u64,
     fell_back: u64,
     harmless: u64,
-    /// The one kind of damage that cannot be detected: see FORMAT.md.
+    /// The one kind of corruption that cannot be detected: see FORMAT.md.
     lost_last_root: u64,
 }
 
@@ -159,9 +159,9 @@ impl Outcomes {
             + self.lost_last_root
     }
 
-    /// Tries a disk with a damaged file. `lost_root` is true if the damage is a lost write of the
-    /// newest root slot.
-    fn try_disk(&mut self, of: &Specimen, disk: &Sim, lost_root: bool, what: &str) {
+    /// Tries a disk with a corrupt file. `lost_root` is true if the corruption is a lost write of
+    /// the newest root slot.
+    fn try_disk(&mut self, of: &Fixture, disk: &Sim, lost_root: bool, what: &str) {
         let number = self.total();
         let outcome = catch_unwind(AssertUnwindSafe(|| examine(of, disk, lost_root, number)));
         assert!(outcome.is_ok(), "{what}");
@@ -169,7 +169,7 @@ impl Outcomes {
     }
 
     /// Replaces the file's contents by `bytes` and tries it.
-    fn try_bytes(&mut self, of: &Specimen, bytes: &[u8], lost_root: bool, what: &str) {
+    fn try_bytes(&mut self, of: &Fixture, bytes: &[u8], lost_root: bool, what: &str) {
         let disk = of.disk.fork();
         replace(&disk, Path::new(PATH), bytes);
         self.try_disk(of, &disk, lost_root, what);
@@ -180,18 +180,19 @@ impl Outcomes {
     }
 }
 
-/// Opens a damaged file, reads everything and verifies it. `number` is the number of the case.
-fn examine(of: &Specimen, disk: &Sim, lost_root: bool, number: u64) -> Outcome {
+/// Opens a corrupt file, reads everything and verifies it. `number` is the number of the case.
+fn examine(of: &Fixture, disk: &Sim, lost_root: bool, number: u64) -> Outcome {
     let opened = Tree::open(Arc::new(disk.clone()), Path::new(PATH), options());
     let (mut tree, opened) = match opened {
         Ok(opened) => opened,
         Err(error) => {
-            check_named(&error);
+            check_reported(&error);
             return Outcome::AtOpen;
         }
     };
     assert_eq!(opened.fell_back, opened.damage.is_some());
-    let found = of.states.iter().rposition(|state| state.note == tree.note()).unwrap();
+    let found =
+        of.states.iter().rposition(|state| state.metadata == tree.checkpoint_metadata()).unwrap();
     let age = of.states.len() - 1 - found;
     assert!(age == 0 || opened.fell_back || (age == 1 && lost_root), "{age} old: {opened:?}");
     let state = &of.states[found];
@@ -208,7 +209,7 @@ fn examine(of: &Specimen, disk: &Sim, lost_root: bool, number: u64) -> Outcome {
     }
     // An intact tree must also stay intact under changes. This is slow, so only some cases do it.
     if number.is_multiple_of(64) {
-        work_on(&mut tree);
+        exercise(&mut tree);
     }
     match (opened.fell_back, age) {
         (true, _) => Outcome::FellBack,
@@ -217,17 +218,17 @@ fn examine(of: &Specimen, disk: &Sim, lost_root: bool, number: u64) -> Outcome {
     }
 }
 
-fn work_on(tree: &mut Tree) {
+fn exercise(tree: &mut Tree) {
     let last = tree.last_key().map_or(0, |key| key.main);
     tree.append(Key::new(last + 1, 0, 0), b"", b"more").unwrap();
     let written = tree.checkpoint(b"more").unwrap().unwrap().write().unwrap();
-    tree.checkpointed(written);
+    tree.finish_checkpoint(written);
     tree.verify().unwrap();
 }
 
 /// An error at open must name the file and the offset of the corruption. It must not be reported as
 /// a newer format version, because then the operator would not repair the file.
-fn check_named(error: &OpenError) {
+fn check_reported(error: &OpenError) {
     let path = Path::new(PATH);
     match error {
         OpenError::Corrupt(Corruption { file, .. }) => assert_eq!(file, path),
@@ -247,8 +248,8 @@ fn check_corruption(error: &Error) {
     }
 }
 
-/// Blocks to which nothing refers. Damage in them is harmless.
-fn idle_blocks(of: &Specimen) -> Vec<usize> {
+/// Blocks to which nothing refers. Corruption in them is harmless.
+fn unused_blocks(of: &Fixture) -> Vec<usize> {
     let is_idle = |block: &usize| {
         let mut bytes = of.bytes.clone();
         bytes[block * SIZE..][..SIZE].fill(0xa5);
@@ -260,10 +261,10 @@ fn idle_blocks(of: &Specimen) -> Vec<usize> {
 }
 
 /// Flips each bit of every second block. In blocks to which nothing refers, all are flipped at the
-/// same time, because damage there is harmless.
+/// same time, because corruption there is harmless.
 fn flip_all_bits(parity: usize) {
-    let of = Specimen::tiny();
-    let idle = idle_blocks(&of);
+    let of = Fixture::tiny();
+    let idle = unused_blocks(&of);
     let is_busy = |block: &usize| !idle.contains(block);
     let mut groups: Vec<_> = (0..of.blocks()).filter(is_busy).map(|block| vec![block]).collect();
     groups.push(idle.clone());
@@ -273,13 +274,13 @@ fn flip_all_bits(parity: usize) {
     let step = revd_sim::sample(13) as usize;
     for blocks in &groups {
         for (at, bit) in (0..SIZE).flat_map(|at| (0..8).map(move |bit| (at, bit))).step_by(step) {
-            let damaged = of.disk.fork();
+            let corrupted = of.disk.fork();
             for block in blocks {
                 let at = (block * SIZE + at) as u64;
-                damaged.damage(Path::new(PATH), at, 1 << bit).unwrap();
+                corrupted.damage(Path::new(PATH), at, 1 << bit).unwrap();
             }
             let harmless = outcomes.harmless;
-            outcomes.try_disk(&of, &damaged, false, &format!("bit {bit} of {at} of {blocks:?}"));
+            outcomes.try_disk(&of, &corrupted, false, &format!("bit {bit} of {at} of {blocks:?}"));
             assert!(*blocks != idle || outcomes.harmless > harmless);
         }
     }
@@ -292,18 +293,18 @@ fn flip_all_bits(parity: usize) {
 // Split into two tests, so that two cores can share the work.
 
 #[test]
-fn every_flipped_bit_of_a_block_is_named_or_harmless() {
+fn every_flipped_bit_of_a_block_is_reported_or_harmless() {
     flip_all_bits(0);
 }
 
 #[test]
-fn every_flipped_bit_of_the_next_block_is_named_or_harmless() {
+fn every_flipped_bit_of_the_next_block_is_reported_or_harmless() {
     flip_all_bits(1);
 }
 
 #[test]
-fn every_cut_of_a_small_file_is_named_or_harmless() {
-    let of = Specimen::tiny();
+fn every_truncation_of_a_small_file_is_reported_or_harmless() {
+    let of = Fixture::tiny();
     let mut outcomes = Outcomes::default();
     for len in (0..of.bytes.len()).step_by(revd_sim::sample(7) as usize) {
         outcomes.try_bytes(&of, &of.bytes[..len], false, &format!("cut to {len} bytes"));
@@ -312,8 +313,8 @@ fn every_cut_of_a_small_file_is_named_or_harmless() {
 }
 
 #[test]
-fn every_misplaced_block_of_a_small_file_is_named_or_harmless() {
-    let of = Specimen::tiny();
+fn every_misdirected_write_in_a_small_file_is_reported_or_harmless() {
+    let of = Fixture::tiny();
     let mut zeroed = Outcomes::default();
     let mut swapped = Outcomes::default();
     let mut misdirected = Outcomes::default();
@@ -348,8 +349,8 @@ fn every_misplaced_block_of_a_small_file_is_named_or_harmless() {
 }
 
 #[test]
-fn every_lost_write_of_a_small_file_is_named_but_that_of_the_last_root() {
-    let of = Specimen::tiny();
+fn every_lost_write_is_reported_except_that_of_the_newest_root_slot() {
+    let of = Fixture::tiny();
     let mut outcomes = Outcomes::default();
     for block in 0..of.blocks() {
         for (age, earlier) in of.earlier.iter().enumerate() {
@@ -368,16 +369,16 @@ fn every_lost_write_of_a_small_file_is_named_but_that_of_the_last_root() {
 }
 
 #[test]
-fn damage_at_random_in_a_large_file_is_named_or_harmless() {
+fn random_corruption_in_a_large_file_is_reported_or_harmless() {
     let cases = std::env::var("REVD_DAMAGE_CASES")
         .map_or(240 / revd_sim::sample(8), |cases| cases.parse().unwrap());
-    let of = Specimen::large(4, 15_000);
+    let of = Fixture::large(4, 15_000);
     println!("a file of {} MiB", of.bytes.len() >> 20);
     let mut outcomes = Outcomes::default();
     for seed in 0..cases {
         let mut rng = Rng(seed);
-        let damaged = of.disk.fork();
-        let file = damaged
+        let corrupted = of.disk.fork();
+        let file = corrupted
             .open(Path::new(PATH), revd_disk::Open::existing(revd_disk::Access::Buffered))
             .unwrap();
         let block = rng.below(of.blocks() as u64);
@@ -385,22 +386,22 @@ fn damage_at_random_in_a_large_file_is_named_or_harmless() {
         match rng.below(4) {
             0 => {
                 let at = block * BLOCK + rng.below(BLOCK);
-                damaged.damage(Path::new(PATH), at, 1 << rng.below(8)).unwrap();
+                corrupted.damage(Path::new(PATH), at, 1 << rng.below(8)).unwrap();
             }
             1 => file.write_at(&[0; SIZE], block * BLOCK).unwrap(),
             2 => file.write_at(of.block(other as usize), block * BLOCK).unwrap(),
             _ => file.truncate(block * BLOCK + rng.below(BLOCK)).unwrap(),
         }
         drop(file);
-        outcomes.try_disk(&of, &damaged, false, &format!("SEED={seed}"));
+        outcomes.try_disk(&of, &corrupted, false, &format!("SEED={seed}"));
     }
     outcomes.report("a large file");
     assert!(outcomes.named_by_reads > 0);
 }
 
 #[test]
-fn rot_below_a_running_tree_is_an_error() {
-    let of = Specimen::large(3, 1_400);
+fn bit_rot_while_the_tree_is_open_is_an_error() {
+    let of = Fixture::large(3, 1_400);
     let disk = &of.disk;
     // Nodes of the last checkpoint are checked at open, all others at their first read.
     let (mut tree, _) = Tree::open(Arc::new(disk.clone()), Path::new(PATH), options()).unwrap();
@@ -415,23 +416,23 @@ fn rot_below_a_running_tree_is_an_error() {
 }
 
 #[test]
-fn a_damaged_newest_root_leads_to_the_one_before() {
-    let of = Specimen::tiny();
+fn opening_falls_back_if_the_newest_checkpoint_is_corrupt() {
+    let of = Fixture::tiny();
     of.disk.damage(Path::new(PATH), of.newest as u64 * BLOCK + 17, 1).unwrap();
     let open = || Tree::open(Arc::new(of.disk.clone()), Path::new(PATH), options()).unwrap();
     let (mut tree, opened) = open();
     assert!(opened.fell_back && opened.damage.is_some());
     let before = &of.states[of.states.len() - 2];
-    assert_eq!(tree.note(), before.note);
+    assert_eq!(tree.checkpoint_metadata(), before.metadata);
     before.read_all(&tree.reader()).unwrap();
-    work_on(&mut tree);
+    exercise(&mut tree);
     drop(tree);
     let (tree, opened) = open();
-    assert_eq!((opened.fell_back, tree.note()), (false, &b"more"[..]));
+    assert_eq!((opened.fell_back, tree.checkpoint_metadata()), (false, &b"more"[..]));
 }
 
-/// Damages long values of an open tree, in blocks that held other values which had been read and
-/// checked. Returns true if each damage was reported.
+/// Corrupts large values of an open tree, in blocks that held other values which had been read and
+/// checked. Returns true if each mutation was reported.
 fn rot_is_named_where_something_else_was() -> bool {
     let disk = Sim::new(1);
     disk.create_dir(Path::new("/data")).unwrap();
@@ -439,9 +440,9 @@ fn rot_is_named_where_something_else_was() -> bool {
     let mut tree = Tree::create(Arc::new(disk.clone()), path, options()).unwrap();
     let (mut places, mut again) = (Vec::new(), 0);
     for round in 1..30 {
-        tree.put(TABLES[0], key, &[round; 20 * SIZE]).unwrap();
+        tree.put_row(TABLES[0], key, &[round; 20 * SIZE]).unwrap();
         let written = tree.checkpoint(&[round]).unwrap().unwrap().write().unwrap();
-        tree.checkpointed(written);
+        tree.finish_checkpoint(written);
         let bytes = content(&disk, path);
         let is_here = |block: &[u8]| block.iter().all(|byte| *byte == round);
         let place = bytes.chunks(SIZE).position(is_here).unwrap() as u64 * BLOCK;
@@ -460,22 +461,22 @@ fn rot_is_named_where_something_else_was() -> bool {
 }
 
 #[test]
-fn rot_is_named_in_blocks_that_held_something_else() {
+fn bit_rot_in_reused_blocks_is_reported() {
     assert!(rot_is_named_where_something_else_was());
 }
 
 #[test]
-fn planted_trust_in_what_was_there_is_found() {
+fn planted_failure_to_verify_reused_blocks_is_found() {
     let bug = revd_btree::Bug::TrustWhatWasThere;
     assert!(!revd_btree::with_bug(bug, rot_is_named_where_something_else_was));
 }
 
 #[test]
-fn only_a_whole_header_names_another_version() {
-    let mut of = Specimen::tiny();
+fn only_an_intact_header_reports_an_unknown_version() {
+    let mut of = Fixture::tiny();
     // This changes version 1 to version 3.
     of.bytes[8] ^= 2;
-    let open = |of: &Specimen| {
+    let open = |of: &Fixture| {
         replace(&of.disk, Path::new(PATH), &of.bytes);
         Tree::open(Arc::new(of.disk.clone()), Path::new(PATH), options()).unwrap_err()
     };

@@ -10,47 +10,47 @@
 //! it is applied later (it may use part of the reserve, because other writes may have taken space
 //! in between).
 
-use crate::checkpoint::Outstanding;
+use crate::checkpoint::PendingCheckpoint;
 use crate::format::{BLOCK_BYTES, FIRST_FREE_BLOCK, INLINE_ROW_BYTES, ROW_BYTES_MAX};
 use crate::link::Link;
 use crate::tree::{OVERHEAD_BLOCKS, check_size, extent_blocks};
 use crate::{Error, Key, Table, Tree};
 
-/// The most bytes that a record takes in its leaf besides head and value.
-const RECORD_OVERHEAD: u64 = 64;
+/// The maximum number of bytes that a record takes in its leaf besides head and value.
+const RECORD_OVERHEAD_BYTES: u64 = 64;
 /// By how many blocks the estimate for a single append may exceed its part of the total.
 const MARGIN_BLOCKS: u64 = 4;
 
-/// The size of planned appends.
+/// The size of planned changes, from which [`Tree::admit`] estimates the disk space they need.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Growth {
+pub struct SpaceEstimate {
     /// The number of records.
     pub records: u64,
     /// The bytes of their heads and values.
     pub bytes: u64,
-    /// The number of values longer than 4 KiB. Each of them needs consecutive blocks.
+    /// The number of large values: those above 4 KiB. Each needs consecutive blocks.
     pub long: u64,
 }
 
-impl Growth {
+impl SpaceEstimate {
     /// Adds the size of another change.
-    pub fn add(&mut self, other: Growth) {
+    pub fn add(&mut self, other: SpaceEstimate) {
         self.records += other.records;
         self.bytes += other.bytes;
         self.long += other.long;
     }
 
     /// Subtracts the size of a change that was added before.
-    pub fn subtract(&mut self, other: Growth) {
+    pub fn subtract(&mut self, other: SpaceEstimate) {
         self.records = self.records.saturating_sub(other.records);
         self.bytes = self.bytes.saturating_sub(other.bytes);
         self.long = self.long.saturating_sub(other.long);
     }
 
-    /// An estimate of the blocks, rather too high than too low. It adds a sixteenth for headers, as
-    /// the writer does, and the rounding of each long value.
+    /// A conservative estimate in blocks. Like `Tree::dirty_blocks` it adds 1/16 for headers, and
+    /// it allows for rounding each large value up to whole blocks.
     fn blocks(&self) -> u64 {
-        let bytes = self.bytes + self.records * RECORD_OVERHEAD;
+        let bytes = self.bytes + self.records * RECORD_OVERHEAD_BYTES;
         (bytes + bytes / 16) / BLOCK_BYTES as u64 + 2 * self.long + MARGIN_BLOCKS
     }
 }
@@ -74,8 +74,8 @@ impl Tree {
     /// # Errors
     ///
     /// [`Error::Full`]; [`Error::Poisoned`]; [`Error::Disk`].
-    pub fn admit(&mut self, growth: Growth, reserve: Reserve) -> Result<(), Error> {
-        self.admit_with_longest(growth, u64::MAX, reserve)
+    pub fn admit(&mut self, estimate: SpaceEstimate, reserve: Reserve) -> Result<(), Error> {
+        self.admit_with_longest(estimate, u64::MAX, reserve)
     }
 
     /// As [`Tree::admit`], for values of at most `longest` bytes each. Where the free space is
@@ -86,57 +86,64 @@ impl Tree {
     /// As [`Tree::admit`].
     pub fn admit_with_longest(
         &mut self,
-        growth: Growth,
+        estimate: SpaceEstimate,
         longest: u64,
         reserve: Reserve,
     ) -> Result<(), Error> {
         self.check_usable()?;
-        let dirty = self.dirty_blocks() + growth.blocks();
+        let dirty = self.dirty_blocks() + estimate.blocks();
         let kept = match reserve {
-            Reserve::Whole => self.space.reserve(),
-            Reserve::Half => self.space.reserve() / 2,
+            Reserve::Whole => self.allocator.reserve(),
+            Reserve::Half => self.allocator.reserve() / 2,
             Reserve::None => 0,
         };
-        self.space.admit_keeping(dirty, kept)?;
-        let longest = longest.div_ceil(BLOCK_BYTES as u64).min(growth.blocks());
-        if growth.long > 0 { self.space.back_long(dirty, longest) } else { Ok(()) }
+        self.allocator.admit_keeping(dirty, kept)?;
+        let longest = longest.div_ceil(BLOCK_BYTES as u64).min(estimate.blocks());
+        if estimate.long > 0 { self.allocator.ensure_extents_fit(dirty, longest) } else { Ok(()) }
     }
 
     /// Makes the next change request the usual amount of space from the file system, even if the
     /// disk was full before. Without this call, the change first probes with a small amount.
     pub fn recheck_space(&mut self) {
-        self.space.recheck_space();
+        self.allocator.recheck_space();
     }
 
-    /// Sets a row as [`Tree::put`] does, but may use the reserve of a full disk. For the few rows
-    /// without which an owner cannot continue on a full disk.
+    /// Sets a row as [`Tree::put_row`] does, but may use the reserve. Use it only for the few rows
+    /// that the application must be able to write on a full disk.
     ///
     /// # Errors
     ///
-    /// As [`Tree::put`], but [`Error::Full`] only if the reserve is used up.
-    pub fn put_from_reserve(&mut self, table: Table, key: Key, value: &[u8]) -> Result<(), Error> {
+    /// As [`Tree::put_row`], but [`Error::Full`] only if the reserve is used up.
+    pub fn put_row_from_reserve(
+        &mut self,
+        table: Table,
+        key: Key,
+        value: &[u8],
+    ) -> Result<(), Error> {
         self.check_usable()?;
         check_size("a table row", value, ROW_BYTES_MAX)?;
         let dirty = self.dirty_blocks() + value.len() as u64 / BLOCK_BYTES as u64 + 4;
-        self.space.admit_from_reserve(dirty)?;
+        self.allocator.admit_from_reserve(dirty)?;
         if value.len() > INLINE_ROW_BYTES {
-            self.space.back_long(dirty, extent_blocks(value))?;
+            self.allocator.ensure_extents_fit(dirty, extent_blocks(value))?;
         }
-        self.put_row(table, key, value)
+        self.put_admitted_row(table, key, value)
     }
 
-    /// An estimate of the bytes that records and rows take, those of the next checkpoint included.
-    /// What even an empty tree takes does not count. Cheap, unlike [`Tree::stats`].
+    /// An estimate of the bytes that records and rows take, including those of the next checkpoint,
+    /// but not the fixed overhead of an empty tree. Cheap, unlike [`Tree::stats`].
     #[must_use]
     pub fn bytes_in_use(&self) -> u64 {
         let tables = self.tables.iter().filter(|root| !matches!(root, Link::Empty)).count() as u64;
-        let own =
-            u64::from(FIRST_FREE_BLOCK + self.commit.blocks) + self.space.map_pages() + tables;
+        let overhead =
+            u64::from(FIRST_FREE_BLOCK + self.commit.blocks) + self.allocator.map_pages() + tables;
         // Until a checkpoint is durable, the file holds both the blocks that it writes and those
         // that it replaces.
-        let replaced = self.outstanding.as_ref().map_or(0, Outstanding::given_up);
-        let written =
-            self.space.data_blocks().saturating_sub(own + replaced + self.dirty.swept_blocks);
+        let replaced = self.in_progress.as_ref().map_or(0, PendingCheckpoint::released_blocks);
+        let written = self
+            .allocator
+            .data_blocks()
+            .saturating_sub(overhead + replaced + self.dirty.swept_blocks);
         let dirty = if self.changed { self.dirty_blocks() - OVERHEAD_BLOCKS } else { 0 };
         (written + dirty) * BLOCK_BYTES as u64
     }

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use revd_disk::{BLOCK, Buffer, Error, File};
 
-/// The part of a file that is in memory. It moves along as the file is read.
+/// A read buffer that holds one range of a file.
 ///
-/// It uses positional reads and no mapping, so that a failing medium causes an error and not a
+/// It uses positional reads and no mapping, so that a failing disk causes an error and not a
 /// signal.
 #[derive(Debug)]
-pub(crate) struct Window {
+pub(crate) struct BufferedReader {
     file: Arc<dyn File>,
-    /// The size of one read. If a caller requests more at once, the buffer is larger until the next
-    /// read.
+    /// Usually `size` bytes long. A larger request enlarges it until the next read.
     buffer: Buffer,
     /// The length of one read.
     size: usize,
@@ -23,10 +22,10 @@ pub(crate) struct Window {
     len: usize,
 }
 
-impl Window {
-    /// A window that reads `size` bytes at a time.
-    pub(crate) fn new(file: Arc<dyn File>, size: usize) -> Window {
-        Window { file, buffer: Buffer::new(), size, start: 0, len: 0 }
+impl BufferedReader {
+    /// Creates a reader that reads `size` bytes at a time.
+    pub(crate) fn new(file: Arc<dyn File>, size: usize) -> BufferedReader {
+        BufferedReader { file, buffer: Buffer::new(), size, start: 0, len: 0 }
     }
 
     /// The `len` bytes at `offset`, or fewer if the file ends before. Allocates no more memory than
