@@ -20,8 +20,8 @@ struct Counter {
 
 fn start(disk: &Disk, seed: u64) -> Result<Raft, StartError> {
     let config = Config::new(NodeId(1));
-    let members = Configuration::lone(config.id);
-    let mut restart = Restart::new(&config, disk.hard_state, Position::default(), members);
+    let members = Configuration::single_voter(config.id);
+    let mut restart = InitialState::new(&config, disk.hard_state, Position::default(), members);
     for entry in &disk.log {
         restart.push(entry.clone())?;
     }
@@ -29,9 +29,9 @@ fn start(disk: &Disk, seed: u64) -> Result<Raft, StartError> {
 }
 
 /// Processes outputs until there are none left.
-fn drive(raft: &mut Raft, disk: &mut Disk, counter: &mut Counter) -> Result<(), Refused> {
+fn drive(raft: &mut Raft, disk: &mut Disk, counter: &mut Counter) -> Result<(), RaftError> {
     loop {
-        let output = raft.take();
+        let output = raft.take_output();
         if output.is_empty() {
             return Ok(());
         }
@@ -41,7 +41,7 @@ fn drive(raft: &mut Raft, disk: &mut Disk, counter: &mut Counter) -> Result<(), 
         for entry in output.committed {
             println!("  apply   {} {:?} {:?}", entry.position(), entry.kind, entry.data);
             counter.entries += 1;
-            raft.step(Input::Applied(entry.index))?;
+            raft.handle(RaftInput::Applied(entry.index))?;
         }
         for read in output.reads {
             println!(
@@ -58,7 +58,7 @@ fn drive(raft: &mut Raft, disk: &mut Disk, counter: &mut Counter) -> Result<(), 
                 println!("  persist {}", entry.position());
                 disk.log.push(entry);
             }
-            raft.step(Input::Persisted(persist.number))?;
+            raft.handle(RaftInput::Persisted(persist.number))?;
         }
     }
 }
@@ -68,24 +68,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut raft = start(&disk, 1)?;
 
     println!("a single voter campaigns at once");
-    raft.step(Input::Campaign)?;
-    raft.step(Input::Tick)?;
+    raft.handle(RaftInput::Campaign)?;
+    raft.handle(RaftInput::Tick)?;
     drive(&mut raft, &mut disk, &mut counter)?;
 
     println!("three writes in one sync, and a read");
     for word in ["one", "two", "three"] {
         raft.propose(word.into())?;
     }
-    raft.step(Input::Read(ReadId(1)))?;
+    raft.handle(RaftInput::Read(ReadId(1)))?;
     drive(&mut raft, &mut disk, &mut counter)?;
 
     println!("power cut before the fourth write is synced: it was never acknowledged");
     raft.propose("four".into())?;
-    drop(raft.take().persist);
+    drop(raft.take_output().persist);
 
     println!("start again");
     let (mut raft, mut counter) = (start(&disk, 2)?, Counter::default());
-    raft.step(Input::Campaign)?;
+    raft.handle(RaftInput::Campaign)?;
     drive(&mut raft, &mut disk, &mut counter)?;
     println!("log ends at {}, {} entries applied", raft.status().last, counter.entries);
     Ok(())

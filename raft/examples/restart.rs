@@ -14,7 +14,7 @@ struct Member {
 fn start(id: u64, vote: [u8; 16], log: Vec<Vec<u8>>) -> Result<Member> {
     let (config, state) = (Config::new(NodeId(id)), HardState::decode(&vote)?);
     let members = Configuration::new([1, 2, 3].map(NodeId), [])?;
-    let mut restart = Restart::new(&config, state, Position::default(), members);
+    let mut restart = InitialState::new(&config, state, Position::default(), members);
     for (index, record) in (1..).zip(&log) {
         restart.push(Entry::decode(Index(index), record.clone().into())?)?;
     }
@@ -22,26 +22,26 @@ fn start(id: u64, vote: [u8; 16], log: Vec<Vec<u8>>) -> Result<Member> {
 }
 
 /// Steps one member, runs all members for a few rounds, and returns the reads that are ready.
-fn step(members: &mut [Member], id: usize, input: Input) -> Result<Vec<ReadReady>> {
+fn step(members: &mut [Member], id: usize, input: RaftInput) -> Result<Vec<ReadReady>> {
     let mut reads = Vec::new();
-    members[id - 1].raft.step(input)?;
+    members[id - 1].raft.handle(input)?;
     for member in (0..3).cycle().take(30) {
         let Member { raft, vote, log, text } = &mut members[member];
-        let output = raft.take();
+        let output = raft.take_output();
         if let Some(Persist { number, hard_state, truncate_from, entries }) = output.persist {
             *vote = hard_state.map_or(*vote, |state| state.encode());
             log.truncate(truncate_from.map_or(usize::MAX, |from| from.0 as usize - 1));
             log.extend(entries.iter().map(Entry::encode));
-            raft.step(Input::Persisted(number))?;
+            raft.handle(RaftInput::Persisted(number))?;
         }
         for entry in output.committed {
             text.extend(&entry.data);
-            raft.step(Input::Applied(entry.index))?;
+            raft.handle(RaftInput::Applied(entry.index))?;
         }
         reads.extend(output.reads);
-        for frame in output.messages.iter().map(Message::encode) {
-            let message = Message::decode(frame.into())?;
-            members[message.to.0 as usize - 1].raft.step(Input::Message(message))?;
+        for frame in output.messages.iter().map(RaftMessage::encode) {
+            let message = RaftMessage::decode(frame.into())?;
+            members[message.to.0 as usize - 1].raft.handle(RaftInput::Message(message))?;
         }
     }
     Ok(reads)
@@ -50,11 +50,11 @@ fn step(members: &mut [Member], id: usize, input: Input) -> Result<Vec<ReadReady
 fn main() -> Result<()> {
     let new = |id| start(id, HardState::default().encode(), Vec::new());
     let mut members = [new(1)?, new(2)?, new(3)?];
-    step(&mut members, 1, Input::Campaign)?;
-    step(&mut members, 2, Input::Propose("pear".into()))?;
-    assert_eq!(step(&mut members, 3, Input::Read(ReadId(1)))?.len(), 1);
+    step(&mut members, 1, RaftInput::Campaign)?;
+    step(&mut members, 2, RaftInput::Propose("pear".into()))?;
+    assert_eq!(step(&mut members, 3, RaftInput::Read(ReadId(1)))?.len(), 1);
     members[2] = start(3, members[2].vote, members[2].log.clone())?;
-    step(&mut members, 1, Input::Propose(" and plum".into()))?;
+    step(&mut members, 1, RaftInput::Propose(" and plum".into()))?;
     println!("member 3 has {:?}", String::from_utf8_lossy(&members[2].text));
     Ok(())
 }

@@ -16,7 +16,7 @@ impl Node {
     fn start(&mut self) -> Result<(), Box<dyn std::error::Error>> {
         let config = Config::new(self.id);
         let members = Configuration::new([1, 2, 3].map(NodeId), [])?;
-        let mut restart = Restart::new(&config, self.disk.0, Position::default(), members);
+        let mut restart = InitialState::new(&config, self.disk.0, Position::default(), members);
         self.disk.1.iter().cloned().try_for_each(|entry| restart.push(entry))?;
         self.raft = Some(Raft::new(config, restart, self.id.0)?);
         Ok(())
@@ -24,9 +24,9 @@ impl Node {
 
     /// Processes one output, adds its messages to `network`, and returns whether there was any
     /// work.
-    fn drive(&mut self, network: &mut Vec<Message>) -> Result<bool, Refused> {
+    fn drive(&mut self, network: &mut Vec<RaftMessage>) -> Result<bool, RaftError> {
         let Some(raft) = &mut self.raft else { return Ok(false) };
-        let output = raft.take();
+        let output = raft.take_output();
         let busy = !output.is_empty();
         if let Some(RoleChange { term, role, leader }) = output.role {
             println!("  {}: {role:?} in term {term}, leader {leader:?}", self.id);
@@ -38,11 +38,11 @@ impl Node {
                 self.disk.1.retain(|entry| entry.index < from);
             }
             self.disk.1.extend(persist.entries);
-            raft.step(Input::Persisted(persist.number))?;
+            raft.handle(RaftInput::Persisted(persist.number))?;
         }
         for entry in output.committed {
             println!("  {}: apply {:?} at {}", self.id, entry.data, entry.position());
-            raft.step(Input::Applied(entry.index))?;
+            raft.handle(RaftInput::Applied(entry.index))?;
         }
         network.extend(output.messages);
         Ok(busy)
@@ -50,7 +50,7 @@ impl Node {
 }
 
 /// Delivers all messages and does all work, for `ticks` ticks.
-fn run(nodes: &mut [Node], ticks: u32) -> Result<(), Refused> {
+fn run(nodes: &mut [Node], ticks: u32) -> Result<(), RaftError> {
     let mut network = Vec::new();
     for _ in 0..=ticks {
         let mut busy = true;
@@ -62,21 +62,21 @@ fn run(nodes: &mut [Node], ticks: u32) -> Result<(), Refused> {
                 let Some(to) = nodes.iter_mut().find(|node| node.id == message.to) else {
                     continue;
                 };
-                to.raft.as_mut().map_or(Ok(()), |raft| raft.step(Input::Message(message)))?;
+                to.raft.as_mut().map_or(Ok(()), |raft| raft.handle(RaftInput::Message(message)))?;
             }
         }
         for raft in nodes.iter_mut().filter_map(|node| node.raft.as_mut()) {
-            raft.step(Input::Tick)?;
+            raft.handle(RaftInput::Tick)?;
         }
     }
     Ok(())
 }
 
 /// Proposes a word to the leader, and returns the leader's index in `nodes`.
-fn propose(nodes: &mut [Node], word: &'static str) -> Result<usize, Refused> {
+fn propose(nodes: &mut [Node], word: &'static str) -> Result<usize, RaftError> {
     let accepts = |raft: &mut Raft| raft.propose(word.into()).is_ok();
     let leader = nodes.iter_mut().position(|node| node.raft.as_mut().is_some_and(accepts));
-    leader.ok_or(Refused::NoLeader)
+    leader.ok_or(RaftError::NoLeader)
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

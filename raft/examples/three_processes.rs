@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut config = Config::new(own);
     config.tail_bytes = usize::MAX; // The whole log stays in memory, so nothing is fetched.
     let members = Configuration::new(members, [])?;
-    let mut restart = Restart::new(&config, vote, Position::default(), members);
+    let mut restart = InitialState::new(&config, vote, Position::default(), members);
     for record in log.replay(1)? {
         let (index, record) = record?;
         restart.push(Entry::decode(Index(index), record.into())?)?;
@@ -38,13 +38,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (inputs, inbox) = sync_channel(1024);
     let (ticks, typed, mut streams) = (inputs.clone(), inputs.clone(), BTreeMap::new());
     thread::spawn(move || {
-        while ticks.send(Input::Tick).is_ok() {
+        while ticks.send(RaftInput::Tick).is_ok() {
             thread::sleep(Duration::from_millis(10));
         }
     });
     thread::spawn(move || {
         let mut lines = std::io::stdin().lines().map_while(Result::ok);
-        lines.all(|line| typed.send(Input::Propose(line.into())).is_ok())
+        lines.all(|line| typed.send(RaftInput::Propose(line.into())).is_ok())
     });
     let listener = TcpListener::bind(format!("127.0.0.1:{own}"))?;
     thread::spawn(move || {
@@ -54,24 +54,24 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     });
     for input in inbox {
-        raft.step(input).unwrap_or_else(|error| eprintln!("{error}"));
-        while let Some(output) = Some(raft.take()).filter(|output| !output.is_empty()) {
+        raft.handle(input).unwrap_or_else(|error| eprintln!("{error}"));
+        while let Some(output) = Some(raft.take_output()).filter(|output| !output.is_empty()) {
             for message in output.messages {
                 if send(&message, &mut streams).is_err() {
-                    raft.step(Input::Unreachable(message.to))?;
+                    raft.handle(RaftInput::Unreachable(message.to))?;
                 }
             }
             if let Some(persist) = output.persist {
                 persist.hard_state.map_or(Ok(0), |state| votes.push(&[state.encode()]))?;
                 persist.truncate_from.map_or(Ok(()), |from| log.truncate_suffix(from.0))?;
                 log.push(&persist.entries.iter().map(Entry::encode).collect::<Vec<_>>())?;
-                raft.step(Input::Persisted(persist.number))?;
+                raft.handle(RaftInput::Persisted(persist.number))?;
             }
             for entry in output.committed {
                 if entry.kind == EntryKind::Normal {
                     println!("{}: {}", entry.index, String::from_utf8_lossy(&entry.data));
                 }
-                raft.step(Input::Applied(entry.index))?;
+                raft.handle(RaftInput::Applied(entry.index))?;
             }
         }
     }
@@ -79,17 +79,17 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Reads length-prefixed messages until the connection closes or a message exceeds 100 MiB.
-fn receive(stream: TcpStream, inputs: &SyncSender<Input>) -> Result<(), Box<dyn Error>> {
+fn receive(stream: TcpStream, inputs: &SyncSender<RaftInput>) -> Result<(), Box<dyn Error>> {
     loop {
         let (mut length, mut bytes) = ([0; 4], Vec::new());
         (&stream).read_exact(&mut length)?;
         (&stream).take(u32::from_le_bytes(length).min(100 << 20).into()).read_to_end(&mut bytes)?;
-        inputs.send(Input::Message(Message::decode(bytes.into())?))?;
+        inputs.send(RaftInput::Message(RaftMessage::decode(bytes.into())?))?;
     }
 }
 
 /// Sends a message. On failure the message is lost, and the next one opens a new connection.
-fn send(message: &Message, streams: &mut BTreeMap<NodeId, TcpStream>) -> std::io::Result<()> {
+fn send(message: &RaftMessage, streams: &mut BTreeMap<NodeId, TcpStream>) -> std::io::Result<()> {
     let connect = || TcpStream::connect(format!("127.0.0.1:{}", message.to));
     let mut stream = streams.remove(&message.to).map_or_else(connect, Ok)?;
     stream.set_write_timeout(Some(Duration::from_millis(100)))?;

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use crate::entry::{Entry, EntryKind};
-use crate::error::Refused;
+use crate::error::RaftError;
 use crate::input::Fetched;
 use crate::log::Log;
 use crate::number::{FetchNumber, Index};
@@ -124,14 +124,14 @@ impl ApplyQueue {
     }
 
     /// Handles a fetch response. Returns false if the fetch was not issued by this queue.
-    pub(crate) fn fetched(&mut self, fetched: &mut Fetched, log: &Log) -> Result<bool, Refused> {
+    pub(crate) fn fetched(&mut self, fetched: &mut Fetched, log: &Log) -> Result<bool, RaftError> {
         let number = fetched.number;
         let Some(fetch) = self.fetching.filter(|fetch| fetch.number == number) else {
             return Ok(false);
         };
         fetch.check(&fetched.entries, log)?;
         if fetched.entries.is_empty() {
-            return Err(Refused::WrongEntries { number, expected: fetch.first, found: None });
+            return Err(RaftError::WrongEntries { number, expected: fetch.first, found: None });
         }
         self.fetched = std::mem::take(&mut fetched.entries).into();
         self.fetching = None;
@@ -149,10 +149,10 @@ impl ApplyQueue {
     }
 
     /// Records that the state machine has applied all entries up to `index`.
-    pub(crate) fn applied_to(&mut self, index: Index) -> Result<(), Refused> {
+    pub(crate) fn applied_to(&mut self, index: Index) -> Result<(), RaftError> {
         let to = self.changing.map_or(self.handed, Index::previous);
         if index < self.applied || index > to {
-            return Err(Refused::NotHandedOut { found: index, from: self.applied, to });
+            return Err(RaftError::NotHandedOut { found: index, from: self.applied, to });
         }
         self.applied = index;
         while let Some(&(last, bytes)) = self.in_flight.front() {
@@ -166,15 +166,15 @@ impl ApplyQueue {
     }
 
     /// Checks that `index` is the pending configuration change.
-    pub(crate) fn check_changing(&self, index: Index) -> Result<(), Refused> {
+    pub(crate) fn check_changing(&self, index: Index) -> Result<(), RaftError> {
         if self.changing == Some(index) {
             return Ok(());
         }
-        Err(Refused::NotChanging { waiting: self.changing, found: index })
+        Err(RaftError::NotChanging { waiting: self.changing, found: index })
     }
 
     /// Records that the driver has applied or rejected the configuration change at `index`.
-    pub(crate) fn changed(&mut self, index: Index) -> Result<(), Refused> {
+    pub(crate) fn changed(&mut self, index: Index) -> Result<(), RaftError> {
         self.check_changing(index)?;
         self.changing = None;
         self.applied_to(index)
@@ -183,7 +183,7 @@ impl ApplyQueue {
 
 impl Fetch {
     /// Checks that `entries` are the requested entries, or a prefix of them.
-    pub(crate) fn check(&self, entries: &[Entry], log: &Log) -> Result<(), Refused> {
+    pub(crate) fn check(&self, entries: &[Entry], log: &Log) -> Result<(), RaftError> {
         let mut expected = self.first;
         for entry in entries {
             let fits = expected <= self.last
@@ -191,7 +191,7 @@ impl Fetch {
                 && log.term(expected).is_none_or(|term| term == entry.term);
             if !fits {
                 let found = Some(entry.position());
-                return Err(Refused::WrongEntries { number: self.number, expected, found });
+                return Err(RaftError::WrongEntries { number: self.number, expected, found });
             }
             expected = expected.next();
         }

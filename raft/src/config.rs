@@ -25,8 +25,8 @@ pub struct Config {
     /// does not grant its vote.
     pub check_quorum: bool,
     /// Makes the leader reject a change of voters unless a quorum of the new voters is responsive
-    /// ([`Refused::NoQuorumLeft`](crate::Refused::NoQuorumLeft)). After such a change nothing could
-    /// be committed, not even its reversal. A single voter may always add voters.
+    /// ([`RaftError::NoQuorumLeft`](crate::RaftError::NoQuorumLeft)). After such a change nothing
+    /// could be committed, not even its reversal. A single voter may always add voters.
     pub check_changes: bool,
     /// Maximum bytes of entries in one append; a single entry may exceed it. The default is etcd's
     /// 1 MiB.
@@ -36,7 +36,7 @@ pub struct Config {
     /// Maximum bytes in unacknowledged appends per follower; a single message may exceed it.
     pub max_inflight_bytes: usize,
     /// Maximum bytes of uncommitted proposals. Further proposals are rejected with
-    /// [`Refused::Full`](crate::Refused::Full). If there are none, one proposal of any size is
+    /// [`RaftError::Full`](crate::RaftError::Full). If there are none, one proposal of any size is
     /// accepted.
     ///
     /// Followers can commit without the leader's disk, so a slow leader disk does not delay them.
@@ -49,9 +49,9 @@ pub struct Config {
     /// Maximum bytes of durable entries cached at the end of the log; older entries are fetched
     /// from the driver. Entries that are not durable, or that this leader has not committed, stay
     /// in memory regardless. So do all new entries until the next
-    /// [`Raft::take`](crate::Raft::take); they use at most twice `max_uncommitted_bytes`. A
-    /// single-member cluster has no followers, so it drops entries once it has returned them for
-    /// applying.
+    /// [`Raft::take_output`](crate::Raft::take_output); they use at most twice
+    /// `max_uncommitted_bytes`. A single-member cluster has no followers, so it drops entries once
+    /// it has returned them for applying.
     pub tail_bytes: usize,
     /// Maximum bytes of cached entries that were returned for applying, and that every responsive
     /// follower has. A new leader sends these without a fetch. By default, only `tail_bytes` limits

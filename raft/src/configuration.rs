@@ -4,7 +4,7 @@
 mod change;
 mod format;
 
-pub use change::{Change, ChangeStep};
+pub use change::{ChangeStep, ConfChange};
 
 use crate::error::ChangeError;
 use crate::number::NodeId;
@@ -52,7 +52,7 @@ impl Configuration {
 
     /// Creates the configuration of a single-member cluster.
     #[must_use]
-    pub fn lone(voter: NodeId) -> Configuration {
+    pub fn single_voter(voter: NodeId) -> Configuration {
         Configuration { voters: vec![voter], ..Configuration::default() }
     }
 
@@ -90,7 +90,7 @@ impl Configuration {
 
     /// Whether the leader leaves the joint configuration automatically (etcd's `AutoLeave`).
     #[must_use]
-    pub fn leaves_by_itself(&self) -> bool {
+    pub fn auto_leave(&self) -> bool {
         self.leaves_by_itself
     }
 
@@ -114,7 +114,7 @@ impl Configuration {
 
     /// Whether `node` is the only member of the cluster.
     #[must_use]
-    pub fn is_lone(&self, node: NodeId) -> bool {
+    pub fn is_single_member(&self, node: NodeId) -> bool {
         self.voters == [node] && self.outgoing.is_empty() && self.learners.is_empty()
     }
 

@@ -52,8 +52,8 @@ impl Entry {
     /// leave a joint configuration or to seal a change of voters (a committed second change proves
     /// that the first is committed). A seal changes nothing, and the driver must reject it because
     /// the configuration is not joint. In both cases, calling
-    /// [`Configuration::changed`](crate::Configuration::changed) with
-    /// [`Change::Leave`](crate::Change::Leave) gives the correct result.
+    /// [`Configuration::apply`](crate::Configuration::apply) with
+    /// [`ConfChange::Leave`](crate::ConfChange::Leave) gives the correct result.
     #[must_use]
     pub fn is_leave(&self) -> bool {
         self.kind == EntryKind::Configuration && self.data.is_empty()

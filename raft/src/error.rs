@@ -78,14 +78,14 @@ pub enum StartError {
 /// Why an input was rejected. The member's state is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum Refused {
+pub enum RaftError {
     /// Only the leader can do this.
     #[error("this member is not the leader, which is {leader:?}")]
     NotLeader {
         /// The leader, if one is known.
         leader: Option<NodeId>,
     },
-    /// No leader is known. Retry when [`Output::role`](crate::Output::role) reports one.
+    /// No leader is known. Retry when [`RaftOutput::role`](crate::RaftOutput::role) reports one.
     #[error("no leader is known")]
     NoLeader,
     /// A leadership transfer is in progress. Proposals are rejected until it succeeds or fails.

@@ -6,19 +6,19 @@
 
 use bytes::Bytes;
 
-use crate::configuration::{Change, ChangeStep, Configuration};
+use crate::configuration::{ChangeStep, ConfChange, Configuration};
 use crate::entry::{Entry, EntryKind};
 use crate::error::FormatError;
-use crate::message::{Body, Message, Proposal};
+use crate::message::{ForwardedProposal, RaftMessage, Rpc};
 use crate::number::{Index, NodeId, Position, ReadId, Term};
 use crate::output::{HardState, ReadReady};
 
-impl Message {
-    /// Encodes the message for [`Message::decode`], as specified in `FORMAT.md`. The encoding has
-    /// no length prefix, so a stream transport must add one.
+impl RaftMessage {
+    /// Encodes the message for [`RaftMessage::decode`], as specified in `FORMAT.md`. The encoding
+    /// has no length prefix, so a stream transport must add one.
     ///
     /// # Panics
-    /// As [`Message::encode_into`].
+    /// As [`RaftMessage::encode_into`].
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -30,10 +30,10 @@ impl Message {
     ///
     /// # Panics
     /// If the length of a payload or list does not fit in 32 bits, or if the entries of an append
-    /// are not consecutive. An [`Output`](crate::Output) contains such a message only if a 4 GiB
-    /// entry was proposed.
+    /// are not consecutive. An [`RaftOutput`](crate::RaftOutput) contains such a message only if a
+    /// 4 GiB entry was proposed.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        if let Body::Append { previous, entries, .. } = &self.body {
+        if let Rpc::Append { previous, entries, .. } = &self.body {
             let indexes = (previous.index.0..).skip(1);
             let consecutive =
                 entries.iter().zip(indexes).all(|(entry, index)| entry.index.0 == index);
@@ -46,25 +46,25 @@ impl Message {
         self.body.put_fields(out);
     }
 
-    /// Decodes the output of [`Message::encode`]. Payloads share the memory of `bytes`.
+    /// Decodes the output of [`RaftMessage::encode`]. Payloads share the memory of `bytes`.
     ///
     /// # Errors
     /// If `bytes` is not exactly one message. Memory is allocated only for data that is present, so
     /// a corrupt length is harmless.
-    pub fn decode(mut bytes: Bytes) -> Result<Message, FormatError> {
+    pub fn decode(mut bytes: Bytes) -> Result<RaftMessage, FormatError> {
         let [number] = array(&mut bytes, "kind")?;
         let from = Field::take(&mut bytes, "sender")?;
         let to = Field::take(&mut bytes, "receiver")?;
         let term = Field::take(&mut bytes, "term")?;
-        let mut body = Body::take_fields(number, &mut bytes, "kind")?;
-        if let Body::Append { previous, entries, .. } = &mut body {
+        let mut body = Rpc::take_fields(number, &mut bytes, "kind")?;
+        if let Rpc::Append { previous, entries, .. } = &mut body {
             let mut index = previous.index.0;
             for entry in entries {
                 index = index.checked_add(1).ok_or(FormatError::Invalid("index"))?;
                 entry.index = Index(index);
             }
         }
-        expect_end(&bytes, Message { from, to, term, body })
+        expect_end(&bytes, RaftMessage { from, to, term, body })
     }
 }
 
@@ -100,9 +100,9 @@ impl Entry {
     }
 }
 
-impl Change {
-    /// Encodes the change for [`Change::decode`]. The result can serve as all or part of the data
-    /// with which the change is proposed.
+impl ConfChange {
+    /// Encodes the change for [`ConfChange::decode`]. The result can serve as all or part of the
+    /// data with which the change is proposed.
     ///
     /// # Panics
     /// If a joint change has more than 2^32 steps.
@@ -113,11 +113,11 @@ impl Change {
         out
     }
 
-    /// Decodes the output of [`Change::encode`].
+    /// Decodes the output of [`ConfChange::encode`].
     ///
     /// # Errors
     /// If `bytes` is not exactly one change.
-    pub fn decode(bytes: &[u8]) -> Result<Change, FormatError> {
+    pub fn decode(bytes: &[u8]) -> Result<ConfChange, FormatError> {
         let mut bytes = Bytes::copy_from_slice(bytes);
         let change = Field::take(&mut bytes, "change")?;
         expect_end(&bytes, change)
@@ -171,19 +171,25 @@ impl<T: Tagged> Field for T {
     }
 }
 
-/// Implements [`Tagged`] from a table of tag, variant, and fields in encoding order.
+/// Implements [`Tagged`] from a table of tag, variant, and fields in encoding order. A row after
+/// `custom:` has a tag, a pattern, and the functions that encode and decode the fields.
 macro_rules! tagged {
-    ($type:ident: $($number:literal $kind:ident $fields:tt)+) => {
+    (
+        $type:ident: $($number:literal $kind:ident $fields:tt)+
+        $(custom: $($tag:literal ($pattern:pat) $put:ident $take:ident)+)?
+    ) => {
         impl Tagged for $type {
             fn number(&self) -> u8 {
                 match self {
                     $($type::$kind { .. } => $number,)+
+                    $($($pattern => $tag,)+)?
                 }
             }
 
             fn put_fields(&self, _out: &mut Vec<u8>) {
                 match self {
                     $($type::$kind $fields => fields!(put _out $fields),)+
+                    $($($pattern => $put(self, _out),)+)?
                 }
             }
 
@@ -197,6 +203,7 @@ macro_rules! tagged {
                         fields!(take _bytes $fields);
                         Ok($type::$kind $fields)
                     })+
+                    $($($tag => $take(_bytes),)+)?
                     _ => Err(FormatError::Invalid(name)),
                 }
             }
@@ -214,32 +221,74 @@ macro_rules! fields {
     (take $bytes:ident ( $($field:ident),* )) => { fields!(take $bytes { $($field),* }) };
 }
 
-tagged! { Body:
+tagged! { Rpc:
     1 PreVote { campaign, last, committed }
-    2 PreVoteAnswer { campaign, granted, committed }
-    3 Vote { last, committed, transfer }
-    4 VoteAnswer { granted, committed }
+    2 PreVoteResponse { campaign, granted, committed }
+    3 Vote { last, committed, ignore_lease }
+    4 VoteResponse { granted, committed }
     5 Append { previous, commit, entries }
-    6 Appended { matched, counts }
-    7 AppendRefused { previous, hint }
+    6 AppendResponse { matched, counts }
+    7 AppendRejected { previous, hint }
     8 Heartbeat { commit, round }
-    9 HeartbeatAnswer { round }
-    10 Read { ids }
-    11 ReadAnswer { reads }
+    9 HeartbeatResponse { round }
     12 Propose { proposals }
     13 TimeoutNow {}
     14 Snapshot { position, configuration }
+    custom:
+    10 (Rpc::ReadIndex { .. }) put_read take_read_request
+    11 (Rpc::ReadIndexResponse { .. } | Rpc::Pulse { .. }) put_read take_read_response
 }
 
-tagged! { Proposal:
+/// The read id that marks a short read in a request, and a pulse in a response. Releases without
+/// these extensions take it for a nonce that no read is waiting for.
+const MARKER: ReadId = ReadId(0);
+
+fn put_read(rpc: &Rpc, out: &mut Vec<u8>) {
+    match rpc {
+        Rpc::ReadIndex { ids, confirms_leader } => {
+            put_length(usize::from(*confirms_leader) + ids.len(), out);
+            confirms_leader.then_some(&MARKER).into_iter().chain(ids).for_each(|id| id.put(out));
+        }
+        Rpc::ReadIndexResponse { reads } => reads.put(out),
+        Rpc::Pulse { silence_ns_min } => {
+            vec![ReadReady { id: MARKER, index: Index(*silence_ns_min) }].put(out);
+        }
+        _ => unreachable!("the table lists the fields of {rpc:?}"),
+    }
+}
+
+fn take_read_request(bytes: &mut Bytes) -> Result<Rpc, FormatError> {
+    Field::take(bytes, "ids").map(read_request)
+}
+
+fn take_read_response(bytes: &mut Bytes) -> Result<Rpc, FormatError> {
+    Field::take(bytes, "reads").map(read_response)
+}
+
+/// Interprets the list in a message of type 10.
+pub(crate) fn read_request(mut ids: Vec<ReadId>) -> Rpc {
+    let confirms_leader = matches!(ids[..], [MARKER, _, ..]);
+    ids.drain(..usize::from(confirms_leader));
+    Rpc::ReadIndex { ids, confirms_leader }
+}
+
+/// Interprets the list in a message of type 11.
+pub(crate) fn read_response(reads: Vec<ReadReady>) -> Rpc {
+    match reads[..] {
+        [ReadReady { id: MARKER, index }] => Rpc::Pulse { silence_ns_min: index.0 },
+        _ => Rpc::ReadIndexResponse { reads },
+    }
+}
+
+tagged! { ForwardedProposal:
     0 Normal(data)
     1 Configuration { change, data }
 }
 
-tagged! { Change:
-    0 Keep {}
+tagged! { ConfChange:
+    0 Noop {}
     1 Simple(step)
-    2 Joint { leaves_by_itself, steps }
+    2 Joint { auto_leave, steps }
     3 Leave {}
 }
 
@@ -255,7 +304,7 @@ tagged! { EntryKind:
     2 Empty {}
 }
 
-/// An entry within an append. Its index is implicit, and [`Message::decode`] fills it in.
+/// An entry within an append. Its index is implicit, and [`RaftMessage::decode`] fills it in.
 impl Field for Entry {
     fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.header());

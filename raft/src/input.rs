@@ -2,21 +2,22 @@
 
 use bytes::Bytes;
 
-use crate::configuration::{Change, Configuration};
+use crate::configuration::{ConfChange, Configuration};
 use crate::entry::Entry;
-use crate::message::Message;
+use crate::message::RaftMessage;
 use crate::number::{FetchNumber, Index, NodeId, PersistNumber, Position, ReadId};
 
-/// Everything that can happen to a member. See [`Raft::step`](crate::Raft::step).
+/// Everything that can happen to a member. See [`Raft::handle`](crate::Raft::handle).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Input {
+#[non_exhaustive]
+pub enum RaftInput {
     /// A tick of the driver's clock has passed.
     Tick,
     /// Campaign now, without waiting for the election timeout. Ignored unless this member is a
     /// follower.
     Campaign,
     /// A message for this member has arrived.
-    Message(Message),
+    Message(RaftMessage),
     /// The [`Persist`](crate::Persist) with this number is durable.
     Persisted(PersistNumber),
     /// The entries that a [`Fetch`](crate::Fetch) requested.
@@ -24,7 +25,7 @@ pub enum Input {
     /// The state machine has applied all entries up to this index.
     Applied(Index),
     /// The state machine has applied the configuration change at `index`, the last entry that was
-    /// returned for applying. No separate [`Input::Applied`] is needed for it.
+    /// returned for applying. No separate [`RaftInput::Applied`] is needed for it.
     ConfigurationApplied {
         /// Index of the change.
         index: Index,
@@ -33,7 +34,7 @@ pub enum Input {
     },
     /// The state machine has rejected the configuration change at `index`, the last entry that was
     /// returned for applying. Every member must make the same decision. No separate
-    /// [`Input::Applied`] is needed for it.
+    /// [`RaftInput::Applied`] is needed for it.
     ConfigurationRejected {
         /// Index of the change.
         index: Index,
@@ -45,28 +46,28 @@ pub enum Input {
     /// holds more: a persist may still truncate the log there and rewrite the same entries.
     Checkpointed(Index),
     /// Request a read index for a linearizable read. The result appears in
-    /// [`Output::reads`](crate::Output::reads), or in
-    /// [`Output::reads_failed`](crate::Output::reads_failed) if no leader confirms it within an
-    /// election timeout. A single voter waits for its disk instead, without a timeout.
+    /// [`RaftOutput::reads`](crate::RaftOutput::reads), or in
+    /// [`RaftOutput::reads_failed`](crate::RaftOutput::reads_failed) if no leader confirms it
+    /// within an election timeout. A single voter waits for its disk instead, without a timeout.
     Read(ReadId),
     /// Propose a normal entry. A leader appends it, as [`Raft::propose`](crate::Raft::propose)
     /// does; any other member forwards it to the leader. A forwarded proposal may be lost, and this
-    /// crate never resends it. A transport might: see [`Body::Propose`](crate::Body::Propose).
+    /// crate never resends it. A transport might: see [`Rpc::Propose`](crate::Rpc::Propose).
     ///
     /// Only the leader of the term in which a proposal was made accepts it. So if it is not
     /// committed before the first entry of a later term, it is lost and can safely be retried.
     Propose(Bytes),
     /// Propose a configuration change. A leader appends it, as
-    /// [`Raft::propose_configuration`](crate::Raft::propose_configuration) does; any other member
+    /// [`Raft::propose_conf_change`](crate::Raft::propose_conf_change) does; any other member
     /// forwards it to the leader.
     ProposeConfiguration {
         /// The change, for the leader to check.
-        change: Change,
+        change: ConfChange,
         /// The payload for the log, not empty.
         data: Bytes,
     },
     /// Start a leadership transfer to this member. The leader aborts it after an election timeout.
-    /// [`Output::role`](crate::Output::role) and
+    /// [`RaftOutput::role`](crate::RaftOutput::role) and
     /// [`Status::transferring`](crate::Status::transferring) show the outcome.
     Transfer(NodeId),
     /// The connection to this leader has closed, so its process has probably exited. The member
@@ -96,7 +97,7 @@ pub struct Fetched {
     pub number: FetchNumber,
     /// Consecutive entries, starting at the first one requested: all of them, or at least one and
     /// roughly up to the fetch's byte limit. Empty if the first entry has been compacted, which is
-    /// possible only after [`Input::Checkpointed`].
+    /// possible only after [`RaftInput::Checkpointed`].
     pub entries: Vec<Entry>,
 }
 

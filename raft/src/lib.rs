@@ -1,6 +1,6 @@
 //! Raft consensus as a sans-I/O state machine: no clock, socket, file, thread or async runtime.
 //!
-//! A [`Raft`] accepts one [`Input`] at a time and returns an [`Output`]: data to persist, messages
+//! A [`Raft`] accepts one [`RaftInput`] at a time and returns an [`RaftOutput`]: data to persist, messages
 //! to send, entries to apply. The code that uses this crate, the *driver*, performs that work and
 //! reports the results as further inputs. The same seed and inputs always give the same outputs,
 //! which makes deterministic simulation possible.
@@ -8,21 +8,8 @@
 //! # Design
 //!
 //! [`Raft`], also called the *core*, is one member of a cluster. The module `raft` dispatches
-//! inputs, and `take` collects outputs. The protocol itself has one module per subject. Plain
-//! section numbers refer to the extended Raft paper, the others to Diego Ongaro's dissertation:
-//!
-//! | module | subject | source |
-//! | --- | --- | --- |
-//! | `election` | pre-vote, voting, leader lease | section 5.2; dissertation 9.6, 6.2 |
-//! | `follower` | appending, acknowledging, forwarding proposals | 5.3 |
-//! | `leader` | proposing, committing, check-quorum, heartbeats | 5.3, 5.4.2 |
-//! | `replicate` | batching, pipelining, fetching old entries | 5.3; dissertation 10.2 |
-//! | `persistence` | what must be durable before a message is sent | dissertation 10.2.1 |
-//! | `membership` | single-member changes and joint consensus | section 6 |
-//! | `reads` | batched read index | section 8; dissertation 6.4 |
-//! | `snapshot` | sending and installing snapshots | section 7 |
-//! | `transfer` | leadership transfer | dissertation 3.10 |
-//! | `recovery` | rejoining after log corruption | not in the paper |
+//! inputs, and `take` collects outputs. `protocol` implements the Raft paper and Diego Ongaro's
+//! dissertation, and `extensions` has this crate's optional additions.
 //!
 //! These modules share a few independent data structures. `log` keeps the newest entries in memory,
 //! and only the terms of older ones (`terms`). `apply_queue` returns each committed entry to the
@@ -45,23 +32,23 @@
 //! let mut applied = Vec::new();
 //!
 //! let config = Config::new(NodeId(1));
-//! let members = Configuration::lone(NodeId(1));
-//! let restart = Restart::new(&config, hard_state, Position::default(), members);
-//! let mut raft = Raft::new(config, restart, 42)?;
+//! let members = Configuration::single_voter(NodeId(1));
+//! let initial = InitialState::new(&config, hard_state, Position::default(), members);
+//! let mut raft = Raft::new(config, initial, 42)?;
 //!
-//! raft.step(Input::Campaign)?; // A single voter need not wait for the election timeout.
+//! raft.handle(RaftInput::Campaign)?; // A single voter need not wait for the election timeout.
 //! for turn in 0..5 {
 //!     if raft.status().role == Role::Leader {
 //!         raft.propose(format!("put {turn}").into())?;
 //!     }
-//!     let output = raft.take();
+//!     let output = raft.take_output();
 //!     if let Some(persist) = output.persist {
 //!         hard_state = persist.hard_state.unwrap_or(hard_state); // … synced first,
 //!         log.extend(persist.entries); // … then appended and synced.
-//!         raft.step(Input::Persisted(persist.number))?;
+//!         raft.handle(RaftInput::Persisted(persist.number))?;
 //!     }
 //!     for entry in output.committed {
-//!         raft.step(Input::Applied(entry.index))?;
+//!         raft.handle(RaftInput::Applied(entry.index))?;
 //!         applied.push(entry);
 //!     }
 //! }
@@ -72,45 +59,45 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The driver may step any number of inputs before the next [`Raft::take`], which returns all their
-//! results at once. This gives group commit: all proposals that arrive during one persist share the
-//! next one.
+//! The driver may pass in any number of inputs before the next [`Raft::take_output`], which returns
+//! all their results at once. This gives group commit: all proposals that arrive during one persist
+//! share the next one.
 //!
 //! # Outputs and the inputs that complete them
 //!
 //! | output | the driver | input |
 //! | --- | --- | --- |
-//! | [`Output::persist`] | makes its parts durable, in order | [`Input::Persisted`] |
-//! | [`Output::committed`] | applies the entries, in order | [`Input::Applied`] |
+//! | [`RaftOutput::persist`] | makes its parts durable, in order | [`RaftInput::Persisted`] |
+//! | [`RaftOutput::committed`] | applies the entries, in order | [`RaftInput::Applied`] |
 //! | … the last may be a configuration change | applies or rejects it | [applied], [rejected] |
-//! | [`Output::fetches`] | reads old entries from the log | [`Input::Fetched`] |
-//! | [`Output::reads`] | serves each read once its index is applied | |
-//! | [`Output::reads_failed`] | retries, or fails the client's request | |
-//! | [`Output::messages`] | sends them | [`Input::Message`] at the receiver |
-//! | [`Output::snapshots`] | sends a snapshot to a member | [`Input::SnapshotReport`] |
-//! | [`Output::install`] | replaces its state and log with a snapshot | [installed], [failed] |
-//! | [`Output::role`] | learns of a new term, role or leader | |
+//! | [`RaftOutput::fetches`] | reads old entries from the log | [`RaftInput::Fetched`] |
+//! | [`RaftOutput::reads`] | serves each read once its index is applied | |
+//! | [`RaftOutput::reads_failed`] | retries, or fails the client's request | |
+//! | [`RaftOutput::messages`] | sends them | [`RaftInput::Message`] at the receiver |
+//! | [`RaftOutput::snapshots`] | sends a snapshot to a member | [`RaftInput::SnapshotReport`] |
+//! | [`RaftOutput::install`] | replaces its state and log with a snapshot | [installed], [failed] |
+//! | [`RaftOutput::role`] | learns of a new term, role or leader | |
 //!
-//! [applied]: Input::ConfigurationApplied
-//! [rejected]: Input::ConfigurationRejected
-//! [installed]: Input::Installed
-//! [failed]: Input::InstallFailed
+//! [applied]: RaftInput::ConfigurationApplied
+//! [rejected]: RaftInput::ConfigurationRejected
+//! [installed]: RaftInput::Installed
+//! [failed]: RaftInput::InstallFailed
 //!
-//! The driver initiates the other inputs: [`Input::Tick`] at a fixed interval, [`Raft::propose`]
-//! and [`Input::Read`] for clients, [`Input::Checkpointed`] when it compacts the log,
-//! [`Input::Transfer`] for a leadership transfer, and [`Input::LeaderLost`] and
-//! [`Input::Unreachable`] when a connection fails.
+//! The driver initiates the other inputs: [`RaftInput::Tick`] at a fixed interval,
+//! [`Raft::propose`] and [`RaftInput::Read`] for clients, [`RaftInput::Checkpointed`] when it
+//! compacts the log, [`RaftInput::Transfer`] for a leadership transfer, and
+//! [`RaftInput::LeaderLost`] and [`RaftInput::Unreachable`] when a connection fails.
 //!
 //! Messages and persistent state have stable encodings, specified in `FORMAT.md`:
-//! [`Message::encode`], [`Entry::encode`], [`HardState::encode`], [`Change::encode`] and
+//! [`RaftMessage::encode`], [`Entry::encode`], [`HardState::encode`], [`ConfChange::encode`] and
 //! [`Configuration::encode`], each with a matching `decode`.
 //!
 //! # Durability contract
 //!
 //! 1. The driver makes the parts of a [`Persist`] durable in order: first the hard state, then the
-//!    log changes. When all of it is durable, it reports [`Input::Persisted`]. At most one persist
-//!    is outstanding at a time. If a persist fails, the driver must stop the member: after a failed
-//!    sync the disk may have lost data that the member has acknowledged.
+//!    log changes. When all of it is durable, it reports [`RaftInput::Persisted`]. At most one
+//!    persist is outstanding at a time. If a persist fails, the driver must stop the member: after
+//!    a failed sync the disk may have lost data that the member has acknowledged.
 //! 2. All other parts of an output may be processed at once, even during a persist. The core itself
 //!    holds back everything that depends on durability: its votes, its acknowledgements, and
 //!    counting itself towards a majority.
@@ -129,7 +116,7 @@
 //!
 //! Each of these is bounded:
 //! - uncommitted proposals ([`Config::max_uncommitted_bytes`]; further ones are rejected with
-//!   [`Refused::Full`]);
+//!   [`RaftError::Full`]);
 //! - proposals not yet on the leader's own disk, committed or not (8 times that limit);
 //! - committed entries that are not applied yet ([`Config::max_committed_bytes`]);
 //! - pending reads ([`Config::max_reads`]);
@@ -142,13 +129,12 @@
 //!
 //! # Invalid input
 //!
-//! Data from a peer or a disk never makes [`Raft::step`] panic. If it returns [`Refused`], the
+//! Data from a peer or a disk never makes [`Raft::handle`] panic. If it returns [`RaftError`], the
 //! member's state is unchanged, with one exception: it may have learned the term of a rejected
 //! message, and that the sender is alive. Assertions guard only the core's own invariants, which
 //! [`Raft`] lists.
 
 // The interface for the driver.
-mod compat;
 mod config;
 mod entry;
 mod number;
@@ -160,57 +146,50 @@ mod output;
 mod configuration;
 mod error;
 mod format;
-mod restart;
+mod initial_state;
 mod status;
 
 // The implementation: the member, the protocol, and supporting data structures.
 mod raft;
 mod take;
 
-mod deferral;
-mod election;
-mod follower;
-mod leader;
-mod membership;
-mod recovery;
-mod replicate;
-mod snapshot;
-mod suspicion;
-mod transfer;
+mod extensions;
+mod protocol;
 
 mod apply_queue;
 mod log;
 mod nonce;
-mod persistence;
 mod pool;
 mod progress;
 mod quorum;
-mod reads;
 mod rng;
 mod terms;
 
 #[cfg_attr(not(feature = "planted-bugs"), allow(dead_code, reason = "only that feature uses it"))]
 mod planted;
 
+#[doc(hidden)]
+mod compat;
+
 /// The type of payloads and of decoder input. `Vec<u8>` and `&'static str` convert into it.
 pub use bytes::Bytes;
 
 #[doc(hidden)]
-pub use compat::Feed;
+pub use compat::*;
 pub use config::Config;
-pub use configuration::{Change, ChangeStep, Configuration};
+pub use configuration::{ChangeStep, ConfChange, Configuration};
 pub use entry::{Entry, EntryKind};
-pub use error::{ChangeError, ConfigError, DecodeError, FormatError, Refused, StartError};
-pub use input::{Fetched, Input, SnapshotOutcome};
-pub use message::{Body, Message, Proposal};
+pub use error::{ChangeError, ConfigError, DecodeError, FormatError, RaftError, StartError};
+pub use initial_state::InitialState;
+pub use input::{Fetched, RaftInput, SnapshotOutcome};
+pub use message::{ForwardedProposal, RaftMessage, Rpc};
 pub use number::{FetchNumber, Index, NodeId, PersistNumber, Position, ReadId, Term};
 pub use output::{
-    Fetch, HardState, Install, Output, Persist, ReadReady, Role, RoleChange, SnapshotRequest,
+    Fetch, HardState, Install, Persist, RaftOutput, ReadReady, Role, RoleChange, SnapshotRequest,
 };
 #[cfg(feature = "planted-bugs")]
 pub use planted::{Bug, without_asserts};
 pub use raft::Raft;
-pub use restart::Restart;
 pub use status::{PeerStatus, ProgressState, Stats, Status};
 
 #[cfg(doctest)]

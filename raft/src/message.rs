@@ -1,21 +1,21 @@
 //! The Raft messages that members exchange.
 //!
-//! The application sends them, using [`Message::encode`] or its own encoding. The network may drop,
-//! duplicate, delay and reorder messages, but must not modify them. All messages are idempotent
-//! except [`Body::Propose`], whose entries are appended again if it is duplicated. [`Body`] is
-//! deliberately not `#[non_exhaustive]`, so that a custom encoder fails to compile when a variant
-//! is added.
+//! The application sends them, using [`RaftMessage::encode`] or its own encoding. The network may
+//! drop, duplicate, delay and reorder messages, but must not modify them. All messages are
+//! idempotent except [`Rpc::Propose`], whose entries are appended again if it is duplicated.
 
 use bytes::Bytes;
 
-use crate::configuration::{Change, Configuration};
+use crate::configuration::{ConfChange, Configuration};
 use crate::entry::Entry;
 use crate::number::{Index, NodeId, Position, ReadId, Term};
 use crate::output::ReadReady;
 
 /// One message between two members.
+///
+/// Exhaustive, because the wire format fixes the header. New content goes into [`Rpc`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
+pub struct RaftMessage {
     /// The sender.
     pub from: NodeId,
     /// The receiver.
@@ -23,12 +23,13 @@ pub struct Message {
     /// The term of the sender when it sent the message.
     pub term: Term,
     /// The content of the message.
-    pub body: Body,
+    pub body: Rpc,
 }
 
-/// The content of a message.
+/// The content of a message: a request, a response or a notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Body {
+#[non_exhaustive]
+pub enum Rpc {
     /// A pre-vote request: would the receiver vote for the sender in term `campaign`? The response
     /// is not binding.
     PreVote {
@@ -41,8 +42,8 @@ pub enum Body {
         /// be the only member that can win an election.
         committed: Position,
     },
-    /// The response to [`Body::PreVote`].
-    PreVoteAnswer {
+    /// The response to [`Rpc::PreVote`].
+    PreVoteResponse {
         /// The `campaign` of the request.
         campaign: Term,
         /// Whether the voter would grant its vote.
@@ -54,14 +55,14 @@ pub enum Body {
     Vote {
         /// The end of the sender's log.
         last: Position,
-        /// The sender's commit position, as in [`Body::PreVote`].
+        /// The sender's commit position, as in [`Rpc::PreVote`].
         committed: Position,
-        /// The campaign is part of a leadership transfer, or a majority suspects the leader. So the
-        /// receiver votes even if it has recently heard from the leader.
-        transfer: bool,
+        /// The receiver votes even if it has recently heard from the leader (dissertation section
+        /// 4.2.3). Set in a leadership transfer, and if a majority suspects the leader.
+        ignore_lease: bool,
     },
-    /// The response to [`Body::Vote`], in the same term.
-    VoteAnswer {
+    /// The response to [`Rpc::Vote`], in the same term.
+    VoteResponse {
         /// Whether the voter grants its vote.
         granted: bool,
         /// The voter's commit position. If the candidate's log contains it, the candidate advances
@@ -78,17 +79,17 @@ pub enum Body {
         /// The leader's commit index.
         commit: Index,
     },
-    /// The response to an accepted [`Body::Append`] or [`Body::Snapshot`].
-    Appended {
+    /// The response to an accepted [`Rpc::Append`] or [`Rpc::Snapshot`].
+    AppendResponse {
         /// The follower's log is durable and matches the leader's up to this index.
         matched: Index,
         /// Whether the leader may count the follower towards a quorum. False while the follower is
         /// recovering from log corruption; its responses then serve only for flow control. See
-        /// [`Restart::recovering`](crate::Restart::recovering).
+        /// [`InitialState::recovering`](crate::InitialState::recovering).
         counts: bool,
     },
-    /// The rejection of a [`Body::Append`] whose `previous` is not in the follower's log.
-    AppendRefused {
+    /// The rejection of a [`Rpc::Append`] whose `previous` is not in the follower's log.
+    AppendRejected {
         /// The index of that `previous`.
         previous: Index,
         /// The last position in the follower's log that may still match the leader's. Neither its
@@ -104,20 +105,22 @@ pub enum Body {
         /// after a read arrived can confirm that read.
         round: u64,
     },
-    /// The response to [`Body::Heartbeat`].
-    HeartbeatAnswer {
+    /// The response to [`Rpc::Heartbeat`].
+    HeartbeatResponse {
         /// The acknowledged round, or 0, which confirms no read. A recovering member sends 0, and
         /// so does any member responding to the leader of an earlier term.
         round: u64,
     },
     /// Read index requests that a follower forwards to the leader.
-    Read {
-        /// One nonce per read, chosen by the follower and never reused. A 0 in front of the nonces
-        /// allows a [short read](crate::Config::short_reads).
+    ReadIndex {
+        /// One nonce per read, chosen by the follower and never reused. 0 is reserved.
         ids: Vec<ReadId>,
+        /// The request counts as the sender's heartbeat response, which allows a
+        /// [short read](crate::Config::short_reads).
+        confirms_leader: bool,
     },
-    /// The response to [`Body::Read`].
-    ReadAnswer {
+    /// The response to [`Rpc::ReadIndex`].
+    ReadIndexResponse {
         /// The nonce and read index of each read.
         reads: Vec<ReadReady>,
     },
@@ -126,7 +129,7 @@ pub enum Body {
     /// duplicate it, or applying a proposal must be idempotent.
     Propose {
         /// At least one proposal.
-        proposals: Vec<Proposal>,
+        proposals: Vec<ForwardedProposal>,
     },
     /// Leadership transfer: the leader tells the receiver to campaign at once.
     TimeoutNow,
@@ -139,18 +142,35 @@ pub enum Body {
         /// The configuration at that position.
         configuration: Configuration,
     },
+    /// Tells a follower's failure detector that the leader is running. The leader's driver may send
+    /// it between heartbeats. It ends a [suspicion](crate::Raft::suspect_leader), but gets no
+    /// response, does not reset the election timer, and confirms no read.
+    Pulse {
+        /// The shortest silence, in nanoseconds, after which the follower may suspect the leader.
+        silence_ns_min: u64,
+    },
 }
 
-/// A proposed entry that has not been appended yet.
+/// An entry that a follower asks the leader to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Proposal {
+#[non_exhaustive]
+pub enum ForwardedProposal {
     /// A normal entry.
     Normal(Bytes),
     /// A configuration change.
     Configuration {
         /// The change, for the leader to check. The log does not keep it.
-        change: Change,
+        change: ConfChange,
         /// The payload for the log, not empty. The driver must be able to read the change from it.
         data: Bytes,
     },
+}
+
+impl ForwardedProposal {
+    /// The payload for the log.
+    #[must_use]
+    pub const fn data(&self) -> &Bytes {
+        let (Self::Normal(data) | Self::Configuration { data, .. }) = self;
+        data
+    }
 }

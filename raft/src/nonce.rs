@@ -10,15 +10,15 @@
 //! depend on the term, vote and log position that the member starts with, and on the round number
 //! of every heartbeat received, which a leader never repeats.
 
+use crate::initial_state::InitialState;
 use crate::number::ReadId;
-use crate::restart::Restart;
 use crate::rng::Rng;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Nonces(Rng);
 
 impl Nonces {
-    pub(crate) fn new(seed: u64, restart: &Restart) -> Nonces {
+    pub(crate) fn new(seed: u64, restart: &InitialState) -> Nonces {
         let mut nonces = Nonces(Rng::new(seed));
         let (last, applied) = (restart.log.last(), restart.applied);
         let vote = restart.hard_state.vote.map_or(0, |node| node.0);
@@ -48,9 +48,9 @@ mod tests {
 
     fn nonces_after_start(seed: u64, term: u64, heard: &[u64]) -> Nonces {
         let hard_state = HardState { term: Term(term), vote: None };
-        let members = Configuration::lone(NodeId(1));
+        let members = Configuration::single_voter(NodeId(1));
         let config = Config::new(NodeId(1));
-        let restart = Restart::new(&config, hard_state, Position::default(), members);
+        let restart = InitialState::new(&config, hard_state, Position::default(), members);
         let mut nonces = Nonces::new(seed, &restart);
         heard.iter().for_each(|&round| nonces.mix(round));
         nonces

@@ -2,23 +2,23 @@
 
 use crate::configuration::Configuration;
 use crate::entry::Entry;
-use crate::message::Message;
+use crate::message::RaftMessage;
 use crate::number::{FetchNumber, Index, NodeId, PersistNumber, Position, ReadId, Term};
 
-/// All work produced since the last [`Raft::take`](crate::Raft::take), comparable to etcd's
-/// `Ready`. The driver may process the parts concurrently and in any order, unless a field says
-/// otherwise.
+/// All work produced since the last [`Raft::take_output`](crate::Raft::take_output), comparable to
+/// etcd's `Ready`. The driver may process the parts concurrently and in any order, unless a field
+/// says otherwise.
 #[must_use = "this work is returned only once, and is lost if the output is dropped"]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Output {
+pub struct RaftOutput {
     /// Data to make durable. At most one persist is outstanding: the next one comes after
-    /// [`Input::Persisted`](crate::Input::Persisted) has completed this one.
+    /// [`RaftInput::Persisted`](crate::RaftInput::Persisted) has completed this one.
     pub persist: Option<Persist>,
     /// Messages to send at once. The core has already held back each one until the state that it
     /// depends on was durable. Messages to the same member should stay in order, but reordering is
     /// safe.
-    pub messages: Vec<Message>,
+    pub messages: Vec<RaftMessage>,
     /// Entries to apply, in order, without waiting for `persist`. After a
     /// [`Configuration`](crate::EntryKind::Configuration) entry, no further entry is returned until
     /// the driver has reported it as applied or rejected.
@@ -41,7 +41,7 @@ pub struct Output {
 /// Data to make durable, in the order of the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Persist {
-    /// The number for [`Input::Persisted`](crate::Input::Persisted).
+    /// The number for [`RaftInput::Persisted`](crate::RaftInput::Persisted).
     pub number: PersistNumber,
     /// First, if present: term and vote. Make them durable before you write the rest.
     pub hard_state: Option<HardState>,
@@ -71,7 +71,7 @@ pub struct ReadReady {
 }
 
 /// A request to read entries from the durable log. The driver responds with
-/// [`Input::Fetched`](crate::Input::Fetched).
+/// [`RaftInput::Fetched`](crate::RaftInput::Fetched).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
     /// The number to put in the response.
@@ -86,23 +86,23 @@ pub struct Fetch {
 
 /// A request to send a snapshot to a member, because the entries that it needs have been compacted.
 /// The driver sends the state at the currently applied position, which is at or after `after`. With
-/// the last chunk it sends [`Body::Snapshot`](crate::Body::Snapshot) in a message with this `term`.
+/// the last chunk it sends [`Rpc::Snapshot`](crate::Rpc::Snapshot) in a message with this `term`.
 /// Meanwhile it retains the log after that position. It reports the outcome as
-/// [`Input::SnapshotReport`](crate::Input::SnapshotReport).
+/// [`RaftInput::SnapshotReport`](crate::RaftInput::SnapshotReport).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotRequest {
     /// The member that needs the snapshot.
     pub to: NodeId,
-    /// The term for the message [`Body::Snapshot`](crate::Body::Snapshot).
+    /// The term for the message [`Rpc::Snapshot`](crate::Rpc::Snapshot).
     pub term: Term,
     /// The lowest index at which a snapshot is useful.
     pub after: Index,
 }
 
 /// A received snapshot, to replace the state machine and the log. The driver responds with
-/// [`Input::Installed`](crate::Input::Installed) or
-/// [`Input::InstallFailed`](crate::Input::InstallFailed). Until then the core returns no entries to
-/// apply, and persists at most a hard state.
+/// [`RaftInput::Installed`](crate::RaftInput::Installed) or
+/// [`RaftInput::InstallFailed`](crate::RaftInput::InstallFailed). Until then the core returns no
+/// entries to apply, and persists at most a hard state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Install {
     /// The member that sent the snapshot.
@@ -138,7 +138,7 @@ pub struct RoleChange {
     pub leader: Option<NodeId>,
 }
 
-impl Output {
+impl RaftOutput {
     /// Whether the output contains no work.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -1,11 +1,26 @@
 //! Deliberately injected ("planted") bugs: realistic protocol mistakes that a test can switch on,
 //! to check that the simulation detects them.
 //!
-//! Without the feature `planted-bugs`, [`Raft::planted`] is the constant `false` and the bugs are
-//! compiled out. To add a bug, add a variant to [`Bug`], and write `if self.planted(Bug::…)`
-//! where the bug takes effect.
+//! Each bug takes effect in a [`planted!`] statement, which is never part of the protocol: the code
+//! is correct without it. Without the feature `planted-bugs`, the compiler removes the statements.
 
+use crate::configuration::Configuration;
+use crate::output::{HardState, Role};
+use crate::protocol::persistence::Persistence;
 use crate::raft::Raft;
+
+/// If the member has the bug, gives a variable a wrong value, or runs a wrong statement.
+macro_rules! planted {
+    ($raft:ident, $bug:ident => $name:ident = $wrong:expr) => {
+        let $name = if $raft.has_bug($crate::planted::Bug::$bug) { $wrong } else { $name };
+    };
+    ($raft:ident, $bug:ident => $wrong:expr) => {
+        if $raft.has_bug($crate::planted::Bug::$bug) {
+            $wrong;
+        }
+    };
+}
+pub(crate) use planted;
 
 /// A bug for [`Raft::plant`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -139,14 +154,34 @@ impl Raft {
 
     /// Whether this member has the bug.
     #[cfg(feature = "planted-bugs")]
-    pub(crate) fn planted(&self, bug: Bug) -> bool {
+    pub(crate) fn has_bug(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 
     /// Whether this member has the bug.
     #[cfg(not(feature = "planted-bugs"))]
     #[allow(clippy::unused_self, reason = "keeps the signature it has with `planted-bugs`")]
-    pub(crate) const fn planted(&self, _: Bug) -> bool {
+    pub(crate) const fn has_bug(&self, _: Bug) -> bool {
         false
+    }
+
+    pub(crate) fn request_votes_if_candidate(&mut self) {
+        if self.role == Role::Candidate {
+            self.request_votes();
+        }
+    }
+}
+
+impl Persistence {
+    pub(crate) fn skip_unless_voted(&mut self, state: HardState) {
+        if state != self.sent && state.vote.is_none() {
+            (self.sent, self.durable) = (state, state);
+        }
+    }
+}
+
+impl Configuration {
+    pub(crate) fn with_learners_as_voters(self) -> Self {
+        Self::new(self.members(), []).ok().filter(|_| !self.is_joint()).unwrap_or(self)
     }
 }

@@ -1,7 +1,7 @@
 //! A pool of reusable entry vectors, so that a steady load does not allocate.
 
 use crate::entry::Entry;
-use crate::message::{Body, Message};
+use crate::message::{RaftMessage, Rpc};
 
 /// Limits on the number of pooled vectors and on the capacity of each, so that memory allocated for
 /// a burst is not retained.
@@ -31,8 +31,8 @@ impl VecPool {
     }
 
     /// Returns a message's entry vector to the pool.
-    pub(crate) fn recycle_message(&mut self, message: Message) {
-        if let Body::Append { entries, .. } = message.body {
+    pub(crate) fn recycle_message(&mut self, message: RaftMessage) {
+        if let Rpc::Append { entries, .. } = message.body {
             self.recycle(entries);
         }
     }

@@ -16,7 +16,7 @@
 use std::collections::VecDeque;
 
 use crate::config::Config;
-use crate::deferral::Withheld;
+use crate::extensions::deferral::Withheld;
 use crate::number::{Index, NodeId, Position};
 use crate::output::Fetch;
 use crate::status::{PeerStatus, ProgressState};
@@ -35,8 +35,8 @@ pub(crate) struct Progress {
     /// The leader has heard from the follower since the last quorum check.
     pub(crate) active: bool,
     /// When the leader last heard from the follower, in ticks of
-    /// [`LeaderState::now`](crate::leader::LeaderState::now). `None` if it never has, or not since
-    /// the follower was reported unreachable.
+    /// [`LeaderState::now`](crate::protocol::leader::LeaderState::now). `None` if it never has, or
+    /// not since the follower was reported unreachable.
     pub(crate) heard: Option<u64>,
     /// Whether the follower's acknowledgements count towards a quorum. False while it is
     /// recovering.
@@ -116,6 +116,8 @@ impl Progress {
             id: self.id,
             matched: self.matched,
             next: self.next,
+            state: self.state,
+            #[expect(deprecated, reason = "a released field cannot move to `compat`")]
             feed: self.state,
             // Each quorum check clears `active` until the follower's next response.
             active: self.active || self.was_heard(now, election_ticks),

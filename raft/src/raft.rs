@@ -5,26 +5,26 @@ use bytes::Bytes;
 use crate::apply_queue::ApplyQueue;
 use crate::config::Config;
 use crate::configuration::Configuration;
-use crate::election::Votes;
-use crate::error::{Refused, StartError};
-use crate::follower::FollowerState;
-use crate::input::{Fetched, Input};
-use crate::leader::LeaderState;
+use crate::error::{RaftError, StartError};
+use crate::extensions::recovery::Recovery;
+use crate::extensions::suspicion::Suspicion;
+use crate::initial_state::InitialState;
+use crate::input::{Fetched, RaftInput};
 use crate::log::Log;
-use crate::message::{Body, Message};
+use crate::message::{RaftMessage, Rpc};
 use crate::nonce::Nonces;
 use crate::number::{FetchNumber, Index, NUMBER_MAX, NodeId, Position, Term};
 use crate::output::{Fetch, HardState, Install, Role, RoleChange, SnapshotRequest};
-use crate::persistence::Persistence;
 #[cfg(feature = "planted-bugs")]
 use crate::planted::Bug;
 use crate::pool::VecPool;
-use crate::reads::Reads;
-use crate::recovery::Recovery;
-use crate::restart::Restart;
+use crate::protocol::election::Votes;
+use crate::protocol::follower::FollowerState;
+use crate::protocol::leader::LeaderState;
+use crate::protocol::persistence::Persistence;
+use crate::protocol::reads::Reads;
 use crate::rng::Rng;
 use crate::status::{PeerStatus, Stats, Status};
-use crate::suspicion::Suspicion;
 
 /// One member of a cluster.
 ///
@@ -83,8 +83,8 @@ pub struct Raft {
     /// Members to which the driver is sending a snapshot.
     pub(crate) snapshots_in_flight: Vec<NodeId>,
     pub(crate) last_fetch: FetchNumber,
-    /// Contents of the next [`Raft::take`].
-    pub(crate) outbox: Vec<Message>,
+    /// Contents of the next [`Raft::take_output`].
+    pub(crate) outbox: Vec<RaftMessage>,
     pub(crate) fetches: Vec<Fetch>,
     pub(crate) snapshots: Vec<SnapshotRequest>,
     /// The term, role and leader last reported to the driver.
@@ -101,13 +101,14 @@ impl Raft {
     /// the same outputs.
     ///
     /// # Errors
-    /// If the settings are invalid, or the parts of `restart` contradict each other.
-    pub fn new(config: Config, restart: Restart, seed: u64) -> Result<Raft, StartError> {
+    /// If the settings are invalid, or the parts of `initial` contradict each other.
+    pub fn new(config: Config, initial: InitialState, seed: u64) -> Result<Raft, StartError> {
         config.validate()?;
-        restart.check()?;
-        let nonces = Nonces::new(seed, &restart);
-        let sealed = is_sealed(config.id, restart.applied.index, &restart.configuration);
-        let Restart { hard_state, applied, commit, configuration, log, recovering, .. } = restart;
+        initial.check()?;
+        let nonces = Nonces::new(seed, &initial);
+        let sealed = is_sealed(config.id, initial.applied.index, &initial.configuration);
+        let InitialState { hard_state, applied, commit, configuration, log, recovering, .. } =
+            initial;
         let mut raft = Raft {
             rng: Rng::new(seed),
             nonces,
@@ -211,77 +212,77 @@ impl Raft {
         self.stats
     }
 
-    /// Processes one input. The next [`Raft::take`] returns the resulting work; more inputs may be
-    /// stepped before that.
+    /// Processes one input. The next [`Raft::take_output`] returns the resulting work; more inputs
+    /// may be handled before that.
     ///
     /// # Errors
-    /// If the input is rejected, which leaves the member unchanged. Some variants of [`Refused`]
+    /// If the input is rejected, which leaves the member unchanged. Some variants of [`RaftError`]
     /// are meant for clients. The others indicate a bug in the driver, which should then stop.
-    pub fn step(&mut self, input: Input) -> Result<(), Refused> {
+    pub fn handle(&mut self, input: RaftInput) -> Result<(), RaftError> {
         match input {
-            Input::Tick => self.tick(),
-            Input::Campaign => self.campaign(),
-            Input::Message(mut message) => {
-                let taken = self.receive(&mut message);
+            RaftInput::Tick => self.tick(),
+            RaftInput::Campaign => self.campaign(),
+            RaftInput::Message(mut message) => {
+                let result = self.handle_message(&mut message);
                 self.pool.recycle_message(message);
-                taken
+                result
             }
-            Input::Persisted(number) => self.persisted(number),
-            Input::Fetched(fetched) => self.fetched(fetched),
-            Input::Applied(index) => self.apply_queue.applied_to(index),
-            Input::ConfigurationApplied { index, configuration } => {
+            RaftInput::Persisted(number) => self.persisted(number),
+            RaftInput::Fetched(fetched) => self.fetched(fetched),
+            RaftInput::Applied(index) => self.apply_queue.applied_to(index),
+            RaftInput::ConfigurationApplied { index, configuration } => {
                 self.configuration_applied(index, configuration)
             }
-            Input::ConfigurationRejected { index } => self.configuration_rejected(index),
-            Input::Checkpointed(index) => self.checkpointed(index),
-            Input::Read(id) => self.read(id),
-            Input::Propose(data) => self.propose_or_forward(data),
-            Input::ProposeConfiguration { change, data } => {
+            RaftInput::ConfigurationRejected { index } => self.configuration_rejected(index),
+            RaftInput::Checkpointed(index) => self.checkpointed(index),
+            RaftInput::Read(id) => self.read(id),
+            RaftInput::Propose(data) => self.propose_or_forward(data),
+            RaftInput::ProposeConfiguration { change, data } => {
                 self.propose_configuration_or_forward(change, data)
             }
-            Input::Transfer(to) => self.transfer(to),
-            Input::LeaderLost(leader) => self.leader_lost(leader),
-            Input::Unreachable(peer) => {
+            RaftInput::Transfer(to) => self.transfer(to),
+            RaftInput::LeaderLost(leader) => self.leader_lost(leader),
+            RaftInput::Unreachable(peer) => {
                 self.unreachable(peer);
                 Ok(())
             }
-            Input::SnapshotReport { to, outcome } => {
+            RaftInput::SnapshotReport { to, outcome } => {
                 self.snapshot_reported(to, outcome);
                 Ok(())
             }
-            Input::Installed(position) => self.installed(position),
-            Input::InstallFailed(position) => self.install_failed(position),
+            RaftInput::Installed(position) => self.installed(position),
+            RaftInput::InstallFailed(position) => self.install_failed(position),
         }
     }
 
-    /// Processes a message like [`Input::Message`], but borrows it so that the driver can reuse its
-    /// memory. Entries may be moved out of the message.
+    /// Processes a message like [`RaftInput::Message`], but borrows it so that the driver can reuse
+    /// its memory. Entries may be moved out of the message.
     ///
     /// # Errors
-    /// As [`Raft::step`].
-    pub fn receive(&mut self, message: &mut Message) -> Result<(), Refused> {
+    /// As [`Raft::handle`].
+    pub fn handle_message(&mut self, message: &mut RaftMessage) -> Result<(), RaftError> {
         let (from, to) = (message.from, message.to);
         if to != self.config.id || from == self.config.id {
-            return Err(Refused::Misdirected { from, to });
+            return Err(RaftError::Misdirected { from, to });
         }
         if let Err(what) = validate_message(message) {
-            return Err(Refused::Malformed { from, what });
+            return Err(RaftError::Malformed { from, what });
         }
         let term = message.term;
         match &mut message.body {
-            Body::PreVote { campaign, last, committed } => {
+            Rpc::PreVote { campaign, last, committed } => {
                 self.learn_committed(*committed);
                 self.handle_pre_vote(from, *campaign, *last);
                 Ok(())
             }
-            Body::PreVoteAnswer { campaign, granted, committed } => {
+            Rpc::PreVoteResponse { campaign, granted, committed } => {
                 self.learn_committed(*committed);
                 self.handle_pre_vote_response(from, term, *campaign, *granted);
                 Ok(())
             }
-            Body::Vote { last, committed, transfer } => {
+            Rpc::Vote { last, committed, ignore_lease } => {
                 self.learn_committed(*committed);
-                self.handle_vote(from, term, *last, *transfer);
+                self.handle_vote(from, term, *last, *ignore_lease);
                 Ok(())
             }
             body if term < self.hard_state.term => {
@@ -298,7 +299,7 @@ impl Raft {
     }
 
     /// Handles a message from the current term.
-    fn receive_in_term(&mut self, from: NodeId, body: &mut Body) -> Result<(), Refused> {
+    fn receive_in_term(&mut self, from: NodeId, body: &mut Rpc) -> Result<(), RaftError> {
         if self.role == Role::Leader {
             return self.receive_as_leader(from, body);
         }
@@ -306,20 +307,22 @@ impl Raft {
             self.suspicion = None;
         }
         match body {
-            Body::Append { previous, entries, commit } => {
+            Rpc::Append { previous, entries, commit } => {
                 self.handle_append(from, *previous, entries, *commit)
             }
-            Body::Heartbeat { commit, round } => self.handle_heartbeat(from, *commit, *round),
-            Body::Snapshot { position, configuration } => {
+            Rpc::Heartbeat { commit, round } => self.handle_heartbeat(from, *commit, *round),
+            Rpc::Snapshot { position, configuration } => {
                 self.handle_snapshot(from, *position, std::mem::take(configuration));
                 Ok(())
             }
-            Body::TimeoutNow => self.handle_timeout_now(from),
-            Body::ReadAnswer { reads } => {
+            // Its only effect is to end a suspicion, above.
+            Rpc::Pulse { .. } if self.leader == Some(from) => Ok(()),
+            Rpc::TimeoutNow => self.handle_timeout_now(from),
+            Rpc::ReadIndexResponse { reads } => {
                 self.handle_read_response(from, reads);
                 Ok(())
             }
-            Body::VoteAnswer { granted, committed } => {
+            Rpc::VoteResponse { granted, committed } => {
                 self.learn_committed(*committed);
                 self.handle_vote_response(from, *granted);
                 Ok(())
@@ -331,7 +334,7 @@ impl Raft {
         }
     }
 
-    fn receive_as_leader(&mut self, from: NodeId, body: &mut Body) -> Result<(), Refused> {
+    fn receive_as_leader(&mut self, from: NodeId, body: &mut Rpc) -> Result<(), RaftError> {
         let now = self.leader_state.now;
         let Some(peer) = self.leader_state.peer_mut(from) else {
             // The sender is unknown or a former member.
@@ -341,26 +344,28 @@ impl Raft {
         peer.active = true;
         peer.heard = Some(now);
         match body {
-            Body::Appended { matched, counts } => {
+            Rpc::AppendResponse { matched, counts } => {
                 self.handle_append_response(from, *matched, *counts)
             }
-            Body::AppendRefused { previous, hint } => {
+            Rpc::AppendRejected { previous, hint } => {
                 self.handle_append_rejection(from, *previous, *hint);
                 Ok(())
             }
-            Body::HeartbeatAnswer { round } => self.handle_heartbeat_response(from, *round),
-            Body::Read { ids } => {
-                self.handle_forwarded_reads(from, ids);
+            Rpc::HeartbeatResponse { round } => self.handle_heartbeat_response(from, *round),
+            Rpc::ReadIndex { ids, confirms_leader } => {
+                if !self.try_short_read(from, ids, *confirms_leader) {
+                    self.handle_forwarded_reads(from, ids);
+                }
                 Ok(())
             }
-            Body::Propose { proposals } => {
+            Rpc::Propose { proposals } => {
                 let first = self.log.last().index.next();
                 self.handle_forwarded_proposals(proposals);
                 self.leader_state.awaits(from, first, self.log.last().index);
                 Ok(())
             }
-            Body::Append { .. } | Body::Heartbeat { .. } | Body::TimeoutNow => {
-                Err(Refused::Malformed {
+            Rpc::Append { .. } | Rpc::Heartbeat { .. } | Rpc::TimeoutNow => {
+                Err(RaftError::Malformed {
                     from,
                     what: "the sender claims to lead a term that this member leads",
                 })
@@ -374,33 +379,33 @@ impl Raft {
 
     /// Handles a message from an earlier term. A stale leader gets a response that carries the
     /// current term, so that it steps down. Other messages are ignored.
-    fn handle_stale_message(&mut self, from: NodeId, body: &Body) {
+    fn handle_stale_message(&mut self, from: NodeId, body: &Rpc) {
         match body {
-            Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
-                self.send(from, Body::HeartbeatAnswer { round: 0 });
+            Rpc::Append { .. } | Rpc::Heartbeat { .. } | Rpc::Snapshot { .. } => {
+                self.send(from, Rpc::HeartbeatResponse { round: 0 });
             }
             _ => self.stats.messages_ignored += 1,
         }
     }
 
     /// Queues a message in the current term.
-    pub(crate) fn send(&mut self, to: NodeId, body: Body) {
-        let message = Message { from: self.config.id, to, term: self.hard_state.term, body };
+    pub(crate) fn send(&mut self, to: NodeId, body: Rpc) {
+        let message = RaftMessage { from: self.config.id, to, term: self.hard_state.term, body };
         self.outbox.push(message);
     }
 
-    fn checkpointed(&mut self, index: Index) -> Result<(), Refused> {
+    fn checkpointed(&mut self, index: Index) -> Result<(), RaftError> {
         let applied = self.apply_queue.applied();
         if index > applied {
-            return Err(Refused::ReleasedTooMuch { found: index, applied });
+            return Err(RaftError::ReleasedTooMuch { found: index, applied });
         }
         self.log.release(index);
         Ok(())
     }
 
-    fn fetched(&mut self, mut fetched: Fetched) -> Result<(), Refused> {
+    fn fetched(&mut self, mut fetched: Fetched) -> Result<(), RaftError> {
         if fetched.number > self.last_fetch {
-            return Err(Refused::NotFetching { found: fetched.number });
+            return Err(RaftError::NotFetching { found: fetched.number });
         }
         if !self.apply_queue.fetched(&mut fetched, &self.log)? {
             self.fetched_for_peer(&fetched)?;
@@ -410,7 +415,7 @@ impl Raft {
     }
 
     /// The number of ticks, at least 1, until the next heartbeat, quorum check or election timeout.
-    /// An idle driver may sleep that long, and step the elapsed ticks when it wakes. Reads and
+    /// An idle driver may sleep that long, and pass in the elapsed ticks when it wakes. Reads and
     /// leadership transfers then time out up to that much later.
     #[must_use]
     pub fn ticks_until_due(&self) -> u32 {
@@ -425,7 +430,7 @@ impl Raft {
     }
 
     /// One tick of the driver's clock.
-    fn tick(&mut self) -> Result<(), Refused> {
+    fn tick(&mut self) -> Result<(), RaftError> {
         self.reads.tick(self.config.election_ticks);
         if self.role == Role::Leader {
             self.tick_as_leader();
@@ -477,7 +482,7 @@ pub(crate) fn is_sealed(me: NodeId, index: Index, configuration: &Configuration)
 
 /// Checks that all numbers in a message are in range and its entries are consecutive, so that later
 /// arithmetic cannot overflow.
-fn validate_message(message: &Message) -> Result<(), &'static str> {
+fn validate_message(message: &RaftMessage) -> Result<(), &'static str> {
     let number = |number: u64| number <= NUMBER_MAX;
     let position =
         |at: Position, term: Term| number(at.index.0) && number(at.term.0) && at.term <= term;
@@ -486,11 +491,11 @@ fn validate_message(message: &Message) -> Result<(), &'static str> {
     }
     let term = message.term;
     let fits = match &message.body {
-        Body::PreVote { campaign, last, committed } => {
+        Rpc::PreVote { campaign, last, committed } => {
             *campaign == term.next() && position(*last, term) && position(*committed, term)
         }
-        Body::Vote { last, committed, .. } => position(*last, term) && position(*committed, term),
-        Body::Append { previous, entries, commit } => {
+        Rpc::Vote { last, committed, .. } => position(*last, term) && position(*committed, term),
+        Rpc::Append { previous, entries, commit } => {
             let mut last = *previous;
             for entry in entries {
                 if entry.index != last.index.next() || entry.term < last.term {
@@ -500,18 +505,19 @@ fn validate_message(message: &Message) -> Result<(), &'static str> {
             }
             position(*previous, term) && position(last, term) && number(commit.0)
         }
-        Body::Appended { matched, .. } => number(matched.0),
-        Body::AppendRefused { previous, hint } => number(previous.0) && position(*hint, term),
-        Body::Heartbeat { commit, .. } => number(commit.0),
-        Body::ReadAnswer { reads } => reads.iter().all(|read| number(read.index.0)),
-        Body::Snapshot { position: at, .. } => position(*at, term) && at.index > Index(0),
-        Body::PreVoteAnswer { committed, .. } | Body::VoteAnswer { committed, .. } => {
+        Rpc::AppendResponse { matched, .. } => number(matched.0),
+        Rpc::AppendRejected { previous, hint } => number(previous.0) && position(*hint, term),
+        Rpc::Pulse { silence_ns_min } => number(*silence_ns_min),
+        Rpc::Heartbeat { commit, .. } => number(commit.0),
+        Rpc::ReadIndexResponse { reads } => reads.iter().all(|read| number(read.index.0)),
+        Rpc::Snapshot { position: at, .. } => position(*at, term) && at.index > Index(0),
+        Rpc::PreVoteResponse { committed, .. } | Rpc::VoteResponse { committed, .. } => {
             position(*committed, term)
         }
-        Body::HeartbeatAnswer { .. }
-        | Body::Read { .. }
-        | Body::Propose { .. }
-        | Body::TimeoutNow => true,
+        Rpc::HeartbeatResponse { .. }
+        | Rpc::ReadIndex { .. }
+        | Rpc::Propose { .. }
+        | Rpc::TimeoutNow => true,
     };
     if fits { Ok(()) } else { Err("an index, term or other number is out of range") }
 }

@@ -19,7 +19,7 @@ pub struct Status {
     pub transferring: Option<NodeId>,
     /// The log was corrupted. This member counts towards no quorum until it has recovered every
     /// entry that it may have acknowledged. See
-    /// [`Restart::recovering`](crate::Restart::recovering).
+    /// [`InitialState::recovering`](crate::InitialState::recovering).
     pub recovering: bool,
     /// The last change of voters is known to be *sealed*: a later change is committed, which proves
     /// that it is committed too. Voters that it removed are no longer needed, and may be told of
@@ -59,6 +59,9 @@ pub struct PeerStatus {
     /// The next entry to send to the member.
     pub next: Index,
     /// The replication state.
+    pub state: ProgressState,
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `state`")]
     pub feed: ProgressState,
     /// Whether the leader has heard from the member within the last election timeout.
     pub active: bool,

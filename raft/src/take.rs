@@ -1,23 +1,23 @@
-//! [`Raft::take`]: collects the pending work into an [`Output`].
+//! [`Raft::take_output`]: collects the pending work into an [`RaftOutput`].
 
 use crate::number::{FetchNumber, Index};
-use crate::output::{Output, Role, RoleChange};
-use crate::planted::{Bug, invariant};
+use crate::output::{RaftOutput, Role, RoleChange};
+use crate::planted::{invariant, planted};
 use crate::raft::Raft;
 use crate::status::Status;
 
 impl Raft {
     /// Returns all work produced since the last call. Very cheap if there is none.
-    pub fn take(&mut self) -> Output {
-        let mut output = Output::default();
-        self.take_into(&mut output);
+    pub fn take_output(&mut self) -> RaftOutput {
+        let mut output = RaftOutput::default();
+        self.take_output_into(&mut output);
         output
     }
 
-    /// Like [`Raft::take`], but reuses the memory of an `output` that has been processed, dropping
-    /// its contents. Nothing is allocated if the driver reads the lists by reference or drains
-    /// them.
-    pub fn take_into(&mut self, output: &mut Output) {
+    /// Like [`Raft::take_output`], but reuses the memory of an `output` that has been processed,
+    /// dropping its contents. Nothing is allocated if the driver reads the lists by reference or
+    /// drains them.
+    pub fn take_output_into(&mut self, output: &mut RaftOutput) {
         self.reclaim(output);
         self.advance_configuration();
         if self.role == Role::Leader {
@@ -44,7 +44,7 @@ impl Raft {
     }
 
     /// Empties `output` for its next use.
-    fn reclaim(&mut self, output: &mut Output) {
+    fn reclaim(&mut self, output: &mut RaftOutput) {
         for message in output.messages.drain(..) {
             self.pool.recycle_message(message);
         }
@@ -58,17 +58,16 @@ impl Raft {
         output.snapshots.clear();
     }
 
-    fn take_committed(&mut self, output: &mut Output) {
+    fn take_committed(&mut self, output: &mut RaftOutput) {
         if self.install.is_some() {
             return;
         }
-        let commit = if self.planted(Bug::ApplyBeyondCommit) {
-            self.log.last().index
-        } else if self.applies_only_persisted {
+        let commit = if self.applies_only_persisted {
             self.commit.min(self.log.persisted()).max(self.apply_queue.handed())
         } else {
             self.commit
         };
+        planted!(self, ApplyBeyondCommit => commit = self.log.last().index);
         self.apply_queue.take(&self.log, commit, &mut output.committed);
         self.stats.handed_out += output.committed.len() as u64;
     }
@@ -102,7 +101,7 @@ impl Raft {
         let (now, ticks) = (self.leader_state.now, self.config.election_ticks);
         let responsive = self.leader_state.peers.iter().filter(|peer| peer.was_heard(now, ticks));
         let done = responsive.map(|peer| peer.matched).fold(self.apply_queue.handed(), Index::min);
-        if self.configuration.is_lone(self.config.id) {
+        if self.configuration.is_single_member(self.config.id) {
             // There are no followers that could need these entries.
             self.log.evict(0, self.apply_queue.handed().next().min(keep));
         } else {
@@ -119,7 +118,7 @@ impl Raft {
              ({commit}) <= last entry ({last})"
         );
         invariant!(persisted <= last.index, "persisted {persisted} is past the log end {last}");
-        let (term, sent) = (self.hard_state.term, self.persistence.sent().term);
+        let (term, sent) = (self.hard_state.term, self.persistence.sent.term);
         invariant!(
             sent <= term && last.term <= term,
             "term {term} is lower than the persisted term {sent} or that of the last entry {last}"

@@ -22,9 +22,10 @@ pub enum ChangeStep {
 
 /// A configuration change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Change {
+#[non_exhaustive]
+pub enum ConfChange {
     /// Changes nothing, but waits for earlier changes like any other change.
-    Keep,
+    Noop,
     /// Changes one member, in a single step.
     Simple(ChangeStep),
     /// Changes any number of members using joint consensus.
@@ -32,8 +33,8 @@ pub enum Change {
         /// The steps, at most one per member.
         steps: Vec<ChangeStep>,
         /// Whether the leader leaves the joint configuration as soon as it has applied it. If
-        /// false, the application must propose [`Change::Leave`].
-        leaves_by_itself: bool,
+        /// false, the application must propose [`ConfChange::Leave`].
+        auto_leave: bool,
     },
     /// Leaves the joint configuration.
     Leave,
@@ -59,17 +60,15 @@ impl Configuration {
     /// If the change is invalid for this configuration: it adds an existing member, removes an
     /// unknown one, leaves no voter, changes members while the configuration is joint, or leaves a
     /// configuration that is not joint.
-    pub fn changed(&self, change: &Change) -> Result<Configuration, ChangeError> {
+    pub fn apply(&self, change: &ConfChange) -> Result<Configuration, ChangeError> {
         let next = match change {
-            Change::Keep => self.clone(),
-            Change::Simple(step) => self.apply_simple(*step)?,
-            Change::Joint { steps, leaves_by_itself } => {
-                self.enter_joint(steps, *leaves_by_itself)?
-            }
-            Change::Leave => self.leave_joint()?,
+            ConfChange::Noop => self.clone(),
+            ConfChange::Simple(step) => self.apply_simple(*step)?,
+            ConfChange::Joint { steps, auto_leave } => self.enter_joint(steps, *auto_leave)?,
+            ConfChange::Leave => self.leave_joint()?,
         };
         next.check()?;
-        if next.voters.is_empty() && *change != Change::Keep {
+        if next.voters.is_empty() && *change != ConfChange::Noop {
             return Err(ChangeError::NoVoter);
         }
         Ok(next)
@@ -101,7 +100,7 @@ impl Configuration {
     fn enter_joint(
         &self,
         steps: &[ChangeStep],
-        leaves_by_itself: bool,
+        auto_leave: bool,
     ) -> Result<Configuration, ChangeError> {
         if self.is_joint() {
             return Err(ChangeError::Joint);
@@ -111,7 +110,7 @@ impl Configuration {
         }
         let mut next = self.clone();
         next.outgoing.clone_from(&self.voters);
-        next.leaves_by_itself = leaves_by_itself;
+        next.leaves_by_itself = auto_leave;
         for (position, step) in steps.iter().enumerate() {
             let node = step.node();
             if steps[..position].iter().any(|earlier| earlier.node() == node) {

@@ -16,8 +16,8 @@ fn configuration(voters: &[u64], learners: &[u64]) -> Configuration {
     Configuration::new(ids(voters), ids(learners)).unwrap()
 }
 
-fn joint(steps: &[ChangeStep]) -> Change {
-    Change::Joint { steps: steps.to_vec(), leaves_by_itself: true }
+fn joint(steps: &[ChangeStep]) -> ConfChange {
+    ConfChange::Joint { steps: steps.to_vec(), auto_leave: true }
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn simple_changes_move_one_member() {
     use ChangeStep::{AddLearner, AddVoter, Remove};
     let start = configuration(&[3, 1], &[5]);
     assert_eq!(start.voters(), ids(&[1, 3]));
-    let step = |step| start.changed(&Change::Simple(step));
+    let step = |step| start.apply(&ConfChange::Simple(step));
     assert_eq!(step(AddVoter(NodeId(2))), Ok(configuration(&[1, 2, 3], &[5])));
     assert_eq!(step(AddVoter(NodeId(5))), Ok(configuration(&[1, 3, 5], &[])), "promoted");
     assert_eq!(step(AddLearner(NodeId(2))), Ok(configuration(&[1, 3], &[2, 5])));
@@ -35,11 +35,11 @@ fn simple_changes_move_one_member() {
     assert_eq!(step(Remove(NodeId(9))), Err(ChangeError::NoMember { node: NodeId(9) }));
     assert_eq!(step(AddVoter(NodeId(1))), Err(ChangeError::Repeated { node: NodeId(1) }));
     assert_eq!(step(AddLearner(NodeId(5))), Err(ChangeError::Repeated { node: NodeId(5) }));
-    let single = Configuration::lone(NodeId(1));
-    let last = Change::Simple(Remove(NodeId(1)));
-    assert_eq!(single.changed(&last), Err(ChangeError::NoVoter));
-    assert_eq!(start.changed(&Change::Keep), Ok(start.clone()));
-    assert_eq!(start.changed(&Change::Leave), Err(ChangeError::NotJoint));
+    let single = Configuration::single_voter(NodeId(1));
+    let last = ConfChange::Simple(Remove(NodeId(1)));
+    assert_eq!(single.apply(&last), Err(ChangeError::NoVoter));
+    assert_eq!(start.apply(&ConfChange::Noop), Ok(start.clone()));
+    assert_eq!(start.apply(&ConfChange::Leave), Err(ChangeError::NotJoint));
 }
 
 #[test]
@@ -47,24 +47,24 @@ fn joint_changes_keep_both_sets_until_left() {
     use ChangeStep::{AddLearner, AddVoter, Remove};
     let start = configuration(&[1, 2, 3], &[8]);
     let steps = [AddVoter(NodeId(4)), Remove(NodeId(1)), AddLearner(NodeId(2))];
-    let both = start.changed(&joint(&steps)).unwrap();
-    assert!(both.is_joint() && both.leaves_by_itself());
+    let both = start.apply(&joint(&steps)).unwrap();
+    assert!(both.is_joint() && both.auto_leave());
     assert_eq!(both.voters(), ids(&[3, 4]));
     assert_eq!(both.outgoing(), ids(&[1, 2, 3]));
     assert_eq!(both.demoted(), ids(&[2]));
     assert_eq!(both.learners(), ids(&[8]), "a voter of the outgoing set is not a learner yet");
     assert_eq!(both.members(), ids(&[1, 2, 3, 4, 8]));
     assert!(both.is_voter(NodeId(1)) && both.is_voter(NodeId(4)));
-    assert_eq!(both.changed(&joint(&[])), Err(ChangeError::Joint));
-    let simple = Change::Simple(AddVoter(NodeId(9)));
-    assert_eq!(both.changed(&simple), Err(ChangeError::Joint));
-    let after = both.changed(&Change::Leave).unwrap();
+    assert_eq!(both.apply(&joint(&[])), Err(ChangeError::Joint));
+    let simple = ConfChange::Simple(AddVoter(NodeId(9)));
+    assert_eq!(both.apply(&simple), Err(ChangeError::Joint));
+    let after = both.apply(&ConfChange::Leave).unwrap();
     assert_eq!(after, configuration(&[3, 4], &[2, 8]));
 
     let twice = joint(&[Remove(NodeId(1)), AddVoter(NodeId(1))]);
-    assert_eq!(start.changed(&twice), Err(ChangeError::Repeated { node: NodeId(1) }));
+    assert_eq!(start.apply(&twice), Err(ChangeError::Repeated { node: NodeId(1) }));
     let remove_all = [1, 2, 3].map(|id| Remove(NodeId(id)));
-    assert_eq!(start.changed(&joint(&remove_all)), Err(ChangeError::NoVoter));
+    assert_eq!(start.apply(&joint(&remove_all)), Err(ChangeError::NoVoter));
 }
 
 #[test]
@@ -119,12 +119,12 @@ fn any_step() -> impl Strategy<Value = ChangeStep> {
     })
 }
 
-fn any_change() -> impl Strategy<Value = Change> {
+fn any_change() -> impl Strategy<Value = ConfChange> {
     prop_oneof![
-        Just(Change::Leave),
-        any_step().prop_map(Change::Simple),
+        Just(ConfChange::Leave),
+        any_step().prop_map(ConfChange::Simple),
         (vec(any_step(), 0..5), any::<bool>())
-            .prop_map(|(steps, leaves_by_itself)| Change::Joint { steps, leaves_by_itself }),
+            .prop_map(|(steps, auto_leave)| ConfChange::Joint { steps, auto_leave }),
     ]
 }
 
@@ -156,7 +156,7 @@ proptest! {
     ) {
         let mut now = Configuration::new(voters.into_iter().map(NodeId), []).unwrap();
         for change in changes {
-            let Ok(next) = now.changed(&change) else { continue };
+            let Ok(next) = now.apply(&change) else { continue };
             prop_assert_eq!(next.check(), Ok(()));
             prop_assert!(!next.voters().is_empty());
             prop_assert_eq!(Configuration::decode(&next.encode()), Ok(next.clone()));

@@ -5,23 +5,23 @@ use revd_raft::*;
 
 fn leader() -> Raft {
     let config = Config::new(NodeId(1));
-    let members = Configuration::lone(config.id);
-    let restart = Restart::new(&config, HardState::default(), Position::default(), members);
+    let members = Configuration::single_voter(config.id);
+    let restart = InitialState::new(&config, HardState::default(), Position::default(), members);
     let mut raft = Raft::new(config, restart, 1).unwrap();
-    raft.step(Input::Campaign).unwrap();
+    raft.handle(RaftInput::Campaign).unwrap();
     while turn(&mut raft) {}
     raft
 }
 
 /// Takes, persists and applies once. Returns whether there was any work.
 fn turn(raft: &mut Raft) -> bool {
-    let output = raft.take();
+    let output = raft.take_output();
     let busy = !output.is_empty();
     if let Some(persist) = output.persist {
-        raft.step(Input::Persisted(persist.number)).unwrap();
+        raft.handle(RaftInput::Persisted(persist.number)).unwrap();
     }
     if let Some(last) = output.committed.last() {
-        raft.step(Input::Applied(last.index)).unwrap();
+        raft.handle(RaftInput::Applied(last.index)).unwrap();
     }
     busy
 }
@@ -54,8 +54,8 @@ fn a_call_without_work_allocates_nothing() {
     let mut raft = leader();
     let seen = allocation_counter::measure(|| {
         for _ in 0..100 {
-            raft.step(Input::Tick).unwrap();
-            assert!(raft.take().is_empty());
+            raft.handle(RaftInput::Tick).unwrap();
+            assert!(raft.take_output().is_empty());
         }
     });
     assert_eq!(seen.count_total, 0);
@@ -64,7 +64,7 @@ fn a_call_without_work_allocates_nothing() {
 /// Three members, of which the first leads. The driver reuses the memory of their outputs.
 struct Trio {
     rafts: Vec<Raft>,
-    outputs: Vec<Output>,
+    outputs: Vec<RaftOutput>,
 }
 
 impl Trio {
@@ -72,12 +72,13 @@ impl Trio {
         let member = |id| {
             let config = Config::new(NodeId(id));
             let members = Configuration::new([1, 2, 3].map(NodeId), []).unwrap();
-            let restart = Restart::new(&config, HardState::default(), Position::default(), members);
+            let restart =
+                InitialState::new(&config, HardState::default(), Position::default(), members);
             Raft::new(config, restart, id).unwrap()
         };
         let mut trio = Trio { rafts: (1..=3).map(member).collect(), outputs: Vec::new() };
-        trio.outputs.resize_with(3, Output::default);
-        trio.rafts[0].step(Input::Campaign).unwrap();
+        trio.outputs.resize_with(3, RaftOutput::default);
+        trio.rafts[0].handle(RaftInput::Campaign).unwrap();
         trio.settle();
         trio
     }
@@ -88,15 +89,15 @@ impl Trio {
 
     fn turn(&mut self, at: usize) -> bool {
         let (raft, output) = (&mut self.rafts[at], &mut self.outputs[at]);
-        raft.take_into(output);
+        raft.take_output_into(output);
         if let Some(persist) = &output.persist {
-            raft.step(Input::Persisted(persist.number)).unwrap();
+            raft.handle(RaftInput::Persisted(persist.number)).unwrap();
         }
         if let Some(last) = output.committed.last() {
-            raft.step(Input::Applied(last.index)).unwrap();
+            raft.handle(RaftInput::Applied(last.index)).unwrap();
         }
         for message in &mut output.messages {
-            self.rafts[message.to.0 as usize - 1].receive(message).unwrap();
+            self.rafts[message.to.0 as usize - 1].handle_message(message).unwrap();
         }
         !output.is_empty()
     }

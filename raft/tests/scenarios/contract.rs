@@ -21,7 +21,8 @@ fn restarted(
     applied: Position,
     log: Vec<Entry>,
 ) -> Result<Raft, StartError> {
-    let mut restart = Restart::new(&config, hard_state, applied, Configuration::lone(ME));
+    let mut restart =
+        InitialState::new(&config, hard_state, applied, Configuration::single_voter(ME));
     for entry in log {
         restart.push(entry)?;
     }
@@ -36,7 +37,7 @@ fn leader() -> Raft {
 fn leader_with(config: Config) -> Raft {
     let mut raft =
         restarted(config, HardState::default(), Position::default(), Vec::new()).unwrap();
-    raft.step(Input::Campaign).unwrap();
+    raft.handle(RaftInput::Campaign).unwrap();
     settle(&mut raft);
     assert_eq!(raft.status().role, Role::Leader);
     assert_eq!(raft.status().applied, Index(1));
@@ -47,15 +48,15 @@ fn leader_with(config: Config) -> Raft {
 fn settle(raft: &mut Raft) -> Vec<Entry> {
     let mut applied = Vec::new();
     loop {
-        let output = raft.take();
+        let output = raft.take_output();
         if output.is_empty() {
             return applied;
         }
         if let Some(persist) = output.persist {
-            raft.step(Input::Persisted(persist.number)).unwrap();
+            raft.handle(RaftInput::Persisted(persist.number)).unwrap();
         }
         for entry in output.committed {
-            raft.step(Input::Applied(entry.index)).unwrap();
+            raft.handle(RaftInput::Applied(entry.index)).unwrap();
             applied.push(entry);
         }
     }
@@ -74,24 +75,24 @@ fn voted(term: u64) -> HardState {
     HardState { term: Term(term), vote: Some(ME) }
 }
 
-fn persist(output: Output) -> Persist {
+fn persist(output: RaftOutput) -> Persist {
     output.persist.expect("something to persist")
 }
 
 #[test]
 fn a_member_leads_only_when_its_vote_is_durable() {
     let mut raft = new_member();
-    raft.step(Input::Campaign).unwrap();
-    let output = raft.take();
+    raft.handle(RaftInput::Campaign).unwrap();
+    let output = raft.take_output();
     let role = RoleChange { term: Term(1), role: Role::Candidate, leader: None };
     assert_eq!(output.role, Some(role));
     let vote = persist(output);
     assert_eq!(vote.hard_state, Some(voted(1)));
     assert!(vote.entries.is_empty());
-    assert_eq!(raft.propose(Bytes::new()), Err(Refused::NotLeader { leader: None }));
+    assert_eq!(raft.propose(Bytes::new()), Err(RaftError::NotLeader { leader: None }));
 
-    raft.step(Input::Persisted(vote.number)).unwrap();
-    let output = raft.take();
+    raft.handle(RaftInput::Persisted(vote.number)).unwrap();
+    let output = raft.take_output();
     let role = RoleChange { term: Term(1), role: Role::Leader, leader: Some(ME) };
     assert_eq!(output.role, Some(role));
     let first = persist(output);
@@ -104,13 +105,13 @@ fn a_member_leads_only_when_its_vote_is_durable() {
 fn a_member_campaigns_when_its_election_timeout_expires() {
     let mut raft = new_member();
     let timeout = (0..).find(|_| {
-        raft.step(Input::Tick).unwrap();
+        raft.handle(RaftInput::Tick).unwrap();
         raft.status().role == Role::Candidate
     });
     assert!((99..200).contains(&timeout.unwrap()), "{timeout:?}");
     let term = raft.status().term;
     for _ in 0..1_000 {
-        raft.step(Input::Tick).unwrap();
+        raft.handle(RaftInput::Tick).unwrap();
     }
     assert_eq!(raft.status().term, term, "a slow disk does not raise the term");
 }
@@ -118,16 +119,16 @@ fn a_member_campaigns_when_its_election_timeout_expires() {
 #[test]
 fn election_timeouts_differ_between_seeds() {
     let timeout = |seed| {
-        let restart = Restart::new(
+        let restart = InitialState::new(
             &config(),
             HardState::default(),
             Position::default(),
-            Configuration::lone(ME),
+            Configuration::single_voter(ME),
         );
         let mut raft = Raft::new(config(), restart, seed).unwrap();
         let mut ticks = 0;
         while raft.status().role == Role::Follower {
-            raft.step(Input::Tick).unwrap();
+            raft.handle(RaftInput::Tick).unwrap();
             ticks += 1;
         }
         ticks
@@ -141,21 +142,21 @@ fn election_timeouts_differ_between_seeds() {
 fn waiting_proposals_share_a_persist() {
     let mut raft = leader();
     raft.propose(Bytes::from_static(b"a")).unwrap();
-    let first = persist(raft.take());
+    let first = persist(raft.take_output());
     assert_eq!(first.entries.len(), 1);
     for _ in 0..5 {
         raft.propose(Bytes::from_static(b"b")).unwrap();
     }
-    assert!(raft.take().is_empty(), "one persist at a time");
-    raft.step(Input::Persisted(first.number)).unwrap();
-    let output = raft.take();
+    assert!(raft.take_output().is_empty(), "one persist at a time");
+    raft.handle(RaftInput::Persisted(first.number)).unwrap();
+    let output = raft.take_output();
     assert_eq!(output.committed.len(), 1);
     let second = persist(output);
     assert_eq!(second.entries.len(), 5);
     assert_eq!(raft.status().commit, Index(2));
-    raft.step(Input::Persisted(second.number)).unwrap();
+    raft.handle(RaftInput::Persisted(second.number)).unwrap();
     assert_eq!(raft.status().commit, Index(7));
-    assert_eq!(raft.take().committed.len(), 5);
+    assert_eq!(raft.take_output().committed.len(), 5);
 }
 
 #[test]
@@ -164,13 +165,13 @@ fn entries_of_earlier_terms_are_committed_together_with_one_of_the_own_term() {
     let log = (1..=3).map(|index| entry(index, 1)).collect();
     let mut raft = restarted(config(), voted(1), Position::default(), log).unwrap();
     assert_eq!(raft.status().commit, Index(0));
-    raft.step(Input::Campaign).unwrap();
-    let vote = persist(raft.take());
-    raft.step(Input::Persisted(vote.number)).unwrap();
-    let first = raft.take();
+    raft.handle(RaftInput::Campaign).unwrap();
+    let vote = persist(raft.take_output());
+    raft.handle(RaftInput::Persisted(vote.number)).unwrap();
+    let first = raft.take_output();
     assert!(first.committed.is_empty(), "durable on a majority, but of an earlier term");
-    raft.step(Input::Persisted(persist(first).number)).unwrap();
-    let committed = raft.take().committed;
+    raft.handle(RaftInput::Persisted(persist(first).number)).unwrap();
+    let committed = raft.take_output().committed;
     let terms: Vec<u64> = committed.iter().map(|entry| entry.term.0).collect();
     assert_eq!(terms, [1, 1, 1, 2]);
 }
@@ -179,21 +180,21 @@ fn entries_of_earlier_terms_are_committed_together_with_one_of_the_own_term() {
 fn reads_wait_for_a_committed_entry_of_the_term() {
     // Section 8.
     let mut raft = new_member();
-    assert_eq!(raft.step(Input::Read(ReadId(1))), Err(Refused::NoLeader));
-    raft.step(Input::Campaign).unwrap();
-    assert_eq!(raft.step(Input::Read(ReadId(1))), Err(Refused::NoLeader));
-    let vote = persist(raft.take());
-    raft.step(Input::Persisted(vote.number)).unwrap();
-    raft.step(Input::Read(ReadId(1))).unwrap();
-    raft.step(Input::Read(ReadId(2))).unwrap();
-    let output = raft.take();
+    assert_eq!(raft.handle(RaftInput::Read(ReadId(1))), Err(RaftError::NoLeader));
+    raft.handle(RaftInput::Campaign).unwrap();
+    assert_eq!(raft.handle(RaftInput::Read(ReadId(1))), Err(RaftError::NoLeader));
+    let vote = persist(raft.take_output());
+    raft.handle(RaftInput::Persisted(vote.number)).unwrap();
+    raft.handle(RaftInput::Read(ReadId(1))).unwrap();
+    raft.handle(RaftInput::Read(ReadId(2))).unwrap();
+    let output = raft.take_output();
     assert!(output.reads.is_empty());
     assert_eq!(raft.status().reads_waiting, 2);
-    raft.step(Input::Persisted(persist(output).number)).unwrap();
+    raft.handle(RaftInput::Persisted(persist(output).number)).unwrap();
     let ready = |id| ReadReady { id: ReadId(id), index: Index(1) };
-    assert_eq!(raft.take().reads, [ready(1), ready(2)]);
-    raft.step(Input::Read(ReadId(3))).unwrap();
-    assert_eq!(raft.take().reads, [ready(3)]);
+    assert_eq!(raft.take_output().reads, [ready(1), ready(2)]);
+    raft.handle(RaftInput::Read(ReadId(3))).unwrap();
+    assert_eq!(raft.take_output().reads, [ready(3)]);
 }
 
 #[test]
@@ -203,12 +204,12 @@ fn reads_are_bounded() {
         config.max_reads = 2;
         config
     });
-    raft.step(Input::Read(ReadId(1))).unwrap();
-    raft.step(Input::Read(ReadId(2))).unwrap();
-    let rejected = raft.step(Input::Read(ReadId(3)));
-    assert_eq!(rejected, Err(Refused::TooManyReads { waiting: 2 }));
-    assert_eq!(raft.take().reads.len(), 2);
-    raft.step(Input::Read(ReadId(3))).unwrap();
+    raft.handle(RaftInput::Read(ReadId(1))).unwrap();
+    raft.handle(RaftInput::Read(ReadId(2))).unwrap();
+    let rejected = raft.handle(RaftInput::Read(ReadId(3)));
+    assert_eq!(rejected, Err(RaftError::TooManyReads { waiting: 2 }));
+    assert_eq!(raft.take_output().reads.len(), 2);
+    raft.handle(RaftInput::Read(ReadId(3))).unwrap();
 }
 
 #[test]
@@ -221,14 +222,14 @@ fn a_full_log_rejects_proposals_until_it_drains() {
     let payload = Bytes::from(vec![0; 400 - Entry::OVERHEAD]);
     raft.propose(payload.clone()).unwrap();
     raft.propose(payload.clone()).unwrap();
-    let full = Refused::Full { uncommitted: 800, bytes: 400, limit: 1_000 };
+    let full = RaftError::Full { uncommitted: 800, bytes: 400, limit: 1_000 };
     assert_eq!(raft.propose(payload.clone()), Err(full.clone()));
-    assert_eq!(raft.step(Input::Propose(payload.clone())), Err(full));
+    assert_eq!(raft.handle(RaftInput::Propose(payload.clone())), Err(full));
     assert_eq!(raft.status().uncommitted_bytes, 800);
     settle(&mut raft);
     assert_eq!(raft.status().uncommitted_bytes, 0);
     raft.propose(Bytes::from(vec![0; 5_000])).expect("any size is accepted when none waits");
-    assert!(matches!(raft.propose(Bytes::new()), Err(Refused::Full { .. })));
+    assert!(matches!(raft.propose(Bytes::new()), Err(RaftError::Full { .. })));
 }
 
 #[test]
@@ -241,26 +242,26 @@ fn unapplied_entries_are_bounded() {
     for size in [336, 336, 336, 4_000, 0] {
         raft.propose(Bytes::from(vec![0; size])).unwrap();
     }
-    let all = persist(raft.take());
-    raft.step(Input::Persisted(all.number)).unwrap();
+    let all = persist(raft.take_output());
+    raft.handle(RaftInput::Persisted(all.number)).unwrap();
     let take = |raft: &mut Raft| -> Vec<u64> {
-        raft.take().committed.iter().map(|entry| entry.index.0).collect()
+        raft.take_output().committed.iter().map(|entry| entry.index.0).collect()
     };
     assert_eq!(take(&mut raft), [2, 3]);
     assert_eq!(take(&mut raft), [0; 0], "no further entry before one is applied");
-    raft.step(Input::Applied(Index(3))).unwrap();
+    raft.handle(RaftInput::Applied(Index(3))).unwrap();
     assert_eq!(take(&mut raft), [4]);
     assert_eq!(take(&mut raft), [0; 0]);
-    raft.step(Input::Applied(Index(4))).unwrap();
+    raft.handle(RaftInput::Applied(Index(4))).unwrap();
     assert_eq!(take(&mut raft), [5], "one entry of any size if none is pending");
-    raft.step(Input::Applied(Index(5))).unwrap();
+    raft.handle(RaftInput::Applied(Index(5))).unwrap();
     assert_eq!(take(&mut raft), [6]);
-    raft.step(Input::Applied(Index(6))).unwrap();
+    raft.handle(RaftInput::Applied(Index(6))).unwrap();
     for _ in 0..3 {
         raft.propose(Bytes::from(vec![0; 336])).unwrap();
     }
-    let all = persist(raft.take());
-    raft.step(Input::Persisted(all.number)).unwrap();
+    let all = persist(raft.take_output());
+    raft.handle(RaftInput::Persisted(all.number)).unwrap();
     assert_eq!(take(&mut raft), [7, 8], "applied entries no longer count");
 }
 
@@ -269,29 +270,29 @@ fn no_entry_is_delivered_while_a_change_is_pending() {
     let mut raft = leader();
     raft.propose(Bytes::from_static(b"before")).unwrap();
     let keep = Bytes::from_static(b"keep");
-    let place = raft.propose_configuration(&Change::Keep, keep.clone()).unwrap();
+    let place = raft.propose_conf_change(&ConfChange::Noop, keep.clone()).unwrap();
     raft.propose(Bytes::from_static(b"behind")).unwrap();
-    let pending = Refused::ConfigurationPending { index: place.index };
-    assert_eq!(raft.propose_configuration(&Change::Keep, keep.clone()), Err(pending));
-    let all = persist(raft.take());
-    raft.step(Input::Persisted(all.number)).unwrap();
-    let committed = raft.take().committed;
+    let pending = RaftError::ConfigurationPending { index: place.index };
+    assert_eq!(raft.propose_conf_change(&ConfChange::Noop, keep.clone()), Err(pending));
+    let all = persist(raft.take_output());
+    raft.handle(RaftInput::Persisted(all.number)).unwrap();
+    let committed = raft.take_output().committed;
     assert_eq!(committed.last().map(Entry::position), Some(place));
-    raft.step(Input::Applied(Index(2))).unwrap();
-    let passed = raft.step(Input::Applied(Index(3)));
-    let rejected = Refused::NotHandedOut { found: Index(3), from: Index(2), to: Index(2) };
+    raft.handle(RaftInput::Applied(Index(2))).unwrap();
+    let passed = raft.handle(RaftInput::Applied(Index(3)));
+    let rejected = RaftError::NotHandedOut { found: Index(3), from: Index(2), to: Index(2) };
     assert_eq!(passed, Err(rejected));
-    assert!(raft.take().is_empty());
-    let configuration = Configuration::lone(ME);
-    raft.step(Input::ConfigurationApplied { index: Index(3), configuration }).unwrap();
+    assert!(raft.take_output().is_empty());
+    let configuration = Configuration::single_voter(ME);
+    raft.handle(RaftInput::ConfigurationApplied { index: Index(3), configuration }).unwrap();
     assert_eq!(raft.status().applied, Index(3));
-    assert_eq!(raft.take().committed[0].index, Index(4));
+    assert_eq!(raft.take_output().committed[0].index, Index(4));
 
-    let place = raft.propose_configuration(&Change::Keep, keep).unwrap();
-    let next = persist(raft.take());
-    raft.step(Input::Persisted(next.number)).unwrap();
-    assert_eq!(raft.take().committed.len(), 1);
-    raft.step(Input::ConfigurationRejected { index: place.index }).unwrap();
+    let place = raft.propose_conf_change(&ConfChange::Noop, keep).unwrap();
+    let next = persist(raft.take_output());
+    raft.handle(RaftInput::Persisted(next.number)).unwrap();
+    assert_eq!(raft.take_output().committed.len(), 1);
+    raft.handle(RaftInput::ConfigurationRejected { index: place.index }).unwrap();
     assert_eq!(raft.status().applied, place.index);
 }
 
@@ -299,15 +300,15 @@ fn no_entry_is_delivered_while_a_change_is_pending() {
 fn an_invalid_change_is_rejected() {
     let mut raft = leader();
     let data = Bytes::from_static(b"data");
-    let rejected = raft.propose_configuration(&Change::Keep, Bytes::new());
-    assert_eq!(rejected, Err(Refused::ChangeWithoutData));
-    let remove = Change::Simple(ChangeStep::Remove(ME));
-    let rejected = raft.propose_configuration(&remove, data.clone());
-    assert_eq!(rejected, Err(Refused::Change(ChangeError::NoVoter)));
-    let again = Change::Simple(ChangeStep::AddVoter(ME));
-    let rejected = raft.propose_configuration(&again, data);
-    assert_eq!(rejected, Err(Refused::Change(ChangeError::Repeated { node: ME })));
-    assert_eq!(raft.configuration(), &Configuration::lone(ME));
+    let rejected = raft.propose_conf_change(&ConfChange::Noop, Bytes::new());
+    assert_eq!(rejected, Err(RaftError::ChangeWithoutData));
+    let remove = ConfChange::Simple(ChangeStep::Remove(ME));
+    let rejected = raft.propose_conf_change(&remove, data.clone());
+    assert_eq!(rejected, Err(RaftError::Change(ChangeError::NoVoter)));
+    let again = ConfChange::Simple(ChangeStep::AddVoter(ME));
+    let rejected = raft.propose_conf_change(&again, data);
+    assert_eq!(rejected, Err(RaftError::Change(ChangeError::Repeated { node: ME })));
+    assert_eq!(raft.configuration(), &Configuration::single_voter(ME));
 }
 
 #[test]
@@ -318,16 +319,16 @@ fn a_restarted_member_fetches_entries_that_are_not_in_memory() {
     let log: Vec<Entry> = (1..=100).map(|index| entry(index, 1)).collect();
     let mut raft = restarted(config, voted(1), Position::default(), log.clone()).unwrap();
     assert!(raft.status().memory_bytes <= 500);
-    raft.step(Input::Campaign).unwrap();
+    raft.handle(RaftInput::Campaign).unwrap();
     let mut applied = Vec::new();
     let mut fetches = 0;
     while applied.len() < 101 {
-        let output = raft.take();
+        let output = raft.take_output();
         if let Some(persist) = output.persist {
-            raft.step(Input::Persisted(persist.number)).unwrap();
+            raft.handle(RaftInput::Persisted(persist.number)).unwrap();
         }
         for entry in output.committed {
-            raft.step(Input::Applied(entry.index)).unwrap();
+            raft.handle(RaftInput::Applied(entry.index)).unwrap();
             applied.push(entry);
         }
         for Fetch { number, first, last, max_bytes } in output.fetches {
@@ -339,7 +340,7 @@ fn a_restarted_member_fetches_entries_that_are_not_in_memory() {
                 bytes <= max_bytes
             };
             let entries = range.iter().take_while(fits).cloned().collect();
-            raft.step(Input::Fetched(Fetched { number, entries })).unwrap();
+            raft.handle(RaftInput::Fetched(Fetched { number, entries })).unwrap();
         }
     }
     assert_eq!(applied[..100], log[..]);
@@ -354,13 +355,13 @@ fn fetched_entries_are_checked() {
     config.tail_bytes = Entry::OVERHEAD;
     let log: Vec<Entry> = (1..=9).map(|index| entry(index, 1)).collect();
     let mut raft = restarted(config, voted(1), Position::default(), log.clone()).unwrap();
-    raft.step(Input::Campaign).unwrap();
+    raft.handle(RaftInput::Campaign).unwrap();
     let fetch = loop {
-        let output = raft.take();
+        let output = raft.take_output();
         if let Some(fetch) = output.fetches.first() {
             break *fetch;
         }
-        raft.step(Input::Persisted(persist(output).number)).unwrap();
+        raft.handle(RaftInput::Persisted(persist(output).number)).unwrap();
     };
     assert_eq!((fetch.first, fetch.last), (Index(1), Index(9)));
     let number = fetch.number;
@@ -369,23 +370,24 @@ fn fetched_entries_are_checked() {
             entry.index != Index(expected) || entry.term != Term(1) || entry.index > fetch.last
         });
         let found = if expected == 1 && entries.is_empty() { None } else { found.cloned() };
-        Refused::WrongEntries {
+        RaftError::WrongEntries {
             number,
             expected: Index(expected),
             found: found.map(|entry| entry.position()),
         }
     };
     for (entries, expected) in [(vec![], 1), (vec![entry(2, 1)], 1), (vec![entry(1, 2)], 1)] {
-        let rejected = raft.step(Input::Fetched(Fetched { number, entries: entries.clone() }));
+        let rejected =
+            raft.handle(RaftInput::Fetched(Fetched { number, entries: entries.clone() }));
         assert_eq!(rejected, Err(wrong(entries, expected)));
     }
     let beyond: Vec<Entry> = (1..=10).map(|index| entry(index, 1)).collect();
-    let rejected = raft.step(Input::Fetched(Fetched { number, entries: beyond }));
-    assert!(matches!(rejected, Err(Refused::WrongEntries { expected: Index(10), .. })));
-    raft.step(Input::Fetched(Fetched { number, entries: log.clone() })).unwrap();
-    raft.step(Input::Fetched(Fetched { number, entries: log })).expect("late, dropped");
-    assert_eq!(raft.take().committed.len(), 9);
-    assert_eq!(raft.take().committed.len(), 1, "the rest comes from memory");
+    let rejected = raft.handle(RaftInput::Fetched(Fetched { number, entries: beyond }));
+    assert!(matches!(rejected, Err(RaftError::WrongEntries { expected: Index(10), .. })));
+    raft.handle(RaftInput::Fetched(Fetched { number, entries: log.clone() })).unwrap();
+    raft.handle(RaftInput::Fetched(Fetched { number, entries: log })).expect("late, dropped");
+    assert_eq!(raft.take_output().committed.len(), 9);
+    assert_eq!(raft.take_output().committed.len(), 1, "the rest comes from memory");
 }
 
 #[test]
@@ -395,12 +397,12 @@ fn two_changes_in_a_log_prove_that_the_first_is_committed() {
     let log = vec![entry(1, 1), change(2, 1), entry(3, 1), change(4, 1)];
     let mut raft = restarted(config(), voted(1), Position::default(), log).unwrap();
     assert_eq!(raft.status().commit, Index(2));
-    raft.step(Input::Campaign).unwrap();
+    raft.handle(RaftInput::Campaign).unwrap();
     assert_eq!(raft.status().role, Role::Follower, "the campaign is postponed");
-    let output = raft.take();
+    let output = raft.take_output();
     assert!(output.persist.is_none());
     assert_eq!(output.committed.len(), 2);
-    raft.step(Input::ConfigurationRejected { index: Index(2) }).unwrap();
+    raft.handle(RaftInput::ConfigurationRejected { index: Index(2) }).unwrap();
     assert_eq!(raft.status().role, Role::Candidate);
 }
 
@@ -408,7 +410,7 @@ fn two_changes_in_a_log_prove_that_the_first_is_committed() {
 fn a_single_change_in_the_log_does_not_prevent_a_campaign() {
     let log = vec![entry(1, 1), change(2, 1), entry(3, 1)];
     let mut raft = restarted(config(), voted(1), Position::default(), log).unwrap();
-    raft.step(Input::Campaign).unwrap();
+    raft.handle(RaftInput::Campaign).unwrap();
     assert_eq!(raft.status().role, Role::Candidate);
     settle_changes(&mut raft);
     assert_eq!(raft.status().applied, Index(4));
@@ -416,19 +418,19 @@ fn a_single_change_in_the_log_does_not_prevent_a_campaign() {
 
 fn settle_changes(raft: &mut Raft) {
     loop {
-        let output = raft.take();
+        let output = raft.take_output();
         if output.is_empty() {
             return;
         }
         if let Some(persist) = output.persist {
-            raft.step(Input::Persisted(persist.number)).unwrap();
+            raft.handle(RaftInput::Persisted(persist.number)).unwrap();
         }
         for Entry { kind, index, .. } in output.committed {
             let report = match kind {
-                EntryKind::Configuration => Input::ConfigurationRejected { index },
-                EntryKind::Normal | EntryKind::Empty => Input::Applied(index),
+                EntryKind::Configuration => RaftInput::ConfigurationRejected { index },
+                EntryKind::Normal | EntryKind::Empty => RaftInput::Applied(index),
             };
-            raft.step(report).unwrap();
+            raft.handle(report).unwrap();
         }
     }
 }
@@ -441,14 +443,14 @@ fn released_entries_are_no_longer_in_the_log() {
     }
     settle(&mut raft);
     assert_eq!(raft.status().first, Index(1));
-    raft.step(Input::Checkpointed(Index(6))).unwrap();
+    raft.handle(RaftInput::Checkpointed(Index(6))).unwrap();
     assert_eq!(raft.status().first, Index(7));
-    raft.step(Input::Checkpointed(Index(3))).unwrap();
+    raft.handle(RaftInput::Checkpointed(Index(3))).unwrap();
     assert_eq!(raft.status().first, Index(7), "releasing fewer entries changes nothing");
     assert_eq!(raft.term_at(Index(5)), None);
     assert_eq!(raft.term_at(Index(6)), Some(Term(1)), "the next append must name this position");
-    let rejected = raft.step(Input::Checkpointed(Index(11)));
-    let error = Refused::ReleasedTooMuch { found: Index(11), applied: Index(10) };
+    let rejected = raft.handle(RaftInput::Checkpointed(Index(11)));
+    let error = RaftError::ReleasedTooMuch { found: Index(11), applied: Index(10) };
     assert_eq!(rejected, Err(error));
 }
 
@@ -457,29 +459,29 @@ fn truncated_entries_that_return_are_not_durable_until_rewritten() {
     let mut raft = follower(config(), Position::default(), &[entry(1, 2)]);
     for (leader, term, entry, commit) in [(2, 3, entry(1, 1), 0), (3, 4, entry(1, 2), 1)] {
         let previous = Position::default();
-        let body = Body::Append { previous, entries: vec![entry], commit: Index(commit) };
-        let message = Message { from: NodeId(leader), to: ME, term: Term(term), body };
-        raft.step(Input::Message(message)).unwrap();
+        let body = Rpc::Append { previous, entries: vec![entry], commit: Index(commit) };
+        let message = RaftMessage { from: NodeId(leader), to: ME, term: Term(term), body };
+        raft.handle(RaftInput::Message(message)).unwrap();
     }
-    let output = raft.take();
+    let output = raft.take_output();
     assert_eq!(output.committed, [entry(1, 2)], "the disk has held this entry all the time");
-    raft.step(Input::Applied(Index(1))).unwrap();
+    raft.handle(RaftInput::Applied(Index(1))).unwrap();
     let persist = persist(output);
     assert_eq!(persist.truncate_from, Some(Index(1)));
     assert_eq!(raft.status().persisted, Index(0), "a crash after the cut would lose the entry");
-    raft.step(Input::Persisted(persist.number)).unwrap();
+    raft.handle(RaftInput::Persisted(persist.number)).unwrap();
     assert_eq!(raft.status().persisted, Index(1));
 }
 
 #[test]
 fn without_a_leader_nothing_is_forwarded() {
     let mut raft = new_member();
-    assert_eq!(raft.step(Input::Propose(Bytes::new())), Err(Refused::NoLeader));
-    let change = Input::ProposeConfiguration { change: Change::Keep, data: "keep".into() };
-    assert_eq!(raft.step(change.clone()), Err(Refused::NoLeader));
+    assert_eq!(raft.handle(RaftInput::Propose(Bytes::new())), Err(RaftError::NoLeader));
+    let change = RaftInput::ProposeConfiguration { change: ConfChange::Noop, data: "keep".into() };
+    assert_eq!(raft.handle(change.clone()), Err(RaftError::NoLeader));
     let mut raft = leader();
-    raft.step(Input::Propose(Bytes::new())).unwrap();
-    raft.step(change).unwrap();
+    raft.handle(RaftInput::Propose(Bytes::new())).unwrap();
+    raft.handle(change).unwrap();
     assert_eq!(raft.status().last.index, Index(3));
 }
 
@@ -488,52 +490,52 @@ fn without_a_leader_nothing_is_forwarded() {
 #[test]
 fn a_proposal_is_not_forwarded_in_a_later_term() {
     let voters = Configuration::new([ME, NodeId(2), NodeId(3)], []).unwrap();
-    let restart = Restart::new(&config(), HardState::default(), Position::default(), voters);
+    let restart = InitialState::new(&config(), HardState::default(), Position::default(), voters);
     let mut raft = Raft::new(config(), restart, 1).unwrap();
     let heartbeat = |from, term| {
-        let body = Body::Heartbeat { commit: Index(0), round: 1 };
-        Input::Message(Message { from: NodeId(from), to: ME, term: Term(term), body })
+        let body = Rpc::Heartbeat { commit: Index(0), round: 1 };
+        RaftInput::Message(RaftMessage { from: NodeId(from), to: ME, term: Term(term), body })
     };
     let proposed_to = |raft: &mut Raft| {
-        let messages = raft.take().messages;
-        let is_proposal = |message: &&Message| matches!(message.body, Body::Propose { .. });
+        let messages = raft.take_output().messages;
+        let is_proposal = |message: &&RaftMessage| matches!(message.body, Rpc::Propose { .. });
         messages.iter().find(is_proposal).map(|message| message.to)
     };
-    raft.step(heartbeat(2, 1)).unwrap();
-    raft.step(Input::Propose("kept".into())).unwrap();
+    raft.handle(heartbeat(2, 1)).unwrap();
+    raft.handle(RaftInput::Propose("kept".into())).unwrap();
     assert_eq!(proposed_to(&mut raft), Some(NodeId(2)));
-    raft.step(Input::Propose("lost".into())).unwrap();
-    raft.step(heartbeat(3, 2)).unwrap();
+    raft.handle(RaftInput::Propose("lost".into())).unwrap();
+    raft.handle(heartbeat(3, 2)).unwrap();
     assert_eq!(proposed_to(&mut raft), None);
 }
 
 #[test]
 fn a_leader_without_a_possible_successor_stays() {
     let mut raft = leader();
-    raft.step(Input::Transfer(ME)).unwrap();
-    let rejected = raft.step(Input::Transfer(NodeId(2)));
-    assert_eq!(rejected, Err(Refused::NotVoter { node: NodeId(2) }));
-    raft.step(Input::Campaign).unwrap();
-    raft.step(Input::LeaderLost(ME)).unwrap();
-    raft.step(Input::Unreachable(NodeId(2))).unwrap();
-    assert!(raft.take().is_empty());
+    raft.handle(RaftInput::Transfer(ME)).unwrap();
+    let rejected = raft.handle(RaftInput::Transfer(NodeId(2)));
+    assert_eq!(rejected, Err(RaftError::NotVoter { node: NodeId(2) }));
+    raft.handle(RaftInput::Campaign).unwrap();
+    raft.handle(RaftInput::LeaderLost(ME)).unwrap();
+    raft.handle(RaftInput::Unreachable(NodeId(2))).unwrap();
+    assert!(raft.take_output().is_empty());
     assert_eq!(raft.status().role, Role::Leader);
 }
 
 #[test]
 fn a_member_with_an_empty_configuration_does_not_campaign() {
-    let restart = Restart::new(
+    let restart = InitialState::new(
         &config(),
         HardState::default(),
         Position::default(),
         Configuration::default(),
     );
     let mut raft = Raft::new(config(), restart, 1).unwrap();
-    assert_eq!(raft.step(Input::Campaign), Err(Refused::NotVoter { node: ME }));
+    assert_eq!(raft.handle(RaftInput::Campaign), Err(RaftError::NotVoter { node: ME }));
     for _ in 0..1_000 {
-        raft.step(Input::Tick).unwrap();
+        raft.handle(RaftInput::Tick).unwrap();
     }
-    assert!(raft.take().is_empty());
+    assert!(raft.take_output().is_empty());
 }
 
 #[test]
@@ -584,22 +586,22 @@ fn settings_are_checked() {
 fn the_highest_term_causes_no_panic() {
     let last = u64::MAX / 4;
     let mut raft = restarted(config(), voted(last), Position::default(), Vec::new()).unwrap();
-    let rejected = raft.step(Input::Campaign);
-    assert_eq!(rejected, Err(Refused::TermsExhausted { term: Term(last) }));
-    assert!(raft.take().is_empty());
+    let rejected = raft.handle(RaftInput::Campaign);
+    assert_eq!(rejected, Err(RaftError::TermsExhausted { term: Term(last) }));
+    assert!(raft.take_output().is_empty());
 }
 
 /// A member of a cluster of three, with this log and a part of it applied.
 fn follower(config: Config, applied: Position, log: &[Entry]) -> Raft {
     let voters = Configuration::new([ME, NodeId(2), NodeId(3)], []).unwrap();
     let term = log.last().map_or(Term(0), |entry| entry.term);
-    let mut restart = Restart::new(&config, HardState { term, vote: None }, applied, voters);
+    let mut restart = InitialState::new(&config, HardState { term, vote: None }, applied, voters);
     log.iter().for_each(|entry| restart.push(entry.clone()).unwrap());
     Raft::new(config, restart, 1).unwrap()
 }
 
-fn from_leader(term: u64, body: Body) -> Input {
-    Input::Message(Message { from: NodeId(2), to: ME, term: Term(term), body })
+fn from_leader(term: u64, body: Rpc) -> RaftInput {
+    RaftInput::Message(RaftMessage { from: NodeId(2), to: ME, term: Term(term), body })
 }
 
 #[test]
@@ -609,19 +611,19 @@ fn a_snapshot_is_installed_once_no_fetch_is_under_way() {
     let log: Vec<Entry> = (1..=9).map(|index| entry(index, 1)).collect();
     let mut raft = follower(config, Position::default(), &log);
     let previous = log[8].position();
-    let append = Body::Append { previous, entries: Vec::new(), commit: previous.index };
-    raft.step(from_leader(1, append)).unwrap();
-    let fetch = raft.take().fetches[0];
+    let append = Rpc::Append { previous, entries: Vec::new(), commit: previous.index };
+    raft.handle(from_leader(1, append)).unwrap();
+    let fetch = raft.take_output().fetches[0];
     let position = Position::new(Index(20), Term(1));
     let configuration = raft.configuration().clone();
-    raft.step(from_leader(1, Body::Snapshot { position, configuration })).unwrap();
-    assert_eq!(raft.take().install, None, "the fetch reads the log that would be replaced");
+    raft.handle(from_leader(1, Rpc::Snapshot { position, configuration })).unwrap();
+    assert_eq!(raft.take_output().install, None, "the fetch reads the log that would be replaced");
     let entries = log[..3].to_vec();
-    raft.step(Input::Fetched(Fetched { number: fetch.number, entries })).unwrap();
-    let output = raft.take();
+    raft.handle(RaftInput::Fetched(Fetched { number: fetch.number, entries })).unwrap();
+    let output = raft.take_output();
     assert_eq!(output.install.map(|install| install.position), Some(position));
     assert!(output.committed.is_empty() && output.fetches.is_empty());
-    raft.step(Input::Installed(position)).unwrap();
+    raft.handle(RaftInput::Installed(position)).unwrap();
     assert_eq!(raft.status().applied, position.index);
 }
 
@@ -630,10 +632,10 @@ fn an_append_that_contradicts_a_committed_entry_is_rejected() {
     let log = [entry(1, 3), entry(2, 3)];
     let mut raft = follower(config(), log[1].position(), &log);
     let previous = Position::new(Index(2), Term(1));
-    let append = Body::Append { previous, entries: vec![entry(3, 1)], commit: Index(0) };
-    let rejected = raft.step(from_leader(3, append));
+    let append = Rpc::Append { previous, entries: vec![entry(3, 1)], commit: Index(0) };
+    let rejected = raft.handle(from_leader(3, append));
     let what = "its entries conflict with committed entries";
-    assert_eq!(rejected, Err(Refused::Malformed { from: NodeId(2), what }));
+    assert_eq!(rejected, Err(RaftError::Malformed { from: NodeId(2), what }));
     assert_eq!(raft.status().last, log[1].position());
 }
 
@@ -641,31 +643,31 @@ fn an_append_that_contradicts_a_committed_entry_is_rejected() {
 #[test]
 fn no_change_substitutes_for_the_seal() {
     let mut raft = leader();
-    let add = Change::Simple(ChangeStep::AddVoter(NodeId(2)));
-    let index = raft.propose_configuration(&add, Bytes::from_static(b"add")).unwrap().index;
-    let persist = raft.take().persist.unwrap();
-    raft.step(Input::Persisted(persist.number)).unwrap();
-    assert_eq!(raft.take().committed.len(), 1);
-    let configuration = raft.configuration().changed(&add).unwrap();
-    raft.step(Input::ConfigurationApplied { index, configuration }).unwrap();
-    let learn = Change::Simple(ChangeStep::AddLearner(NodeId(3)));
-    let rejected = raft.propose_configuration(&learn, Bytes::from_static(b"learn"));
-    assert_eq!(rejected, Err(Refused::ConfigurationPending { index: index.next() }));
-    assert!(raft.take().persist.unwrap().entries[0].is_leave());
+    let add = ConfChange::Simple(ChangeStep::AddVoter(NodeId(2)));
+    let index = raft.propose_conf_change(&add, Bytes::from_static(b"add")).unwrap().index;
+    let persist = raft.take_output().persist.unwrap();
+    raft.handle(RaftInput::Persisted(persist.number)).unwrap();
+    assert_eq!(raft.take_output().committed.len(), 1);
+    let configuration = raft.configuration().apply(&add).unwrap();
+    raft.handle(RaftInput::ConfigurationApplied { index, configuration }).unwrap();
+    let learn = ConfChange::Simple(ChangeStep::AddLearner(NodeId(3)));
+    let rejected = raft.propose_conf_change(&learn, Bytes::from_static(b"learn"));
+    assert_eq!(rejected, Err(RaftError::ConfigurationPending { index: index.next() }));
+    assert!(raft.take_output().persist.unwrap().entries[0].is_leave());
 }
 
 #[test]
 fn candidates_with_shorter_logs_do_not_delay_the_only_one_that_can_win() {
     let voters = Configuration::new([ME, NodeId(2)], []).unwrap();
-    let mut restart = Restart::new(&config(), voted(1), Position::default(), voters);
+    let mut restart = InitialState::new(&config(), voted(1), Position::default(), voters);
     restart.push(entry(1, 1)).unwrap();
     let mut raft = Raft::new(config(), restart, 1).unwrap();
     let empty = Position::default();
     let stands = (0..2 * u64::from(config().election_ticks)).any(|tick| {
-        let body = Body::Vote { last: empty, committed: empty, transfer: false };
-        let message = Message { from: NodeId(2), to: ME, term: Term(tick + 2), body };
-        raft.step(Input::Message(message)).unwrap();
-        raft.step(Input::Tick).unwrap();
+        let body = Rpc::Vote { last: empty, committed: empty, ignore_lease: false };
+        let message = RaftMessage { from: NodeId(2), to: ME, term: Term(tick + 2), body };
+        raft.handle(RaftInput::Message(message)).unwrap();
+        raft.handle(RaftInput::Tick).unwrap();
         raft.status().role != Role::Follower
     });
     assert!(stands, "two election timeouts have passed: {:?}", raft.status());

@@ -21,7 +21,7 @@ fn flush(cluster: &mut Cluster, number: u64) {
 }
 
 fn write(cluster: &mut Cluster, number: u64, word: &'static str) {
-    cluster.raft(number).step(Input::Propose(word.into())).unwrap();
+    cluster.raft(number).handle(RaftInput::Propose(word.into())).unwrap();
     cluster.settle();
 }
 

@@ -22,7 +22,7 @@ fn without_leader(size: u64, leader: u64) -> Cluster {
 
 /// One of the remaining members learns of the crash, and up to `steps` messages arrive.
 fn notice(cluster: &mut Cluster, number: u64, leader: u64, steps: u64) {
-    cluster.raft(number).step(Input::LeaderLost(id(leader))).unwrap();
+    cluster.raft(number).handle(RaftInput::LeaderLost(id(leader))).unwrap();
     cluster.take(id(number));
     for _ in 0..steps {
         cluster.deliver();

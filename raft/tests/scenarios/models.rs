@@ -56,21 +56,21 @@ fn candidate(voters: u64, outgoing: u64) -> Raft {
     let mut config = Config::new(ME);
     config.pre_vote = false;
     let members = configuration(voters, outgoing);
-    let restart = Restart::new(&config, HardState::default(), Position::default(), members);
+    let restart = InitialState::new(&config, HardState::default(), Position::default(), members);
     let mut raft = Raft::new(config, restart, 1).unwrap();
-    raft.step(Input::Campaign).unwrap();
-    let vote = raft.take().persist.unwrap();
-    raft.step(Input::Persisted(vote.number)).unwrap();
+    raft.handle(RaftInput::Campaign).unwrap();
+    let vote = raft.take_output().persist.unwrap();
+    raft.handle(RaftInput::Persisted(vote.number)).unwrap();
     raft
 }
 
-fn hear(raft: &mut Raft, from: u64, body: Body) {
-    let message = Message { from: NodeId(from), to: ME, term: Term(1), body };
-    raft.step(Input::Message(message)).unwrap();
+fn hear(raft: &mut Raft, from: u64, body: Rpc) {
+    let message = RaftMessage { from: NodeId(from), to: ME, term: Term(1), body };
+    raft.handle(RaftInput::Message(message)).unwrap();
 }
 
 fn vote(raft: &mut Raft, from: u64, granted: bool) {
-    hear(raft, from, Body::VoteAnswer { granted, committed: Position::default() });
+    hear(raft, from, Rpc::VoteResponse { granted, committed: Position::default() });
 }
 
 #[test]
@@ -121,17 +121,17 @@ fn an_entry_is_committed_when_both_majorities_hold_it_durably() {
             }
         }
         assert_eq!(leader.status().role, Role::Leader, "{voters:b} {outgoing:b}");
-        let first = leader.take().persist.unwrap().number;
+        let first = leader.take_output().persist.unwrap().number;
         for _ in 0..2 {
             leader.propose(Bytes::from_static(b"entry")).unwrap();
         }
         for own in [0, 1, 3] {
             let mut leader = leader.clone();
             if own > 0 {
-                leader.step(Input::Persisted(first)).unwrap();
-                let second = leader.take().persist.unwrap().number;
+                leader.handle(RaftInput::Persisted(first)).unwrap();
+                let second = leader.take_output().persist.unwrap().number;
                 if own > 1 {
-                    leader.step(Input::Persisted(second)).unwrap();
+                    leader.handle(RaftInput::Persisted(second)).unwrap();
                 }
             }
             for given in responses(voters, outgoing, 4) {
@@ -144,7 +144,7 @@ fn an_entry_is_committed_when_both_majorities_hold_it_durably() {
                 let mut raft = leader.clone();
                 for &(from, matched) in given.iter().filter(|(_, matched)| *matched > 0) {
                     let matched = Index(matched);
-                    hear(&mut raft, from, Body::Appended { matched, counts: true });
+                    hear(&mut raft, from, Rpc::AppendResponse { matched, counts: true });
                 }
                 let found = raft.status().commit;
                 let case = format!("{voters:b} {outgoing:b}, own {own}, others {given:?}");

@@ -53,19 +53,19 @@ fn section_5_2_each_term_has_at_most_one_leader() {
 #[test]
 fn section_5_2_a_member_votes_once_in_a_term_even_after_a_crash() {
     let mut cluster = Cluster::new(&[1, 2, 3]);
-    let ask = |from: u64| Message {
+    let ask = |from: u64| RaftMessage {
         from: id(from),
         to: id(3),
         term: Term(5),
-        body: Body::Vote {
+        body: Rpc::Vote {
             last: Position::new(Index(9), Term(4)),
             committed: Position::default(),
-            transfer: false,
+            ignore_lease: false,
         },
     };
     let responses = |cluster: &mut Cluster| -> Vec<(NodeId, bool)> {
-        let granted = |message: Message| match message.body {
-            Body::VoteAnswer { granted, .. } => Some((message.to, granted)),
+        let granted = |message: RaftMessage| match message.body {
+            Rpc::VoteResponse { granted, .. } => Some((message.to, granted)),
             _ => None,
         };
         cluster.in_flight.drain(..).filter_map(granted).collect()
@@ -88,7 +88,7 @@ fn section_5_2_a_member_votes_once_in_a_term_even_after_a_crash() {
 #[test]
 fn section_5_2_a_candidate_requests_votes_once_its_own_vote_is_durable() {
     let mut cluster = Cluster::with(&[1, 2, 3], &[], Some(|config| config.pre_vote = false));
-    cluster.raft(1).step(Input::Campaign).unwrap();
+    cluster.raft(1).handle(RaftInput::Campaign).unwrap();
     cluster.take(id(1));
     assert!(cluster.in_flight.is_empty() && cluster.member(1).persist.is_some());
     cluster.member(1).finish_persist();
@@ -186,7 +186,7 @@ fn section_5_3_figure_7_every_follower_gets_the_leaders_log() {
         // Member 3 has the leader's log and votes for member 1.
         let mut cluster = with_logs(&[(1, leader), (2, terms), (3, leader)]);
         cluster.part(&[2], &[1, 3]);
-        cluster.raft(1).step(Input::Campaign).unwrap();
+        cluster.raft(1).handle(RaftInput::Campaign).unwrap();
         cluster.settle();
         assert_eq!(cluster.role(1), Role::Leader);
         cluster.heal();
@@ -208,15 +208,15 @@ fn section_5_3_a_conflict_costs_one_probe_a_term() {
     cluster.part(&[2], &[1, 3]);
     cluster.elect(1);
     cluster.heal();
-    cluster.raft(1).step(Input::Unreachable(id(2))).unwrap();
+    cluster.raft(1).handle(RaftInput::Unreachable(id(2))).unwrap();
     let mut rejected = 0;
     for _ in 0..6 {
         for number in [1, 2, 3] {
-            cluster.raft(number).step(Input::Tick).unwrap();
+            cluster.raft(number).handle(RaftInput::Tick).unwrap();
         }
         for _ in 0..2_000 {
             let refusal = cluster.in_flight.front().map(|message| &message.body);
-            rejected += u64::from(matches!(refusal, Some(Body::AppendRefused { .. })));
+            rejected += u64::from(matches!(refusal, Some(Rpc::AppendRejected { .. })));
             cluster.deliver();
             for number in [1, 2, 3] {
                 cluster.take(id(number));
@@ -237,8 +237,8 @@ fn section_5_4_1_a_candidate_that_lacks_a_committed_entry_loses() {
     write(&mut cluster, &["a"]);
     cluster.crash(1);
     cluster.heal();
-    cluster.raft(3).step(Input::LeaderLost(id(1))).unwrap();
-    cluster.raft(2).step(Input::LeaderLost(id(1))).unwrap();
+    cluster.raft(3).handle(RaftInput::LeaderLost(id(1))).unwrap();
+    cluster.raft(2).handle(RaftInput::LeaderLost(id(1))).unwrap();
     cluster.tick(60);
     assert_eq!(cluster.leader(), Some(id(2)));
     assert_eq!(cluster.words(3), ["a"]);
@@ -256,11 +256,11 @@ fn section_5_4_2_figure_8_an_entry_of_an_earlier_term_is_not_committed_by_counti
         member.start();
     }
     cluster.part(&[4, 5], &[1, 2, 3]);
-    cluster.raft(1).step(Input::Campaign).unwrap();
+    cluster.raft(1).handle(RaftInput::Campaign).unwrap();
     // The entry of term 4 stays with the leader; only the older entry arrives at the others.
     for _ in 0..200 {
         if let Some(mut message) = cluster.in_flight.pop_front() {
-            if let Body::Append { entries, .. } = &mut message.body {
+            if let Rpc::Append { entries, .. } = &mut message.body {
                 entries.retain(|entry| entry.term < Term(4));
             }
             cluster.arrive(message);
@@ -281,7 +281,7 @@ fn section_5_4_2_figure_8_an_entry_of_an_earlier_term_is_not_committed_by_counti
     cluster.heal();
     cluster.in_flight.clear();
     for number in [2, 3] {
-        cluster.raft(number).step(Input::LeaderLost(id(1))).unwrap();
+        cluster.raft(number).handle(RaftInput::LeaderLost(id(1))).unwrap();
     }
     cluster.in_flight.clear();
     cluster.part(&[2, 3], &[2, 3]);
@@ -345,7 +345,7 @@ fn section_6_a_member_withholds_its_vote_while_it_hears_from_a_leader() {
     let mut cluster = Cluster::with(&[1, 2, 3], &[], Some(|config| config.pre_vote = false));
     cluster.elect(1);
     let term = cluster.status(1).term;
-    cluster.raft(3).step(Input::Campaign).unwrap();
+    cluster.raft(3).handle(RaftInput::Campaign).unwrap();
     cluster.settle();
     assert_eq!(cluster.role(1), Role::Leader);
     assert_eq!(cluster.status(2).term, term);
@@ -355,7 +355,7 @@ fn section_6_a_member_withholds_its_vote_while_it_hears_from_a_leader() {
 fn section_6_2_a_leader_without_a_quorum_steps_down() {
     let mut cluster = led();
     cluster.part(&[1], &[2, 3]);
-    cluster.raft(1).step(Input::Read(ReadId(1))).unwrap();
+    cluster.raft(1).handle(RaftInput::Read(ReadId(1))).unwrap();
     cluster.tick_at(&[1], 20);
     assert_eq!(cluster.role(1), Role::Follower);
     assert_eq!(cluster.member(1).reads_failed, [ReadId(1)]);
@@ -383,12 +383,12 @@ fn a_lost_connection_to_the_leader_starts_an_election_at_once() {
     let mut cluster = led();
     cluster.crash(1);
     for number in [2, 3] {
-        cluster.raft(number).step(Input::LeaderLost(id(1))).unwrap();
+        cluster.raft(number).handle(RaftInput::LeaderLost(id(1))).unwrap();
     }
     cluster.settle();
     assert_eq!(cluster.leader(), Some(id(3)), "without a tick; the highest id campaigns first");
     // If only one member has lost its connection, the leader stays.
-    cluster.raft(2).step(Input::LeaderLost(id(3))).unwrap();
+    cluster.raft(2).handle(RaftInput::LeaderLost(id(3))).unwrap();
     cluster.settle();
     assert_eq!(cluster.leader(), Some(id(3)));
     cluster.tick(3);
@@ -403,7 +403,7 @@ fn section_6_a_joint_change_survives_its_leader() {
         cluster.add(number, State::default());
     }
     let steps = [4, 5].map(|number| ChangeStep::AddLearner(id(number)));
-    let learn = Change::Joint { steps: steps.to_vec(), leaves_by_itself: true };
+    let learn = ConfChange::Joint { steps: steps.to_vec(), auto_leave: true };
     cluster.change(1, &learn).unwrap();
     cluster.tick(30);
     let steps = vec![
@@ -412,7 +412,7 @@ fn section_6_a_joint_change_survives_its_leader() {
         ChangeStep::Remove(id(1)),
         ChangeStep::Remove(id(2)),
     ];
-    let swap = Change::Joint { steps, leaves_by_itself: true };
+    let swap = ConfChange::Joint { steps, auto_leave: true };
     cluster.change(1, &swap).unwrap();
     // The entry reaches all members. The leader crashes before any of them has applied the entry.
     for _ in 0..3 {
@@ -440,7 +440,7 @@ fn section_6_a_joint_change_survives_its_leader() {
 fn section_6_a_leader_that_removes_itself_transfers_leadership() {
     let mut cluster = led();
     let term = cluster.status(1).term;
-    cluster.change(1, &Change::Simple(ChangeStep::Remove(id(1)))).unwrap();
+    cluster.change(1, &ConfChange::Simple(ChangeStep::Remove(id(1)))).unwrap();
     cluster.settle();
     assert_eq!(cluster.role(1), Role::Follower);
     let leader = cluster.leader().expect("a successor leads without a tick");
@@ -454,7 +454,7 @@ fn section_6_a_leader_that_removes_itself_transfers_leadership() {
 #[test]
 fn a_successor_takes_over_although_it_has_to_apply_a_change_first() {
     let mut cluster = led();
-    cluster.change(1, &Change::Simple(ChangeStep::Remove(id(1)))).unwrap();
+    cluster.change(1, &ConfChange::Simple(ChangeStep::Remove(id(1)))).unwrap();
     for _ in 0..30 {
         while cluster.deliver() {}
         for member in cluster.ups() {
@@ -472,7 +472,7 @@ fn a_remaining_voter_knows_of_a_removal_from_its_log() {
     // Of two voters, the leader removes itself and never comes back.
     let mut cluster = Cluster::new(&[1, 2]);
     cluster.elect(1);
-    cluster.change(1, &Change::Simple(ChangeStep::Remove(id(1)))).unwrap();
+    cluster.change(1, &ConfChange::Simple(ChangeStep::Remove(id(1)))).unwrap();
     cluster.settle();
     assert_eq!(cluster.role(1), Role::Follower);
     cluster.crash(1);
@@ -488,21 +488,21 @@ fn section_4_2_1_a_learner_that_lags_is_not_promoted() {
     let mut cluster = led();
     cluster.add(4, State::default());
     cluster.cut.insert((id(1), id(4)));
-    cluster.change(1, &Change::Simple(ChangeStep::AddLearner(id(4)))).unwrap();
+    cluster.change(1, &ConfChange::Simple(ChangeStep::AddLearner(id(4)))).unwrap();
     cluster.settle();
     write(&mut cluster, &["a", "b"]);
-    let promote = Change::Simple(ChangeStep::AddVoter(id(4)));
+    let promote = ConfChange::Simple(ChangeStep::AddVoter(id(4)));
     let rejected = cluster.change(1, &promote).expect_err("the learner has no entry yet");
-    assert!(matches!(rejected, Refused::NotCaughtUp { node: NodeId(4), .. }), "{rejected}");
+    assert!(matches!(rejected, RaftError::NotCaughtUp { node: NodeId(4), .. }), "{rejected}");
     cluster.heal();
     cluster.tick(12);
     cluster.change(1, &promote).unwrap();
     cluster.settle();
     assert!(cluster.raft(4).configuration().is_voter(id(4)));
-    let pending = cluster.change(1, &Change::Keep).map(drop);
+    let pending = cluster.change(1, &ConfChange::Noop).map(drop);
     assert_eq!(pending, Ok(()));
-    let second = cluster.change(1, &Change::Keep).map(drop);
-    assert!(matches!(second, Err(Refused::ConfigurationPending { .. })), "one change at a time");
+    let second = cluster.change(1, &ConfChange::Noop).map(drop);
+    assert!(matches!(second, Err(RaftError::ConfigurationPending { .. })), "one change at a time");
 }
 
 #[test]
@@ -551,7 +551,7 @@ fn section_8_a_response_to_an_earlier_round_confirms_no_read() {
     let ready = cluster.member(1).reads.len();
     // A heartbeat round starts before the read arrives, and its responses arrive after it.
     for _ in 0..2 {
-        cluster.raft(1).step(Input::Tick).unwrap();
+        cluster.raft(1).handle(RaftInput::Tick).unwrap();
     }
     cluster.take(id(1));
     let round = cluster.in_flight.drain(..).collect::<Vec<_>>();
@@ -561,8 +561,8 @@ fn section_8_a_response_to_an_earlier_round_confirms_no_read() {
     for number in [2, 3] {
         cluster.take(id(number));
     }
-    let responses: Vec<Message> = cluster.in_flight.drain(..).collect();
-    cluster.raft(1).step(Input::Read(ReadId(7))).unwrap();
+    let responses: Vec<RaftMessage> = cluster.in_flight.drain(..).collect();
+    cluster.raft(1).handle(RaftInput::Read(ReadId(7))).unwrap();
     cluster.take(id(1));
     for answer in responses {
         cluster.arrive(answer);
@@ -591,7 +591,7 @@ fn a_partitioned_leader_soon_reports_quorum_loss() {
 fn a_responsive_member_is_always_active() {
     let mut cluster = led();
     for tick in 0..30 {
-        cluster.raft(1).step(Input::Tick).unwrap();
+        cluster.raft(1).handle(RaftInput::Tick).unwrap();
         assert!(cluster.raft(1).peers().all(|peer| peer.active), "tick {tick}");
         cluster.settle();
     }
@@ -605,15 +605,15 @@ fn a_responsive_member_is_always_active() {
 fn section_3_10_leadership_is_transferred() {
     let mut cluster = led();
     write(&mut cluster, &["a"]);
-    cluster.raft(1).step(Input::Transfer(id(3))).unwrap();
+    cluster.raft(1).handle(RaftInput::Transfer(id(3))).unwrap();
     let rejected = cluster.raft(1).propose(Bytes::new());
-    assert_eq!(rejected, Err(Refused::Transferring { to: id(3) }));
+    assert_eq!(rejected, Err(RaftError::Transferring { to: id(3) }));
     cluster.settle();
     assert_eq!(cluster.leader(), Some(id(3)), "without a tick");
     // A transfer to an unreachable member is aborted after an election timeout.
     cluster.part(&[2], &[1, 3]);
     write_at(&mut cluster, 3, &["b"]);
-    cluster.raft(3).step(Input::Transfer(id(2))).unwrap();
+    cluster.raft(3).handle(RaftInput::Transfer(id(2))).unwrap();
     cluster.tick(9);
     assert_eq!(cluster.status(3).transferring, Some(id(2)));
     cluster.tick(2);
@@ -625,7 +625,7 @@ fn section_3_10_leadership_is_transferred() {
 #[test]
 fn proposals_of_followers_reach_the_leader() {
     let mut cluster = led();
-    cluster.raft(2).step(Input::Propose("a".into())).unwrap();
+    cluster.raft(2).handle(RaftInput::Propose("a".into())).unwrap();
     cluster.settle();
     assert_eq!(cluster.words(3), ["a"]);
 }
@@ -642,7 +642,7 @@ fn a_member_with_a_corrupt_log_neither_votes_nor_counts_until_it_has_recovered()
     cluster.heal();
     cluster.restart(2);
     assert!(cluster.status(2).recovering);
-    assert_eq!(cluster.raft(2).step(Input::Campaign), Err(Refused::Recovering));
+    assert_eq!(cluster.raft(2).handle(RaftInput::Campaign), Err(RaftError::Recovering));
     cluster.tick(100);
     assert_eq!(cluster.leader(), None, "no running member has the entry");
     cluster.restart(1);

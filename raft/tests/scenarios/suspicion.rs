@@ -14,8 +14,8 @@ fn led_by_1(size: u64, settings: Option<fn(&mut Config)>) -> Cluster {
 fn a_minority_changes_nothing_even_with_pre_vote_disabled() {
     let mut cluster = led_by_1(5, Some(|config| config.pre_vote = false));
     let term = cluster.status(1).term;
-    cluster.raft(2).step(Input::Read(ReadId(1))).unwrap();
-    cluster.raft(2).step(Input::Propose("kept".into())).unwrap();
+    cluster.raft(2).handle(RaftInput::Read(ReadId(1))).unwrap();
+    cluster.raft(2).handle(RaftInput::Propose("kept".into())).unwrap();
     cluster.raft(2).suspect_leader();
     cluster.raft(3).suspect_leader();
     cluster.settle();

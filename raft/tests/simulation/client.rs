@@ -34,7 +34,7 @@ impl World {
         } else if drawn < transfers {
             self.transfer(slot)
         } else if drawn < transfers + 2 {
-            self.call(slot, Input::Campaign)
+            self.call(slot, RaftInput::Campaign)
         } else {
             let several = if self.chance.permille(200) { self.chance.between(2, 6) } else { 1 };
             for _ in 0..several {
@@ -76,7 +76,7 @@ impl World {
     }
 
     /// Passes a client request to a member.
-    fn call(&mut self, slot: usize, input: Input) -> Checked {
+    fn call(&mut self, slot: usize, input: RaftInput) -> Checked {
         self.totals.steps += 1;
         self.totals.calls += 1;
         let result = self.input(slot, input)?;
@@ -84,22 +84,22 @@ impl World {
     }
 
     /// Accepts the errors that a client may legitimately get. Any other error is a violation.
-    pub(crate) fn check_result(&mut self, slot: usize, result: Result<(), Refused>) -> Checked {
+    pub(crate) fn check_result(&mut self, slot: usize, result: Result<(), RaftError>) -> Checked {
         match result {
-            Err(Refused::Full { .. } | Refused::TooManyReads { .. }) => {
+            Err(RaftError::Full { .. } | RaftError::TooManyReads { .. }) => {
                 self.totals.rejected_full += 1;
             }
-            Err(Refused::ConfigurationPending { .. }) => self.totals.rejected_pending += 1,
+            Err(RaftError::ConfigurationPending { .. }) => self.totals.rejected_pending += 1,
             Ok(())
             | Err(
-                Refused::NotLeader { .. }
-                | Refused::NoLeader
-                | Refused::Transferring { .. }
-                | Refused::Change(_)
-                | Refused::NotCaughtUp { .. }
-                | Refused::NoQuorumLeft { .. }
-                | Refused::Recovering
-                | Refused::NotVoter { .. },
+                RaftError::NotLeader { .. }
+                | RaftError::NoLeader
+                | RaftError::Transferring { .. }
+                | RaftError::Change(_)
+                | RaftError::NotCaughtUp { .. }
+                | RaftError::NoQuorumLeft { .. }
+                | RaftError::Recovering
+                | RaftError::NotVoter { .. },
             ) => {}
             Err(refused) => return Err(Violation(format!("member {}: {refused:?}", slot + 1))),
         }
@@ -118,7 +118,7 @@ impl World {
         let padding = self.chance.size(0, 40);
         let data = machine::write(request, key, padding);
         if !self.members[slot].is_leader() || self.chance.permille(300) {
-            return self.call(slot, Input::Propose(data)).map(|()| request);
+            return self.call(slot, RaftInput::Propose(data)).map(|()| request);
         }
         self.totals.steps += 1;
         self.totals.calls += 1;
@@ -133,7 +133,7 @@ impl World {
         member.last_read += 1;
         let (life, id) = (member.life, ReadId(member.last_read));
         let read = self.oracle.reads.begin(life, id, self.oracle.committed());
-        self.call(slot, Input::Read(id))?;
+        self.call(slot, RaftInput::Read(id))?;
         Ok(read)
     }
 
@@ -147,7 +147,7 @@ impl World {
             self.totals.transfers += 1;
             self.transfer = Some((self.members[slot].status().term, to.0 as usize - 1));
         }
-        self.call(slot, Input::Transfer(to))
+        self.call(slot, RaftInput::Transfer(to))
     }
 
     /// Proposes a configuration change based on this member's configuration.
@@ -161,18 +161,18 @@ impl World {
     pub(crate) fn propose_change(
         &mut self,
         slot: usize,
-        change: Change,
+        change: ConfChange,
         rejected: bool,
     ) -> Checked {
         let data = machine::change_data(&change, self.request(slot), rejected);
         if !self.members[slot].is_leader() || self.chance.permille(300) {
-            return self.call(slot, Input::ProposeConfiguration { change, data });
+            return self.call(slot, RaftInput::ProposeConfiguration { change, data });
         }
         self.totals.steps += 1;
         self.totals.calls += 1;
         let seen = self.members[slot].configuration().clone();
         let core = self.members[slot].core_mut();
-        let result = core.propose_configuration(&change, data).map(drop);
+        let result = core.propose_conf_change(&change, data).map(drop);
         if result.is_ok() {
             self.totals.promotions += u64::from(promotes(&change, &seen));
             self.oracle.promoting(&self.members, slot, &change).map_err(by(slot))?;
@@ -183,14 +183,14 @@ impl World {
         self.check_result(slot, result)
     }
 
-    fn choose_change(&mut self, seen: &Configuration) -> Checked<Option<Change>> {
+    fn choose_change(&mut self, seen: &Configuration) -> Checked<Option<ConfChange>> {
         if seen.is_joint() {
             // Sometimes choose a change that must be rejected.
             let leave = self.chance.permille(900);
-            return Ok(Some(if leave { Change::Leave } else { Change::Keep }));
+            return Ok(Some(if leave { ConfChange::Leave } else { ConfChange::Noop }));
         }
         if self.chance.permille(50) {
-            return Ok(Some(Change::Keep));
+            return Ok(Some(ConfChange::Noop));
         }
         let joint = self.chance.permille(450);
         let count = if joint { self.chance.between(1, 4) } else { 1 };
@@ -204,10 +204,10 @@ impl World {
             return Ok(None);
         }
         if !joint {
-            return Ok(Some(Change::Simple(steps[0])));
+            return Ok(Some(ConfChange::Simple(steps[0])));
         }
-        let leaves_by_itself = self.chance.permille(700);
-        Ok(Some(Change::Joint { steps, leaves_by_itself }))
+        let auto_leave = self.chance.permille(700);
+        Ok(Some(ConfChange::Joint { steps, auto_leave }))
     }
 
     /// Chooses a step for a member that `steps` does not affect yet.
@@ -273,12 +273,12 @@ impl World {
 }
 
 /// Whether a change promotes a learner.
-fn promotes(change: &Change, seen: &Configuration) -> bool {
+fn promotes(change: &ConfChange, seen: &Configuration) -> bool {
     let promoted =
         |step: &ChangeStep| matches!(step, ChangeStep::AddVoter(node) if seen.is_learner(*node));
     match change {
-        Change::Simple(step) => promoted(step),
-        Change::Joint { steps, .. } => steps.iter().any(promoted),
-        Change::Keep | Change::Leave => false,
+        ConfChange::Simple(step) => promoted(step),
+        ConfChange::Joint { steps, .. } => steps.iter().any(promoted),
+        ConfChange::Noop | ConfChange::Leave => false,
     }
 }

@@ -166,15 +166,16 @@ impl Disk {
         &self,
         config: &Config,
         chance: &mut Chance,
-    ) -> Result<Restart, StartError> {
+    ) -> Result<InitialState, StartError> {
         let State { position, configuration, .. } = &self.checkpoint;
-        let mut restart = Restart::new(config, self.hard_state, *position, configuration.clone());
+        let mut restart =
+            InitialState::new(config, self.hard_state, *position, configuration.clone());
         let back = if chance.permille(500) { 0 } else { chance.below(20) };
         let from = Index(position.index.next().0.saturating_sub(back)).max(self.first());
         for entry in self.entries.iter().filter(|entry| entry.index >= from) {
             restart.push(entry.clone())?;
         }
-        restart.log_begins_at(self.first());
+        restart.set_first_index(self.first());
         if self.damage.is_some() {
             restart.recovering();
         }

@@ -1,6 +1,6 @@
 //! Simulation events, and the unit of virtual time.
 
-use revd_raft::{FetchNumber, Message, NodeId, SnapshotOutcome};
+use revd_raft::{FetchNumber, NodeId, RaftMessage, SnapshotOutcome};
 use revd_sim::{Life, Time};
 
 /// The length of a tick on an exact clock.
@@ -11,9 +11,9 @@ pub(crate) enum Event {
     /// A member's clock ticks.
     Tick(Life),
     /// A message reaches its receiver.
-    Deliver(Message),
+    Deliver(RaftMessage),
     /// A snapshot reaches its receiver. The sender reports the outcome, unless it has restarted.
-    Snapshot(Life, Message),
+    Snapshot(Life, RaftMessage),
     /// The disk has finished its first job.
     Disk(Life),
     /// A fetch has read the log.
@@ -33,7 +33,7 @@ pub(crate) enum Event {
     /// Clients send a round of requests.
     Client,
     /// The crash-looping member restarts again.
-    Restart,
+    InitialState,
     /// A fault is injected.
     Fault,
     /// All partitions heal.

@@ -217,7 +217,7 @@ impl World {
             return Ok(());
         }
         self.members[slot].disk.release(release);
-        self.report(slot, Input::Checkpointed(release))
+        self.report(slot, RaftInput::Checkpointed(release))
     }
 
     /// Shuts down removed members when another member knows that their removal is sealed. A leader

@@ -117,7 +117,7 @@ impl World {
         }
         let Some(leader) = self.leader() else { return Ok(()) };
         if self.members[leader].configuration().is_joint() {
-            self.propose_change(leader, Change::Leave, false)?;
+            self.propose_change(leader, ConfChange::Leave, false)?;
         }
         if probes.committed.is_none() {
             probes.committed = Some(self.oracle.committed().next());
@@ -184,7 +184,7 @@ impl World {
         })?;
         let Some(leader) = self.leader() else { return Ok(()) };
         if self.members[leader].configuration().is_joint() {
-            self.propose_change(leader, Change::Leave, false)?;
+            self.propose_change(leader, ConfChange::Leave, false)?;
         }
         self.wait_for("a change of members", |world| {
             world.leader().is_some_and(|slot| {
@@ -255,7 +255,7 @@ impl World {
         let Some(leader) = self.leader() else { return Ok(()) };
         let voters = self.oracle.configuration().1.voters().to_vec();
         let to = self.chance.pick(&voters);
-        self.report(leader, Input::Transfer(to))?;
+        self.report(leader, RaftInput::Transfer(to))?;
         let to = to.0 as usize - 1;
         self.wait_for("a transfer", |world| world.leader() == Some(to))?;
         self.wait_for("the successor's term", |world| world.follow(to))
@@ -300,7 +300,7 @@ impl World {
             let is_down = |node: NodeId| !serving.contains(&(node.0 as usize - 1));
             applied == last.index && peers.all(|peer| peer.matched == applied || is_down(peer.id))
         })?;
-        self.propose_change(leader, Change::Simple(ChangeStep::Remove(node)), false)
+        self.propose_change(leader, ConfChange::Simple(ChangeStep::Remove(node)), false)
     }
 
     /// Crashes all members and restarts only a majority. The restarted members may have applied

@@ -35,7 +35,7 @@ pub(crate) enum Effect {
     /// A request has written a register.
     Written { key: usize, request: u64 },
     /// The configuration has changed.
-    Changed(Change),
+    Changed(ConfChange),
     /// The state machine has rejected a change of configuration, as on every member.
     Rejected,
 }
@@ -122,15 +122,15 @@ fn written(data: &[u8]) -> (usize, u64) {
 }
 
 /// The payload of a change: request, whether the state machine rejects it, kind, steps.
-pub(crate) fn change_data(change: &Change, request: u64, rejected: bool) -> Bytes {
+pub(crate) fn change_data(change: &ConfChange, request: u64, rejected: bool) -> Bytes {
     let mut data = request.to_le_bytes().to_vec();
     data.push(u8::from(rejected));
     let (kind, steps) = match change {
-        Change::Keep => (0, &[][..]),
-        Change::Simple(step) => (1, std::slice::from_ref(step)),
-        Change::Joint { steps, leaves_by_itself: false } => (2, &steps[..]),
-        Change::Joint { steps, leaves_by_itself: true } => (3, &steps[..]),
-        Change::Leave => (4, &[][..]),
+        ConfChange::Noop => (0, &[][..]),
+        ConfChange::Simple(step) => (1, std::slice::from_ref(step)),
+        ConfChange::Joint { steps, auto_leave: false } => (2, &steps[..]),
+        ConfChange::Joint { steps, auto_leave: true } => (3, &steps[..]),
+        ConfChange::Leave => (4, &[][..]),
     };
     data.push(kind);
     for step in steps {
@@ -145,9 +145,9 @@ pub(crate) fn change_data(change: &Change, request: u64, rejected: bool) -> Byte
 }
 
 /// Decodes the change in an entry. Returns `None` if the state machine must reject it.
-pub(crate) fn change(data: &[u8]) -> Option<Change> {
+pub(crate) fn change(data: &[u8]) -> Option<ConfChange> {
     if data.is_empty() {
-        return Some(Change::Leave);
+        return Some(ConfChange::Leave);
     }
     if data[8] != 0 {
         return None;
@@ -162,9 +162,9 @@ pub(crate) fn change(data: &[u8]) -> Option<Change> {
     });
     let mut steps: Vec<ChangeStep> = steps.collect();
     Some(match data[9] {
-        0 => Change::Keep,
-        1 => Change::Simple(steps.remove(0)),
-        kind @ (2 | 3) => Change::Joint { steps, leaves_by_itself: kind == 3 },
-        _ => Change::Leave,
+        0 => ConfChange::Noop,
+        1 => ConfChange::Simple(steps.remove(0)),
+        kind @ (2 | 3) => ConfChange::Joint { steps, auto_leave: kind == 3 },
+        _ => ConfChange::Leave,
     })
 }

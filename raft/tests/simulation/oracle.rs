@@ -211,16 +211,21 @@ impl Oracle {
     }
 
     /// Checks an outgoing message: everything that it claims must be durable.
-    pub(crate) fn sent(&mut self, members: &[Member], slot: usize, message: &Message) -> Checked {
+    pub(crate) fn sent(
+        &mut self,
+        members: &[Member],
+        slot: usize,
+        message: &RaftMessage,
+    ) -> Checked {
         let member = &members[slot];
         let (term, to) = (message.term, message.to.0 as usize - 1);
         ensure!(term <= member.status().term, "sends a message in term {term}, ahead of its own");
         match &message.body {
-            Body::Vote { .. } => ensure!(
+            Rpc::Vote { .. } => ensure!(
                 self.votes.durable(term, slot) == Some(slot),
                 "campaigns in term {term} before its own vote is durable"
             ),
-            Body::VoteAnswer { granted: true, .. } => {
+            Rpc::VoteResponse { granted: true, .. } => {
                 ensure!(member.disk.damage.is_none(), "votes before its log is recovered");
                 ensure!(
                     self.votes.durable(term, slot) == Some(to),
@@ -229,7 +234,7 @@ impl Oracle {
                     self.votes.durable(term, slot).map(|slot| slot + 1)
                 );
             }
-            Body::Append { previous, entries, commit } => {
+            Rpc::Append { previous, entries, commit } => {
                 self.check_leads(slot, message)?;
                 ensure!(*commit <= self.committed(), "sends the uncommitted index {commit}");
                 let mut before = previous.term;
@@ -239,16 +244,16 @@ impl Oracle {
                     before = entry.term;
                 }
             }
-            Body::Heartbeat { commit, .. } => {
+            Rpc::Heartbeat { commit, .. } => {
                 self.check_leads(slot, message)?;
                 ensure!(*commit <= self.committed(), "sends the uncommitted index {commit}");
             }
-            Body::TimeoutNow | Body::ReadAnswer { .. } => self.check_leads(slot, message)?,
-            Body::Read { .. } => ensure!(
+            Rpc::TimeoutNow | Rpc::ReadIndexResponse { .. } => self.check_leads(slot, message)?,
+            Rpc::ReadIndex { .. } => ensure!(
                 member.disk.damage.is_none() || !crate::shortcuts::allows_short_read(message),
                 "confirms its leader with a read before its log is recovered"
             ),
-            Body::Appended { matched, counts } => {
+            Rpc::AppendResponse { matched, counts } => {
                 let recovered = member.disk.damage.is_none();
                 ensure!(recovered || !counts, "acknowledges before its log is recovered");
                 self.check_acknowledged(members, slot, term, *matched)?;
@@ -258,7 +263,7 @@ impl Oracle {
         Ok(())
     }
 
-    fn check_leads(&self, slot: usize, message: &Message) -> Checked {
+    fn check_leads(&self, slot: usize, message: &RaftMessage) -> Checked {
         ensure!(
             self.votes.leader(message.term) == Some(slot),
             "acts as the leader of term {}, which is {:?}",
@@ -406,11 +411,16 @@ impl Oracle {
 
     /// Checks a promotion that a leader has accepted. The learner must hold everything that was
     /// committed two election timeouts ago, unless it has lost that since it acknowledged it.
-    pub(crate) fn promoting(&self, members: &[Member], slot: usize, change: &Change) -> Checked {
+    pub(crate) fn promoting(
+        &self,
+        members: &[Member],
+        slot: usize,
+        change: &ConfChange,
+    ) -> Checked {
         let steps = match change {
-            Change::Simple(step) => std::slice::from_ref(step),
-            Change::Joint { steps, .. } => steps,
-            Change::Keep | Change::Leave => &[],
+            ConfChange::Simple(step) => std::slice::from_ref(step),
+            ConfChange::Joint { steps, .. } => steps,
+            ConfChange::Noop | ConfChange::Leave => &[],
         };
         let leader = &members[slot];
         for step in steps {

@@ -23,17 +23,18 @@ impl World {
     }
 
     /// Passes a message to its receiver, and checks the immediate reaction.
-    pub(crate) fn receive(&mut self, message: Message) -> Checked<Result<(), Refused>> {
+    pub(crate) fn receive(&mut self, message: RaftMessage) -> Checked<Result<(), RaftError>> {
         let (from, to) = (message.from.0 as usize - 1, message.to.0 as usize - 1);
         note!(self, "{} <- {message:?}", to + 1);
         let member = &mut self.members[to];
         let (before, reads) = (member.status(), member.core().stats().reads);
-        let is_pre_vote = matches!(message.body, Body::PreVoteAnswer { .. });
-        if let Body::PreVoteAnswer { campaign, granted: true, .. } = message.body {
+        let is_pre_vote = matches!(message.body, Rpc::PreVoteResponse { .. });
+        if let Rpc::PreVoteResponse { campaign, granted: true, .. } = message.body {
             self.pre_votes.insert((to, campaign, from));
         }
-        let read = matches!(message.body, Body::Read { .. }).then(|| allows_short_read(&message));
-        let result = member.core_mut().step(Input::Message(message));
+        let read =
+            matches!(message.body, Rpc::ReadIndex { .. }).then(|| allows_short_read(&message));
+        let result = member.core_mut().step(RaftInput::Message(message));
         if let Some(is_allowed) = read.filter(|_| member.core().stats().reads > reads) {
             self.check_short_read(to, from, is_allowed).map_err(by(to))?;
         } else if is_pre_vote
@@ -72,6 +73,6 @@ impl World {
 }
 
 /// Whether the message is a read request with the mark that FORMAT.md describes.
-pub(crate) fn allows_short_read(message: &Message) -> bool {
-    matches!(&message.body, Body::Read { ids } if matches!(ids[..], [ReadId(0), _, ..]))
+pub(crate) fn allows_short_read(message: &RaftMessage) -> bool {
+    matches!(&message.body, Rpc::ReadIndex { confirms_leader: true, .. })
 }

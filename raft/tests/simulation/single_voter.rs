@@ -71,7 +71,8 @@ impl World {
         config.tail_bytes = 1 + chance.below(2_000) as usize;
         config.max_reads = 8;
         let hard_state = HardState { term: INITIAL.term, vote: None };
-        let restart = Restart::new(&config, hard_state, INITIAL, Configuration::lone(ME));
+        let restart =
+            InitialState::new(&config, hard_state, INITIAL, Configuration::single_voter(ME));
         let raft = Raft::new(config.clone(), restart, seed).unwrap();
         World {
             chance,
@@ -110,7 +111,7 @@ impl World {
 
     fn step(&mut self) {
         match self.draw(100) {
-            0..10 => self.raft.step(Input::Tick).unwrap(),
+            0..10 => self.raft.handle(RaftInput::Tick).unwrap(),
             10..12 => self.campaign(),
             12..35 => self.propose(),
             35..38 => self.propose_change(),
@@ -130,7 +131,7 @@ impl World {
 
     fn campaign(&mut self) {
         let waits = self.raft.status().role == Role::Follower;
-        self.raft.step(Input::Campaign).unwrap();
+        self.raft.handle(RaftInput::Campaign).unwrap();
         if waits && self.raft.status().role == Role::Follower {
             self.seen.put_off += 1;
         }
@@ -147,11 +148,11 @@ impl World {
                 let fits = after <= self.config.max_uncommitted_bytes;
                 assert!(fits || before.uncommitted_bytes == 0, "took {after} uncommitted bytes");
             }
-            Err(Refused::Full { uncommitted, bytes, limit }) => {
+            Err(RaftError::Full { uncommitted, bytes, limit }) => {
                 assert!(uncommitted > 0 && uncommitted + bytes > limit);
                 self.seen.full += 1;
             }
-            Err(Refused::NotLeader { leader: None }) => assert_ne!(before.role, Role::Leader),
+            Err(RaftError::NotLeader { leader: None }) => assert_ne!(before.role, Role::Leader),
             Err(other) => panic!("{other}"),
         }
         if before.role != Role::Leader {
@@ -160,10 +161,10 @@ impl World {
     }
 
     fn propose_change(&mut self) {
-        match self.raft.propose_configuration(&Change::Keep, Bytes::from_static(b"keep")) {
+        match self.raft.propose_conf_change(&ConfChange::Noop, Bytes::from_static(b"keep")) {
             Ok(_) => self.seen.changes += 1,
-            Err(Refused::ConfigurationPending { index }) => assert!(index > self.applied.index),
-            Err(Refused::NotLeader { .. } | Refused::Full { .. }) => {}
+            Err(RaftError::ConfigurationPending { index }) => assert!(index > self.applied.index),
+            Err(RaftError::NotLeader { .. } | RaftError::Full { .. }) => {}
             Err(other) => panic!("{other}"),
         }
     }
@@ -171,7 +172,7 @@ impl World {
     fn read(&mut self) {
         self.next_read += 1;
         let id = ReadId(self.next_read);
-        match self.raft.step(Input::Read(id)) {
+        match self.raft.handle(RaftInput::Read(id)) {
             Ok(()) => {
                 let committed = self.raft.status().commit;
                 let known =
@@ -179,14 +180,14 @@ impl World {
                 self.reads.insert(id, committed.max(known));
                 self.seen.reads_waited += u64::from(self.raft.status().reads_waiting > 0);
             }
-            Err(Refused::NoLeader) => assert!(!self.leading),
-            Err(Refused::TooManyReads { waiting }) => assert_eq!(waiting, 8),
+            Err(RaftError::NoLeader) => assert!(!self.leading),
+            Err(RaftError::TooManyReads { waiting }) => assert_eq!(waiting, 8),
             Err(other) => panic!("{other}"),
         }
     }
 
     fn take(&mut self) {
-        let output = self.raft.take();
+        let output = self.raft.take_output();
         if let Some(persist) = output.persist {
             assert!(self.persist.is_none(), "two persists at once");
             assert!(persist.truncate_from.is_none());
@@ -242,7 +243,7 @@ impl World {
         let Some(persist) = self.persist.take() else { return };
         self.hard_state = persist.hard_state.unwrap_or(self.hard_state);
         self.log.extend(persist.entries);
-        self.raft.step(Input::Persisted(persist.number)).unwrap();
+        self.raft.handle(RaftInput::Persisted(persist.number)).unwrap();
     }
 
     fn finish_fetch(&mut self) {
@@ -258,7 +259,7 @@ impl World {
             }
             entries.push(entry);
         }
-        self.raft.step(Input::Fetched(Fetched { number: fetch.number, entries })).unwrap();
+        self.raft.handle(RaftInput::Fetched(Fetched { number: fetch.number, entries })).unwrap();
     }
 
     fn apply(&mut self) {
@@ -269,14 +270,14 @@ impl World {
             self.seen.applied += 1;
             let index = entry.index;
             let report = match (entry.kind, self.draw(2)) {
-                (EntryKind::Configuration, 0) => Input::ConfigurationRejected { index },
-                (EntryKind::Configuration, _) => Input::ConfigurationApplied {
+                (EntryKind::Configuration, 0) => RaftInput::ConfigurationRejected { index },
+                (EntryKind::Configuration, _) => RaftInput::ConfigurationApplied {
                     index,
-                    configuration: self.raft.configuration().changed(&Change::Keep).unwrap(),
+                    configuration: self.raft.configuration().changed(&ConfChange::Noop).unwrap(),
                 },
-                _ => Input::Applied(index),
+                _ => RaftInput::Applied(index),
             };
-            self.raft.step(report).unwrap();
+            self.raft.handle(report).unwrap();
         }
     }
 
@@ -290,7 +291,7 @@ impl World {
             self.log.pop_front().unwrap();
             self.log_first = self.log_first.next();
         }
-        self.raft.step(Input::Checkpointed(index)).unwrap();
+        self.raft.handle(RaftInput::Checkpointed(index)).unwrap();
     }
 
     /// Sends inputs that violate the driver's contract. The core must reject each and stay
@@ -299,25 +300,25 @@ impl World {
         let before = (self.raft.status(), self.raft.hard_state());
         let last = before.0.last.index;
         let message = |from, to| {
-            let body = Body::Append {
+            let body = Rpc::Append {
                 previous: Position::new(Index(u64::MAX), Term(u64::MAX)),
                 entries: Vec::new(),
                 commit: Index(u64::MAX),
             };
-            Input::Message(Message { from, to, term: Term(u64::MAX), body })
+            RaftInput::Message(RaftMessage { from, to, term: Term(u64::MAX), body })
         };
         for input in [
-            Input::Persisted(PersistNumber(u64::MAX)),
-            Input::Fetched(Fetched { number: FetchNumber(u64::MAX), entries: Vec::new() }),
-            Input::Applied(last.next()),
-            Input::Checkpointed(last.next()),
-            Input::ConfigurationRejected { index: last.next() },
-            Input::Installed(INITIAL),
+            RaftInput::Persisted(PersistNumber(u64::MAX)),
+            RaftInput::Fetched(Fetched { number: FetchNumber(u64::MAX), entries: Vec::new() }),
+            RaftInput::Applied(last.next()),
+            RaftInput::Checkpointed(last.next()),
+            RaftInput::ConfigurationRejected { index: last.next() },
+            RaftInput::Installed(INITIAL),
             message(ME, ME),
             message(NodeId(8), NodeId(9)),
             message(NodeId(8), ME),
         ] {
-            self.raft.step(input.clone()).expect_err(&format!("{input:?}"));
+            self.raft.handle(input.clone()).expect_err(&format!("{input:?}"));
         }
         assert_eq!(before, (self.raft.status(), self.raft.hard_state()));
     }
@@ -333,16 +334,16 @@ impl World {
                 self.seen.torn += 1;
             }
         }
-        let configuration = Configuration::lone(ME);
+        let configuration = Configuration::single_voter(ME);
         let mut restart =
-            Restart::new(&self.config, self.hard_state, self.checkpoint, configuration);
+            InitialState::new(&self.config, self.hard_state, self.checkpoint, configuration);
         // A driver may push the log from the checkpoint on, or from an earlier entry on.
         let back = self.draw(3);
         let from = Index(self.checkpoint.index.next().0.saturating_sub(back)).max(self.log_first);
         for entry in self.log.iter().filter(|entry| entry.index >= from) {
             restart.push(entry.clone()).unwrap();
         }
-        restart.log_begins_at(self.log_first);
+        restart.set_first_index(self.log_first);
         let seed = self.draw(u64::MAX);
         self.raft = Raft::new(self.config.clone(), restart, seed).unwrap();
         self.applied = self.checkpoint;
@@ -407,7 +408,7 @@ impl World {
     /// Lets all open work finish. A single voter then leads, commits and applies its whole log.
     fn heal(&mut self) {
         for _ in 0..20_000 {
-            self.raft.step(Input::Tick).unwrap();
+            self.raft.handle(RaftInput::Tick).unwrap();
             self.take();
             self.finish_persist();
             self.finish_fetch();
@@ -415,7 +416,7 @@ impl World {
             self.check();
             let status = self.raft.status();
             let rest = status.role == Role::Leader && status.applied == status.last.index;
-            if rest && self.raft.take().is_empty() {
+            if rest && self.raft.take_output().is_empty() {
                 assert_eq!(status.commit, status.last.index);
                 assert!(self.reads.is_empty(), "unconfirmed reads: {:?}", self.reads);
                 assert_eq!(status.uncommitted_bytes, 0);

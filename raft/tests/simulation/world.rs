@@ -223,10 +223,10 @@ impl World {
             Event::Apply(_) => self.apply(slot),
             Event::Report(_, to, outcome) => {
                 self.members[slot].sending.retain(|(receiver, _)| *receiver != to);
-                self.report(slot, Input::SnapshotReport { to, outcome })
+                self.report(slot, RaftInput::SnapshotReport { to, outcome })
             }
-            Event::LeaderLost(_, leader) => self.report(slot, Input::LeaderLost(leader)),
-            Event::Unreachable(_, node) => self.report(slot, Input::Unreachable(node)),
+            Event::LeaderLost(_, leader) => self.report(slot, RaftInput::LeaderLost(leader)),
+            Event::Unreachable(_, node) => self.report(slot, RaftInput::Unreachable(node)),
             _ => Ok(()),
         }
     }
@@ -277,13 +277,17 @@ impl World {
         self.totals.ticks += 1;
         self.queue.push(self.time + member.tick, Event::Tick(member.life));
         self.suspect_and_defer(slot);
-        self.report(slot, Input::Tick)?;
+        self.report(slot, RaftInput::Tick)?;
         self.oracle.check_contact(&self.members[slot]).map_err(by(slot))
     }
 
     /// Passes an input to a member's core. The caller decides whether a rejection is acceptable.
-    pub(crate) fn input(&mut self, slot: usize, input: Input) -> Checked<Result<(), Refused>> {
-        if self.trace.is_on() && input != Input::Tick {
+    pub(crate) fn input(
+        &mut self,
+        slot: usize,
+        input: RaftInput,
+    ) -> Checked<Result<(), RaftError>> {
+        if self.trace.is_on() && input != RaftInput::Tick {
             self.note(format!("{} <- {input:?}", slot + 1));
         }
         let result = self.members[slot].core_mut().step(input);
@@ -313,7 +317,7 @@ impl World {
     }
 
     /// Passes an input that the contract allows, and checks that it is accepted.
-    pub(crate) fn report(&mut self, slot: usize, input: Input) -> Checked {
+    pub(crate) fn report(&mut self, slot: usize, input: RaftInput) -> Checked {
         let said = self.trace.is_on().then(|| format!("{input:?}"));
         let result = self.input(slot, input)?;
         ensure!(result.is_ok(), "member {}: {result:?} to {said:?}", slot + 1);
@@ -408,7 +412,7 @@ impl World {
 
     // Messages.
 
-    fn send(&mut self, message: Message) {
+    fn send(&mut self, message: RaftMessage) {
         let (from, to) = (message.from.0 as usize - 1, message.to.0 as usize - 1);
         let way = (from, to);
         let [first, second] = self.network.arrivals(&mut self.chance, self.time, way);
@@ -429,7 +433,7 @@ impl World {
         }
     }
 
-    fn deliver(&mut self, message: Message) -> Checked {
+    fn deliver(&mut self, message: RaftMessage) -> Checked {
         let (from, to) = (message.from.0 as usize - 1, message.to.0 as usize - 1);
         // An ordered network models connections: a closed connection loses the messages in flight.
         // In an unordered network they still arrive.
@@ -466,8 +470,9 @@ impl World {
             state.position
         );
         let body =
-            Body::Snapshot { position: state.position, configuration: state.configuration.clone() };
-        let message = Message { from: member.config.id, to: request.to, term: request.term, body };
+            Rpc::Snapshot { position: state.position, configuration: state.configuration.clone() };
+        let message =
+            RaftMessage { from: member.config.id, to: request.to, term: request.term, body };
         note!(self, "{} -> {message:?}", slot + 1);
         let member = &mut self.members[slot];
         member.sending.push((request.to, member.state.position));
@@ -480,8 +485,8 @@ impl World {
     }
 
     /// Delivers a snapshot, unless its link is cut or its sender has stopped.
-    fn deliver_snapshot(&mut self, life: Life, message: Message) -> Checked {
-        let Message { to, body: Body::Snapshot { position, .. }, .. } = message else {
+    fn deliver_snapshot(&mut self, life: Life, message: RaftMessage) -> Checked {
+        let RaftMessage { to, body: Rpc::Snapshot { position, .. }, .. } = message else {
             return Ok(());
         };
         let receiver = &self.members[to.0 as usize - 1];
@@ -537,13 +542,13 @@ impl World {
                 self.make_durable(slot, persist, applied, usize::MAX)?;
                 self.totals.steps += 1;
                 self.totals.persists += 1;
-                self.report(slot, Input::Persisted(number))
+                self.report(slot, RaftInput::Persisted(number))
             }
             Job::Install(state) => {
                 let position = state.position;
                 if !self.healing && self.chance.permille(50) {
                     self.totals.snapshots_failed += 1;
-                    return self.report(slot, Input::InstallFailed(position));
+                    return self.report(slot, RaftInput::InstallFailed(position));
                 }
                 self.totals.snapshots_installed += 1;
                 let member = &mut self.members[slot];
@@ -551,7 +556,7 @@ impl World {
                 member.state = state;
                 member.handed = position.index;
                 member.to_apply.clear();
-                self.report(slot, Input::Installed(position))?;
+                self.report(slot, RaftInput::Installed(position))?;
                 self.serve(slot)
             }
         }
@@ -610,7 +615,7 @@ impl World {
         let fetch = member.fetches.swap_remove(which);
         let entries = member.disk.read(&fetch, &mut self.chance);
         self.totals.fetches_gone += u64::from(entries.is_empty());
-        self.report(slot, Input::Fetched(Fetched { number, entries }))
+        self.report(slot, RaftInput::Fetched(Fetched { number, entries }))
     }
 
     fn install(&mut self, slot: usize, install: Install) -> Checked {
@@ -670,16 +675,16 @@ impl World {
                     let member = &mut self.members[slot];
                     member.mark_all_active();
                     let configuration = member.state.configuration.clone();
-                    self.report(slot, Input::ConfigurationApplied { index, configuration })?;
+                    self.report(slot, RaftInput::ConfigurationApplied { index, configuration })?;
                 }
                 Effect::Rejected => {
                     applied = None;
-                    self.report(slot, Input::ConfigurationRejected { index })?;
+                    self.report(slot, RaftInput::ConfigurationRejected { index })?;
                 }
             }
         }
         if let Some(index) = applied {
-            self.report(slot, Input::Applied(index))?;
+            self.report(slot, RaftInput::Applied(index))?;
         }
         self.apply_soon(slot);
         self.serve(slot)
@@ -694,8 +699,8 @@ impl World {
                 self.totals.writes_acknowledged += u64::from(here);
             }
             Effect::Changed(change) if first => match change {
-                Change::Joint { .. } => self.totals.changes_joint += 1,
-                Change::Leave => self.totals.changes_left += 1,
+                ConfChange::Joint { .. } => self.totals.changes_joint += 1,
+                ConfChange::Leave => self.totals.changes_left += 1,
                 _ => self.totals.changes_simple += 1,
             },
             Effect::Rejected if first => self.totals.changes_rejected += 1,

@@ -1,9 +1,8 @@
 //! Encoding tests for messages, entries, changes and hard states: round trips, compatibility with
 //! earlier releases, and corrupt input, which must fail or decode to another valid value.
 
+mod compat;
 mod values;
-
-use std::fmt::Debug;
 
 use bytes::Bytes;
 use revd_raft::*;
@@ -12,9 +11,9 @@ use values::Rng;
 /// A value of any encodable type.
 #[derive(Clone, Debug, PartialEq)]
 enum Value {
-    Message(Message),
+    Message(RaftMessage),
     Entry(Entry),
-    Change(Change),
+    Change(ConfChange),
     HardState(HardState),
 }
 
@@ -48,9 +47,9 @@ impl Value {
     fn decode(&self, bytes: &[u8]) -> Result<Value, FormatError> {
         let shared = Bytes::copy_from_slice(bytes);
         match self {
-            Value::Message(_) => Message::decode(shared).map(Value::Message),
+            Value::Message(_) => RaftMessage::decode(shared).map(Value::Message),
             Value::Entry(_) => Entry::decode(INDEX, shared).map(Value::Entry),
-            Value::Change(_) => Change::decode(bytes).map(Value::Change),
+            Value::Change(_) => ConfChange::decode(bytes).map(Value::Change),
             Value::HardState(_) => HardState::decode(bytes).map(Value::HardState),
         }
     }
@@ -134,40 +133,14 @@ fn decoder_memory_is_proportional_to_input_length() {
     }
 }
 
-/// Each line of the golden file has a type, the encoded bytes, and the value's `Debug` output. The
-/// encodings must not change: members of different releases exchange them, and logs store them. Add
-/// a line for each new variant.
 #[test]
-fn encodings_match_the_golden_file() {
-    let mut types = std::collections::BTreeMap::new();
-    for line in include_str!("golden.txt").lines() {
-        let (name, rest) = line.split_once(' ').unwrap();
-        let (digits, shown) = rest.split_once(' ').unwrap();
-        let bytes: Vec<u8> = (0..digits.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap())
-            .collect();
-        let model = match name {
-            "message" => Value::Message(Rng(0).message(0)),
-            "entry" => Value::Entry(Rng(0).entry(INDEX)),
-            "change" => Value::Change(Change::Keep),
-            _ => Value::HardState(HardState::default()),
-        };
-        let value = model.decode(&bytes).unwrap();
-        assert_eq!(show(&value), shown);
-        assert_eq!(value.encode(), bytes, "{shown}");
-        *types.entry(name).or_insert(0) += 1;
+fn short_reads_and_pulses_are_encoded_with_read_id_0() {
+    for (body, kind, count) in [
+        (Rpc::ReadIndex { ids: vec![ReadId(7)], confirms_leader: true }, 10, 2),
+        (Rpc::Pulse { silence_ns_min: 7 }, 11, 1),
+    ] {
+        let bytes = RaftMessage { from: NodeId(1), to: NodeId(2), term: Term(3), body }.encode();
+        assert_eq!(bytes[0], kind);
+        assert_eq!(bytes[25..], [&[count, 0, 0, 0][..], &[0; 8], &7_u64.to_le_bytes()].concat());
     }
-    let expected = [("change", 6), ("entry", 3), ("hard-state", 2), ("message", 14)];
-    assert_eq!(types.into_iter().collect::<Vec<_>>(), expected);
-}
-
-fn show(value: &Value) -> String {
-    let shown: &dyn Debug = match value {
-        Value::Message(message) => message,
-        Value::Entry(entry) => entry,
-        Value::Change(change) => change,
-        Value::HardState(state) => state,
-    };
-    format!("{shown:?}")
 }

@@ -48,20 +48,20 @@ impl Rng {
         }
     }
 
-    pub(crate) fn change(&mut self) -> Change {
+    pub(crate) fn change(&mut self) -> ConfChange {
         match self.below(4) {
-            0 => Change::Keep,
-            1 => Change::Simple(self.step()),
-            2 => Change::Joint { leaves_by_itself: self.flag(), steps: self.list(Self::step) },
-            _ => Change::Leave,
+            0 => ConfChange::Noop,
+            1 => ConfChange::Simple(self.step()),
+            2 => ConfChange::Joint { auto_leave: self.flag(), steps: self.list(Self::step) },
+            _ => ConfChange::Leave,
         }
     }
 
-    fn proposal(&mut self) -> Proposal {
+    fn proposal(&mut self) -> ForwardedProposal {
         if self.flag() {
-            Proposal::Normal(self.bytes())
+            ForwardedProposal::Normal(self.bytes())
         } else {
-            Proposal::Configuration { change: self.change(), data: self.bytes() }
+            ForwardedProposal::Configuration { change: self.change(), data: self.bytes() }
         }
     }
 
@@ -71,56 +71,60 @@ impl Rng {
         Entry { term: Term(self.next()), index, kind, data: self.bytes() }
     }
 
-    fn append(&mut self) -> Body {
+    fn append(&mut self) -> Rpc {
         let previous = self.position();
         let mut index = previous.index;
         let entries = self.list(|rng| {
             index = index.next();
             rng.entry(index)
         });
-        Body::Append { previous, entries, commit: Index(self.next()) }
+        Rpc::Append { previous, entries, commit: Index(self.next()) }
     }
 
     /// Generates a message. `turn` selects one of the [`KINDS`] types, round robin.
-    pub(crate) fn message(&mut self, turn: u64) -> Message {
+    pub(crate) fn message(&mut self, turn: u64) -> RaftMessage {
         let (from, to) = (NodeId(self.next()), NodeId(self.next()));
-        Message { from, to, term: Term(self.next()), body: self.body(turn % KINDS) }
+        RaftMessage { from, to, term: Term(self.next()), body: self.body(turn % KINDS) }
     }
 
-    fn body(&mut self, kind: u64) -> Body {
+    fn body(&mut self, kind: u64) -> Rpc {
         match kind {
-            0 => Body::PreVote {
+            0 => Rpc::PreVote {
                 campaign: Term(self.next()),
                 last: self.position(),
                 committed: self.position(),
             },
-            1 => Body::PreVoteAnswer {
+            1 => Rpc::PreVoteResponse {
                 campaign: Term(self.next()),
                 granted: self.flag(),
                 committed: self.position(),
             },
-            2 => Body::Vote {
+            2 => Rpc::Vote {
                 last: self.position(),
                 committed: self.position(),
-                transfer: self.flag(),
+                ignore_lease: self.flag(),
             },
-            3 => Body::VoteAnswer { granted: self.flag(), committed: self.position() },
+            3 => Rpc::VoteResponse { granted: self.flag(), committed: self.position() },
             4 => self.append(),
-            5 => Body::Appended { matched: Index(self.next()), counts: self.flag() },
-            6 => Body::AppendRefused { previous: Index(self.next()), hint: self.position() },
-            7 => Body::Heartbeat { commit: Index(self.next()), round: self.next() },
-            8 => Body::HeartbeatAnswer { round: self.next() },
-            9 => Body::Read { ids: self.list(|rng| ReadId(rng.next())) },
-            10 => Body::ReadAnswer {
+            5 => Rpc::AppendResponse { matched: Index(self.next()), counts: self.flag() },
+            6 => Rpc::AppendRejected { previous: Index(self.next()), hint: self.position() },
+            7 => Rpc::Heartbeat { commit: Index(self.next()), round: self.next() },
+            8 => Rpc::HeartbeatResponse { round: self.next() },
+            9 => {
+                let ids = self.list(|rng| ReadId(rng.next()));
+                Rpc::ReadIndex { confirms_leader: !ids.is_empty() && self.flag(), ids }
+            }
+            10 if self.flag() => Rpc::Pulse { silence_ns_min: self.next() },
+            10 => Rpc::ReadIndexResponse {
                 reads: self
                     .list(|rng| ReadReady { id: ReadId(rng.next()), index: Index(rng.next()) }),
             },
-            11 => Body::Propose { proposals: self.list(Self::proposal) },
-            12 => Body::TimeoutNow,
+            11 => Rpc::Propose { proposals: self.list(Self::proposal) },
+            12 => Rpc::TimeoutNow,
             _ => {
                 let voters = [1, 2, 3].map(NodeId);
                 let configuration = Configuration::new(voters, [NodeId(7)]).unwrap();
-                Body::Snapshot { position: self.position(), configuration }
+                Rpc::Snapshot { position: self.position(), configuration }
             }
         }
     }

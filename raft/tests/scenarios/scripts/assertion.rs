@@ -36,7 +36,7 @@ pub(crate) fn check(runner: &Runner, text: &str) -> CheckResult {
         "refused" => refused(runner, tokens),
         "sent" => count(&runner.sent, tokens, right),
         "waiting" => {
-            let in_flight: Vec<Message> = runner.cluster.in_flight.iter().cloned().collect();
+            let in_flight: Vec<RaftMessage> = runner.cluster.in_flight.iter().cloned().collect();
             count(&in_flight, tokens, right)
         }
         "uncommitted" => at_most(runner, tokens, |status| status.uncommitted_bytes),
@@ -198,7 +198,7 @@ fn read(runner: &Runner, mut tokens: Tokens) -> CheckResult {
     equal(&found, &tokens.rest().join(" "))
 }
 
-/// `NAME [COUNT times]`: the core rejected an input with this variant of `Refused`.
+/// `NAME [COUNT times]`: the core rejected an input with this variant of `RaftError`.
 fn refused(runner: &Runner, mut tokens: Tokens) -> CheckResult {
     let name = tokens.next("reason")?;
     let found = runner.rejections.iter().filter(|refusal| *refusal == name).count() as u64;
@@ -214,12 +214,12 @@ fn refused(runner: &Runner, mut tokens: Tokens) -> CheckResult {
 }
 
 /// `[FROM TO [KIND]]: COUNT`. Appends without entries do not count.
-fn count(messages: &[Message], mut tokens: Tokens, expected: &str) -> CheckResult {
+fn count(messages: &[RaftMessage], mut tokens: Tokens, expected: &str) -> CheckResult {
     let filter = Filter::parse(&mut tokens)?;
     tokens.end()?;
-    let carries = |message: &&Message| {
+    let carries = |message: &&RaftMessage| {
         filter.fits(message)
-            && !matches!(&message.body, Body::Append { entries, .. } if entries.is_empty())
+            && !matches!(&message.body, Rpc::Append { entries, .. } if entries.is_empty())
     };
     equal(&messages.iter().filter(carries).count().to_string(), expected)
 }
@@ -228,7 +228,7 @@ fn count(messages: &[Message], mut tokens: Tokens, expected: &str) -> CheckResul
 fn feed(runner: &Runner, mut tokens: Tokens, expected: &str) -> CheckResult {
     let (leader, node) = (tokens.node()?, tokens.node()?);
     tokens.end()?;
-    equal(transcript::feed(peer(runner, leader, node)?.feed), expected)
+    equal(transcript::feed(peer(runner, leader, node)?.state), expected)
 }
 
 /// `LEADER N through INDEX`: the leader's match index for the member.

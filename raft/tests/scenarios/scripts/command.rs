@@ -21,16 +21,16 @@ pub(crate) fn execute(runner: &mut Runner, line: &str) -> CommandResult {
         "cluster" => cluster(runner, tokens),
         "join" => join(runner, tokens),
         "disk" => runner.set_disk(tokens),
-        "campaign" => input(runner, tokens, |_| Ok(Input::Campaign)),
+        "campaign" => input(runner, tokens, |_| Ok(RaftInput::Campaign)),
         "tick" => tick(runner, tokens),
         "timeout" => timeout(runner, tokens),
         "pass" => pass(runner, tokens),
         "propose" => propose(runner, tokens),
         "change" => propose_change(runner, tokens),
-        "transfer" => input(runner, tokens, |tokens| Ok(Input::Transfer(tokens.node()?))),
+        "transfer" => input(runner, tokens, |tokens| Ok(RaftInput::Transfer(tokens.node()?))),
         "read" => read(runner, tokens),
-        "lost-leader" => input(runner, tokens, |tokens| Ok(Input::LeaderLost(tokens.node()?))),
-        "unreachable" => input(runner, tokens, |tokens| Ok(Input::Unreachable(tokens.node()?))),
+        "lost-leader" => input(runner, tokens, |tokens| Ok(RaftInput::LeaderLost(tokens.node()?))),
+        "unreachable" => input(runner, tokens, |tokens| Ok(RaftInput::Unreachable(tokens.node()?))),
         "deliver" => messages(runner, tokens, Runner::deliver),
         "drop" => messages(runner, tokens, Runner::lose),
         "repeat" => messages(runner, tokens, Runner::repeat),
@@ -128,7 +128,7 @@ fn set(config: &mut Config, name: &str, value: u64) -> CommandResult {
 fn input(
     runner: &mut Runner,
     mut tokens: Tokens,
-    read: impl FnOnce(&mut Tokens) -> Result<Input, String>,
+    read: impl FnOnce(&mut Tokens) -> Result<RaftInput, String>,
 ) -> CommandResult {
     let node = tokens.node()?;
     let input = read(&mut tokens)?;
@@ -145,7 +145,7 @@ fn tick(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
     tokens.end()?;
     runner.raft(node)?;
     for _ in 0..ticks {
-        runner.input(node, Input::Tick);
+        runner.input(node, RaftInput::Tick);
     }
     Ok(())
 }
@@ -157,14 +157,14 @@ fn timeout(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
     tokens.end()?;
     let mark = |runner: &Runner| -> Result<_, String> {
         let status = runner.raft(node)?.status();
-        let asks = |message: &&Message| {
+        let asks = |message: &&RaftMessage| {
             message.from == node && ["pre-vote", "vote"].contains(&transcript::kind(&message.body))
         };
         Ok((status.role, status.term, runner.sent.iter().filter(asks).count()))
     };
     let before = mark(runner)?;
     for _ in 0..TICKS_MAX {
-        runner.input(node, Input::Tick);
+        runner.input(node, RaftInput::Tick);
         if mark(runner)? != before {
             return Ok(());
         }
@@ -181,7 +181,7 @@ fn pass(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
     runner.quiet = true;
     for _ in 0..ticks {
         for node in runner.cluster.ups() {
-            runner.input(node, Input::Tick);
+            runner.input(node, RaftInput::Tick);
         }
         runner.run()?;
     }
@@ -197,8 +197,11 @@ fn propose(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
         let bytes: usize = bytes.parse().map_err(|_| format!("{bytes} is not a length"))?;
         let data = Bytes::from(format!("{stem:.<bytes$}"));
         let raft = runner.cluster.raft(node.0);
-        let taken =
-            if leads { raft.propose(data).map(drop) } else { raft.step(Input::Propose(data)) };
+        let taken = if leads {
+            raft.propose(data).map(drop)
+        } else {
+            raft.handle(RaftInput::Propose(data))
+        };
         runner.record_rejection(taken);
     }
     runner.process(node);
@@ -211,23 +214,23 @@ fn propose_change(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
     runner.raft(node)?;
     let change = change(tokens)?;
     let data = runner.cluster.change_data(&change);
-    runner.input(node, Input::ProposeConfiguration { change, data });
+    runner.input(node, RaftInput::ProposeConfiguration { change, data });
     Ok(())
 }
 
 /// `add N`, `learn N`, `remove N`, `joint STEP… [stay]`, `leave` or `keep`.
-pub(crate) fn change(mut tokens: Tokens) -> Result<Change, String> {
+pub(crate) fn change(mut tokens: Tokens) -> Result<ConfChange, String> {
     let change = match tokens.peek().unwrap_or_default() {
-        "leave" if tokens.accept("leave") => Change::Leave,
-        "keep" if tokens.accept("keep") => Change::Keep,
+        "leave" if tokens.accept("leave") => ConfChange::Leave,
+        "keep" if tokens.accept("keep") => ConfChange::Noop,
         "joint" if tokens.accept("joint") => {
             let mut steps = Vec::new();
             while tokens.peek().is_some_and(|word| word != "stay") {
                 steps.push(step(&mut tokens)?);
             }
-            Change::Joint { steps, leaves_by_itself: !tokens.accept("stay") }
+            ConfChange::Joint { steps, auto_leave: !tokens.accept("stay") }
         }
-        _ => Change::Simple(step(&mut tokens)?),
+        _ => ConfChange::Simple(step(&mut tokens)?),
     };
     tokens.end()?;
     Ok(change)
@@ -248,7 +251,7 @@ fn read(runner: &mut Runner, mut tokens: Tokens) -> CommandResult {
     runner.raft(node)?;
     while tokens.peek().is_some() {
         let read = ReadId(tokens.number("read")?);
-        let taken = runner.cluster.raft(node.0).step(Input::Read(read));
+        let taken = runner.cluster.raft(node.0).handle(RaftInput::Read(read));
         runner.record_rejection(taken);
     }
     runner.process(node);

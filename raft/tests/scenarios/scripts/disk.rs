@@ -35,7 +35,7 @@ impl Runner {
                 EntryKind::Normal => state.words.push(entry.data.clone()),
                 EntryKind::Empty => {}
                 EntryKind::Configuration => {
-                    let changed = state.configuration.changed(&change_of(&changes, entry));
+                    let changed = state.configuration.apply(&change_of(&changes, entry));
                     state.configuration = changed.unwrap_or(state.configuration.clone());
                 }
             }

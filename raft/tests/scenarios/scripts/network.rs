@@ -50,7 +50,7 @@ impl Filter {
         Ok(Filter { from, to, kind })
     }
 
-    pub(crate) fn fits(&self, message: &Message) -> bool {
+    pub(crate) fn fits(&self, message: &RaftMessage) -> bool {
         self.from.is_none_or(|from| from == message.from)
             && self.to.is_none_or(|to| to == message.to)
             && self.kind.as_deref().is_none_or(|kind| kind == transcript::kind(&message.body))
@@ -75,9 +75,14 @@ impl Selection {
 
 impl Runner {
     /// Removes and returns the selected messages. Held messages stay unless the filter names them.
-    fn pick(&mut self, filter: &Filter, selection: Selection) -> Result<VecDeque<Message>, String> {
-        let held = |message: &Message| self.held.iter().any(|held| held.fits(message));
-        let meant = |message: &Message| filter.fits(message) && !(filter.is_all() && held(message));
+    fn pick(
+        &mut self,
+        filter: &Filter,
+        selection: Selection,
+    ) -> Result<VecDeque<RaftMessage>, String> {
+        let held = |message: &RaftMessage| self.held.iter().any(|held| held.fits(message));
+        let meant =
+            |message: &RaftMessage| filter.fits(message) && !(filter.is_all() && held(message));
         let (mut picked, left): (VecDeque<_>, VecDeque<_>) =
             self.cluster.in_flight.iter().cloned().partition(meant);
         if picked.is_empty() {
@@ -122,7 +127,7 @@ impl Runner {
     /// Delivers messages, including those sent in response, until only held ones are left.
     pub(crate) fn run(&mut self) -> Result<(), String> {
         for _ in 0..DELIVERIES_MAX {
-            let held = |message: &Message| self.held.iter().any(|held| held.fits(message));
+            let held = |message: &RaftMessage| self.held.iter().any(|held| held.fits(message));
             let Some(place) = self.cluster.in_flight.iter().position(|message| !held(message))
             else {
                 return Ok(());
@@ -134,7 +139,7 @@ impl Runner {
         Err(format!("messages do not end after {DELIVERIES_MAX}"))
     }
 
-    fn arrive(&mut self, message: Message) {
+    fn arrive(&mut self, message: RaftMessage) {
         let (from, to) = (message.from, message.to);
         let up = self.cluster.members.get(&to).is_some_and(Member::is_up);
         if !up || self.cluster.cut.contains(&(from, to)) {
@@ -147,7 +152,7 @@ impl Runner {
             self.record(&format!("{to} gets {kind} from {from}"));
         }
         self.depth += 1;
-        self.input(to, Input::Message(message));
+        self.input(to, RaftInput::Message(message));
         if self.quiet && self.recorded.len() > begun && kind.starts_with("heartbeat") {
             self.recorded.insert(begun, format!("{to} gets {kind} from {from}"));
         }
@@ -157,7 +162,7 @@ impl Runner {
         self.depth -= 1;
     }
 
-    fn is_lost(&mut self, message: Message) {
+    fn is_lost(&mut self, message: RaftMessage) {
         if !(self.quiet && transcript::kind(&message.body).starts_with("heartbeat")) {
             self.record(&format!("lost: {}", transcript::message(&self.cluster, &message)));
         }
@@ -173,14 +178,14 @@ impl Runner {
         if self.cluster.members.get(&from).is_some_and(Member::is_up) {
             let what = if outcome == SnapshotOutcome::Failed { "failed" } else { "delivered" };
             self.record(&format!("{from} is told that the snapshot for {to} is {what}"));
-            self.input(from, Input::SnapshotReport { to, outcome });
+            self.input(from, RaftInput::SnapshotReport { to, outcome });
         }
     }
 }
 
-fn snapshot(message: &Message) -> Option<Position> {
+fn snapshot(message: &RaftMessage) -> Option<Position> {
     match &message.body {
-        Body::Snapshot { position, .. } => Some(*position),
+        Rpc::Snapshot { position, .. } => Some(*position),
         _ => None,
     }
 }

@@ -44,10 +44,10 @@ pub(crate) struct Runner {
     // State for the assertions.
     pub(crate) leaderships: BTreeSet<(NodeId, Term)>,
     pub(crate) reads: BTreeMap<ReadId, ReadOutcome>,
-    /// The `Refused` variant of each rejected input.
+    /// The `RaftError` variant of each rejected input.
     pub(crate) rejections: Vec<String>,
     /// Every message so far, without its entries.
-    pub(crate) sent: Vec<Message>,
+    pub(crate) sent: Vec<RaftMessage>,
     pub(crate) installed: BTreeMap<NodeId, Index>,
 }
 
@@ -70,13 +70,13 @@ impl Runner {
     }
 
     /// Gives a member an input, and does all work that follows at this member.
-    pub(crate) fn input(&mut self, node: NodeId, input: Input) {
-        let taken = self.cluster.raft(node.0).step(input);
+    pub(crate) fn input(&mut self, node: NodeId, input: RaftInput) {
+        let taken = self.cluster.raft(node.0).handle(input);
         self.record_rejection(taken.map(drop));
         self.process(node);
     }
 
-    pub(crate) fn record_rejection(&mut self, taken: Result<(), Refused>) {
+    pub(crate) fn record_rejection(&mut self, taken: Result<(), RaftError>) {
         if let Err(refused) = taken {
             let name: String =
                 format!("{refused:?}").chars().take_while(char::is_ascii_alphabetic).collect();
@@ -124,7 +124,7 @@ impl Runner {
         }
     }
 
-    fn record_output(&mut self, node: NodeId, output: &Output) {
+    fn record_output(&mut self, node: NodeId, output: &RaftOutput) {
         if let Some(role) = output.role {
             self.record(&transcript::role(node, role));
             if role.role == Role::Leader {
@@ -218,7 +218,7 @@ impl Runner {
         } else {
             member.install = None;
             self.record(&format!("{node} cannot use the snapshot of {position}"));
-            let taken = self.cluster.raft(node.0).step(Input::InstallFailed(position));
+            let taken = self.cluster.raft(node.0).handle(RaftInput::InstallFailed(position));
             self.record_rejection(taken);
         }
         true

@@ -5,22 +5,23 @@ use revd_raft::*;
 use crate::support::{Cluster, change_of};
 
 /// The name of a message type in commands, assertions and transcripts.
-pub(crate) fn kind(body: &Body) -> &'static str {
+pub(crate) fn kind(body: &Rpc) -> &'static str {
     match body {
-        Body::PreVote { .. } => "pre-vote",
-        Body::PreVoteAnswer { .. } => "pre-vote-answer",
-        Body::Vote { .. } => "vote",
-        Body::VoteAnswer { .. } => "vote-answer",
-        Body::Append { .. } => "append",
-        Body::Appended { .. } => "appended",
-        Body::AppendRefused { .. } => "append-refused",
-        Body::Heartbeat { .. } => "heartbeat",
-        Body::HeartbeatAnswer { .. } => "heartbeat-answer",
-        Body::Read { .. } => "read",
-        Body::ReadAnswer { .. } => "read-answer",
-        Body::Propose { .. } => "propose",
-        Body::TimeoutNow => "timeout-now",
-        Body::Snapshot { .. } => "snapshot",
+        Rpc::PreVote { .. } => "pre-vote",
+        Rpc::PreVoteResponse { .. } => "pre-vote-answer",
+        Rpc::Vote { .. } => "vote",
+        Rpc::VoteResponse { .. } => "vote-answer",
+        Rpc::Append { .. } => "append",
+        Rpc::AppendResponse { .. } => "appended",
+        Rpc::AppendRejected { .. } => "append-refused",
+        Rpc::Heartbeat { .. } => "heartbeat",
+        Rpc::HeartbeatResponse { .. } => "heartbeat-answer",
+        Rpc::ReadIndex { .. } => "read",
+        Rpc::ReadIndexResponse { .. } => "read-answer",
+        Rpc::Propose { .. } => "propose",
+        Rpc::TimeoutNow => "timeout-now",
+        Rpc::Snapshot { .. } => "snapshot",
+        other => panic!("the scripts have no syntax for {other:?}"),
     }
 }
 
@@ -41,53 +42,56 @@ pub(crate) const KINDS: [&str; 14] = [
     "snapshot",
 ];
 
-pub(crate) fn message(cluster: &Cluster, message: &Message) -> String {
-    let Message { from, to, term, body } = message;
+pub(crate) fn message(cluster: &Cluster, message: &RaftMessage) -> String {
+    let RaftMessage { from, to, term, body } = message;
     format!("{from} → {to}, term {term}: {} {}", kind(body), fields(cluster, body))
         .trim()
         .to_owned()
 }
 
-fn fields(cluster: &Cluster, body: &Body) -> String {
+fn fields(cluster: &Cluster, body: &Rpc) -> String {
     let yes = |granted: &bool| if *granted { "yes" } else { "no" };
     match body {
-        Body::PreVote { campaign, last, committed } => {
+        Rpc::PreVote { campaign, last, committed } => {
             format!("for term {campaign}? log to {last}, committed {committed}")
         }
-        Body::PreVoteAnswer { campaign, granted, committed } => {
+        Rpc::PreVoteResponse { campaign, granted, committed } => {
             format!("{} for term {campaign}, committed {committed}", yes(granted))
         }
-        Body::Vote { last, committed, transfer } => {
-            let wanted = if *transfer { ", wanted by the leader" } else { "" };
+        Rpc::Vote { last, committed, ignore_lease } => {
+            let wanted = if *ignore_lease { ", wanted by the leader" } else { "" };
             format!("for me? log to {last}, committed {committed}{wanted}")
         }
-        Body::VoteAnswer { granted, committed } => {
+        Rpc::VoteResponse { granted, committed } => {
             format!("{}, committed {committed}", yes(granted))
         }
-        Body::Append { previous, entries: list, commit } => {
+        Rpc::Append { previous, entries: list, commit } => {
             format!("{} behind {previous}, commit {commit}", entries(cluster, list))
         }
-        Body::Appended { matched, counts: true } => format!("up to {matched}"),
-        Body::Appended { matched, counts: false } => format!("up to {matched}, do not count it"),
-        Body::AppendRefused { previous, hint } => {
+        Rpc::AppendResponse { matched, counts: true } => format!("up to {matched}"),
+        Rpc::AppendResponse { matched, counts: false } => {
+            format!("up to {matched}, do not count it")
+        }
+        Rpc::AppendRejected { previous, hint } => {
             format!("behind {previous}, may agree at {hint}")
         }
-        Body::Heartbeat { commit, round } => format!("round {round}, commit {commit}"),
-        Body::HeartbeatAnswer { round } => format!("round {round}"),
+        Rpc::Heartbeat { commit, round } => format!("round {round}, commit {commit}"),
+        Rpc::HeartbeatResponse { round } => format!("round {round}"),
         // Forwarded reads have internal ids, which would only clutter the transcript.
-        Body::Read { ids } if ids.len() == 1 => String::new(),
-        Body::Read { ids } => format!("index for {}", ids.len()),
-        Body::ReadAnswer { reads } => {
+        Rpc::ReadIndex { ids, .. } if ids.len() == 1 => String::new(),
+        Rpc::ReadIndex { ids, .. } => format!("index for {}", ids.len()),
+        Rpc::ReadIndexResponse { reads } => {
             listed(reads.iter().map(|ready| format!("at {}", ready.index)))
         }
-        Body::Propose { proposals } => listed(proposals.iter().map(|proposal| match proposal {
-            Proposal::Normal(data) => word(data),
-            Proposal::Configuration { change, .. } => self::change(change),
+        Rpc::Propose { proposals } => listed(proposals.iter().map(|proposal| match proposal {
+            ForwardedProposal::Configuration { change, .. } => self::change(change),
+            _ => word(proposal.data()),
         })),
-        Body::TimeoutNow => String::new(),
-        Body::Snapshot { position, configuration } => {
+        Rpc::TimeoutNow => String::new(),
+        Rpc::Snapshot { position, configuration } => {
             format!("of {position}, {}", self::configuration(configuration))
         }
+        other => panic!("the scripts have no syntax for {other:?}"),
     }
 }
 
@@ -120,20 +124,21 @@ pub(crate) fn word(data: &[u8]) -> String {
     if stem == text { text.into_owned() } else { format!("{stem}:{}", data.len()) }
 }
 
-pub(crate) fn change(change: &Change) -> String {
+pub(crate) fn change(change: &ConfChange) -> String {
     let step = |step: &ChangeStep| match step {
         ChangeStep::AddVoter(node) => format!("add {node}"),
         ChangeStep::AddLearner(node) => format!("learn {node}"),
         ChangeStep::Remove(node) => format!("remove {node}"),
     };
     match change {
-        Change::Keep => "keep".to_owned(),
-        Change::Leave => "leave".to_owned(),
-        Change::Simple(one) => step(one),
-        Change::Joint { steps, leaves_by_itself } => {
-            let stay = if *leaves_by_itself { "" } else { " stay" };
+        ConfChange::Noop => "keep".to_owned(),
+        ConfChange::Leave => "leave".to_owned(),
+        ConfChange::Simple(one) => step(one),
+        ConfChange::Joint { steps, auto_leave } => {
+            let stay = if *auto_leave { "" } else { " stay" };
             format!("joint {}{stay}", listed(steps.iter().map(step)))
         }
+        other => panic!("the scripts have no syntax for {other:?}"),
     }
 }
 
@@ -215,9 +220,9 @@ pub(crate) fn status(raft: &Raft) -> String {
 }
 
 pub(crate) fn peer(peer: &PeerStatus) -> String {
-    let PeerStatus { id, matched, next, feed, active, .. } = *peer;
+    let PeerStatus { id, matched, next, state, active, .. } = *peer;
     let silent = if active { "" } else { ", silent" };
-    format!("{id}: holds {matched}, next {next}, {}{silent}", self::feed(feed))
+    format!("{id}: holds {matched}, next {next}, {}{silent}", self::feed(state))
 }
 
 pub(crate) fn feed(feed: ProgressState) -> &'static str {

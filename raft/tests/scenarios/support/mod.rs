@@ -47,11 +47,11 @@ pub(crate) struct Member {
 #[derive(Default)]
 pub(crate) struct Cluster {
     pub members: BTreeMap<NodeId, Member>,
-    pub in_flight: VecDeque<Message>,
+    pub in_flight: VecDeque<RaftMessage>,
     /// The (sender, receiver) pairs whose messages are dropped.
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// All proposed changes. The data of a change's entry is an index into this list.
-    pub changes: Vec<Change>,
+    pub changes: Vec<ConfChange>,
     /// The state in each snapshot.
     pub snapshots: BTreeMap<Index, State>,
     /// Every entry that any member has applied.
@@ -75,9 +75,9 @@ pub(crate) fn ids(numbers: &[u64]) -> Vec<NodeId> {
 }
 
 /// The change that an entry makes, according to the list of changes.
-pub(crate) fn change_of(changes: &[Change], entry: &Entry) -> Change {
+pub(crate) fn change_of(changes: &[ConfChange], entry: &Entry) -> ConfChange {
     if entry.is_leave() {
-        return Change::Leave;
+        return ConfChange::Leave;
     }
     let text = std::str::from_utf8(&entry.data).unwrap();
     changes[text.parse::<usize>().unwrap()].clone()
@@ -112,11 +112,11 @@ impl Member {
     pub(crate) fn start(&mut self) {
         self.state = self.checkpoint.clone();
         let (applied, configuration) = (self.state.applied, self.state.configuration.clone());
-        let mut restart = Restart::new(&self.config, self.hard_state, applied, configuration);
+        let mut restart = InitialState::new(&self.config, self.hard_state, applied, configuration);
         for entry in self.log.iter().filter(|entry| entry.index > applied.index) {
             restart.push(entry.clone()).unwrap();
         }
-        restart.log_begins_at(self.log_first);
+        restart.set_first_index(self.log_first);
         if self.damaged {
             restart.recovering();
         }
@@ -184,7 +184,7 @@ impl Member {
         let Some(persist) = self.persist.take() else { return false };
         let (number, entries) = (persist.number, persist.entries.len());
         self.write(persist, entries);
-        self.raft().step(Input::Persisted(number)).unwrap();
+        self.raft().handle(RaftInput::Persisted(number)).unwrap();
         true
     }
 
@@ -204,7 +204,7 @@ impl Member {
         };
         let count = entries.iter().position(|entry| !fits(entry)).unwrap_or(entries.len());
         entries.truncate(count);
-        self.raft().step(Input::Fetched(Fetched { number, entries })).unwrap();
+        self.raft().handle(RaftInput::Fetched(Fetched { number, entries })).unwrap();
         true
     }
 
@@ -221,7 +221,7 @@ impl Member {
             self.log.pop_front().unwrap();
             self.log_first = self.log_first.next();
         }
-        self.raft().step(Input::Checkpointed(release)).unwrap();
+        self.raft().handle(RaftInput::Checkpointed(release)).unwrap();
     }
 }
 
@@ -298,16 +298,16 @@ impl Cluster {
     }
 
     /// The output of `id`, if the member is up.
-    pub(crate) fn output(&mut self, id: NodeId) -> Option<Output> {
+    pub(crate) fn output(&mut self, id: NodeId) -> Option<RaftOutput> {
         let member = self.members.get_mut(&id)?;
         let raft = member.raft.as_mut()?;
-        let output = raft.take();
+        let output = raft.take_output();
         member.damaged &= raft.status().recovering;
         Some(output)
     }
 
     /// Starts the work of `output`. Work that takes no time is finished at once.
-    pub(crate) fn process_output(&mut self, id: NodeId, output: Output) {
+    pub(crate) fn process_output(&mut self, id: NodeId, output: RaftOutput) {
         let member = self.members.get_mut(&id).expect("outputs come from members");
         if let Some(persist) = output.persist {
             assert!(member.persist.is_none(), "two persists at once");
@@ -338,9 +338,9 @@ impl Cluster {
         let state = self.members[&from].state.clone();
         let position = state.applied;
         assert!(position.index >= request.after);
-        let body = Body::Snapshot { position, configuration: state.configuration.clone() };
+        let body = Rpc::Snapshot { position, configuration: state.configuration.clone() };
         self.snapshots.insert(position.index, state);
-        self.in_flight.push_back(Message { from, to: request.to, term: request.term, body });
+        self.in_flight.push_back(RaftMessage { from, to: request.to, term: request.term, body });
     }
 
     /// Delivers the first message, unless its connection is cut.
@@ -350,16 +350,16 @@ impl Cluster {
         true
     }
 
-    pub(crate) fn arrive(&mut self, message: Message) {
+    pub(crate) fn arrive(&mut self, message: RaftMessage) {
         let (from, to) = (message.from, message.to);
         let snapshot = match &message.body {
-            Body::Snapshot { position, .. } => Some(*position),
+            Rpc::Snapshot { position, .. } => Some(*position),
             _ => None,
         };
         let up = self.members.get(&to).is_some_and(Member::is_up);
         let arrives = up && !self.cut.contains(&(from, to));
         if arrives {
-            let taken = self.raft(to.0).step(Input::Message(message));
+            let taken = self.raft(to.0).handle(RaftInput::Message(message));
             taken.unwrap_or_else(|refused| panic!("{from} to {to}: {refused}"));
         }
         if let Some(position) = snapshot
@@ -370,7 +370,7 @@ impl Cluster {
             } else {
                 SnapshotOutcome::Failed
             };
-            raft.step(Input::SnapshotReport { to, outcome }).unwrap();
+            raft.handle(RaftInput::SnapshotReport { to, outcome }).unwrap();
         }
     }
 
@@ -389,21 +389,21 @@ impl Cluster {
         let index = entry.index;
         let report = match entry.kind {
             EntryKind::Configuration => {
-                match member.state.configuration.changed(&change_of(&self.changes, &entry)) {
+                match member.state.configuration.apply(&change_of(&self.changes, &entry)) {
                     Ok(configuration) => {
                         member.state.configuration = configuration.clone();
-                        Input::ConfigurationApplied { index, configuration }
+                        RaftInput::ConfigurationApplied { index, configuration }
                     }
-                    Err(_) => Input::ConfigurationRejected { index },
+                    Err(_) => RaftInput::ConfigurationRejected { index },
                 }
             }
             EntryKind::Normal => {
                 member.state.words.push(entry.data);
-                Input::Applied(index)
+                RaftInput::Applied(index)
             }
-            EntryKind::Empty => Input::Applied(index),
+            EntryKind::Empty => RaftInput::Applied(index),
         };
-        member.raft().step(report).unwrap();
+        member.raft().handle(report).unwrap();
         true
     }
 
@@ -418,7 +418,7 @@ impl Cluster {
         member.checkpoint = state;
         member.log.clear();
         member.log_first = install.position.index.next();
-        member.raft().step(Input::Installed(install.position)).unwrap();
+        member.raft().handle(RaftInput::Installed(install.position)).unwrap();
         true
     }
 
@@ -447,7 +447,7 @@ impl Cluster {
     pub(crate) fn tick(&mut self, ticks: u32) {
         for _ in 0..ticks {
             for id in self.ups() {
-                self.members.get_mut(&id).unwrap().raft().step(Input::Tick).unwrap();
+                self.members.get_mut(&id).unwrap().raft().handle(RaftInput::Tick).unwrap();
             }
             self.settle();
         }
@@ -457,7 +457,7 @@ impl Cluster {
     pub(crate) fn tick_at(&mut self, numbers: &[u64], ticks: u32) {
         for _ in 0..ticks {
             for &number in numbers {
-                self.raft(number).step(Input::Tick).unwrap();
+                self.raft(number).handle(RaftInput::Tick).unwrap();
             }
             self.settle();
         }
@@ -477,7 +477,7 @@ impl Cluster {
 
     /// Makes `number` campaign, and expects it to win.
     pub(crate) fn elect(&mut self, number: u64) {
-        self.raft(number).step(Input::Campaign).unwrap();
+        self.raft(number).handle(RaftInput::Campaign).unwrap();
         self.settle();
         assert_eq!(self.role(number), Role::Leader);
     }
@@ -487,14 +487,18 @@ impl Cluster {
     }
 
     /// Registers a change, and returns the payload for its entry.
-    pub(crate) fn change_data(&mut self, change: &Change) -> Bytes {
+    pub(crate) fn change_data(&mut self, change: &ConfChange) -> Bytes {
         self.changes.push(change.clone());
         Bytes::from((self.changes.len() - 1).to_string())
     }
 
-    pub(crate) fn change(&mut self, number: u64, change: &Change) -> Result<Position, Refused> {
+    pub(crate) fn change(
+        &mut self,
+        number: u64,
+        change: &ConfChange,
+    ) -> Result<Position, RaftError> {
         let data = self.change_data(change);
-        self.raft(number).propose_configuration(change, data)
+        self.raft(number).propose_conf_change(change, data)
     }
 
     /// Partitions two groups of members from each other.
@@ -522,7 +526,7 @@ impl Cluster {
 
     /// Starts a read. Returns its read index if it is confirmed without a tick.
     pub(crate) fn read(&mut self, number: u64, read: u64) -> Option<Index> {
-        self.raft(number).step(Input::Read(ReadId(read))).unwrap();
+        self.raft(number).handle(RaftInput::Read(ReadId(read))).unwrap();
         self.settle();
         self.read_index(number, read)
     }

@@ -6,29 +6,21 @@
 //! To confirm that, it starts a heartbeat round after the read arrives, and waits for a quorum to
 //! respond in the same term. No clock is involved.
 //!
-//! All reads that arrive between two calls to [`Raft::take`] share a round. A response to one round
-//! also confirms the reads of all earlier rounds, because it was sent after those reads arrived.
-//!
-//! A *short read* needs no round. A follower sends its request after the read began, and in the
-//! leader's term, so the request proves what the follower's heartbeat response would prove. If the
-//! two members form a quorum, the leader responds at once. A recovering member must not confirm a
-//! leader, so a follower marks the requests that count, with [`SHORT_READ`].
+//! All reads that arrive between two calls to [`Raft::take_output`] share a round. A response to
+//! one round also confirms the reads of all earlier rounds, because it was sent after those reads
+//! arrived.
 
 use std::collections::VecDeque;
 
-use crate::error::Refused;
-use crate::message::Body;
+use crate::error::RaftError;
+use crate::message::Rpc;
 use crate::number::{Index, NodeId, ReadId};
 use crate::output::{ReadReady, Role};
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::raft::Raft;
 
 /// The maximum number of read rounds in flight. Further reads wait and share the next round.
 const ROUNDS_IN_FLIGHT_MAX: usize = 16;
-
-/// Precedes the nonces of a request that also confirms the leader. A leader without short reads
-/// takes it for one more nonce, and the follower ignores that part of the response.
-const SHORT_READ: ReadId = ReadId(0);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
@@ -148,16 +140,16 @@ impl Reads {
 
 impl Raft {
     /// Handles a read index request from the local driver.
-    pub(crate) fn read(&mut self, id: ReadId) -> Result<(), Refused> {
+    pub(crate) fn read(&mut self, id: ReadId) -> Result<(), RaftError> {
         if self.leader.is_none() {
-            return Err(Refused::NoLeader);
+            return Err(RaftError::NoLeader);
         }
         if self.reads.held() >= self.config.max_reads {
-            return Err(Refused::TooManyReads { waiting: self.reads.held() });
+            return Err(RaftError::TooManyReads { waiting: self.reads.held() });
         }
         if self.role != Role::Leader {
-            let repeats = self.planted(Bug::RepeatReadNames);
-            let nonce = if repeats { id } else { self.nonces.next() };
+            let nonce = self.nonces.next();
+            planted!(self, RepeatReadNames => nonce = id);
             let since = self.reads.now;
             self.reads.forwarded.push_back(ForwardedRead { id, nonce, since });
             self.reads.unsent += 1;
@@ -170,43 +162,26 @@ impl Raft {
     /// Queues reads forwarded by a follower. Reads beyond the limit are dropped, and time out at
     /// the follower.
     pub(crate) fn handle_forwarded_reads(&mut self, from: NodeId, ids: &[ReadId]) {
-        let marked = ids.strip_prefix(&[SHORT_READ]).filter(|ids| !ids.is_empty());
-        let ids = marked.unwrap_or(ids);
-        let confirms = marked.is_some() || self.planted(Bug::ShortReadUnmarked);
-        if confirms && self.is_confirmed_by(from) {
-            self.stats.reads += ids.len() as u64;
-            return self.send_read_index(from, ids.iter().copied(), self.commit);
-        }
         let capacity = self.config.max_reads.saturating_sub(self.reads.held());
         for &id in ids.iter().take(capacity) {
             self.enqueue_read(from, id);
         }
     }
 
-    /// Whether the commit index is a valid read index once `follower` has confirmed this leader.
-    fn is_confirmed_by(&self, follower: NodeId) -> bool {
-        let mut voters = self.joint_config();
-        if self.planted(Bug::ShortReadSkipsJoint) {
-            voters.outgoing = &[];
-        }
-        let is_quorum = voters.is_quorum(|id| id == self.config.id || id == follower);
-        let has_committed_in_term = self.commit >= self.leader_state.term_start_index;
-        (is_quorum || self.planted(Bug::ShortReadWithoutQuorum))
-            && (has_committed_in_term || self.planted(Bug::ShortReadBeforeOwnEntry))
-    }
-
-    fn send_read_index(&mut self, to: NodeId, ids: impl Iterator<Item = ReadId>, index: Index) {
+    pub(crate) fn send_read_index(
+        &mut self,
+        to: NodeId,
+        ids: impl Iterator<Item = ReadId>,
+        index: Index,
+    ) {
         self.leader_state.awaits(to, index, index);
         let reads = ids.map(|id| ReadReady { id, index }).collect();
-        self.send(to, Body::ReadAnswer { reads });
+        self.send(to, Rpc::ReadIndexResponse { reads });
     }
 
     fn enqueue_read(&mut self, from: NodeId, id: ReadId) {
         self.reads.waiting.push(PendingRead { from, id, since: self.reads.now });
-        if self.planted(Bug::ReadWithoutRound) {
-            self.begin_reads();
-            self.complete_reads(u64::MAX);
-        }
+        planted!(self, ReadWithoutRound => { self.begin_reads(); self.complete_reads(u64::MAX) });
     }
 
     /// Starts a round for the waiting reads, once the leader has committed an entry in its own
@@ -214,8 +189,8 @@ impl Raft {
     pub(crate) fn begin_reads(&mut self) {
         let reads = &self.reads;
         let idle = reads.waiting.is_empty() || reads.rounds.len() >= ROUNDS_IN_FLIGHT_MAX;
-        let has_committed_in_term = self.commit >= self.leader_state.term_start_index
-            || self.planted(Bug::ReadBeforeOwnEntry);
+        let has_committed_in_term = self.commit >= self.leader_state.term_start_index;
+        planted!(self, ReadBeforeOwnEntry => has_committed_in_term = true);
         if idle || self.role != Role::Leader || !has_committed_in_term {
             return;
         }
@@ -277,12 +252,9 @@ impl Raft {
         let (Some(leader), Role::Follower) = (self.leader, self.role) else { return };
         if self.reads.unsent > 0 {
             let sent = self.reads.forwarded.len() - self.reads.unsent;
-            let counts = self.recovery.is_none() || self.planted(Bug::ShortReadWhileRecovering);
-            let mark = (self.config.short_reads && counts).then_some(SHORT_READ);
-            let nonces = self.reads.forwarded.range(sent..).map(|read| read.nonce);
-            let ids = mark.into_iter().chain(nonces).collect();
+            let ids = self.reads.forwarded.range(sent..).map(|read| read.nonce).collect();
             self.reads.unsent = 0;
-            self.send(leader, Body::Read { ids });
+            self.send(leader, Rpc::ReadIndex { ids, confirms_leader: self.requests_short_reads() });
         }
     }
 

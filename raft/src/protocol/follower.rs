@@ -3,13 +3,13 @@
 
 use bytes::Bytes;
 
-use crate::configuration::Change;
+use crate::configuration::ConfChange;
 use crate::entry::{Entry, EntryKind};
-use crate::error::Refused;
-use crate::message::{Body, Proposal};
+use crate::error::RaftError;
+use crate::message::{ForwardedProposal, Rpc};
 use crate::number::{Index, NodeId, Position};
 use crate::output::Role;
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::raft::Raft;
 
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ pub(crate) struct FollowerState {
     /// The member has granted its vote, but has not sent the response yet.
     pub(crate) vote_response_due: bool,
     /// Proposals to forward to the leader, and their total size.
-    proposals: Vec<Proposal>,
+    proposals: Vec<ForwardedProposal>,
     proposals_bytes: usize,
 }
 
@@ -72,7 +72,7 @@ impl Raft {
         previous: Position,
         entries: &mut Vec<Entry>,
         commit: Index,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RaftError> {
         let applicable = self.applicable(entries);
         let lacks_initial_config = applicable == 0 && !entries.is_empty();
         entries.truncate(applicable);
@@ -81,17 +81,15 @@ impl Raft {
         let is_committed = previous.index <= self.commit;
         let term = self.log.term(previous.index);
         let contradicts = is_committed && term.is_some_and(|term| term != previous.term);
-        let agrees = is_committed
-            || term == Some(previous.term)
-            || (self.planted(Bug::AcceptWithoutPrevious)
-                && previous.index <= self.log.last().index);
+        let agrees = is_committed || term == Some(previous.term);
+        planted!(self, AcceptWithoutPrevious => agrees = previous.index <= self.log.last().index);
         let offset = match agrees {
             _ if contradicts => Err(()),
             true => self.first_new(entries),
             false => Ok(0),
         };
         let Ok(offset) = offset else {
-            return Err(Refused::Malformed {
+            return Err(RaftError::Malformed {
                 from,
                 what: "its entries conflict with committed entries",
             });
@@ -107,17 +105,14 @@ impl Raft {
         }
         if lacks_initial_config {
             let nothing = Position::default();
-            self.send(from, Body::AppendRefused { previous: nothing.index, hint: nothing });
+            self.send(from, Rpc::AppendRejected { previous: nothing.index, hint: nothing });
             return Ok(());
         }
         let empty = entries.is_empty();
         if offset < entries.len() {
             let first = entries[offset].index;
             if first <= self.log.last().index {
-                self.log.truncate(first);
-                if !self.planted(Bug::CountTruncatedPersist) {
-                    self.persistence.truncated(first);
-                }
+                self.truncate_log(first);
             }
             entries.drain(..offset);
             for entry in entries.drain(..) {
@@ -131,6 +126,13 @@ impl Raft {
         self.follower_state.response_due |= !quiet;
         self.recover_if_complete();
         Ok(())
+    }
+
+    /// Removes the entries from `first` on, which conflict with the leader's.
+    fn truncate_log(&mut self, first: Index) {
+        self.log.truncate(first);
+        planted!(self, CountTruncatedPersist => return);
+        self.persistence.truncated(first);
     }
 
     /// Returns how many of `entries` this member can safely accept.
@@ -156,9 +158,9 @@ impl Raft {
         if first > last {
             return Ok(0);
         }
+        planted!(self, KeepConflictingSuffix => return Ok((last.next().0 - first.0) as usize));
         let differs = |entry: &Entry| match self.log.term(entry.index) {
             _ if entry.index > last => true,
-            Some(_) if self.planted(Bug::KeepConflictingSuffix) => false,
             Some(term) => term != entry.term,
             // The entry has been compacted, so it was applied.
             None => false,
@@ -181,7 +183,7 @@ impl Raft {
             .filter(|hint| hint.index >= self.commit)
             .or_else(committed)
             .unwrap_or_default();
-        self.send(from, Body::AppendRefused { previous: previous.index, hint });
+        self.send(from, Rpc::AppendRejected { previous: previous.index, hint });
     }
 
     /// Handles a heartbeat. `commit` is the leader's commit index, capped at what this member has
@@ -191,19 +193,19 @@ impl Raft {
         from: NodeId,
         commit: Index,
         round: u64,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RaftError> {
         self.record_leader_contact(from);
         self.nonces.mix(round);
         let last = self.log.last().index;
         if commit > last {
-            return Err(Refused::Forgotten { last, acknowledged: commit });
+            return Err(RaftError::Forgotten { last, acknowledged: commit });
         }
         if self.install.is_none() {
             self.commit_to(commit);
         }
         // A member that is recovering must not confirm a round.
         let round = if self.recovery.is_some() { 0 } else { round };
-        self.send(from, Body::HeartbeatAnswer { round });
+        self.send(from, Rpc::HeartbeatResponse { round });
         self.request_recovery_index(from);
         Ok(())
     }
@@ -218,11 +220,8 @@ impl Raft {
     /// Acknowledges the durable part of the log, if it has grown or the leader expects a response.
     pub(crate) fn acknowledge(&mut self) {
         let Some(leader) = self.leader else { return };
-        let persisted = if self.planted(Bug::AcknowledgeUnpersisted) {
-            self.log.last().index
-        } else {
-            self.log.persisted()
-        };
+        let persisted = self.log.persisted();
+        planted!(self, AcknowledgeUnpersisted => persisted = self.log.last().index);
         self.recover_if_complete();
         let follower_state = &mut self.follower_state;
         let matched = follower_state.accepted.min(persisted);
@@ -231,43 +230,43 @@ impl Raft {
             follower_state.acknowledged = matched;
             follower_state.response_due &= !respond_now;
             let counts = self.recovery.is_none();
-            self.send(leader, Body::Appended { matched, counts });
+            self.send(leader, Rpc::AppendResponse { matched, counts });
         }
     }
 
-    /// Handles [`Input::Propose`](crate::Input::Propose).
-    pub(crate) fn propose_or_forward(&mut self, data: Bytes) -> Result<(), Refused> {
+    /// Handles [`RaftInput::Propose`](crate::RaftInput::Propose).
+    pub(crate) fn propose_or_forward(&mut self, data: Bytes) -> Result<(), RaftError> {
         if self.role == Role::Leader {
             return self.propose(data).map(drop);
         }
         let bytes = Entry::OVERHEAD + data.len();
-        self.forward(bytes, Proposal::Normal(data))
+        self.forward(bytes, ForwardedProposal::Normal(data))
     }
 
-    /// Handles [`Input::ProposeConfiguration`](crate::Input::ProposeConfiguration).
+    /// Handles [`RaftInput::ProposeConfiguration`](crate::RaftInput::ProposeConfiguration).
     pub(crate) fn propose_configuration_or_forward(
         &mut self,
-        change: Change,
+        change: ConfChange,
         data: Bytes,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RaftError> {
         if self.role == Role::Leader {
-            return self.propose_configuration(&change, data).map(drop);
+            return self.propose_conf_change(&change, data).map(drop);
         }
         if data.is_empty() {
-            return Err(Refused::ChangeWithoutData);
+            return Err(RaftError::ChangeWithoutData);
         }
         let bytes = Entry::OVERHEAD + data.len();
-        self.forward(bytes, Proposal::Configuration { change, data })
+        self.forward(bytes, ForwardedProposal::Configuration { change, data })
     }
 
-    /// Queues a proposal until the next [`Raft::take`] sends it to the leader.
-    fn forward(&mut self, bytes: usize, proposal: Proposal) -> Result<(), Refused> {
+    /// Queues a proposal until the next [`Raft::take_output`] sends it to the leader.
+    fn forward(&mut self, bytes: usize, proposal: ForwardedProposal) -> Result<(), RaftError> {
         let (waiting, limit) =
             (self.follower_state.proposals_bytes, self.config.max_uncommitted_bytes);
         let error = if self.leader.is_none() {
-            Refused::NoLeader
+            RaftError::NoLeader
         } else if waiting > 0 && bytes > limit.saturating_sub(waiting) {
-            Refused::Full { uncommitted: waiting, bytes, limit }
+            RaftError::Full { uncommitted: waiting, bytes, limit }
         } else {
             self.follower_state.proposals_bytes += bytes;
             self.follower_state.proposals.push(proposal);
@@ -284,10 +283,10 @@ impl Raft {
         }
         let proposals = std::mem::take(&mut self.follower_state.proposals);
         self.follower_state.proposals_bytes = 0;
+        planted!(self, ForwardNothing => return);
         match self.leader {
-            Some(_) if self.planted(Bug::ForwardNothing) => {}
             Some(leader) if self.role != Role::Leader => {
-                self.send(leader, Body::Propose { proposals });
+                self.send(leader, Rpc::Propose { proposals });
             }
             _ => self.stats.proposals_refused += proposals.len() as u64,
         }

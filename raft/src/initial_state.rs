@@ -4,10 +4,10 @@ use crate::config::Config;
 use crate::configuration::Configuration;
 use crate::entry::Entry;
 use crate::error::StartError;
+use crate::extensions::recovery::Recovery;
 use crate::log::Log;
 use crate::number::{Index, NUMBER_MAX, Position};
 use crate::output::HardState;
-use crate::recovery::Recovery;
 
 /// The state that a member loads from disk at startup. The driver pushes the log entry by entry,
 /// and only the newest entries stay in memory, up to [`Config::tail_bytes`]. The log may therefore
@@ -18,16 +18,17 @@ use crate::recovery::Recovery;
 /// let config = Config::new(NodeId(1));
 /// let applied = Position::new(Index(7), Term(2));
 /// let durable = HardState { term: Term(3), vote: Some(NodeId(1)) };
-/// let mut restart = Restart::new(&config, durable, applied, Configuration::lone(NodeId(1)));
-/// restart.push(Entry { // for each entry of the log after the applied one
+/// let members = Configuration::single_voter(NodeId(1));
+/// let mut initial = InitialState::new(&config, durable, applied, members);
+/// initial.push(Entry { // for each entry of the log after the applied one
 ///     term: Term(3), index: Index(8), kind: EntryKind::Normal, data: "payload".into(),
 /// })?;
-/// let raft = Raft::new(config, restart, 42)?;
+/// let raft = Raft::new(config, initial, 42)?;
 /// assert_eq!(raft.status().last.index, Index(8));
 /// # Ok::<(), StartError>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct Restart {
+pub struct InitialState {
     pub(crate) hard_state: HardState,
     pub(crate) applied: Position,
     pub(crate) commit: Index,
@@ -39,7 +40,7 @@ pub struct Restart {
     tail_bytes: usize,
 }
 
-impl Restart {
+impl InitialState {
     /// Starts from the durable term and vote, the position that the state machine has applied, and
     /// the configuration at that position.
     ///
@@ -55,8 +56,8 @@ impl Restart {
         hard_state: HardState,
         applied: Position,
         configuration: Configuration,
-    ) -> Restart {
-        Restart {
+    ) -> InitialState {
+        InitialState {
             hard_state,
             applied,
             commit: applied.index,
@@ -83,7 +84,7 @@ impl Restart {
 
     /// Declares that the durable log starts at `first`, before the pushed entries. A leader can
     /// then catch up followers from that index without a snapshot.
-    pub fn log_begins_at(&mut self, first: Index) {
+    pub fn set_first_index(&mut self, first: Index) {
         self.log.begins_at(first);
     }
 
@@ -110,11 +111,11 @@ impl Restart {
         self.recovering = Some(Recovery::default());
     }
 
-    /// Like [`Restart::recovering`], but the driver ends the recovery. When
+    /// Like [`InitialState::recovering`], but the driver ends the recovery. When
     /// [`Raft::has_recovered`](crate::Raft::has_recovered) is true, the driver persists that fact
     /// and then calls [`Raft::recovered`](crate::Raft::recovered). A crash then cannot restart the
     /// recovery after other members have relied on this one.
-    pub fn recovering_until_told(&mut self) {
+    pub fn recovering_until_confirmed(&mut self) {
         self.recovering = Some(Recovery::driver_confirmed());
     }
 
@@ -150,15 +151,16 @@ mod tests {
         let config = Config::new(NodeId(1));
         let voters = Configuration::new([1, 2, 3].map(NodeId), []).unwrap();
         let state = HardState { term: Term(4), vote: None };
-        let mut restart = Restart::new(&config, state, Position::new(Index(2), Term(1)), voters);
+        let mut initial =
+            InitialState::new(&config, state, Position::new(Index(2), Term(1)), voters);
         for (index, term) in [(3, 1), (4, 2), (5, 2)] {
             let (index, term, kind) = (Index(index), Term(term), EntryKind::Normal);
-            restart.push(Entry { term, index, kind, data: "x".into() }).unwrap();
+            initial.push(Entry { term, index, kind, data: "x".into() }).unwrap();
         }
         for (index, term, expected) in [(1, 1, 2), (4, 2, 4), (9, 2, 5), (4, 3, 2), (9, 3, 2)] {
-            let mut restart = restart.clone();
-            restart.committed(Position::new(Index(index), Term(term)));
-            let raft = Raft::new(config.clone(), restart, 1).unwrap();
+            let mut initial = initial.clone();
+            initial.committed(Position::new(Index(index), Term(term)));
+            let raft = Raft::new(config.clone(), initial, 1).unwrap();
             assert_eq!(raft.status().commit, Index(expected), "{index} in term {term}");
         }
     }

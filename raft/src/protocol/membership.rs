@@ -58,13 +58,13 @@
 
 use bytes::Bytes;
 
-use crate::configuration::{Change, ChangeStep, Configuration};
+use crate::configuration::{ChangeStep, ConfChange, Configuration};
 use crate::entry::{Entry, EntryKind};
-use crate::error::Refused;
-use crate::message::Body;
+use crate::error::RaftError;
+use crate::message::Rpc;
 use crate::number::{Index, NodeId, Position};
 use crate::output::Role;
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::progress::Progress;
 use crate::quorum::JointConfig;
 use crate::raft::{EMPTY_PAYLOAD, Raft};
@@ -79,11 +79,11 @@ impl Raft {
     /// As [`Raft::propose`]. Also if an earlier change is not applied yet, this leader has not
     /// committed an entry in its term yet, the change is invalid for the configuration, too few of
     /// the new voters are responsive, or the change would promote a lagging learner.
-    pub fn propose_configuration(
+    pub fn propose_conf_change(
         &mut self,
-        change: &Change,
+        change: &ConfChange,
         data: Bytes,
-    ) -> Result<Position, Refused> {
+    ) -> Result<Position, RaftError> {
         if let Err(error) = self.check_change(change, &data) {
             self.stats.proposals_refused += 1;
             return Err(error);
@@ -91,41 +91,45 @@ impl Raft {
         self.append(EntryKind::Configuration, data)
     }
 
-    fn check_change(&self, change: &Change, data: &Bytes) -> Result<(), Refused> {
+    fn check_change(&self, change: &ConfChange, data: &Bytes) -> Result<(), RaftError> {
         self.check_leader()?;
         if data.is_empty() {
-            return Err(Refused::ChangeWithoutData);
+            return Err(RaftError::ChangeWithoutData);
         }
-        if !self.planted(Bug::ChangeWhilePending) {
-            if let Some(&index) = self.log.configurations().back() {
-                return Err(Refused::ConfigurationPending { index });
-            }
-            if self.commit < self.leader_state.term_start_index {
-                return Err(Refused::ConfigurationPending {
-                    index: self.leader_state.term_start_index,
-                });
-            }
-            if !self.sealed {
-                // The next output appends the seal, which must precede any other change.
-                return Err(Refused::ConfigurationPending { index: self.log.last().index.next() });
-            }
+        if let Some(index) = self.pending_change() {
+            return Err(RaftError::ConfigurationPending { index });
         }
-        self.check_quorum_after(&self.configuration.changed(change)?)?;
+        self.check_quorum_after(&self.configuration.apply(change)?)?;
         match change {
-            Change::Simple(step) => self.check_step(*step),
-            Change::Joint { steps, .. } => steps.iter().try_for_each(|&step| self.check_step(step)),
-            Change::Keep | Change::Leave => Ok(()),
+            ConfChange::Simple(step) => self.check_step(*step),
+            ConfChange::Joint { steps, .. } => {
+                steps.iter().try_for_each(|&step| self.check_step(step))
+            }
+            ConfChange::Noop | ConfChange::Leave => Ok(()),
+        }
+    }
+
+    /// The entry that the next change must wait for, if there is one.
+    fn pending_change(&self) -> Option<Index> {
+        planted!(self, ChangeWhilePending => return None);
+        let term_start = self.leader_state.term_start_index;
+        match self.log.configurations().back() {
+            Some(&index) => Some(index),
+            None if self.commit < term_start => Some(term_start),
+            // The next output appends the seal, which must precede any other change.
+            None => (!self.sealed).then(|| self.log.last().index.next()),
         }
     }
 
     /// Checks that the responsive members form a quorum of `next`.
-    fn check_quorum_after(&self, next: &Configuration) -> Result<(), Refused> {
+    fn check_quorum_after(&self, next: &Configuration) -> Result<(), RaftError> {
+        planted!(self, LoseQuorum => return Ok(()));
         let (me, now) = (self.config.id, &self.configuration);
         let outgoing = next.outgoing();
         let same =
             now.voters() == next.voters() && (outgoing.is_empty() || outgoing == now.outgoing());
         let is_growing = now.voters() == [me] && !now.is_joint() && next.voters().contains(&me);
-        if !self.config.check_changes || same || is_growing || self.planted(Bug::LoseQuorum) {
+        if !self.config.check_changes || same || is_growing {
             return Ok(());
         }
         let is_responsive = |id| id == me || self.is_responsive(id);
@@ -133,7 +137,7 @@ impl Raft {
             return Ok(());
         }
         let answering = next.voters().iter().filter(|&&id| is_responsive(id)).count();
-        Err(Refused::NoQuorumLeft { answering, voters: next.voters().len() })
+        Err(RaftError::NoQuorumLeft { answering, voters: next.voters().len() })
     }
 
     /// Whether the leader has heard from `id` within an election timeout, and it has not been
@@ -151,7 +155,7 @@ impl Raft {
     ///
     /// # Errors
     /// If this member is not the leader, or the learner is lagging.
-    pub fn check_promotion(&self, learner: NodeId) -> Result<(), Refused> {
+    pub fn check_promotion(&self, learner: NodeId) -> Result<(), RaftError> {
         self.check_leader()?;
         self.check_step(ChangeStep::AddVoter(learner))
     }
@@ -159,9 +163,10 @@ impl Raft {
     /// Checks that a learner has caught up before it is promoted (dissertation section 4.2.1): it
     /// is in the replicate state, and has every entry committed before the last quorum check.
     /// Otherwise the new voter could delay every commit until it has caught up.
-    fn check_step(&self, step: ChangeStep) -> Result<(), Refused> {
+    fn check_step(&self, step: ChangeStep) -> Result<(), RaftError> {
+        planted!(self, PromoteLagging => return Ok(()));
         let ChangeStep::AddVoter(node) = step else { return Ok(()) };
-        if !self.configuration.is_learner(node) || self.planted(Bug::PromoteLagging) {
+        if !self.configuration.is_learner(node) {
             return Ok(());
         }
         let peer = self.leader_state.peer(node);
@@ -171,15 +176,15 @@ impl Raft {
         if replicating && matched >= self.leader_state.caught_up_index {
             return Ok(());
         }
-        Err(Refused::NotCaughtUp { node, matched, last: self.log.last().index })
+        Err(RaftError::NotCaughtUp { node, matched, last: self.log.last().index })
     }
 
-    /// Handles [`Input::ConfigurationApplied`](crate::Input::ConfigurationApplied).
+    /// Handles [`RaftInput::ConfigurationApplied`](crate::RaftInput::ConfigurationApplied).
     pub(crate) fn configuration_applied(
         &mut self,
         index: Index,
         configuration: Configuration,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RaftError> {
         self.apply_queue.check_changing(index)?;
         let before = std::mem::take(&mut self.configuration);
         let voters_changed = before.is_joint() || before.voters() != configuration.voters();
@@ -189,16 +194,16 @@ impl Raft {
         self.finish_configuration_change(index)
     }
 
-    /// Handles [`Input::ConfigurationRejected`](crate::Input::ConfigurationRejected). Even a
-    /// rejected change seals the previous one.
-    pub(crate) fn configuration_rejected(&mut self, index: Index) -> Result<(), Refused> {
+    /// Handles [`RaftInput::ConfigurationRejected`](crate::RaftInput::ConfigurationRejected). Even
+    /// a rejected change seals the previous one.
+    pub(crate) fn configuration_rejected(&mut self, index: Index) -> Result<(), RaftError> {
         self.apply_queue.check_changing(index)?;
         self.sealed = true;
         self.prune_removed_peers();
         self.finish_configuration_change(index)
     }
 
-    fn finish_configuration_change(&mut self, index: Index) -> Result<(), Refused> {
+    fn finish_configuration_change(&mut self, index: Index) -> Result<(), RaftError> {
         self.apply_queue.changed(index)?;
         self.log.forget_configurations(index);
         self.finish_transfer();
@@ -207,11 +212,8 @@ impl Raft {
     }
 
     /// Makes `configuration` the active one, which this member uses for quorums.
-    pub(crate) fn switch_to_configuration(&mut self, mut configuration: Configuration) {
-        if self.planted(Bug::LearnerVotes) && !configuration.is_joint() {
-            let members = configuration.members();
-            configuration = Configuration::new(members, []).unwrap_or(configuration);
-        }
+    pub(crate) fn switch_to_configuration(&mut self, configuration: Configuration) {
+        planted!(self, LearnerVotes => configuration = configuration.with_learners_as_voters());
         self.configuration = configuration;
         let (me, next) = (self.config.id, self.log.last().index.next());
         if self.role != Role::Leader {
@@ -285,7 +287,7 @@ impl Raft {
             self.leader_state.peers.iter().filter(|peer| self.configuration.is_voter(peer.id));
         let best = voters.max_by_key(|peer| (peer.matched, std::cmp::Reverse(peer.id)));
         if let Some(successor) = best.map(|peer| peer.id) {
-            self.send(successor, Body::TimeoutNow);
+            self.send(successor, Rpc::TimeoutNow);
         }
         self.become_follower(self.hard_state.term, None);
     }
@@ -298,7 +300,7 @@ impl Raft {
             return;
         }
         self.resign_if_sealed();
-        let leaves = self.configuration.is_joint() && self.configuration.leaves_by_itself();
+        let leaves = self.configuration.is_joint() && self.configuration.auto_leave();
         let due = self.role == Role::Leader
             && (leaves || !self.sealed)
             && self.commit >= self.leader_state.term_start_index

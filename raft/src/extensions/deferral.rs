@@ -29,7 +29,8 @@ pub(crate) enum Withheld {
 }
 
 impl Raft {
-    /// Enables or disables deferral for the following calls of [`Raft::take`]. It starts disabled.
+    /// Enables or disables deferral for the following calls of [`Raft::take_output`]. It starts
+    /// disabled.
     ///
     /// While it is enabled, the member withholds the appends and persists that no commit and no
     /// client is waiting for. When [`Raft::has_deferred`] becomes true, disable it for one call
@@ -39,7 +40,7 @@ impl Raft {
         self.is_deferring = is_enabled;
     }
 
-    /// Whether the last [`Raft::take`] has withheld work. See [`Raft::defer`].
+    /// Whether the last [`Raft::take_output`] has withheld work. See [`Raft::defer`].
     #[must_use]
     pub fn has_deferred(&self) -> bool {
         let last = self.log.last().index;
@@ -52,9 +53,9 @@ impl Raft {
         self.leader_state.peers.iter().any(is_behind) || (can_persist && self.defers_persist())
     }
 
-    /// While this is enabled, [`Raft::take`] returns committed entries only once they are durable
-    /// on this member. A follower outside the fastest quorum may otherwise be ahead of its disk at
-    /// all times, and never reach a state that it can checkpoint.
+    /// While this is enabled, [`Raft::take_output`] returns committed entries only once they are
+    /// durable on this member. A follower outside the fastest quorum may otherwise be ahead of its
+    /// disk at all times, and never reach a state that it can checkpoint.
     pub fn apply_only_persisted(&mut self, is_enabled: bool) {
         self.applies_only_persisted = is_enabled;
     }

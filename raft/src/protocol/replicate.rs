@@ -2,12 +2,12 @@
 //! longer in memory.
 
 use crate::config::Config;
-use crate::deferral::Withheld;
 use crate::entry::Entry;
-use crate::error::Refused;
+use crate::error::RaftError;
+use crate::extensions::deferral::Withheld;
 use crate::input::Fetched;
 use crate::log::Log;
-use crate::message::{Body, Message};
+use crate::message::{RaftMessage, Rpc};
 use crate::number::{FetchNumber, Index, NodeId, Position, Term};
 use crate::output::{Fetch, Role, SnapshotRequest};
 use crate::pool::VecPool;
@@ -20,7 +20,7 @@ struct Replicator<'a> {
     config: &'a Config,
     term: Term,
     log: &'a Log,
-    outbox: &'a mut Vec<Message>,
+    outbox: &'a mut Vec<RaftMessage>,
     fetches: &'a mut Vec<Fetch>,
     last_fetch: &'a mut FetchNumber,
     snapshots: &'a mut Vec<SnapshotRequest>,
@@ -126,7 +126,7 @@ impl Raft {
         }
     }
 
-    /// Handles [`Input::Unreachable`](crate::Input::Unreachable).
+    /// Handles [`RaftInput::Unreachable`](crate::RaftInput::Unreachable).
     pub(crate) fn unreachable(&mut self, id: NodeId) {
         let Some(peer) = self.leader_state.peer_mut(id) else { return };
         peer.heard = None;
@@ -136,7 +136,7 @@ impl Raft {
     }
 
     /// Handles a fetch response for a follower, if the follower still needs the entries.
-    pub(crate) fn fetched_for_peer(&mut self, fetched: &Fetched) -> Result<(), Refused> {
+    pub(crate) fn fetched_for_peer(&mut self, fetched: &Fetched) -> Result<(), RaftError> {
         let (mut replicator, peers) = self.replicator();
         let is_waiting =
             |peer: &Progress| peer.fetching.is_some_and(|fetch| fetch.number == fetched.number);
@@ -202,11 +202,11 @@ impl Replicator<'_> {
         let end = Index(previous.index.0 + entries.len() as u64);
         let is_partial = peer.withheld == Withheld::Entries;
         peer.commit_sent = if is_partial { peer.commit.min(end) } else { peer.commit };
-        self.outbox.push(Message {
+        self.outbox.push(RaftMessage {
             from: self.config.id,
             to: peer.id,
             term: self.term,
-            body: Body::Append { previous, entries, commit: peer.commit },
+            body: Rpc::Append { previous, entries, commit: peer.commit },
         });
     }
 

@@ -4,14 +4,14 @@
 use bytes::Bytes;
 
 use crate::entry::{Entry, EntryKind};
-use crate::error::Refused;
-use crate::message::{Body, Proposal};
+use crate::error::RaftError;
+use crate::message::{ForwardedProposal, Rpc};
 use crate::number::{Index, NodeId, Position};
 use crate::output::Role;
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::progress::Progress;
+use crate::protocol::transfer::Transfer;
 use crate::raft::{EMPTY_PAYLOAD, Raft, proven_commit};
-use crate::transfer::Transfer;
 
 /// The limit on the leader's unwritten entries, as a multiple of
 /// [`Config::max_uncommitted_bytes`](crate::Config::max_uncommitted_bytes). They accumulate while
@@ -29,7 +29,7 @@ pub(crate) struct LeaderState {
     pub(crate) uncommitted_bytes: usize,
     pub(crate) transfer: Option<Transfer>,
     /// Forwarded proposals that are held during a leadership transfer, and their total size.
-    held: Vec<Proposal>,
+    held: Vec<ForwardedProposal>,
     held_bytes: usize,
     /// The number of the latest heartbeat round.
     pub(crate) round: u64,
@@ -130,10 +130,7 @@ impl Raft {
         if quorum || !self.config.check_quorum {
             return;
         }
-        if self.planted(Bug::StayWithoutQuorum) {
-            self.complete_reads(u64::MAX);
-            return;
-        }
+        planted!(self, StayWithoutQuorum => return self.complete_reads(u64::MAX));
         self.become_follower(self.hard_state.term, None);
     }
 
@@ -147,11 +144,10 @@ impl Raft {
         for at in 0..self.leader_state.peers.len() {
             let peer = &self.leader_state.peers[at];
             // Beyond `matched`, the receiver's log may have other entries at the same indexes.
-            let capped =
-                if self.planted(Bug::HeartbeatCommitUncapped) { commit } else { peer.matched };
-            let to = peer.id;
-            let commit = commit.min(self.advertised_commit(to)).min(capped);
-            self.send(to, Body::Heartbeat { commit, round });
+            let (to, matched) = (peer.id, peer.matched);
+            planted!(self, HeartbeatCommitUncapped => matched = commit);
+            let commit = commit.min(self.advertised_commit(to)).min(matched);
+            self.send(to, Rpc::Heartbeat { commit, round });
         }
     }
 
@@ -159,14 +155,14 @@ impl Raft {
         &mut self,
         from: NodeId,
         round: u64,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RaftError> {
         let latest = self.leader_state.round;
         if round > latest {
-            return Err(Refused::Malformed { from, what: "it acknowledges an unsent heartbeat" });
+            return Err(RaftError::Malformed { from, what: "it acknowledges an unsent heartbeat" });
         }
-        let counted = if self.planted(Bug::CountEarlierRound) { latest } else { round };
+        planted!(self, CountEarlierRound => round = latest);
         if let Some(peer) = self.leader_state.peer_mut(from) {
-            peer.round = peer.round.max(counted);
+            peer.round = peer.round.max(round);
         }
         self.resume_if_stalled(from);
         self.confirm_rounds();
@@ -192,10 +188,10 @@ impl Raft {
         from: NodeId,
         matched: Index,
         counts: bool,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), RaftError> {
         let (last, first) = (self.log.last().index, self.log.first());
         if matched > last {
-            return Err(Refused::Malformed {
+            return Err(RaftError::Malformed {
                 from,
                 what: "it acknowledges entries past the log's end",
             });
@@ -218,11 +214,8 @@ impl Raft {
     /// Advances the commit index to the last entry that is durable on a quorum, if that entry is
     /// from the current term (section 5.4.2).
     pub(crate) fn advance_commit(&mut self) {
-        let own = if self.planted(Bug::CountUnpersisted) {
-            self.log.last().index
-        } else {
-            self.log.persisted()
-        };
+        let own = self.log.persisted();
+        planted!(self, CountUnpersisted => own = self.log.last().index);
         let (me, leader_state) = (self.config.id, &self.leader_state);
         let held = |id| {
             if id == me {
@@ -231,8 +224,8 @@ impl Raft {
             leader_state.peer(id).filter(|peer| peer.counts).map_or(Index(0), |peer| peer.matched)
         };
         let agreed = self.joint_config().reached(held);
-        let own_term =
-            agreed >= leader_state.term_start_index || self.planted(Bug::CommitOlderTerm);
+        let own_term = agreed >= leader_state.term_start_index;
+        planted!(self, CommitOlderTerm => own_term = true);
         if agreed > self.commit && own_term {
             self.count_committed(agreed);
             self.commit = agreed;
@@ -254,18 +247,18 @@ impl Raft {
     }
 
     /// Appends a normal entry to the leader's log and returns its position. The next
-    /// [`Output`](crate::Output) persists and replicates it, batched with all other entries
+    /// [`RaftOutput`](crate::RaftOutput) persists and replicates it, batched with all other entries
     /// proposed since the previous output.
     ///
     /// # Errors
     /// If this member is not the leader, a leadership transfer is in progress, or too many bytes
     /// are uncommitted.
-    pub fn propose(&mut self, data: Bytes) -> Result<Position, Refused> {
+    pub fn propose(&mut self, data: Bytes) -> Result<Position, RaftError> {
         self.append(EntryKind::Normal, data)
     }
 
     /// Appends an entry to the leader's log.
-    pub(crate) fn append(&mut self, kind: EntryKind, data: Bytes) -> Result<Position, Refused> {
+    pub(crate) fn append(&mut self, kind: EntryKind, data: Bytes) -> Result<Position, RaftError> {
         let bytes = Entry::OVERHEAD + data.len();
         if let Err(error) = self.check_leader().and_then(|()| self.check_capacity(bytes)) {
             self.stats.proposals_refused += 1;
@@ -277,30 +270,30 @@ impl Raft {
     }
 
     /// Checks that this member is the leader and accepts proposals.
-    pub(crate) fn check_leader(&self) -> Result<(), Refused> {
+    pub(crate) fn check_leader(&self) -> Result<(), RaftError> {
         if self.role != Role::Leader {
-            return Err(Refused::NotLeader { leader: self.leader });
+            return Err(RaftError::NotLeader { leader: self.leader });
         }
         if !self.configuration.is_voter(self.config.id) {
-            return Err(Refused::NotLeader { leader: None });
+            return Err(RaftError::NotLeader { leader: None });
         }
         match self.leader_state.transfer {
-            Some(transfer) => Err(Refused::Transferring { to: transfer.to }),
+            Some(transfer) => Err(RaftError::Transferring { to: transfer.to }),
             None => Ok(()),
         }
     }
 
-    fn check_capacity(&self, bytes: usize) -> Result<(), Refused> {
+    fn check_capacity(&self, bytes: usize) -> Result<(), RaftError> {
         let (uncommitted, limit) =
             (self.leader_state.uncommitted_bytes, self.config.max_uncommitted_bytes);
         if uncommitted > 0 && bytes > limit.saturating_sub(uncommitted) {
-            return Err(Refused::Full { uncommitted, bytes, limit });
+            return Err(RaftError::Full { uncommitted, bytes, limit });
         }
         // The other members can commit without this member's disk.
         let (unwritten, limit) =
             (self.log.unwritten_bytes(), limit.saturating_mul(UNWRITTEN_LIMIT_FACTOR));
         if unwritten > limit {
-            return Err(Refused::Full { uncommitted: unwritten, bytes, limit });
+            return Err(RaftError::Full { uncommitted: unwritten, bytes, limit });
         }
         Ok(())
     }
@@ -309,24 +302,23 @@ impl Raft {
     /// contract allows. During a leadership transfer they are held, so that a failed transfer loses
     /// nothing. If the transfer succeeds they are dropped, and the follower infers that from the
     /// new term.
-    pub(crate) fn handle_forwarded_proposals(&mut self, proposals: &mut Vec<Proposal>) {
+    pub(crate) fn handle_forwarded_proposals(&mut self, proposals: &mut Vec<ForwardedProposal>) {
         for proposal in proposals.drain(..) {
             if self.leader_state.transfer.is_some() {
                 self.hold(proposal);
                 continue;
             }
             let _lost = match proposal {
-                Proposal::Normal(data) => self.propose(data),
-                Proposal::Configuration { change, data } => {
-                    self.propose_configuration(&change, data)
+                ForwardedProposal::Normal(data) => self.propose(data),
+                ForwardedProposal::Configuration { change, data } => {
+                    self.propose_conf_change(&change, data)
                 }
             };
         }
     }
 
-    fn hold(&mut self, proposal: Proposal) {
-        let (Proposal::Normal(data) | Proposal::Configuration { data, .. }) = &proposal;
-        let bytes = self.leader_state.held_bytes + Entry::OVERHEAD + data.len();
+    fn hold(&mut self, proposal: ForwardedProposal) {
+        let bytes = self.leader_state.held_bytes + Entry::OVERHEAD + proposal.data().len();
         if bytes <= self.config.max_uncommitted_bytes {
             self.leader_state.held_bytes = bytes;
             self.leader_state.held.push(proposal);

@@ -3,18 +3,18 @@
 //! the data.
 
 use crate::configuration::Configuration;
-use crate::error::Refused;
+use crate::error::RaftError;
 use crate::input::SnapshotOutcome;
 use crate::log::Log;
 use crate::number::{Index, NodeId, Position};
 use crate::output::Install;
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::raft::{Raft, is_sealed};
 use crate::status::ProgressState;
 
 impl Raft {
-    /// Handles [`Input::SnapshotReport`](crate::Input::SnapshotReport). After a failure, the leader
-    /// retries once the follower has responded to a heartbeat.
+    /// Handles [`RaftInput::SnapshotReport`](crate::RaftInput::SnapshotReport). After a failure,
+    /// the leader retries once the follower has responded to a heartbeat.
     pub(crate) fn snapshot_reported(&mut self, to: NodeId, outcome: SnapshotOutcome) {
         self.snapshots_in_flight.retain(|&id| id != to);
         let Some(peer) =
@@ -42,7 +42,8 @@ impl Raft {
             return;
         }
         let held = self.log.term(position.index) == Some(position.term);
-        let is_stale = position.index <= self.commit && !self.planted(Bug::InstallBehind);
+        let is_stale = position.index <= self.commit;
+        planted!(self, InstallBehind => is_stale = false);
         if is_stale || held {
             // There is nothing to install, but the snapshot shows what is committed (section 7,
             // last paragraphs).
@@ -57,7 +58,7 @@ impl Raft {
     /// Returns the snapshot to install, once no work on the old state and log is in flight.
     pub(crate) fn take_install(&mut self) -> Option<Install> {
         let idle = self.persistence.is_idle()
-            && self.persistence.durable() == self.hard_state
+            && self.persistence.durable == self.hard_state
             && self.apply_queue.is_idle();
         if self.install_requested || !idle {
             return None;
@@ -66,8 +67,8 @@ impl Raft {
         self.install.clone()
     }
 
-    /// Handles [`Input::Installed`](crate::Input::Installed).
-    pub(crate) fn installed(&mut self, position: Position) -> Result<(), Refused> {
+    /// Handles [`RaftInput::Installed`](crate::RaftInput::Installed).
+    pub(crate) fn installed(&mut self, position: Position) -> Result<(), RaftError> {
         let install = self.take_installing(position)?;
         self.log = Log::after(position);
         self.commit = position.index;
@@ -81,18 +82,18 @@ impl Raft {
         Ok(())
     }
 
-    /// Handles [`Input::InstallFailed`](crate::Input::InstallFailed). The leader finds out when its
-    /// next append is rejected.
-    pub(crate) fn install_failed(&mut self, position: Position) -> Result<(), Refused> {
+    /// Handles [`RaftInput::InstallFailed`](crate::RaftInput::InstallFailed). The leader finds out
+    /// when its next append is rejected.
+    pub(crate) fn install_failed(&mut self, position: Position) -> Result<(), RaftError> {
         self.take_installing(position).map(drop)
     }
 
-    fn take_installing(&mut self, found: Position) -> Result<Install, Refused> {
+    fn take_installing(&mut self, found: Position) -> Result<Install, RaftError> {
         let requested = self.install_requested;
         let install = self.install.take_if(|install| requested && install.position == found);
         let outstanding =
             self.install.as_ref().filter(|_| requested).map(|install| install.position);
-        let install = install.ok_or(Refused::NotInstalling { outstanding, found })?;
+        let install = install.ok_or(RaftError::NotInstalling { outstanding, found })?;
         self.install_requested = false;
         Ok(install)
     }

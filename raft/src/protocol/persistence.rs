@@ -14,19 +14,19 @@
 //! is durable. The response only confirms that this member has not voted in a later term. A crash
 //! cannot make that false, because a vote is sent only after its term is durable.
 
-use crate::error::Refused;
+use crate::error::RaftError;
 use crate::number::{Index, PersistNumber};
 use crate::output::{HardState, Persist, Role};
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::raft::Raft;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Persistence {
     outstanding: Option<Outstanding>,
     /// The term and vote most recently returned in a persist.
-    sent: HardState,
+    pub(crate) sent: HardState,
     /// The term and vote on disk.
-    durable: HardState,
+    pub(crate) durable: HardState,
     last: PersistNumber,
 }
 
@@ -45,16 +45,6 @@ impl Persistence {
         Persistence { outstanding: None, sent: durable, durable, last: PersistNumber(0) }
     }
 
-    /// The term and vote on disk.
-    pub(crate) fn durable(&self) -> HardState {
-        self.durable
-    }
-
-    /// The term and vote most recently returned in a persist.
-    pub(crate) fn sent(&self) -> HardState {
-        self.sent
-    }
-
     /// Whether no persist is in flight.
     pub(crate) fn is_idle(&self) -> bool {
         self.outstanding.is_none()
@@ -71,13 +61,8 @@ impl Persistence {
 
 impl Raft {
     pub(crate) fn take_persist(&mut self) -> Option<Persist> {
-        let changed = self.hard_state != self.persistence.sent;
-        let forgets = changed && self.hard_state.vote.is_none() && self.planted(Bug::ForgetTerm);
-        if forgets {
-            self.persistence.sent = self.hard_state;
-            self.persistence.durable = self.hard_state;
-        }
-        let hard_state = (changed && !forgets).then_some(self.hard_state);
+        planted!(self, ForgetTerm => self.persistence.skip_unless_voted(self.hard_state));
+        let hard_state = (self.hard_state != self.persistence.sent).then_some(self.hard_state);
         // The snapshot will replace the log.
         let entries_due = self.log.has_unsent() && self.install.is_none() && !self.defers_persist();
         if !self.persistence.is_idle() || (hard_state.is_none() && !entries_due) {
@@ -101,10 +86,10 @@ impl Raft {
         Some(Persist { number, hard_state, truncate_from, entries })
     }
 
-    pub(crate) fn persisted(&mut self, number: PersistNumber) -> Result<(), Refused> {
+    pub(crate) fn persisted(&mut self, number: PersistNumber) -> Result<(), RaftError> {
         let outstanding = &mut self.persistence.outstanding;
         let done = outstanding.take_if(|outstanding| outstanding.number == number).ok_or(
-            Refused::NotPersisting {
+            RaftError::NotPersisting {
                 outstanding: outstanding.map(|outstanding| outstanding.number),
                 found: number,
             },
@@ -123,7 +108,8 @@ impl Raft {
 
     /// Whether the current term and vote are durable.
     pub(crate) fn vote_is_durable(&self) -> bool {
-        self.persistence.durable == self.hard_state || self.planted(Bug::VoteBeforeDurable)
+        planted!(self, VoteBeforeDurable => return true);
+        self.persistence.durable == self.hard_state
     }
 
     /// Sends the votes and acknowledgements that had to wait for the disk.
@@ -137,8 +123,6 @@ impl Raft {
         if self.role == Role::Follower && self.persistence.durable.term == self.hard_state.term {
             self.acknowledge();
         }
-        if self.role == Role::Candidate && self.planted(Bug::VoteBeforeDurable) {
-            self.request_votes();
-        }
+        planted!(self, VoteBeforeDurable => self.request_votes_if_candidate());
     }
 }

@@ -13,16 +13,17 @@
 //! 3. The member requests a read index from the leader. This is a commit index that a quorum
 //!    without this member has just confirmed.
 //! 4. Recovery is complete when the member's log is durable and matches the leader's up to that
-//!    index. With [`Restart::recovering_until_told`], the member keeps recovering until the
-//!    application has durably recorded that recovery is complete, and calls [`Raft::recovered`].
-//!    Otherwise a crash could restart the recovery while other members already rely on this one.
+//!    index. With [`InitialState::recovering_until_confirmed`], the member keeps recovering until
+//!    the application has durably recorded that recovery is complete, and calls
+//!    [`Raft::recovered`]. Otherwise a crash could restart the recovery while other members already
+//!    rely on this one.
 //!
-//! [`Restart::recovering_until_told`]: crate::Restart::recovering_until_told
+//! [`InitialState::recovering_until_confirmed`]: crate::InitialState::recovering_until_confirmed
 
-use crate::message::Body;
+use crate::message::Rpc;
 use crate::number::{Index, NUMBER_MAX, NodeId, ReadId};
 use crate::output::{HardState, ReadReady, Role};
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::raft::Raft;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,9 +46,7 @@ impl Recovery {
 
 impl Raft {
     /// Whether this member has recovered all entries, and is only waiting for the driver to call
-    /// [`Raft::recovered`]. See [`Restart::recovering_until_told`].
-    ///
-    /// [`Restart::recovering_until_told`]: crate::Restart::recovering_until_told
+    /// [`Raft::recovered`]. See [`crate::InitialState::recovering_until_confirmed`].
     #[must_use]
     pub fn has_recovered(&self) -> bool {
         self.recovery.is_some_and(|recovery| recovery.is_complete)
@@ -63,19 +62,26 @@ impl Raft {
         self.follower_state.acknowledge_again();
     }
 
+    /// Whether this member is recovering lost entries, and so must not count towards any quorum.
+    pub(crate) fn is_recovering(&self) -> bool {
+        planted!(self, CountRecovering => return false);
+        self.recovery.is_some()
+    }
+
     pub(crate) fn begin_recovery(&mut self, recovery: Recovery) {
+        self.recovery = Some(Recovery { read: self.nonces.next(), ..recovery });
+        planted!(self, CountRecovering => return);
         let term = self.hard_state.term;
-        if term.0 < NUMBER_MAX && !self.planted(Bug::CountRecovering) {
+        if term.0 < NUMBER_MAX {
             self.hard_state = HardState { term: term.next(), vote: None };
         }
-        self.recovery = Some(Recovery { read: self.nonces.next(), ..recovery });
     }
 
     /// Requests the read index from the leader. Retried on each heartbeat, because messages may be
     /// lost.
     pub(crate) fn request_recovery_index(&mut self, leader: NodeId) {
         if let Some(Recovery { read, confirmed: None, .. }) = self.recovery {
-            self.send(leader, Body::Read { ids: vec![read] });
+            self.send(leader, Rpc::ReadIndex { ids: vec![read], confirms_leader: false });
         }
     }
 

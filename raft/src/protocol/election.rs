@@ -6,18 +6,18 @@
 //! vote, and ignores the candidate's term. This only protects the leader from disruption. **No read
 //! depends on the lease**, since the leader confirms its leadership with a round of heartbeats
 //! before each read is served. A member may therefore drop the lease whenever it believes that the
-//! leader is gone ([`Input::LeaderLost`]), and during a leadership transfer.
+//! leader is gone ([`RaftInput::LeaderLost`]), and during a leadership transfer.
 //!
-//! [`Input::LeaderLost`]: crate::Input::LeaderLost
+//! [`RaftInput::LeaderLost`]: crate::RaftInput::LeaderLost
 
-use crate::error::Refused;
-use crate::message::Body;
+use crate::error::RaftError;
+use crate::extensions::suspicion::Suspicion;
+use crate::message::Rpc;
 use crate::number::{NUMBER_MAX, NodeId, Position, Term};
 use crate::output::Role;
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::quorum::{JointConfig, VoteResult};
 use crate::raft::Raft;
-use crate::suspicion::Suspicion;
 
 /// The vote responses that a candidate or pre-candidate has received.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Votes {
     /// The candidate has sent its vote requests.
     requested: bool,
     /// The vote requests override the voters' leader lease, as in a leadership transfer.
-    transfer: bool,
+    ignore_lease: bool,
     /// This election began because a majority suspected the leader.
     pub(crate) is_early: bool,
     /// This member has lost its campaign, and has learned of no leader or later term since.
@@ -34,10 +34,10 @@ pub(crate) struct Votes {
 }
 
 impl Votes {
-    pub(crate) fn begin(&mut self, transfer: bool) {
+    pub(crate) fn begin(&mut self, ignore_lease: bool) {
         self.responses.clear();
         self.requested = false;
-        self.transfer = transfer;
+        self.ignore_lease = ignore_lease;
         self.is_early = false;
     }
 
@@ -61,7 +61,7 @@ impl Votes {
 impl Raft {
     /// Advances the election timer of a non-leader. The member campaigns when it has not heard from
     /// a leader for an election timeout, or when an election has been undecided for that long.
-    pub(crate) fn tick_election(&mut self) -> Result<(), Refused> {
+    pub(crate) fn tick_election(&mut self) -> Result<(), RaftError> {
         self.elapsed = self.elapsed.saturating_add(1);
         if self.elapsed < self.timeout || !self.can_campaign() {
             return Ok(());
@@ -82,33 +82,33 @@ impl Raft {
         self.timeout = ticks.saturating_add(self.rng.below(ticks));
     }
 
-    /// Handles [`Input::Campaign`](crate::Input::Campaign).
-    pub(crate) fn campaign(&mut self) -> Result<(), Refused> {
+    /// Handles [`RaftInput::Campaign`](crate::RaftInput::Campaign).
+    pub(crate) fn campaign(&mut self) -> Result<(), RaftError> {
         if self.role != Role::Follower {
             return Ok(());
         }
         if !self.configuration.is_voter(self.config.id) {
-            return Err(Refused::NotVoter { node: self.config.id });
+            return Err(RaftError::NotVoter { node: self.config.id });
         }
         if self.is_recovering() {
-            return Err(Refused::Recovering);
+            return Err(RaftError::Recovering);
         }
         self.start_election(false)
     }
 
     /// Campaigns if an earlier campaign was postponed.
     pub(crate) fn campaign_if_due(&mut self) {
-        if let Some(transfer) = self.campaign_due
+        if let Some(ignore_lease) = self.campaign_due
             && self.can_campaign()
         {
             // The caller's input was unrelated and succeeded, so it must not see this error.
-            let _ = self.start_election(transfer);
+            let _ = self.start_election(ignore_lease);
         }
     }
 
-    /// Handles [`Input::LeaderLost`](crate::Input::LeaderLost): forgets the leader, which drops the
-    /// lease, and campaigns.
-    pub(crate) fn leader_lost(&mut self, leader: NodeId) -> Result<(), Refused> {
+    /// Handles [`RaftInput::LeaderLost`](crate::RaftInput::LeaderLost): forgets the leader, which
+    /// drops the lease, and campaigns.
+    pub(crate) fn leader_lost(&mut self, leader: NodeId) -> Result<(), RaftError> {
         if self.role != Role::Follower || self.leader != Some(leader) {
             return Ok(());
         }
@@ -117,7 +117,7 @@ impl Raft {
     }
 
     /// Handles `TimeoutNow`, the last step of a leadership transfer (dissertation section 3.10).
-    pub(crate) fn handle_timeout_now(&mut self, from: NodeId) -> Result<(), Refused> {
+    pub(crate) fn handle_timeout_now(&mut self, from: NodeId) -> Result<(), RaftError> {
         self.record_leader_contact(from);
         if self.can_campaign() { self.start_election(true) } else { Ok(()) }
     }
@@ -129,20 +129,20 @@ impl Raft {
     /// Starts a campaign, or postpones it until committed configuration changes are applied and a
     /// pending snapshot is installed. Until then, votes would be counted against the wrong
     /// configuration.
-    fn start_election(&mut self, transfer: bool) -> Result<(), Refused> {
+    fn start_election(&mut self, ignore_lease: bool) -> Result<(), RaftError> {
         if self.has_unapplied_change() || self.install.is_some() {
-            self.campaign_due = Some(transfer);
+            self.campaign_due = Some(ignore_lease);
             return Ok(());
         }
         let term = self.hard_state.term;
         if term.0 >= NUMBER_MAX {
-            return Err(Refused::TermsExhausted { term });
+            return Err(RaftError::TermsExhausted { term });
         }
         self.campaign_due = None;
-        if self.config.pre_vote && !transfer {
+        if self.config.pre_vote && !ignore_lease {
             self.become_pre_candidate();
         } else {
-            self.become_candidate(transfer);
+            self.become_candidate(ignore_lease);
         }
         Ok(())
     }
@@ -160,15 +160,15 @@ impl Raft {
         let (campaign, last) = (self.hard_state.term.next(), self.log.last());
         let committed = self.committed(self.config.id);
         self.votes.record(self.config.id, true);
-        self.broadcast_to_voters(&Body::PreVote { campaign, last, committed });
+        self.broadcast_to_voters(&Rpc::PreVote { campaign, last, committed });
     }
 
     /// Starts a new term and votes for itself. Vote requests are sent once that vote is durable.
-    pub(crate) fn become_candidate(&mut self, transfer: bool) {
+    pub(crate) fn become_candidate(&mut self, ignore_lease: bool) {
         self.become_follower(self.hard_state.term.next(), None);
         self.hard_state.vote = Some(self.config.id);
         self.role = Role::Candidate;
-        self.votes.begin(transfer);
+        self.votes.begin(ignore_lease);
         self.stats.campaigns += 1;
     }
 
@@ -178,14 +178,14 @@ impl Raft {
             return;
         }
         self.votes.requested = true;
-        let (last, transfer) = (self.log.last(), self.votes.transfer);
+        let (last, ignore_lease) = (self.log.last(), self.votes.ignore_lease);
         let committed = self.committed(self.config.id);
         self.votes.record(self.config.id, true);
-        self.broadcast_to_voters(&Body::Vote { last, committed, transfer });
+        self.broadcast_to_voters(&Rpc::Vote { last, committed, ignore_lease });
         self.count_votes();
     }
 
-    fn broadcast_to_voters(&mut self, body: &Body) {
+    fn broadcast_to_voters(&mut self, body: &Rpc) {
         for voter in self.configuration.members() {
             if voter != self.config.id && self.configuration.is_voter(voter) {
                 self.send(voter, body.clone());
@@ -213,11 +213,9 @@ impl Raft {
 
     /// The voter sets that this member uses to compute quorums.
     pub(crate) fn joint_config(&self) -> JointConfig<'_> {
-        let mut joint_config = JointConfig::of(&self.configuration);
-        if self.planted(Bug::SkipJoint) {
-            joint_config.outgoing = &[];
-        }
-        joint_config
+        let voters = JointConfig::of(&self.configuration);
+        planted!(self, SkipJoint => return JointConfig { outgoing: &[], ..voters });
+        voters
     }
 
     /// Whether this member forms a quorum by itself.
@@ -236,7 +234,8 @@ impl Raft {
     /// Whether a candidate whose log ends at `last` has every entry that may be committed (section
     /// 5.4.1).
     fn is_up_to_date(&self, last: Position) -> bool {
-        last.is_up_to_date_with(self.log.last()) || self.planted(Bug::VoteForShorterLog)
+        planted!(self, VoteForShorterLog => return true);
+        last.is_up_to_date_with(self.log.last())
     }
 
     /// Responds to a pre-vote request.
@@ -256,10 +255,10 @@ impl Raft {
             && !is_outranked
             && !is_shorter;
         let committed = self.committed(from);
-        self.send(from, Body::PreVoteAnswer { campaign, granted, committed });
+        self.send(from, Rpc::PreVoteResponse { campaign, granted, committed });
         if is_outranked {
             self.votes.forget(from);
-            self.send(from, Body::PreVote { campaign, last: self.log.last(), committed });
+            self.send(from, Rpc::PreVote { campaign, last: self.log.last(), committed });
         } else if is_next_term && is_shorter && self.awaits_timeout() && self.can_campaign_early() {
             self.become_pre_candidate();
         } else if granted && self.suspicion.is_some() {
@@ -297,9 +296,15 @@ impl Raft {
 
     /// Responds to a vote request for `term`. Learners vote too, because they may have been
     /// promoted without knowing it yet.
-    pub(crate) fn handle_vote(&mut self, from: NodeId, term: Term, last: Position, transfer: bool) {
+    pub(crate) fn handle_vote(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        last: Position,
+        ignore_lease: bool,
+    ) {
         if term > self.hard_state.term {
-            if self.has_lease() && !transfer {
+            if self.has_lease() && !ignore_lease {
                 self.stats.messages_ignored += 1;
                 return;
             }
@@ -312,9 +317,10 @@ impl Raft {
             }
         }
         let vote = self.hard_state.vote;
-        let free = vote.is_none() || vote == Some(from) || self.planted(Bug::VoteTwice);
+        let can_vote = vote.is_none() || vote == Some(from);
+        planted!(self, VoteTwice => can_vote = true);
         let granted = term == self.hard_state.term
-            && free
+            && can_vote
             && self.leader.is_none()
             && !self.is_recovering()
             && self.is_up_to_date(last);
@@ -331,7 +337,7 @@ impl Raft {
 
     pub(crate) fn send_vote_response(&mut self, candidate: NodeId, granted: bool) {
         let committed = self.committed(candidate);
-        self.send(candidate, Body::VoteAnswer { granted, committed });
+        self.send(candidate, Rpc::VoteResponse { granted, committed });
     }
 
     /// The commit position to advertise to `id`.
@@ -360,10 +366,5 @@ impl Raft {
         }
         self.votes.record(from, granted);
         self.count_votes();
-    }
-
-    /// Whether this member is recovering lost entries, and so must not count towards any quorum.
-    pub(crate) fn is_recovering(&self) -> bool {
-        self.recovery.is_some() && !self.planted(Bug::CountRecovering)
     }
 }

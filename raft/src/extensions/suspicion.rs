@@ -7,7 +7,7 @@
 
 use crate::number::{NUMBER_MAX, NodeId};
 use crate::output::Role;
-use crate::planted::Bug;
+use crate::planted::planted;
 use crate::raft::Raft;
 
 /// The state of a follower that suspects its leader.
@@ -48,9 +48,12 @@ impl Raft {
     /// Whether this member could start a new term now. Unlike a campaign after a timeout, an early
     /// one is never postponed, because its reason may have passed by then.
     pub(crate) fn can_campaign_early(&self) -> bool {
+        let (is_recovering, has_change) = (self.is_recovering(), self.has_unapplied_change());
+        planted!(self, SuspectWhileRecovering => is_recovering = false);
+        planted!(self, SuspectBeforeChange => has_change = false);
         self.configuration.is_voter(self.config.id)
-            && (!self.is_recovering() || self.planted(Bug::SuspectWhileRecovering))
-            && (!self.has_unapplied_change() || self.planted(Bug::SuspectBeforeChange))
+            && !is_recovering
+            && !has_change
             && self.install.is_none()
             && self.hard_state.term.0 < NUMBER_MAX
     }
@@ -58,8 +61,8 @@ impl Raft {
     /// Counts a pre-vote that was granted to this suspecting follower.
     pub(crate) fn confirm_suspicion(&mut self, from: NodeId) {
         self.votes.record(from, true);
-        let is_confirmed = self.joint_config().is_quorum(|id| self.votes.of(id) == Some(true))
-            || self.planted(Bug::SuspectWithoutQuorum);
+        let is_confirmed = self.joint_config().is_quorum(|id| self.votes.of(id) == Some(true));
+        planted!(self, SuspectWithoutQuorum => is_confirmed = true);
         if is_confirmed && self.suspicion == Some(Suspicion::Counting) {
             // The new term deposes the leader in any case. So the vote requests override the lease
             // of a voter that has heard from the leader since its pre-vote.

@@ -1,8 +1,8 @@
 //! Leadership transfer (dissertation section 3.10). The leader stops accepting proposals, waits
 //! until the transferee has the whole log, and sends it `TimeoutNow` so that it campaigns at once.
 
-use crate::error::Refused;
-use crate::message::Body;
+use crate::error::RaftError;
+use crate::message::Rpc;
 use crate::number::NodeId;
 use crate::output::Role;
 use crate::raft::Raft;
@@ -18,14 +18,14 @@ pub(crate) struct Transfer {
 }
 
 impl Raft {
-    /// Handles [`Input::Transfer`](crate::Input::Transfer). A second call replaces the transferee,
-    /// and a transfer to the leader itself cancels.
-    pub(crate) fn transfer(&mut self, to: NodeId) -> Result<(), Refused> {
+    /// Handles [`RaftInput::Transfer`](crate::RaftInput::Transfer). A second call replaces the
+    /// transferee, and a transfer to the leader itself cancels.
+    pub(crate) fn transfer(&mut self, to: NodeId) -> Result<(), RaftError> {
         if self.role != Role::Leader {
-            return Err(Refused::NotLeader { leader: self.leader });
+            return Err(RaftError::NotLeader { leader: self.leader });
         }
         if !self.configuration.is_voter(to) {
-            return Err(Refused::NotVoter { node: to });
+            return Err(RaftError::NotVoter { node: to });
         }
         if to == self.config.id {
             self.leader_state.transfer = None;
@@ -49,7 +49,7 @@ impl Raft {
         let holds = |peer: &&crate::progress::Progress| peer.id == to && peer.matched == last;
         if !transfer.timeout_now_sent && self.leader_state.peers.iter().find(holds).is_some() {
             transfer.timeout_now_sent = true;
-            self.send(to, Body::TimeoutNow);
+            self.send(to, Rpc::TimeoutNow);
         }
     }
 
