@@ -1,0 +1,4 @@
+//! Tests of the protobuf definitions.
+
+mod definitions;
+mod responses;
